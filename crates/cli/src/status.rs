@@ -85,7 +85,7 @@ impl Cluster {
         let Discovery { best, addresses } = Discovery::fetch(client).await?;
         let mut requests = JoinSet::new();
         for member in best.members {
-            let address = member.own_urls().iter().find_map(|url| url.parse::<Address>().ok());
+            let address = member.api_urls().iter().find_map(|url| url.parse::<Address>().ok());
             let address = address.or_else(|| addresses.get(&member.id).cloned());
             requests.spawn(Node::fetch(client.clone(), member, address));
         }
@@ -208,7 +208,7 @@ impl Discovery {
         // Try the endpoints with failover first, which gives a useful error if none responds.
         let mut best = client.call(Effect::Read, list_members).await?;
         let mut addresses = BTreeMap::new();
-        if best.members.iter().all(|member| !member.own_urls().is_empty()) {
+        if best.members.iter().all(|member| !member.api_urls().is_empty()) {
             return Ok(Self { best, addresses });
         }
         let mut requests = JoinSet::new();
@@ -230,7 +230,7 @@ impl Discovery {
 
 /// Ranks a member list by its number of client addresses, then by its term.
 fn completeness(list: &MemberListResponse) -> (usize, u64) {
-    let has_address = |member: &&Member| !member.own_urls().is_empty();
+    let has_address = |member: &&Member| !member.api_urls().is_empty();
     let term = list.header.map_or(0, |header| header.raft_term);
     (list.members.iter().filter(has_address).count(), term)
 }

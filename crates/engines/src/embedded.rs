@@ -77,7 +77,7 @@ impl EmbeddedNode {
     async fn wait_for_quorum(&mut self) -> Result<(), Error> {
         let handle = self.node().handle().clone();
         let found = async {
-            while handle.linearizable().await.is_err() {
+            while handle.linearizable_barrier().await.is_err() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };

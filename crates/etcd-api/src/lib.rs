@@ -58,7 +58,7 @@ pub mod etcdserverpb {
 impl etcdserverpb::Member {
     /// Returns the URLs at which this member serves the API. A witness has no client URLs, and
     /// lists them separately.
-    pub fn own_urls(&self) -> &[String] {
+    pub fn api_urls(&self) -> &[String] {
         if self.is_witness { &self.witness_ur_ls } else { &self.client_ur_ls }
     }
 }

@@ -63,7 +63,7 @@ impl Client {
     {
         match retry {
             Retry::Safe => self.call_hedged(&request).await,
-            Retry::ByCaller | Retry::Never => self.call_in_turn(&request).await,
+            Retry::ByCaller | Retry::Never => self.call_sequentially(&request).await,
         }
     }
 
@@ -74,7 +74,7 @@ impl Client {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let deadline = Instant::now() + self.timeout;
-        let mut failures = Failures::default();
+        let mut failures = FailedAttempts::default();
         // One past the position of the last endpoint that accepted a connection.
         let connected = &AtomicUsize::new(0);
         let mut attempts = FuturesUnordered::new();
@@ -85,7 +85,9 @@ impl Client {
                 let dialed = self.connector.dial(endpoint, share).await;
                 let transport = dialed.map_err(|error| (position, error))?;
                 connected.fetch_max(position + 1, Ordering::Relaxed);
-                self.send(transport, endpoint, request).await.map_err(|error| (position, error))
+                self.authenticate_and_send(transport, endpoint, request)
+                    .await
+                    .map_err(|error| (position, error))
             });
             let is_last = remaining == 1;
             let until = if is_last { deadline } else { Instant::now() + share };
@@ -110,16 +112,21 @@ impl Client {
     }
 
     /// Tries the next endpoint only if the request was certainly not executed.
-    async fn call_in_turn<T, F>(&self, request: &impl Fn(Channel) -> F) -> Result<T, Error>
+    async fn call_sequentially<T, F>(&self, request: &impl Fn(Channel) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let deadline = Instant::now() + self.timeout;
-        let mut failures = Failures::default();
+        let mut failures = FailedAttempts::default();
         for (position, endpoint) in self.endpoints.iter().enumerate() {
             let error = match self.dial_responsive(position).await {
                 Ok(transport) => {
-                    match timeout_at(deadline, self.send(transport, endpoint, request)).await {
+                    match timeout_at(
+                        deadline,
+                        self.authenticate_and_send(transport, endpoint, request),
+                    )
+                    .await
+                    {
                         Ok(Ok(response)) => return Ok(response),
                         Ok(Err(error)) => error,
                         Err(_) => Error::Timeout { endpoint: endpoint.clone() },
@@ -148,7 +155,7 @@ impl Client {
     }
 
     /// Authenticates and sends the request. Repeats both once if the token is rejected.
-    async fn send<T, F>(
+    async fn authenticate_and_send<T, F>(
         &self,
         transport: transport::Channel,
         endpoint: &str,
@@ -180,21 +187,21 @@ impl Client {
         u32::try_from(self.endpoints.len()).unwrap_or(u32::MAX)
     }
 
-    pub(crate) fn unreachable(&self, causes: Vec<Error>) -> Error {
+    pub(crate) fn unreachable_error(&self, causes: Vec<Error>) -> Error {
         Error::Unreachable { endpoints: self.endpoints.to_vec(), causes }
     }
 }
 
 /// The failed attempts of one [`Client::call`].
 #[derive(Default)]
-struct Failures {
+struct FailedAttempts {
     /// Connection failures, by the position of the endpoint.
     unreachable: BTreeMap<usize, Error>,
     /// The latest failure on an established connection.
     last: Option<Error>,
 }
 
-impl Failures {
+impl FailedAttempts {
     /// Records `error`, or returns it if it ends the call.
     fn record(&mut self, retry: Retry, position: usize, error: Error) -> Result<(), Error> {
         match error {
@@ -211,7 +218,7 @@ impl Failures {
     /// then the connection failures.
     fn into_error(self, client: &Client, silent: Option<&String>) -> Error {
         let timeout = silent.map(|endpoint| Error::Timeout { endpoint: endpoint.clone() });
-        let unreachable = || client.unreachable(self.unreachable.into_values().collect());
+        let unreachable = || client.unreachable_error(self.unreachable.into_values().collect());
         self.last.or(timeout).unwrap_or_else(unreachable)
     }
 }

@@ -8,8 +8,8 @@ use tonic::{Response, Status};
 
 use crate::client::Client;
 use crate::connector::{Channel, Session};
-use crate::error::{Error, Outcome};
-use crate::retry::{Attempts, Retry};
+use crate::error::{Error, FailureOutcome};
+use crate::retry::{Retry, RetryState};
 use crate::rotation::Rotation;
 
 /// Maximum number of requests in flight. Further ones wait before their timeout starts, so that
@@ -18,28 +18,29 @@ const IN_FLIGHT_MAX: usize = 64;
 
 /// Returns whether the Tokio runtime that opened a connection still drives it. A request on the
 /// connection of a stopped runtime would hang.
-pub type RuntimeCheck = Box<dyn Fn() -> bool + Send + Sync>;
+pub type RuntimeAliveCheck = Box<dyn Fn() -> bool + Send + Sync>;
 
 /// A connection to one endpoint at a time. It moves to the next endpoint after a failure.
 pub struct Connection {
     client: Client,
-    current: Mutex<Current>,
+    current: Mutex<CurrentEndpoint>,
     in_flight: Semaphore,
-    watch_runtime: fn() -> RuntimeCheck,
+    watch_runtime: fn() -> RuntimeAliveCheck,
 }
 
-struct Current {
+struct CurrentEndpoint {
     rotation: Rotation,
-    is_runtime_alive: RuntimeCheck,
+    is_runtime_alive: RuntimeAliveCheck,
 }
 
 impl Connection {
     /// Starts at the endpoint with the index `first`. Does not connect.
     ///
     /// `watch_runtime` is called after each connect, on the runtime that drives the connection.
-    pub fn new(client: &Client, first: usize, watch_runtime: fn() -> RuntimeCheck) -> Self {
+    pub fn new(client: &Client, first: usize, watch_runtime: fn() -> RuntimeAliveCheck) -> Self {
         let rotation = Rotation::new(client.clone(), first);
-        let current = Mutex::new(Current { rotation, is_runtime_alive: Box::new(|| false) });
+        let current =
+            Mutex::new(CurrentEndpoint { rotation, is_runtime_alive: Box::new(|| false) });
         let in_flight = Semaphore::new(IN_FLIGHT_MAX);
         Self { client: client.clone(), current, in_flight, watch_runtime }
     }
@@ -53,7 +54,7 @@ impl Connection {
     {
         let _permit = self.in_flight.acquire().await;
         let (timeout, count) = (self.client.timeout(), self.client.endpoint_count());
-        let mut attempts = Attempts::new(retry, timeout, count, Instant::now());
+        let mut attempts = RetryState::new(retry, timeout, count, Instant::now());
         loop {
             let (generation, session) = self.start_attempt(&mut attempts).await?;
             let deadline = attempts.attempt_deadline(Instant::now());
@@ -66,10 +67,10 @@ impl Connection {
         }
     }
 
-    async fn start_attempt(&self, attempts: &mut Attempts) -> Result<(usize, Session), Error> {
+    async fn start_attempt(&self, attempts: &mut RetryState) -> Result<(usize, Session), Error> {
         let session = timeout_at(attempts.deadline, self.session()).await;
-        let session = session.unwrap_or_else(|_| Err(self.client.unreachable(Vec::new())));
-        session.map_err(|error| attempts.give_up(error))
+        let session = session.unwrap_or_else(|_| Err(self.client.unreachable_error(Vec::new())));
+        session.map_err(|error| attempts.take_final_error(error))
     }
 
     /// Returns the current session and its generation. If there is none, tries each endpoint once.
@@ -88,19 +89,19 @@ impl Connection {
                     }
                     return Ok((current.rotation.generation(), session));
                 }
-                Err(error) if error.outcome() == Outcome::Rejected => return Err(error),
+                Err(error) if error.outcome() == FailureOutcome::Rejected => return Err(error),
                 Err(error) => causes.push(error),
             }
             current.rotation.advance();
         }
-        Err(self.client.unreachable(causes))
+        Err(self.client.unreachable_error(causes))
     }
 
     /// Handles an attempt that failed with `status`, or timed out if that is `None`. Returns `Ok`
     /// when the next attempt is due.
     async fn on_failure(
         &self,
-        attempts: &mut Attempts,
+        attempts: &mut RetryState,
         generation: usize,
         session: &Session,
         status: Option<Status>,
@@ -113,7 +114,7 @@ impl Connection {
             ),
             None => (false, Error::Timeout { endpoint }),
         };
-        if renews_token || error.outcome() != Outcome::Rejected {
+        if renews_token || error.outcome() != FailureOutcome::Rejected {
             let rotation = &mut self.current.lock().await.rotation;
             // A concurrent request may have failed over already.
             if rotation.generation() == generation {

@@ -50,9 +50,9 @@ pub(crate) struct Session {
 
 /// Holds the TLS settings and the user, and caches the auth token. Clones share the token.
 #[derive(Clone)]
-pub struct Connector(Arc<Inner>);
+pub struct Connector(Arc<ConnectorState>);
 
-struct Inner {
+struct ConnectorState {
     tls: Option<ClientTlsConfig>,
     user: Option<User>,
     token: Mutex<AuthToken>,
@@ -61,7 +61,11 @@ struct Inner {
 impl Connector {
     /// Creates a connector. It uses plaintext without `tls`, and sends no token without `user`.
     pub fn new(tls: Option<Tls>, user: Option<User>) -> Self {
-        Self(Arc::new(Inner { tls: tls.map(Tls::into_config), user, token: Mutex::default() }))
+        Self(Arc::new(ConnectorState {
+            tls: tls.map(Tls::into_config),
+            user,
+            token: Mutex::default(),
+        }))
     }
 
     /// Returns whether connections are encrypted.

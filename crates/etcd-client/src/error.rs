@@ -34,7 +34,7 @@ pub enum Error {
 
 /// What a failure implies about the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum FailureOutcome {
     /// Not executed. Another endpoint or a later attempt may succeed.
     NotExecuted,
     /// Possibly executed.
@@ -44,19 +44,21 @@ pub(crate) enum Outcome {
 }
 
 impl Error {
-    pub(crate) fn outcome(&self) -> Outcome {
+    pub(crate) fn outcome(&self) -> FailureOutcome {
         match self {
-            Self::TlsConfig { .. } | Self::MalformedToken { .. } => Outcome::Rejected,
+            Self::TlsConfig { .. } | Self::MalformedToken { .. } => FailureOutcome::Rejected,
             Self::Connect { .. }
             | Self::ConnectTimeout { .. }
             | Self::Unresponsive { .. }
-            | Self::Unreachable { .. } => Outcome::NotExecuted,
+            | Self::Unreachable { .. } => FailureOutcome::NotExecuted,
             Self::Authenticate { status, .. } => match Reason::of(status).outcome() {
-                Outcome::Rejected => Outcome::Rejected,
-                Outcome::NotExecuted | Outcome::Unknown => Outcome::NotExecuted,
+                FailureOutcome::Rejected => FailureOutcome::Rejected,
+                FailureOutcome::NotExecuted | FailureOutcome::Unknown => {
+                    FailureOutcome::NotExecuted
+                }
             },
             Self::Status { status, .. } => Reason::of(status).outcome(),
-            Self::Timeout { .. } => Outcome::Unknown,
+            Self::Timeout { .. } => FailureOutcome::Unknown,
         }
     }
 }

@@ -28,12 +28,12 @@ mod tls;
 mod tests;
 
 pub use client::Client;
-pub use connection::{Connection, RuntimeCheck};
+pub use connection::{Connection, RuntimeAliveCheck};
 pub use connector::{AuthToken, Channel, Connector, User};
 pub use error::Error;
 pub use retry::Retry;
 pub use rotation::Rotation;
-pub use status::{Reason, is_permanent, server_message, status_cause};
+pub use status::{Reason, is_permanent_stream_error, server_message, status_cause};
 pub use streams::{keep_alive, require_leader};
 pub use tls::{Tls, TlsFault};
 

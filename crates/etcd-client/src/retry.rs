@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::error::{Error, Outcome};
+use crate::error::{Error, FailureOutcome};
 use crate::status::Reason;
 
 /// The pause before each retry but the first.
-pub(crate) const PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Whether a request may be sent again after an attempt with an unknown outcome.
 ///
@@ -28,16 +28,16 @@ impl Retry {
     /// Returns whether the request may be sent again after `error`.
     pub(crate) fn allows(self, error: &Error) -> bool {
         match error.outcome() {
-            Outcome::NotExecuted => true,
-            Outcome::Unknown => self == Self::Safe,
-            Outcome::Rejected => false,
+            FailureOutcome::NotExecuted => true,
+            FailureOutcome::Unknown => self == Self::Safe,
+            FailureOutcome::Rejected => false,
         }
     }
 }
 
 /// The retry state of one [`Connection::call`](crate::Connection::call).
 #[derive(Debug)]
-pub(crate) struct Attempts {
+pub(crate) struct RetryState {
     retry: Retry,
     timeout: Duration,
     pub(crate) deadline: Instant,
@@ -50,7 +50,7 @@ pub(crate) struct Attempts {
     reported: Option<Error>,
 }
 
-impl Attempts {
+impl RetryState {
     pub(crate) fn new(retry: Retry, timeout: Duration, endpoint_count: u32, now: Instant) -> Self {
         Self {
             retry,
@@ -88,9 +88,9 @@ impl Attempts {
         {
             return Err(error);
         }
-        let is_unknown = error.outcome() == Outcome::Unknown;
-        if now + PAUSE >= self.deadline {
-            return Err(if is_unknown { error } else { self.give_up(error) });
+        let is_unknown = error.outcome() == FailureOutcome::Unknown;
+        if now + RETRY_DELAY >= self.deadline {
+            return Err(if is_unknown { error } else { self.take_final_error(error) });
         }
         // An unknown outcome stays unknown, whatever later attempts report. An expired token is
         // routine, and must not turn a later outage into a denial.
@@ -100,11 +100,11 @@ impl Attempts {
         self.attempt_timeout = self.timeout.min(self.attempt_timeout * 2);
         // The first retry is immediate, because the cached connection may just have been stale.
         let has_retried = std::mem::replace(&mut self.has_retried, true);
-        Ok(if has_retried { PAUSE } else { Duration::ZERO })
+        Ok(if has_retried { RETRY_DELAY } else { Duration::ZERO })
     }
 
     /// Returns the call's final error: that of an earlier attempt, or else `error`.
-    pub(crate) fn give_up(&mut self, error: Error) -> Error {
+    pub(crate) fn take_final_error(&mut self, error: Error) -> Error {
         self.reported.take().unwrap_or(error)
     }
 }

@@ -5,7 +5,7 @@ use std::iter::successors;
 
 use tonic::{Code, ConnectError, Status};
 
-use crate::error::{Outcome, root_cause};
+use crate::error::{FailureOutcome, root_cause};
 use crate::tls::TlsFault;
 
 /// The meaning of a gRPC error status.
@@ -51,7 +51,7 @@ pub enum Reason {
 
 /// Substrings of server messages. They take precedence over the status code, which differs between
 /// the versions and services of etcd.
-const PATTERNS: [(&str, Reason); 12] = [
+const MESSAGE_PATTERNS: [(&str, Reason); 12] = [
     ("this member is the witness", Reason::Witness),
     ("requested lease not found", Reason::LeaseNotFound),
     ("not supported for learner", Reason::Learner),
@@ -73,16 +73,17 @@ impl Reason {
         if message == "no leader" {
             return Self::NoLeader;
         }
-        if let Some((_, reason)) = PATTERNS.iter().find(|(text, _)| message.contains(text)) {
+        if let Some((_, reason)) = MESSAGE_PATTERNS.iter().find(|(text, _)| message.contains(text))
+        {
             return *reason;
         }
         // Only a status that the transport created has a source.
         if status.source().is_some() {
-            return Self::of_broken_request(status);
+            return Self::of_transport_failure(status);
         }
         match status.code() {
             Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown => {
-                Self::of_broken_request(status)
+                Self::of_transport_failure(status)
             }
             Code::PermissionDenied => Self::PermissionDenied,
             Code::Unauthenticated => Self::InvalidToken,
@@ -93,7 +94,7 @@ impl Reason {
         }
     }
 
-    fn of_broken_request(status: &Status) -> Self {
+    fn of_transport_failure(status: &Status) -> Self {
         let was_not_sent = was_not_sent(status);
         match TlsFault::of(status) {
             Some(fault) if was_not_sent || fault.is_client_rejected() => Self::Tls(fault),
@@ -113,16 +114,16 @@ impl Reason {
         self.needs_new_token() || matches!(self, Self::AuthFailed | Self::PermissionDenied)
     }
 
-    pub(crate) const fn outcome(self) -> Outcome {
+    pub(crate) const fn outcome(self) -> FailureOutcome {
         match self {
             Self::NoLeader
             | Self::Witness
             | Self::Learner
             | Self::TooManyRequests
             | Self::NotSent
-            | Self::Tls(_) => Outcome::NotExecuted,
-            Self::Interrupted => Outcome::Unknown,
-            _ => Outcome::Rejected,
+            | Self::Tls(_) => FailureOutcome::NotExecuted,
+            Self::Interrupted => FailureOutcome::Unknown,
+            _ => FailureOutcome::Rejected,
         }
     }
 }
@@ -134,7 +135,7 @@ fn was_not_sent(status: &Status) -> bool {
 }
 
 /// Returns whether reopening a stream that ended with this status would fail in the same way.
-pub fn is_permanent(status: &Status) -> bool {
+pub fn is_permanent_stream_error(status: &Status) -> bool {
     matches!(
         status.code(),
         Code::InvalidArgument

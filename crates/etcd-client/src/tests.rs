@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
-use crate::retry::{Attempts, PAUSE};
+use crate::retry::{RETRY_DELAY, RetryState};
 use crate::{Channel, Client, Connection, Connector, Error, Reason, Retry, Tls, TlsFault, User};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -92,18 +92,20 @@ fn a_request_that_may_have_been_executed_is_retried_only_if_that_is_safe() {
 #[test]
 fn the_first_retry_is_immediate_and_each_attempt_waits_twice_as_long() {
     let now = Instant::now();
-    let mut attempts = Attempts::new(Retry::Safe, TIMEOUT, 3, now);
-    for (seconds, pause) in [(2, Duration::ZERO), (4, PAUSE), (8, PAUSE), (8, PAUSE)] {
+    let mut attempts = RetryState::new(Retry::Safe, TIMEOUT, 3, now);
+    for (seconds, pause) in
+        [(2, Duration::ZERO), (4, RETRY_DELAY), (8, RETRY_DELAY), (8, RETRY_DELAY)]
+    {
         assert_eq!(attempts.attempt_deadline(now), now + Duration::from_secs(seconds));
         assert_eq!(attempts.on_failure(unavailable(NO_LEADER), false, now).ok(), Some(pause));
     }
-    assert_eq!(Attempts::new(Retry::Never, TIMEOUT, 3, now).attempt_deadline(now), now + TIMEOUT);
+    assert_eq!(RetryState::new(Retry::Never, TIMEOUT, 3, now).attempt_deadline(now), now + TIMEOUT);
 }
 
 #[test]
 fn an_unknown_outcome_is_still_reported_at_the_deadline() {
     let now = Instant::now();
-    let mut attempts = Attempts::new(Retry::Safe, TIMEOUT, 3, now);
+    let mut attempts = RetryState::new(Retry::Safe, TIMEOUT, 3, now);
     for text in [NO_LEADER, LEADER_CHANGED, NO_LEADER] {
         attempts.on_failure(unavailable(text), false, now).expect("time is left");
     }
@@ -114,9 +116,9 @@ fn an_unknown_outcome_is_still_reported_at_the_deadline() {
 #[test]
 fn an_expired_token_is_retried_and_does_not_hide_an_outage() {
     let (now, expired) = (Instant::now(), || failed(Status::unauthenticated(EXPIRED_TOKEN)));
-    let mut attempts = Attempts::new(Retry::Never, TIMEOUT, 3, now);
+    let mut attempts = RetryState::new(Retry::Never, TIMEOUT, 3, now);
     attempts.on_failure(expired(), true, now).expect("a new token can help");
-    assert_eq!(reason(&attempts.give_up(unavailable(NO_LEADER))), Some(Reason::NoLeader));
+    assert_eq!(reason(&attempts.take_final_error(unavailable(NO_LEADER))), Some(Reason::NoLeader));
     attempts.on_failure(expired(), false, now).expect_err("there is no password");
 }
 
@@ -124,7 +126,7 @@ fn an_expired_token_is_retried_and_does_not_hide_an_outage() {
 fn a_certificate_that_every_endpoint_rejects_ends_the_call() {
     let now = Instant::now();
     let rejected = || failed(transport_error("received fatal alert: BadCertificate"));
-    let mut attempts = Attempts::new(Retry::Safe, TIMEOUT, 2, now);
+    let mut attempts = RetryState::new(Retry::Safe, TIMEOUT, 2, now);
     attempts.on_failure(rejected(), false, now).expect("one endpoint is left");
     attempts.on_failure(rejected(), false, now).expect_err("both have rejected it");
 }

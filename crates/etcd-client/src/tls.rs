@@ -45,7 +45,7 @@ pub enum TlsFault {
 }
 
 /// Substrings of rustls errors. The first match wins.
-const PATTERNS: [(&str, TlsFault); 10] = [
+const RUSTLS_ERROR_PATTERNS: [(&str, TlsFault); 10] = [
     ("UnknownIssuer", TlsFault::UnknownIssuer),
     ("BadSignature", TlsFault::UnknownIssuer),
     ("NotValidForName", TlsFault::WrongName),
@@ -62,7 +62,10 @@ impl TlsFault {
     /// Classifies an error by the text of its root cause, because h2 passes on only that text.
     pub fn of(error: &dyn StdError) -> Option<Self> {
         let cause = root_cause(error);
-        PATTERNS.iter().find(|(pattern, _)| cause.contains(pattern)).map(|(_, fault)| *fault)
+        RUSTLS_ERROR_PATTERNS
+            .iter()
+            .find(|(pattern, _)| cause.contains(pattern))
+            .map(|(_, fault)| *fault)
     }
 
     /// Returns whether the server rejected the client. Under TLS 1.3 that alert arrives after the

@@ -29,7 +29,7 @@ pub(crate) fn spawn_tasks(
     tasks.spawn(peer_positions.save_periodically(handle.clone()));
     tasks.spawn(async {
         if let Some(lease_promise) = stale_promise {
-            lease_promise.expire().await;
+            lease_promise.shorten_after_expiry().await;
         }
     });
     tasks.spawn(auto_compact(settings.retention, clock, handle.clone()));
@@ -52,7 +52,7 @@ async fn publish_member(settings: Settings, handle: Handle) {
     };
     loop {
         // A linearizable read brings the local member record up to date.
-        if handle.linearizable().await.is_ok() {
+        if handle.linearizable_barrier().await.is_ok() {
             if handle.shared.keyspace().members().get(&id) == Some(&member) {
                 return;
             }

@@ -59,7 +59,7 @@ pub(crate) fn state_size(snapshot: &Snapshot) -> u64 {
 }
 
 /// Writes a complete backup file and returns its size in bytes.
-pub(crate) fn write_to(snapshot: Snapshot, target: &mut impl Write) -> io::Result<u64> {
+pub(crate) fn write_backup(snapshot: Snapshot, target: &mut impl Write) -> io::Result<u64> {
     let size = state_size(&snapshot);
     let mut digest = Context::new(&SHA256);
     let mut put = |bytes: &[u8]| {
@@ -75,7 +75,7 @@ pub(crate) fn write_to(snapshot: Snapshot, target: &mut impl Write) -> io::Resul
 
 /// An error from reading or restoring a backup.
 #[derive(Debug, thiserror::Error)]
-pub enum BackupError {
+pub enum ReadOrRestoreError {
     /// The file is unreadable, empty or compressed.
     #[error("{0}")]
     Read(#[from] io::Error),
@@ -177,7 +177,7 @@ impl BackupReader {
     ///
     /// # Errors
     /// Fails if the bytes cannot be part of a valid backup.
-    pub fn feed(&mut self, mut chunk: &[u8]) -> Result<(), BackupError> {
+    pub fn feed(&mut self, mut chunk: &[u8]) -> Result<(), ReadOrRestoreError> {
         self.bytes += chunk.len() as u64;
         loop {
             match self.section {
@@ -188,33 +188,34 @@ impl BackupReader {
                 _ if chunk.is_empty() => return Ok(()),
                 Section::Header => {
                     let missing = HEADER_SIZE as usize - self.partial.len();
-                    self.partial.extend_from_slice(take(&mut chunk, missing));
+                    self.partial.extend_from_slice(take_prefix(&mut chunk, missing));
                     if self.partial.len() == HEADER_SIZE as usize {
                         self.parse_header()?;
                     }
                 }
                 Section::State { left, padding } => {
-                    let state = take(&mut chunk, usize::try_from(left).unwrap_or(usize::MAX));
+                    let state =
+                        take_prefix(&mut chunk, usize::try_from(left).unwrap_or(usize::MAX));
                     self.digest.update(state);
                     self.restore.feed(state)?;
                     self.section = Section::State { left: left - state.len() as u64, padding };
                 }
                 Section::Padding { left } => {
-                    let zeros = take(&mut chunk, left as usize);
+                    let zeros = take_prefix(&mut chunk, left as usize);
                     self.digest.update(zeros);
                     self.section = Section::Padding { left: left - zeros.len() as u64 };
                 }
                 Section::Checksum => {
-                    self.partial.extend_from_slice(take(&mut chunk, CHECKSUM_SIZE));
+                    self.partial.extend_from_slice(take_prefix(&mut chunk, CHECKSUM_SIZE));
                     if self.partial.len() > CHECKSUM_SIZE || !chunk.is_empty() {
-                        return Err(BackupError::Checksum);
+                        return Err(ReadOrRestoreError::Checksum);
                     }
                 }
             }
         }
     }
 
-    fn parse_header(&mut self) -> Result<(), BackupError> {
+    fn parse_header(&mut self) -> Result<(), ReadOrRestoreError> {
         let size = self.partial[MAGIC.len()..].first_chunk().copied().map(u64::from_le_bytes);
         let size = size.filter(|size| *size < u64::MAX / 2).unwrap_or(0);
         if self.partial != header(size) {
@@ -230,23 +231,23 @@ impl BackupReader {
     ///
     /// # Errors
     /// Fails if the file is incomplete, damaged or not a backup.
-    pub fn finish(self) -> Result<BackupSummary, BackupError> {
+    pub fn finish(self) -> Result<BackupSummary, ReadOrRestoreError> {
         self.into_keyspace().map(|(_, summary)| summary)
     }
 
-    fn into_keyspace(self) -> Result<(Keyspace, BackupSummary), BackupError> {
+    fn into_keyspace(self) -> Result<(Keyspace, BackupSummary), ReadOrRestoreError> {
         if matches!(self.section, Section::Header) {
             return Err(diagnose_header(&self.partial));
         }
         if self.digest.finish().as_ref() != self.partial {
-            return Err(BackupError::Checksum);
+            return Err(ReadOrRestoreError::Checksum);
         }
         let keyspace = self.restore.finish()?;
         let summary = BackupSummary::of(&keyspace, self.bytes);
         Ok((keyspace, summary))
     }
 
-    fn read(mut source: impl Read) -> Result<(Keyspace, BackupSummary), BackupError> {
+    fn read(mut source: impl Read) -> Result<(Keyspace, BackupSummary), ReadOrRestoreError> {
         let mut reader = Self::default();
         let mut chunk = vec![0; 64 << 10];
         loop {
@@ -259,7 +260,7 @@ impl BackupReader {
 }
 
 /// Explains why a file that starts with these bytes has no valid header.
-fn diagnose_header(start: &[u8]) -> BackupError {
+fn diagnose_header(start: &[u8]) -> ReadOrRestoreError {
     let is_truncated = start.len() < HEADER_SIZE as usize
         && (start.starts_with(MAGIC) || MAGIC.starts_with(start));
     let reason = match start {
@@ -267,14 +268,14 @@ fn diagnose_header(start: &[u8]) -> BackupError {
         [0x1f, 0x8b, ..] => "the file is compressed with gzip; decompress it first",
         [0x28, 0xb5, 0x2f, 0xfd, ..] => "the file is compressed with zstd; decompress it first",
         [0xfd, b'7', b'z', b'X', b'Z', ..] => "the file is compressed with xz; decompress it first",
-        _ if is_truncated => return BackupError::Checksum,
-        _ => return BackupError::UnknownFormat,
+        _ if is_truncated => return ReadOrRestoreError::Checksum,
+        _ => return ReadOrRestoreError::UnknownFormat,
     };
     io::Error::new(io::ErrorKind::InvalidData, reason).into()
 }
 
 /// Takes up to `count` bytes off the front of `chunk`.
-fn take<'a>(chunk: &mut &'a [u8], count: usize) -> &'a [u8] {
+fn take_prefix<'a>(chunk: &mut &'a [u8], count: usize) -> &'a [u8] {
     let (taken, rest) = chunk.split_at(count.min(chunk.len()));
     *chunk = rest;
     taken
@@ -284,7 +285,7 @@ fn take<'a>(chunk: &mut &'a [u8], count: usize) -> &'a [u8] {
 ///
 /// # Errors
 /// Fails if the file is unreadable, damaged or not a backup.
-pub fn inspect(source: impl Read) -> Result<BackupSummary, BackupError> {
+pub fn inspect(source: impl Read) -> Result<BackupSummary, ReadOrRestoreError> {
     BackupReader::read(source).map(|(_, summary)| summary)
 }
 
@@ -300,31 +301,33 @@ pub fn restore(
     settings: &Settings,
     source: impl Read,
     revision_bump: u32,
-) -> Result<BackupSummary, BackupError> {
+) -> Result<BackupSummary, ReadOrRestoreError> {
     if !settings.join.is_empty() {
-        return Err(BackupError::JoinNotAllowed);
+        return Err(ReadOrRestoreError::JoinNotAllowed);
     }
-    settings.check()?;
+    settings.validate()?;
     let (mut keyspace, summary) = BackupReader::read(source)?;
-    keyspace.reset_for_new_cluster(revision_bump).map_err(|_| BackupError::RevisionOverflow)?;
+    keyspace
+        .reset_for_new_cluster(revision_bump)
+        .map_err(|_| ReadOrRestoreError::RevisionOverflow)?;
     // The folder is reused, because it may be a mount point. Its lock keeps nodes from starting
     // during the restore.
-    let data = RealDisk::open(&settings.data).map_err(BackupError::Open)?;
-    let write_failed = |error: DiskError| BackupError::Write(error.to_string());
+    let data = RealDisk::open(&settings.data).map_err(ReadOrRestoreError::Open)?;
+    let write_failed = |error: DiskError| ReadOrRestoreError::Write(error.to_string());
     // Write to a subfolder first: a node started on a partial restore would start with no data.
     let staging = settings.data.join("restoring");
     let was_interrupted =
-        staging.exists() && Store::identity(&data).map_err(BackupError::Open)?.is_none();
+        staging.exists() && Store::identity(&data).map_err(ReadOrRestoreError::Open)?.is_none();
     for name in data.list().map_err(write_failed)? {
         if !was_interrupted || !Store::is_store_file(&name) {
-            return Err(BackupError::InUse);
+            return Err(ReadOrRestoreError::InUse);
         }
         data.remove(&name).map_err(write_failed)?;
     }
     if staging.exists() {
         fs::remove_dir_all(&staging)?;
     }
-    let disk = RealDisk::open(&staging).map_err(BackupError::Open)?;
+    let disk = RealDisk::open(&staging).map_err(ReadOrRestoreError::Open)?;
     write_data_folder(disk.clone(), settings, &keyspace)?;
     Store::relocate(&disk, &data).map_err(write_failed)?;
     fs::remove_dir_all(&staging)?;
@@ -340,15 +343,15 @@ fn write_data_folder(
     disk: RealDisk,
     settings: &Settings,
     keyspace: &Keyspace,
-) -> Result<(), BackupError> {
-    let write_failed = |error: SnapshotError| BackupError::Write(error.to_string());
-    let log_failed = |error: WalWriteError| BackupError::Write(error.to_string());
+) -> Result<(), ReadOrRestoreError> {
+    let write_failed = |error: SnapshotError| ReadOrRestoreError::Write(error.to_string());
+    let log_failed = |error: WalWriteError| ReadOrRestoreError::Write(error.to_string());
     let backup = keyspace.hash();
     Store::save_restored_from(&disk, backup)
-        .map_err(|error| BackupError::Write(error.to_string()))?;
+        .map_err(|error| ReadOrRestoreError::Write(error.to_string()))?;
     let identity = store_identity(settings, settings.identity(Some(backup)));
     let opened = Store::open(disk, identity, Options::default(), random());
-    let mut opened = opened.map_err(BackupError::Open)?;
+    let mut opened = opened.map_err(ReadOrRestoreError::Open)?;
     let configuration = initial_configuration(settings);
     // All members start from the same synthetic entry of term 1, which had no leader.
     let ballot = Ballot { round: 1, node: configuration.members().next().map(|(node, _)| node) };
@@ -374,7 +377,8 @@ mod tests {
             keyspace.apply_command(Index(index), Command::Put(put)).expect("the put succeeds");
         }
         let mut file = Vec::new();
-        let size = write_to(keyspace.snapshot(), &mut file).expect("writing to memory succeeds");
+        let size =
+            write_backup(keyspace.snapshot(), &mut file).expect("writing to memory succeeds");
         assert_eq!(file.len() as u64, size);
         file
     }
@@ -408,7 +412,7 @@ mod tests {
         }
         let longer = [&file[..], &[0]].concat();
         assert!(inspect(&longer[..]).is_err());
-        assert!(matches!(inspect(&b"something else"[..]), Err(BackupError::UnknownFormat)));
+        assert!(matches!(inspect(&b"something else"[..]), Err(ReadOrRestoreError::UnknownFormat)));
     }
 
     #[test]

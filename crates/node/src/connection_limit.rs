@@ -102,7 +102,7 @@ impl Slot {
     }
 
     /// Records that the connection sent a request.
-    pub(crate) fn mark_request(&self) {
+    pub(crate) fn mark_request_received(&self) {
         self.state.has_sent_request.store(true, Ordering::Relaxed);
     }
 
@@ -142,7 +142,7 @@ mod tests {
         let limiter = limiter(3, Duration::from_secs(10));
         let [active, early, late] =
             std::array::from_fn(|_| limiter.acquire().expect("a free slot"));
-        active.mark_request();
+        active.mark_request_received();
         set_last_active(&active, 1);
         set_last_active(&early, 2);
         set_last_active(&late, 3);
@@ -151,8 +151,8 @@ mod tests {
         let fifth = limiter.acquire().expect("an idle connection is evicted");
         assert!(is_evicted(&late).await);
         assert!(!is_evicted(&active).await);
-        fourth.mark_request();
-        fifth.mark_request();
+        fourth.mark_request_received();
+        fifth.mark_request_received();
         let _sixth = limiter.acquire().expect("an idle connection is evicted");
         assert!(is_evicted(&active).await, "it has been idle longest");
     }
@@ -161,7 +161,7 @@ mod tests {
     async fn a_new_connection_does_not_block_other_evictions() {
         let limiter = limiter(2, Duration::from_secs(10));
         let [silent, other] = std::array::from_fn(|_| limiter.acquire().expect("a free slot"));
-        [&silent, &other].iter().for_each(|slot| slot.mark_request());
+        [&silent, &other].iter().for_each(|slot| slot.mark_request_received());
         set_last_active(&silent, 1);
         set_last_active(&other, 2);
         let _young = limiter.acquire().expect("an idle connection is evicted");

@@ -7,7 +7,7 @@ use althing_core::{Index, NodeId};
 
 /// A peer message of the corruption check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HashMessage {
+pub(crate) enum StateHashMessage {
     /// Requests the state hash immediately after the entry at `index`. The leader sends this before
     /// it replicates that entry.
     Request { index: Index },
@@ -81,7 +81,7 @@ impl CorruptionCheck {
     }
 }
 
-impl HashMessage {
+impl StateHashMessage {
     pub(crate) fn encode(self, writer: &mut Writer<'_>) {
         match self {
             Self::Request { index } => {
@@ -171,11 +171,11 @@ mod tests {
 
     #[test]
     fn messages_round_trip() {
-        let response = HashMessage::Response { index: Index(3), hash: u64::MAX };
-        for message in [HashMessage::Request { index: Index(3) }, response] {
+        let response = StateHashMessage::Response { index: Index(3), hash: u64::MAX };
+        for message in [StateHashMessage::Request { index: Index(3) }, response] {
             let mut bytes = Vec::new();
             message.encode(&mut Writer(&mut bytes));
-            assert_eq!(HashMessage::decode(&mut Reader::new(&bytes)), Ok(message));
+            assert_eq!(StateHashMessage::decode(&mut Reader::new(&bytes)), Ok(message));
         }
     }
 }

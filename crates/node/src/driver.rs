@@ -18,23 +18,23 @@ use althing_consensus::{MembershipStatus, Output, Replica};
 use althing_core::{Index, LogId, NodeId, Outbox, Time};
 use tokio::time::sleep_until;
 
-use self::corruption_check::PendingHash;
+use self::corruption_check::PendingHashRequest;
 pub(crate) use self::event::{Event, Inboxes, PanicGuard, StopReason};
 use self::long_command::LongCommand;
-use self::snapshots::SinceSnapshot;
+use self::snapshots::AppliedSinceSnapshot;
 pub(crate) use self::snapshots::SnapshotPolicy;
 use crate::clock::Clock;
 use crate::corruption_check::CorruptionCheck;
 use crate::forwarded::ForwardedRequests;
 use crate::handle::{Request, Shared};
 use crate::leases::Leases;
-use crate::log_thread::Write;
-use crate::members::{FORWARDED_CHANGES_MAX, MemberResponse};
-use crate::peers::{Inbound, PeerEvent, PeerMessage, Peers};
+use crate::log_thread::LogWrite;
+use crate::members::{FORWARDED_CHANGES_MAX, MemberChangeResponse};
+use crate::peers::{InboundEvent, PeerEvent, PeerMessage, Peers};
 use crate::probes::{LogPosition, Probe, Probes};
 use crate::proposals::Proposals;
 use crate::reads::Reads;
-use crate::snapshots::Job;
+use crate::snapshots::SnapshotJob;
 
 /// Runs a consensus replica: feeds it inputs, executes its outputs and applies committed entries.
 ///
@@ -46,14 +46,14 @@ pub(crate) struct Driver<R: Replica> {
     shared: Arc<Shared>,
     outbox: Outbox<R::Message>,
     outputs: Vec<Output<R::Message>>,
-    log: Sender<Write>,
-    snapshots: Sender<Job>,
+    log: Sender<LogWrite>,
+    snapshots: Sender<SnapshotJob>,
     peers: Peers,
     proposals: Proposals,
     reads: Reads,
     leases: Leases,
     /// Membership changes that were forwarded to the leader and await a response.
-    member_requests: ForwardedRequests<MemberResponse>,
+    member_requests: ForwardedRequests<MemberChangeResponse>,
     probes: Probes,
     /// The current round of the corruption check, if this node started one as leader.
     corruption_check: Option<CorruptionCheck>,
@@ -62,7 +62,7 @@ pub(crate) struct Driver<R: Replica> {
     corruption_check_interval: Duration,
     /// Number of consecutive times that the corruption check was postponed.
     check_postponements: u32,
-    pending_hash: Option<PendingHash>,
+    pending_hash: Option<PendingHashRequest>,
     /// Whether the snapshot thread is computing a state hash.
     is_hashing: bool,
     /// Clients that wait for a leadership transfer.
@@ -81,7 +81,7 @@ pub(crate) struct Driver<R: Replica> {
     /// The last entry that had to wait for a long command.
     delayed_through: Index,
     snapshot_policy: SnapshotPolicy,
-    since_snapshot: SinceSnapshot,
+    since_snapshot: AppliedSinceSnapshot,
     /// The snapshot that is being installed. No entries are applied meanwhile.
     installing: Option<LogId>,
     /// The earliest time for another leadership transfer during a snapshot installation.
@@ -93,7 +93,7 @@ pub(crate) struct Driver<R: Replica> {
     /// Until this time, a peer is assumed to be downloading a snapshot, so new snapshots are
     /// deferred.
     snapshot_download_until: Time,
-    expire_at: Time,
+    periodic_tasks_at: Time,
     sweep_at: Time,
 }
 
@@ -102,8 +102,8 @@ pub(crate) struct DriverConfig<R> {
     pub(crate) replica: R,
     pub(crate) clock: Clock,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) log: Sender<Write>,
-    pub(crate) snapshots: Sender<Job>,
+    pub(crate) log: Sender<LogWrite>,
+    pub(crate) snapshots: Sender<SnapshotJob>,
     pub(crate) peers: Peers,
     /// The last entry applied to the keyspace.
     pub(crate) applied: LogId,
@@ -122,9 +122,9 @@ pub(crate) struct DriverConfig<R> {
 /// How long after a chunk request a peer still counts as downloading the snapshot.
 const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often pending requests are checked for timeouts.
-const EXPIRE_INTERVAL: Duration = Duration::from_millis(100);
+const PERIODIC_TASK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of inputs per channel to process before outputs are sent.
-const INPUTS_MAX: usize = 4096;
+const INPUTS_PER_DRAIN_MAX: usize = 4096;
 /// Number of compacted changes freed per sweep. Each takes about a microsecond.
 const SWEEP_CHANGES_MAX: usize = 2_000;
 /// A wake-up that is later than this counts as a stall.
@@ -136,7 +136,7 @@ const SWEEP_PAUSE_FACTOR: u32 = 4;
 
 impl<R: Replica> Driver<R> {
     pub(crate) fn new(config: DriverConfig<R>) -> Self {
-        let expire_at = config.clock.now() + EXPIRE_INTERVAL;
+        let periodic_tasks_at = config.clock.now() + PERIODIC_TASK_INTERVAL;
         config.shared.published.publish_applied_ballot(config.applied.ballot);
         Self {
             replica: config.replica,
@@ -171,14 +171,14 @@ impl<R: Replica> Driver<R> {
             long_command: None,
             delayed_through: Index::ZERO,
             snapshot_policy: config.snapshot_policy,
-            since_snapshot: SinceSnapshot::default(),
+            since_snapshot: AppliedSinceSnapshot::default(),
             installing: None,
             next_transfer_at: Time::ZERO,
-            wake_at: expire_at,
+            wake_at: periodic_tasks_at,
             last_stall_at: Time::ZERO,
             snapshot_download_until: Time::ZERO,
-            expire_at,
-            sweep_at: expire_at,
+            periodic_tasks_at,
+            sweep_at: periodic_tasks_at,
         }
     }
 
@@ -197,7 +197,7 @@ impl<R: Replica> Driver<R> {
             // An early wake-up is harmless, and cheaper than resetting the timer on every
             // heartbeat.
             let wake_at = self.replica.wake_at().min(self.leases_wake_at());
-            let wake_at = wake_at.min(self.expire_at).min(self.sweep_at);
+            let wake_at = wake_at.min(self.periodic_tasks_at).min(self.sweep_at);
             self.wake_at = wake_at;
             let wake_at = self.clock.instant(wake_at).into();
             if timer.is_elapsed() || wake_at < timer.deadline() {
@@ -229,26 +229,26 @@ impl<R: Replica> Driver<R> {
 
     /// Processes the inputs that are already queued, without waiting.
     fn drain_inboxes(&mut self, inboxes: &mut Inboxes<R::Message>) -> Result<(), StopReason> {
-        for _ in 0..INPUTS_MAX {
+        for _ in 0..INPUTS_PER_DRAIN_MAX {
             let Ok(event) = inboxes.events.try_recv() else { break };
             self.on_event(event)?;
         }
-        for _ in 0..INPUTS_MAX {
+        for _ in 0..INPUTS_PER_DRAIN_MAX {
             let Ok(inbound) = inboxes.received.try_recv() else { break };
             self.on_peer_event(inbound);
         }
-        for _ in 0..INPUTS_MAX {
+        for _ in 0..INPUTS_PER_DRAIN_MAX {
             let Ok(request) = inboxes.requests.try_recv() else { break };
             self.on_request(request);
         }
         Ok(())
     }
 
-    fn on_peer_event(&mut self, Inbound { from, event }: Inbound<R::Message>) {
+    fn on_peer_event(&mut self, InboundEvent { from, event }: InboundEvent<R::Message>) {
         // Read the clock after receiving, as in `step`: the message may be a follower's read
         // request.
         let now = self.clock.now();
-        self.peers.on_message(from);
+        self.peers.redial_if_stopped(from);
         match event {
             PeerEvent::Message(PeerMessage::Consensus(message)) => {
                 self.replica.receive(now, from, message)
@@ -273,7 +273,7 @@ impl<R: Replica> Driver<R> {
                 }
             }
             PeerEvent::Connected { addresses, has_newer_addresses } => {
-                self.peers.on_handshake(from, addresses, has_newer_addresses);
+                self.peers.merge_addresses_and_dial(from, addresses, has_newer_addresses);
             }
         }
     }
@@ -288,7 +288,7 @@ impl<R: Replica> Driver<R> {
                 // A leader whose lease timers have not started yet behaves as if there were no
                 // leader.
                 let leader = self.leader.filter(|leader| *leader != self.shared.node);
-                let forward = self.leases.begin_request(now, request, leader, respond);
+                let forward = self.leases.serve_or_forward(now, request, leader, respond);
                 if let Some((leader, message)) = forward {
                     self.peers.push_lease(leader, &message);
                 }
@@ -326,7 +326,7 @@ impl<R: Replica> Driver<R> {
             }
             Event::Restored { id, outcome } => self.install_snapshot(id, *outcome?),
             Event::Hashed { index, to, hash } => self.on_hash_computed(index, to, hash),
-            Event::ReportedRemoved { by } => self.on_removed(now, Some(by)),
+            Event::ReportedRemoved { by } => self.schedule_stop_after_removal(now, Some(by)),
             Event::ReportedRollback { held, last } => {
                 return Err(StopReason::LogRolledBack { held, last });
             }
@@ -345,11 +345,11 @@ impl<R: Replica> Driver<R> {
         if now > self.wake_at + STALL_THRESHOLD {
             self.postpone_lease_expiry(now);
         }
-        if now >= self.expire_at {
-            self.expire(now);
+        if now >= self.periodic_tasks_at {
+            self.run_periodic_tasks(now);
         }
         if now >= self.sweep_at {
-            self.sweep(now);
+            self.sweep_compacted_history(now);
         }
         if now >= self.replica.wake_at() {
             self.replica.tick(now);
@@ -357,7 +357,7 @@ impl<R: Replica> Driver<R> {
         loop {
             // Apply first, because a new leader's no-op entry can show that proposals must be
             // resubmitted.
-            self.apply(now);
+            self.apply_committed_batch(now);
             let replica = &mut self.replica;
             self.proposals.submit_parked(|id, envelope| replica.propose(now, id, envelope));
             self.propose_lease_commands(now);
@@ -369,16 +369,16 @@ impl<R: Replica> Driver<R> {
             }
         }
         while let Some((to, message)) = self.outbox.pop() {
-            self.peers.push(to, &message);
+            self.peers.push_consensus(to, &message);
         }
         self.peers.flush();
-        self.save_snapshot(now)?;
+        self.save_snapshot_if_due(now)?;
         self.shared.metrics.proposals_pending.set(self.proposals.len() as i64);
         let status = self.replica.status();
         self.shared.published.publish(&status, self.applied.index);
         self.peers.record_positions(&status);
         if status.membership == MembershipStatus::Removed {
-            self.on_removed(now, None);
+            self.schedule_stop_after_removal(now, None);
         }
         Ok(())
     }
@@ -398,17 +398,17 @@ impl<R: Replica> Driver<R> {
         self.replica.drain(now, &mut outputs);
         let count = outputs.len();
         for output in outputs.drain(..) {
-            self.execute(output)?;
+            self.execute_output(output)?;
         }
         self.outputs = outputs;
         Ok(count)
     }
 
-    fn execute(&mut self, output: Output<R::Message>) -> Result<(), String> {
+    fn execute_output(&mut self, output: Output<R::Message>) -> Result<(), String> {
         match output {
             Output::Persist { op, records } => self
                 .log
-                .send(Write { op, records })
+                .send(LogWrite { op, records })
                 .map_err(|_| "the log thread has stopped".to_owned())?,
             Output::Send(message) => self.outbox.push(message),
             Output::Commit { to } => self.commit = to,
@@ -420,14 +420,19 @@ impl<R: Replica> Driver<R> {
             Output::ReadRefused { id, .. } => self.reads.on_rejected(id),
             Output::LoadChunk { to, snapshot, offset, header_only } => {
                 self.snapshot_download_until = self.clock.now() + DOWNLOAD_IDLE_TIMEOUT;
-                self.snapshot_job(Job::Load { to, id: snapshot, offset, header_only })?;
+                self.send_snapshot_job(SnapshotJob::Load {
+                    to,
+                    id: snapshot,
+                    offset,
+                    header_only,
+                })?;
             }
-            Output::StoreChunk(chunk) => self.snapshot_job(Job::Store(chunk))?,
+            Output::StoreChunk(chunk) => self.send_snapshot_job(SnapshotJob::Store(chunk))?,
             Output::Install { snapshot } => {
                 self.proposals.mark_in_doubt();
                 self.long_command = None;
                 self.installing = Some(snapshot);
-                self.snapshot_job(Job::Restore { id: snapshot })?;
+                self.send_snapshot_job(SnapshotJob::Restore { id: snapshot })?;
             }
             Output::Transfer { to, outcome } => self.on_transfer_finished(to, outcome),
             Output::Configured { configuration, .. } => self.on_configuration(configuration),
@@ -436,9 +441,9 @@ impl<R: Replica> Driver<R> {
                     self.shared.metrics.leader_changes_seen.increment();
                 }
                 self.leader = leader;
-                self.reads.leader_changed();
+                self.reads.requeue_attempts();
                 if leader != Some(self.shared.node) {
-                    self.leases.stop();
+                    self.leases.on_leader_change();
                 }
                 match leader {
                     Some(leader) if leader == self.shared.node => {
@@ -457,7 +462,7 @@ impl<R: Replica> Driver<R> {
 
     /// Sends each peer a probe, if one is due, to measure the round-trip time and report the local
     /// log position.
-    fn send_probes(&mut self, now: Time) {
+    fn send_probes_if_due(&mut self, now: Time) {
         if !self.probes.is_due(now) {
             return;
         }
@@ -471,27 +476,28 @@ impl<R: Replica> Driver<R> {
         self.peers.flush();
     }
 
-    fn expire(&mut self, now: Time) {
-        self.expire_at = now + EXPIRE_INTERVAL;
+    fn run_periodic_tasks(&mut self, now: Time) {
+        self.periodic_tasks_at = now + PERIODIC_TASK_INTERVAL;
         let unknown = self.proposals.expire(now - self.timeout_extension());
-        self.reads.expire(now, self.timeout_extension());
-        self.leases.expire(now);
+        self.reads.expire_and_retry(now, self.timeout_extension());
+        self.leases.expire_forwarded(now);
         self.member_requests.expire(now);
-        self.promote_learners(now);
+        self.auto_promote_learner(now);
         self.transfer_if_installing(now);
-        self.send_probes(now);
-        self.start_corruption_check(now);
+        self.send_probes_if_due(now);
+        self.start_corruption_check_if_due(now);
         self.shared.metrics.proposals_failed.add(unknown);
     }
 
     /// Frees a bounded amount of compacted history.
-    fn sweep(&mut self, now: Time) {
+    fn sweep_compacted_history(&mut self, now: Time) {
         // The result of a long command would replace the swept keyspace.
         let has_more =
             self.long_command.is_none() && self.shared.keyspace_mut().sweep(SWEEP_CHANGES_MAX);
-        self.shared.space_alarm.update(self.shared.keyspace().size_bytes());
+        self.shared.space_alarm.clear_if_space_freed(self.shared.keyspace().size_bytes());
         let end = self.clock.now();
-        let pause = if has_more { end.since(now) * SWEEP_PAUSE_FACTOR } else { EXPIRE_INTERVAL };
-        self.sweep_at = end + pause.min(EXPIRE_INTERVAL);
+        let pause =
+            if has_more { end.since(now) * SWEEP_PAUSE_FACTOR } else { PERIODIC_TASK_INTERVAL };
+        self.sweep_at = end + pause.min(PERIODIC_TASK_INTERVAL);
     }
 }

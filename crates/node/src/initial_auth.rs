@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// this, and the password of the first one wins.
 pub(crate) async fn enable_auth(password: Zeroizing<String>, handle: Handle) {
     // A linearizable read brings the local auth state up to date.
-    while handle.linearizable().await.is_err() {
+    while handle.linearizable_barrier().await.is_err() {
         sleep(POLL_INTERVAL).await;
     }
     // The witness stores no users and serves no clients.

@@ -75,7 +75,7 @@ impl Leases {
 
     /// Handles a request from a local client. Responds directly, or returns the message to forward
     /// to the leader.
-    pub(crate) fn begin_request(
+    pub(crate) fn serve_or_forward(
         &mut self,
         now: Time,
         request: LeaseRequest,
@@ -120,14 +120,14 @@ impl Leases {
     }
 
     /// Starts the timers once this node leads under `ballot` and has applied all earlier entries.
-    pub(crate) fn start(&mut self, now: Time, ballot: Ballot, keyspace: &Keyspace) {
+    pub(crate) fn start_timers(&mut self, now: Time, ballot: Ballot, keyspace: &Keyspace) {
         self.ballot = ballot;
         self.timers.begin(now, keyspace.leases());
     }
 
     /// Stops the timers after a leader change. Fails all forwarded requests, so that their callers
     /// retry with the new leader.
-    pub(crate) fn stop(&mut self) {
+    pub(crate) fn on_leader_change(&mut self) {
         self.timers.end();
         self.forwarded.expire(Time::NEVER);
     }
@@ -138,7 +138,7 @@ impl Leases {
     }
 
     /// Updates the timers after a new leader's no-op entry was applied.
-    pub(crate) fn on_leader_entry(&mut self, now: Time, keyspace: &Keyspace) {
+    pub(crate) fn on_leader_noop_applied(&mut self, now: Time, keyspace: &Keyspace) {
         self.timers.on_new_leadership(now, keyspace.leases());
     }
 
@@ -178,7 +178,7 @@ impl Leases {
     }
 
     /// Fails the forwarded requests that have timed out.
-    pub(crate) fn expire(&mut self, now: Time) {
+    pub(crate) fn expire_forwarded(&mut self, now: Time) {
         self.forwarded.expire(now);
     }
 }
@@ -241,7 +241,7 @@ mod tests {
 
     fn leading() -> Leases {
         let mut leases = Leases::new(TIMEOUT, 0);
-        leases.start(Time::ZERO, Ballot::new(3, node(1)), &Keyspace::new());
+        leases.start_timers(Time::ZERO, Ballot::new(3, node(1)), &Keyspace::new());
         leases.on_applied(Time::ZERO, &Reply::LeaseGrant { id: 7, ttl: 10, revision: 1 });
         leases
     }
@@ -254,7 +254,7 @@ mod tests {
     fn a_follower_forwards_a_request_to_the_leader() {
         let (mut leader, mut follower) = (leading(), Leases::new(TIMEOUT, 40));
         let (respond, mut outcome) = oneshot::channel();
-        let sent = follower.begin_request(Time::ZERO, renewal(7), Some(node(1)), respond);
+        let sent = follower.serve_or_forward(Time::ZERO, renewal(7), Some(node(1)), respond);
         let (to, request) = sent.expect("there is a leader");
         assert_eq!(to, node(1));
         let response = leader.receive(Time::ZERO, request).expect("it is the leader");
@@ -277,7 +277,7 @@ mod tests {
         let request = LeaseMessage::Request { number: 1, request: renewal(7) };
         assert_eq!(follower.receive(Time::ZERO, request), None);
         let mut deposed = leading();
-        deposed.stop();
+        deposed.on_leader_change();
         assert_eq!(deposed.receive(Time::ZERO, request), None);
         assert_eq!(deposed.wake_at(), Time::NEVER);
     }
@@ -286,15 +286,19 @@ mod tests {
     fn every_forwarded_request_completes_or_fails() {
         let mut follower = Leases::new(TIMEOUT, 0);
         let (respond, mut outcome) = oneshot::channel();
-        assert_eq!(follower.begin_request(Time::ZERO, renewal(7), None, respond), None);
+        assert_eq!(follower.serve_or_forward(Time::ZERO, renewal(7), None, respond), None);
         assert_eq!(outcome.try_recv(), Ok(Err(RequestError::NoLeader)));
         let (respond, mut outcome) = oneshot::channel();
-        assert!(follower.begin_request(Time::ZERO, renewal(7), Some(node(1)), respond).is_some());
-        follower.expire(Time::ZERO + TIMEOUT);
+        assert!(
+            follower.serve_or_forward(Time::ZERO, renewal(7), Some(node(1)), respond).is_some()
+        );
+        follower.expire_forwarded(Time::ZERO + TIMEOUT);
         assert_eq!(outcome.try_recv(), Ok(Err(RequestError::TimedOut)));
         let (respond, mut outcome) = oneshot::channel();
-        assert!(follower.begin_request(Time::ZERO, renewal(7), Some(node(1)), respond).is_some());
-        follower.stop();
+        assert!(
+            follower.serve_or_forward(Time::ZERO, renewal(7), Some(node(1)), respond).is_some()
+        );
+        follower.on_leader_change();
         assert_eq!(outcome.try_recv(), Ok(Err(RequestError::TimedOut)), "the leader has changed");
     }
 

@@ -54,7 +54,7 @@ pub mod client;
 pub use althing_storage::OpenError;
 pub use consensus::Consensus;
 pub use handle::{Applied, Handle, MemberStatus, NodeState, RequestError, Status};
-pub use members::{ChangeError, MemberError, NewMember};
+pub use members::{ChangeOrTransferError, MemberChangeRejection, NewMember};
 pub use metrics::Metrics;
 pub use node::{Listeners, Node, NodeError};
 pub use offline_backup::{OfflineBackupError, backup_offline};

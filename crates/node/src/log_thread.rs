@@ -14,7 +14,7 @@ use crate::handle::Shared;
 
 /// A batch of log records that the replica needs persisted.
 #[derive(Debug)]
-pub(crate) struct Write {
+pub(crate) struct LogWrite {
     pub(crate) op: Op,
     pub(crate) records: Vec<Record>,
 }
@@ -25,7 +25,7 @@ pub(crate) fn start(
     wal: Wal<RealDisk>,
     shared: Arc<Shared>,
     events: mpsc::UnboundedSender<Event>,
-) -> std::io::Result<(Sender<Write>, thread::JoinHandle<()>)> {
+) -> std::io::Result<(Sender<LogWrite>, thread::JoinHandle<()>)> {
     let (writes, incoming) = channel();
     let thread = thread::Builder::new().name("althing-log".to_owned()).spawn(move || {
         let _panic_guard = PanicGuard { thread: "log", events: events.clone() };
@@ -61,10 +61,10 @@ impl LogWriter {
     /// them together.
     fn run(
         &mut self,
-        incoming: &Receiver<Write>,
+        incoming: &Receiver<LogWrite>,
         events: &mpsc::UnboundedSender<Event>,
     ) -> Result<(), WalWriteError> {
-        while let Ok(Write { mut op, mut records }) = incoming.recv() {
+        while let Ok(LogWrite { mut op, mut records }) = incoming.recv() {
             let mut bytes = estimated_size(&records);
             while bytes < FRAME_SIZE_MAX / 2 {
                 match incoming.try_recv() {
@@ -82,14 +82,14 @@ impl LogWriter {
             if events.send(Event::Persisted(op)).is_err() {
                 return Ok(());
             }
-            self.after_commit(&records)?;
+            self.purge_and_preallocate(&records)?;
         }
         Ok(())
     }
 
     /// Purges old segments and manages preallocation. This runs after a commit is reported, to keep
     /// its latency low.
-    fn after_commit(&mut self, records: &[Record]) -> Result<(), WalWriteError> {
+    fn purge_and_preallocate(&mut self, records: &[Record]) -> Result<(), WalWriteError> {
         let begins = records.iter().filter_map(|record| match record {
             Record::Begin(id) => Some(*id),
             Record::Promise(_) | Record::Append(_) | Record::Accept(_) => None,

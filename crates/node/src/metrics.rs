@@ -28,7 +28,7 @@ pub struct Metrics {
     /// Time to apply one batch of committed entries.
     pub apply: Histogram,
     /// Round-trip time to each peer.
-    pub round_trips: RoundTrips,
+    pub round_trips: RoundTripHistograms,
     /// Number of open client connections.
     pub client_connections: Gauge,
     /// Number of client connections rejected or evicted at the connection limit.
@@ -145,9 +145,9 @@ impl Histogram {
 
 /// A histogram of round-trip times for each peer.
 #[derive(Debug, Default)]
-pub struct RoundTrips(Mutex<BTreeMap<NodeId, Histogram>>);
+pub struct RoundTripHistograms(Mutex<BTreeMap<NodeId, Histogram>>);
 
-impl RoundTrips {
+impl RoundTripHistograms {
     /// Records one round trip to `peer`.
     pub fn observe(&self, peer: NodeId, duration: Duration) {
         self.lock().entry(peer).or_default().observe(duration);

@@ -27,10 +27,10 @@ use crate::driver::{Driver, DriverConfig, Event, Inboxes, SnapshotPolicy, StopRe
 use crate::handle::{Handle, Request, Shared};
 use crate::peer_positions::PeerPositionTracker;
 use crate::peers::{
-    Bootstrap, BootstrapError, BootstrapRequest, Inbound, JoinError, Joiner, NodeIdentity,
-    OtherProtocol, PeerContext, Peers,
+    BootstrapCheck, BootstrapError, BootstrapRequest, InboundEvent, JoinError, Joiner,
+    NodeIdentity, OtherProtocol, PeerContext, Peers,
 };
-use crate::recovery::{Recovery, StaleLeasePromise, initial_configuration, recover_identity};
+use crate::recovery::{RecoveredNode, StaleLeasePromise, initial_configuration, recover_identity};
 use crate::settings::{Settings, SettingsError};
 use crate::tls::{Tls, TlsError};
 use crate::{log_thread, snapshots};
@@ -139,7 +139,7 @@ impl Node {
     /// Fails if the settings or the data folder are unusable, the cluster rejects the node, or a
     /// thread or socket cannot be set up.
     pub fn start(settings: Settings, listeners: Listeners) -> Result<Self, NodeError> {
-        settings.check()?;
+        settings.validate()?;
         let client_address = listeners.client.local_addr()?;
         listeners.client.set_nonblocking(true)?;
         SockRef::from(&listeners.client).listen(LISTEN_BACKLOG)?;
@@ -150,11 +150,11 @@ impl Node {
             Some(identity) => identity,
             None if settings.join.is_empty() => {
                 let listener = listeners.peer.try_clone()?;
-                block_on_thread(bootstrap(&settings, &tls, listener))??
+                block_on_thread(run_bootstrap_check(&settings, &tls, listener))??
             }
-            None => block_on_thread(join(&settings, &tls))??,
+            None => block_on_thread(request_identity_from_cluster(&settings, &tls))??,
         };
-        let recovered = Recovery::recover(&settings, disk, identity)?;
+        let recovered = RecoveredNode::recover(&settings, disk, identity)?;
         let runtime = runtime()?;
 
         let (stop, stopped) = watch::channel(false);
@@ -163,7 +163,7 @@ impl Node {
         let (requests, request_receiver) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let handle = Handle::new(Arc::clone(&shared), requests);
         let (end, ended) = oneshot::channel();
-        let run = NodeThread {
+        let run = ConsensusThread {
             settings,
             listeners,
             tls,
@@ -232,7 +232,7 @@ fn block_on_thread<T: Send>(future: impl Future<Output = T> + Send) -> io::Resul
 }
 
 /// Checks with the other initial members that this node may bootstrap the cluster.
-async fn bootstrap(
+async fn run_bootstrap_check(
     settings: &Settings,
     tls: &Tls,
     listener: TcpListener,
@@ -241,7 +241,7 @@ async fn bootstrap(
     let NodeIdentity { cluster, node } = identity;
     let protocol = settings.consensus.protocol().to_owned();
     let others = settings.members.iter().filter(|member| member.name != settings.name);
-    let check = Bootstrap {
+    let check = BootstrapCheck {
         request: BootstrapRequest { cluster, node, protocol },
         others: others.map(|member| member.peer.clone()).collect(),
         tls: tls.peer.clone(),
@@ -256,7 +256,10 @@ async fn bootstrap(
 }
 
 /// Requests this node's cluster and member ID from a running cluster.
-async fn join(settings: &Settings, tls: &Tls) -> Result<NodeIdentity, NodeError> {
+async fn request_identity_from_cluster(
+    settings: &Settings,
+    tls: &Tls,
+) -> Result<NodeIdentity, NodeError> {
     let joining = Joiner {
         members: &settings.join,
         address: &settings.advertise_peer,
@@ -272,7 +275,7 @@ async fn join(settings: &Settings, tls: &Tls) -> Result<NodeIdentity, NodeError>
 }
 
 /// The state that moves to the consensus thread.
-struct NodeThread {
+struct ConsensusThread {
     settings: Settings,
     listeners: Listeners,
     tls: Tls,
@@ -286,7 +289,7 @@ struct NodeThread {
     stopped: watch::Receiver<bool>,
 }
 
-impl NodeThread {
+impl ConsensusThread {
     /// Runs the node with the configured protocol. All code below this point is generic over it.
     async fn run(self) -> Result<(), NodeError> {
         match self.settings.consensus {
@@ -300,12 +303,12 @@ impl NodeThread {
         let Self { stale_promise, peer_positions, request_receiver, stopped, .. } = self;
         let clock = Clock::start();
         let (report, events) = mpsc::unbounded_channel::<Event>();
-        let (deliver, received) = mpsc::channel::<Inbound<Message<P>>>(PEER_QUEUE_CAPACITY);
+        let (deliver, received) = mpsc::channel::<InboundEvent<Message<P>>>(PEER_QUEUE_CAPACITY);
         let (log, log_thread) = log_thread::start(opened.wal, Arc::clone(&shared), report.clone())?;
         let stopping = Arc::new(AtomicBool::new(false));
         let (newest, initial) = (opened.snapshot, initial_configuration(&settings));
         let applied = replica_state.begin;
-        let replica = replica::<P>(shared.node, &settings, replica_state, clock);
+        let replica = new_replica::<P>(shared.node, &settings, replica_state, clock);
         publish_recovered_state(&shared, &replica, applied.index);
         let context = PeerContext {
             identity: NodeIdentity { cluster: shared.cluster, node: shared.node },
@@ -355,7 +358,7 @@ impl NodeThread {
         drop((tasks, tls_reloaders));
         match &outcome {
             Ok(()) => serving.finished().await,
-            Err(end) => report_failure(end, &shared),
+            Err(end) => record_storage_failure(end, &shared),
         }
         drop(serving);
         // The driver and its senders are dropped, so both threads finish their work and exit.
@@ -394,7 +397,7 @@ async fn graceful_shutdown(
     }
 }
 
-fn report_failure(end: &StopReason, shared: &Shared) {
+fn record_storage_failure(end: &StopReason, shared: &Shared) {
     if let StopReason::StorageFailed(why) = end {
         // Keep the first failure.
         let _ = shared.storage_failed.set(why.clone());
@@ -417,7 +420,7 @@ fn publish_recovered_state<P: Protocol>(shared: &Shared, replica: &Machine<P>, a
     }
 }
 
-fn replica<P: Protocol>(
+fn new_replica<P: Protocol>(
     me: NodeId,
     settings: &Settings,
     replica_state: RecoveredState,

@@ -53,7 +53,7 @@ pub fn backup_offline(
     let identity = identity.ok_or(OfflineBackupError::NotADataFolder)?;
     let opened = Store::open(disk, identity, Options::default(), random());
     let keyspace = replay(opened.map_err(OfflineBackupError::Open)?)?;
-    let bytes = backup::write_to(keyspace.snapshot(), target)?;
+    let bytes = backup::write_backup(keyspace.snapshot(), target)?;
     Ok(BackupSummary::of(&keyspace, bytes))
 }
 

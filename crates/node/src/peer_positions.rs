@@ -14,11 +14,11 @@ use crate::handle::Handle;
 #[derive(Debug)]
 pub(crate) struct PeerPositionTracker {
     disk: RealDisk,
-    state: Mutex<State>,
+    state: Mutex<TrackerState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct TrackerState {
     peer_positions: PeerPositions,
     /// Whether there are changes that are not on disk yet.
     is_dirty: bool,
@@ -36,7 +36,7 @@ impl PeerPositionTracker {
             tracing::warn!("ignoring the stored log positions of the peers: {error}");
             PeerPositions::default()
         });
-        Self { disk, state: Mutex::new(State { peer_positions, is_dirty: false }) }
+        Self { disk, state: Mutex::new(TrackerState { peer_positions, is_dirty: false }) }
     }
 
     /// Records that `member` holds the log up to `held`.
@@ -74,7 +74,7 @@ impl PeerPositionTracker {
         Some(state.peer_positions.clone())
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, TrackerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

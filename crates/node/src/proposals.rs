@@ -122,7 +122,7 @@ impl Proposals {
 
     /// Parks the proposals that were lost with earlier leaders, after the no-op entry of `ballot`
     /// is applied.
-    pub(crate) fn on_leader_entry(&mut self, ballot: Ballot) {
+    pub(crate) fn on_leader_noop_applied(&mut self, ballot: Ballot) {
         let mut lost: Vec<(Time, ProposalId)> = Vec::new();
         for (id, waiting) in &mut self.waiting {
             let is_lost = waiting.submitted.is_some_and(|submitted| submitted < ballot);
@@ -208,9 +208,9 @@ mod tests {
         proposals.submit_parked(|_, _| Err(ProposeError::NoLeader));
         assert_eq!(submit(&mut proposals, 3), [1, 2]);
         assert_eq!(submit(&mut proposals, 3), [0; 0], "both are on their way");
-        proposals.on_leader_entry(ballot(3));
+        proposals.on_leader_noop_applied(ballot(3));
         assert_eq!(submit(&mut proposals, 3), [0; 0], "they belong to the same ballot");
-        proposals.on_leader_entry(ballot(4));
+        proposals.on_leader_noop_applied(ballot(4));
         assert_eq!(submit(&mut proposals, 4), [1, 2]);
     }
 
@@ -220,7 +220,7 @@ mod tests {
         let mut outcome = park(&mut proposals, 1);
         submit(&mut proposals, 3);
         proposals.mark_in_doubt();
-        proposals.on_leader_entry(ballot(4));
+        proposals.on_leader_noop_applied(ballot(4));
         assert_eq!(submit(&mut proposals, 4), [0; 0], "it may have been committed");
         assert_eq!(proposals.expire(Time::ZERO + TIMEOUT), 1);
         assert_eq!(outcome.try_recv(), Ok(Err(RequestError::TimedOut)));

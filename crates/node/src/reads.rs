@@ -21,7 +21,7 @@ pub(crate) struct Reads {
     last_id: u64,
     /// Reads that are not part of an attempt yet.
     queued: Vec<PendingRead>,
-    attempts: HashMap<ReadId, Attempt>,
+    attempts: HashMap<ReadId, ReadIndexAttempt>,
     /// Reads that wait for the keyspace to reach their read index.
     ready: BTreeMap<Index, Vec<PendingRead>>,
 }
@@ -33,7 +33,7 @@ struct PendingRead {
 }
 
 #[derive(Debug)]
-struct Attempt {
+struct ReadIndexAttempt {
     started_at: Time,
     waiting: Vec<PendingRead>,
 }
@@ -74,7 +74,7 @@ impl Reads {
         self.last_id = self.last_id.wrapping_add(1);
         let id = ReadId(self.last_id);
         let waiting = std::mem::take(&mut self.queued);
-        self.attempts.insert(id, Attempt { started_at: now, waiting });
+        self.attempts.insert(id, ReadIndexAttempt { started_at: now, waiting });
         Some(id)
     }
 
@@ -93,7 +93,7 @@ impl Reads {
     }
 
     /// Retries all open attempts after a leader change.
-    pub(crate) fn leader_changed(&mut self) {
+    pub(crate) fn requeue_attempts(&mut self) {
         for (_, attempt) in std::mem::take(&mut self.attempts) {
             self.queued.extend(attempt.waiting);
         }
@@ -113,8 +113,8 @@ impl Reads {
 
     /// Fails timed-out reads and retries unanswered attempts. Reads that only wait for the keyspace
     /// get `timeout_extension` more.
-    pub(crate) fn expire(&mut self, now: Time, timeout_extension: Duration) {
-        let late = |attempt: &Attempt| now.since(attempt.started_at) >= self.retry;
+    pub(crate) fn expire_and_retry(&mut self, now: Time, timeout_extension: Duration) {
+        let late = |attempt: &ReadIndexAttempt| now.since(attempt.started_at) >= self.retry;
         let mut unanswered: Vec<ReadId> =
             self.attempts.iter().filter(|(_, attempt)| late(attempt)).map(|(id, _)| *id).collect();
         unanswered.sort_unstable();
@@ -172,7 +172,7 @@ mod tests {
         let mut reads = Reads::new(TIMEOUT, RETRY, 7);
         let mut outcome = push(&mut reads);
         let old = reads.start_attempt(Time::ZERO, true).expect("a read waits");
-        reads.expire(Time::ZERO + RETRY, Duration::ZERO);
+        reads.expire_and_retry(Time::ZERO + RETRY, Duration::ZERO);
         let new = reads.start_attempt(Time::ZERO + RETRY, true).expect("the read is retried");
         assert_ne!(old, new);
         reads.on_response(old, Index(1));
@@ -187,7 +187,7 @@ mod tests {
     fn a_read_without_a_leader_times_out() {
         let mut reads = Reads::new(TIMEOUT, RETRY, 7);
         let mut outcome = push(&mut reads);
-        reads.expire(Time::ZERO + TIMEOUT, Duration::ZERO);
+        reads.expire_and_retry(Time::ZERO + TIMEOUT, Duration::ZERO);
         assert_eq!(outcome.try_recv(), Ok(Err(RequestError::NoLeader)));
     }
 }

@@ -14,7 +14,7 @@ use crate::settings::Settings;
 use crate::snapshots;
 
 /// The state recovered from the data folder.
-pub(crate) struct Recovery {
+pub(crate) struct RecoveredNode {
     pub(crate) opened: OpenedStore<RealDisk>,
     pub(crate) replica_state: RecoveredState,
     pub(crate) keyspace: Keyspace,
@@ -34,7 +34,7 @@ pub(crate) struct StaleLeasePromise {
 
 impl StaleLeasePromise {
     /// Waits until the earlier promise has expired, then stores the current, shorter one.
-    pub(crate) async fn expire(self) {
+    pub(crate) async fn shorten_after_expiry(self) {
         tokio::time::sleep(self.earlier).await;
         let Self { disk, current, .. } = self;
         let save = move || Store::save_lease_promise(&disk, current);
@@ -45,7 +45,7 @@ impl StaleLeasePromise {
     }
 }
 
-impl Recovery {
+impl RecoveredNode {
     pub(crate) fn recover(
         settings: &Settings,
         disk: RealDisk,
@@ -58,7 +58,7 @@ impl Recovery {
             random(),
         )
         .map_err(NodeError::Open)?;
-        let (no_vote_for, stale_promise) = lease_promise(settings, &disk)?;
+        let (no_vote_for, stale_promise) = load_and_extend_lease_promise(settings, &disk)?;
         if let Some(torn) = &opened.recovered.torn {
             tracing::warn!(
                 "truncated a torn, unacknowledged write at {}:{}",
@@ -92,7 +92,7 @@ impl Recovery {
 /// Returns how long an earlier run may have promised a leader not to vote for another node. A
 /// longer promise of this run is stored before it is made, because the next run may have different
 /// settings.
-fn lease_promise(
+fn load_and_extend_lease_promise(
     settings: &Settings,
     disk: &RealDisk,
 ) -> Result<(Duration, Option<StaleLeasePromise>), NodeError> {

@@ -44,7 +44,8 @@ impl Handle {
         loop {
             let sent_at = Instant::now();
             let last_error = match self.request_from_leader(request).await {
-                Ok(response) => match self.verify_response(request, response).await? {
+                Ok(response) => match self.checkpoint_and_verify_response(request, response).await?
+                {
                     Some(verified) => {
                         return Ok(verified.map(|time| subtract_latency(time, sent_at.elapsed())));
                     }
@@ -66,7 +67,7 @@ impl Handle {
     /// This performs a linearizable read after the response has arrived. If the keyspace then
     /// contains no entry of a later leader, none had taken over at the time of the response. A
     /// leader that takes over later gives each lease at least the time recorded in the log.
-    async fn verify_response(
+    async fn checkpoint_and_verify_response(
         &self,
         request: LeaseRequest,
         response: LeaseResponse,
@@ -76,7 +77,7 @@ impl Handle {
             let checkpoint = Command::LeaseCheckpoint { remaining: vec![(lease, ttl)] };
             self.propose(&Principal::Server, checkpoint).await?;
         }
-        self.linearizable().await?;
+        self.linearizable_barrier().await?;
         if self.applied_ballot() > response.ballot {
             return Ok(None);
         }
@@ -118,7 +119,7 @@ mod tests {
 
     use super::*;
     use crate::consensus::Consensus;
-    use crate::handle::{Applied, NodeInfo, RequestLimits, Shared};
+    use crate::handle::{Applied, NodeInfo, Shared, TimeLimits};
 
     /// Returns the response of the leader with this ballot.
     type LeaderResponse = fn(ballot: Ballot) -> LeaseResponse;
@@ -142,7 +143,7 @@ mod tests {
             consensus: Consensus::Raft,
             initial_members: BTreeMap::new(),
             quota_bytes: 1 << 20,
-            limits: RequestLimits {
+            limits: TimeLimits {
                 timeout: Duration::from_secs(60),
                 lease_seconds_min: 1,
                 token_ttl: Duration::from_secs(300),

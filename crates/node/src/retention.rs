@@ -29,9 +29,9 @@ pub(crate) struct RevisionTimeline {
 /// Number of samples per retention period.
 const SAMPLES_PER_PERIOD: u32 = 10;
 /// Compaction interval for revision-based retention.
-const REVISIONS_INTERVAL: Duration = Duration::from_secs(60);
+const REVISION_COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum interval between samples.
-const INTERVAL_MIN: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 impl RevisionTimeline {
     pub(crate) const fn new(retention: Retention) -> Self {
@@ -42,8 +42,8 @@ impl RevisionTimeline {
     pub(crate) fn interval(&self) -> Option<Duration> {
         match self.retention {
             Retention::All => None,
-            Retention::Time(time) => Some((time / SAMPLES_PER_PERIOD).max(INTERVAL_MIN)),
-            Retention::Revisions(_) => Some(REVISIONS_INTERVAL),
+            Retention::Time(time) => Some((time / SAMPLES_PER_PERIOD).max(SAMPLE_INTERVAL_MIN)),
+            Retention::Revisions(_) => Some(REVISION_COMPACTION_INTERVAL),
         }
     }
 

@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 use crate::client::{AllowedOrigins, Limits, TokenSettings};
 use crate::consensus::Consensus;
-use crate::handle::{NodeInfo, RequestLimits};
+use crate::handle::{NodeInfo, TimeLimits};
 use crate::members::MemberInfo;
 use crate::peers::NodeIdentity;
 use crate::retention::Retention;
@@ -195,7 +195,7 @@ impl Settings {
     ///
     /// # Errors
     /// See [`SettingsError`].
-    pub fn check(&self) -> Result<(), SettingsError> {
+    pub fn validate(&self) -> Result<(), SettingsError> {
         self.check_members()?;
         let is_long = |member: &MemberAddress| {
             member.name.len().max(self.peer_url(member).len()) > MemberInfo::STRING_SIZE_MAX
@@ -307,8 +307,8 @@ impl Settings {
             consensus: self.consensus,
             initial_members: self.initial_members(),
             quota_bytes: self.quota_bytes,
-            limits: RequestLimits {
-                token_ttl: self.tokens.time(),
+            limits: TimeLimits {
+                token_ttl: self.tokens.ttl(),
                 timeout: self.request_timeout,
                 lease_seconds_min: (seconds_min as i64).max(1),
             },
@@ -381,24 +381,24 @@ mod tests {
             [0, 2, 3, 4].map(|count| with(count).cluster_id()).into();
         assert_eq!(ids.len(), 4);
         for (count, is_possible) in [(1, false), (2, true), (4, true), (5, false)] {
-            assert_eq!(with(count).check().is_ok(), is_possible, "{count} of 5");
+            assert_eq!(with(count).validate().is_ok(), is_possible, "{count} of 5");
         }
         let alone = Settings { write_quorum: NonZero::new(1), ..settings(&["a"]) };
-        assert!(alone.check().is_err(), "a quorum of one is unsafe once the cluster grows");
+        assert!(alone.validate().is_err(), "a quorum of one is unsafe once the cluster grows");
     }
 
     #[test]
     fn settings_that_cannot_work_are_refused() {
-        let named_twice = settings(&["a", "b", "a"]).check();
+        let named_twice = settings(&["a", "b", "a"]).validate();
         assert_eq!(named_twice, Err(SettingsError::DuplicateName { name: "a".to_owned() }));
-        let stranger = settings(&["b", "c"]).check();
+        let stranger = settings(&["b", "c"]).validate();
         assert!(matches!(stranger, Err(SettingsError::NotAMember { .. })));
         let long = "b".repeat(301);
-        let long = settings(&["a", &long]).check();
+        let long = settings(&["a", &long]).validate();
         assert_eq!(long, Err(SettingsError::TooLong { max: 300 }));
         let mut hasty = settings(&["a"]);
         hasty.election_timeout = hasty.heartbeat_interval * 4;
-        assert!(matches!(hasty.check(), Err(SettingsError::ElectionTimeoutTooShort { .. })));
-        assert_eq!(settings(&["a", "b", "c"]).check(), Ok(()));
+        assert!(matches!(hasty.validate(), Err(SettingsError::ElectionTimeoutTooShort { .. })));
+        assert_eq!(settings(&["a", "b", "c"]).validate(), Ok(()));
     }
 }

@@ -25,7 +25,7 @@ const DOWNLOAD_RETENTION: Duration = Duration::from_secs(30);
 
 /// Work for the snapshot thread.
 #[derive(Debug)]
-pub(crate) enum Job {
+pub(crate) enum SnapshotJob {
     /// Saves the state and the configuration as of entry `id`.
     Save { id: LogId, configuration: Arc<Configuration>, snapshot: Snapshot },
     /// Reads a chunk for a peer. The witness gets only the header.
@@ -47,8 +47,8 @@ pub(crate) fn start(
     initial_configuration: Configuration,
     stopping: Arc<AtomicBool>,
     events: mpsc::UnboundedSender<Event>,
-) -> std::io::Result<(Sender<Job>, thread::JoinHandle<()>)> {
-    let (jobs, incoming): (_, Receiver<Job>) = channel();
+) -> std::io::Result<(Sender<SnapshotJob>, thread::JoinHandle<()>)> {
+    let (jobs, incoming): (_, Receiver<SnapshotJob>) = channel();
     let thread = thread::Builder::new().name("althing-snapshot".to_owned()).spawn(move || {
         let _panic_guard = PanicGuard { thread: "snapshot", events: events.clone() };
         let mut snapshots =
@@ -115,16 +115,16 @@ impl From<SnapshotError> for SaveError {
 }
 
 impl SnapshotWorker {
-    fn execute(&mut self, job: Job) -> Option<Event> {
+    fn execute(&mut self, job: SnapshotJob) -> Option<Event> {
         Some(match job {
-            Job::Save { id, configuration, snapshot } => {
+            SnapshotJob::Save { id, configuration, snapshot } => {
                 let outcome = self.save(id, &configuration, snapshot).map_err(|why| match why {
                     SaveError::Stopped => "the node is shutting down".to_owned(),
                     SaveError::Failed(error) => error.to_string(),
                 });
                 Event::SnapshotSaved { id, outcome }
             }
-            Job::Load { to, id, offset, header_only } => {
+            SnapshotJob::Load { to, id, offset, header_only } => {
                 self.last_download = Some((id, Instant::now()));
                 let read = match header_only {
                     true => self.store.read_header_only(id),
@@ -142,22 +142,24 @@ impl SnapshotWorker {
                 };
                 Event::ChunkLoaded { to, chunk }
             }
-            Job::Store(Chunk { snapshot: id, offset, data, last }) => {
+            SnapshotJob::Store(Chunk { snapshot: id, offset, data, last }) => {
                 let stored = self.store_chunk(id, offset, &data, last).unwrap_or_else(|error| {
                     tracing::warn!("cannot store a snapshot from a peer: {error}");
                     ChunkOutcome::Rejected
                 });
                 Event::ChunkStored { id, stored }
             }
-            Job::Restore { id } => {
+            SnapshotJob::Restore { id } => {
                 let outcome = restore(&self.store, id).map(Box::new);
                 if outcome.is_ok() {
-                    self.record_newest(id);
+                    self.record_newest_and_prune(id);
                 }
                 Event::Restored { id, outcome }
             }
-            Job::Hash { index, to, snapshot } => Event::Hashed { index, to, hash: snapshot.hash() },
-            Job::Discard(keyspace) => {
+            SnapshotJob::Hash { index, to, snapshot } => {
+                Event::Hashed { index, to, hash: snapshot.hash() }
+            }
+            SnapshotJob::Discard(keyspace) => {
                 drop(keyspace);
                 return None;
             }
@@ -170,7 +172,7 @@ impl SnapshotWorker {
         configuration: &Configuration,
         snapshot: Snapshot,
     ) -> Result<(), SaveError> {
-        self.remove_previous();
+        self.remove_all_but_newest();
         let mut writer = self.store.write(id, configuration)?;
         let stopping = &self.stopping;
         snapshot.write(&mut |block| {
@@ -180,7 +182,7 @@ impl SnapshotWorker {
             Ok(writer.write(block)?)
         })?;
         writer.finish()?;
-        self.record_newest(id);
+        self.record_newest_and_prune(id);
         Ok(())
     }
 
@@ -192,7 +194,7 @@ impl SnapshotWorker {
         last: bool,
     ) -> Result<ChunkOutcome, SnapshotError> {
         if offset == 0 {
-            self.remove_previous();
+            self.remove_all_but_newest();
         }
         Ok(match self.store.receive_chunk(id, offset, data, last)? {
             ReceiveOutcome::Accepted { .. } => ChunkOutcome::Partial,
@@ -209,7 +211,7 @@ impl SnapshotWorker {
 
     /// Records a new snapshot. Deletes all but the newest two and the one that a peer is
     /// downloading.
-    fn record_newest(&mut self, id: LogId) {
+    fn record_newest_and_prune(&mut self, id: LogId) {
         if let Some(previous) = self.newest.replace(id) {
             self.remove_before(previous);
         }
@@ -217,7 +219,7 @@ impl SnapshotWorker {
 
     /// Deletes the second newest snapshot before a new one is written, unless a peer is downloading
     /// it. Otherwise, a disk with room for only two could never store a newer one.
-    fn remove_previous(&mut self) {
+    fn remove_all_but_newest(&mut self) {
         if let Some(newest) = self.newest {
             self.remove_before(newest);
         }
@@ -266,7 +268,7 @@ mod tests {
                 .write(id(index), &snapshots.initial_configuration)
                 .expect("there is room");
             writer.finish().expect("there is room");
-            snapshots.record_newest(id(index));
+            snapshots.record_newest_and_prune(id(index));
             if index >= 2 {
                 snapshots.last_download = Some((id(2), Instant::now()));
             }
@@ -276,10 +278,10 @@ mod tests {
             (1..=6).filter(is_there).collect::<Vec<_>>()
         };
         assert_eq!(left(&snapshots), [2, 5, 6]);
-        snapshots.remove_previous();
+        snapshots.remove_all_but_newest();
         assert_eq!(left(&snapshots), [2, 6]);
         snapshots.last_download = None;
-        snapshots.remove_previous();
+        snapshots.remove_all_but_newest();
         assert_eq!(left(&snapshots), [6]);
     }
 }

@@ -27,7 +27,7 @@ impl SpaceAlarm {
     }
 
     /// Clears the alarm if a keyspace of this size has enough room.
-    pub(crate) fn update(&self, size: u64) {
+    pub(crate) fn clear_if_space_freed(&self, size: u64) {
         let clear = |limit| (size < limit).then_some(CLEARED);
         // An error means that the alarm stays.
         let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, clear);

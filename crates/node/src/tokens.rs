@@ -16,14 +16,14 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 /// so clients must log in again on a node that starts from one.
 pub(crate) struct Tokens {
     ttl: Duration,
-    table: Mutex<Table>,
+    table: Mutex<TokenTable>,
 }
 
 /// The SHA-256 of a token.
 pub(crate) type TokenDigest = [u8; 32];
 
 #[derive(Default)]
-struct Table {
+struct TokenTable {
     entries: BTreeMap<TokenDigest, TokenEntry>,
     /// All tokens, sorted by expiry.
     by_expiry: BTreeSet<(Instant, TokenDigest)>,
@@ -118,7 +118,7 @@ impl Tokens {
     }
 
     /// Returns the user of a token, and extends the expiry of a simple token.
-    pub(crate) fn find(&self, token: &TokenDigest) -> Option<Principal> {
+    pub(crate) fn find_and_extend(&self, token: &TokenDigest) -> Option<Principal> {
         let now = Instant::now();
         let mut table = self.table();
         table.expire(now);
@@ -133,15 +133,15 @@ impl Tokens {
 
     /// Invalidates all tokens.
     pub(crate) fn clear(&self) {
-        *self.table() = Table::default();
+        *self.table() = TokenTable::default();
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, TokenTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Table {
+impl TokenTable {
     fn insert(&mut self, token: TokenDigest, entry: TokenEntry) {
         self.by_expiry.insert((entry.expires_at, token));
         self.by_user.entry(Arc::clone(&entry.name)).or_default().insert((entry.expires_at, token));
@@ -193,10 +193,13 @@ mod tests {
         let tokens = Tokens::new(HOUR);
         let ((token, digest), (other, _)) = (new_token(), new_token());
         tokens.add_from_log(&sign_in("ann", digest, 0), false);
-        assert_eq!(tokens.find(&token_digest_of(&token)), Some(Principal::user("ann", 2)));
-        assert_eq!(tokens.find(&token_digest_of(&other)), None);
+        assert_eq!(
+            tokens.find_and_extend(&token_digest_of(&token)),
+            Some(Principal::user("ann", 2))
+        );
+        assert_eq!(tokens.find_and_extend(&token_digest_of(&other)), None);
         tokens.clear();
-        assert_eq!(tokens.find(&token_digest_of(&token)), None);
+        assert_eq!(tokens.find_and_extend(&token_digest_of(&token)), None);
     }
 
     #[test]
@@ -204,8 +207,8 @@ mod tests {
         let tokens = Tokens::new(HOUR);
         tokens.add_from_log(&sign_in("ann", [1; 32], 3601), false);
         tokens.add_from_log(&sign_in("ann", [2; 32], 3000), false);
-        assert_eq!(tokens.find(&[1; 32]), None);
-        assert!(tokens.find(&[2; 32]).is_some());
+        assert_eq!(tokens.find_and_extend(&[1; 32]), None);
+        assert!(tokens.find_and_extend(&[2; 32]).is_some());
     }
 
     #[test]
@@ -214,7 +217,7 @@ mod tests {
         let now = Instant::now();
         let find = |expires_at: Instant, is_sliding| {
             tokens.insert([1; 32], "ann".into(), 2, expires_at, is_sliding);
-            let found = tokens.find(&[1; 32]).is_some();
+            let found = tokens.find_and_extend(&[1; 32]).is_some();
             (found, tokens.table().by_expiry.first().map(|(expires_at, _)| *expires_at))
         };
         assert_eq!(find(now, true), (false, None));
@@ -233,8 +236,8 @@ mod tests {
             token[..8].copy_from_slice(&number.to_le_bytes());
             tokens.add_from_log(&sign_in("ann", token, 0), false);
         }
-        assert_eq!(tokens.find(&[0; 32]), None, "the first of ann's");
-        assert!(tokens.find(&[255; 32]).is_some(), "bob keeps his");
+        assert_eq!(tokens.find_and_extend(&[0; 32]), None, "the first of ann's");
+        assert!(tokens.find_and_extend(&[255; 32]).is_some(), "bob keeps his");
         assert_eq!(tokens.table().entries.len(), TOKENS_PER_USER_MAX + 1);
     }
 }

@@ -15,11 +15,11 @@ use tokio::sync::Notify;
 /// ready, so a slow client costs no memory. It detects a compaction when it reads.
 #[derive(Debug, Default)]
 pub(crate) struct Watches {
-    table: Mutex<Table>,
+    table: Mutex<SubscriberTable>,
 }
 
 #[derive(Debug, Default)]
-struct Table {
+struct SubscriberTable {
     /// The subscribers of each key range.
     subscribers: IntervalTree<KeyBound, Vec<Subscriber>>,
     /// Subscribers have been notified of all writes up to this revision.
@@ -132,12 +132,12 @@ impl Watches {
         self.table().notified_revision
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, SubscriberTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Table {
+impl SubscriberTable {
     fn notify_all(&self, revision: i64) {
         let all = self.subscribers.iter().flat_map(|(_, all)| all);
         all.for_each(|subscriber| subscriber.notify(revision));

@@ -304,7 +304,7 @@ async fn wait_until_ready(handles: Vec<Handle>) -> Result<(), Failure> {
     const READY_TIMEOUT: Duration = Duration::from_secs(60);
     let started = Instant::now();
     for handle in handles {
-        while let Err(error) = handle.linearizable().await {
+        while let Err(error) = handle.linearizable_barrier().await {
             if started.elapsed() >= READY_TIMEOUT {
                 return Err(Failure::new(Kind::NoLeader, "timed out waiting for a leader")
                     .cause(error)

@@ -203,7 +203,7 @@ async fn fetch_progress(client: &Client, id: u64) -> Result<CatchUp, Failure> {
     let members = Members::fetch(client).await?;
     let member = members.find(&format!("{id:x}"))?;
     let is_learner = member.is_learner;
-    let Some(address) = member.own_urls().iter().find_map(|url| url.parse().ok()) else {
+    let Some(address) = member.api_urls().iter().find_map(|url| url.parse().ok()) else {
         let description =
             "the member has not started, or has not published its client address yet".to_owned();
         return Ok(CatchUp { is_learner, is_caught_up: false, description });

@@ -131,7 +131,7 @@ async fn transfer_leadership(client: &Client, members: &Members, id: u64) -> Res
         })
         .await?;
     let leader = members.all().iter().find(|member| member.id == status.leader);
-    let address = leader.and_then(|leader| leader.own_urls().iter().find_map(|u| u.parse().ok()));
+    let address = leader.and_then(|leader| leader.api_urls().iter().find_map(|u| u.parse().ok()));
     let Some(address) = address else {
         let hint = "`althing status` shows which nodes are up; a majority is required";
         return Err(Failure::new(Kind::NoLeader, "the cluster has no known leader").hint(hint));

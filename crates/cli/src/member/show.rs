@@ -83,9 +83,9 @@ pub(super) fn as_json(member: &pb::Member) -> Value {
         "id": id(member),
         "name": member.name,
         "role": role(member),
-        "started": !member.own_urls().is_empty(),
+        "started": !member.api_urls().is_empty(),
         "peer_urls": member.peer_ur_ls,
-        "client_urls": member.own_urls(),
+        "client_urls": member.api_urls(),
     })
 }
 
@@ -113,7 +113,7 @@ fn row(member: &pb::Member) -> Vec<String> {
         id(member),
         role(member).to_owned(),
         member.peer_ur_ls.join(","),
-        shown(member.own_urls()),
+        shown(member.api_urls()),
     ]
 }
 

@@ -164,7 +164,7 @@ impl Settings {
             listen_client,
             listen_peer,
         };
-        settings.check().map(|()| settings)
+        settings.validate().map(|()| settings)
     }
 
     /// Warns about valid values that are so small that a unit is probably missing.

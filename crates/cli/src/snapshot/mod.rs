@@ -6,7 +6,7 @@ mod status;
 
 use std::path::Path;
 
-use althing_node::backup::{BackupError, BackupSummary};
+use althing_node::backup::{BackupSummary, ReadOrRestoreError};
 use clap::Subcommand;
 use serde_json::{Value, json};
 
@@ -79,32 +79,34 @@ fn as_json(file: &str, summary: &BackupSummary) -> Value {
     })
 }
 
-fn backup_failure(file: &Path, error: &BackupError) -> Failure {
+fn backup_failure(file: &Path, error: &ReadOrRestoreError) -> Failure {
     let failure = |message: String| Failure::new(Kind::Other, message).cause(error);
     let name = file.display();
     match error {
-        BackupError::Read(cause) if cause.kind() == std::io::ErrorKind::InvalidData => {
+        ReadOrRestoreError::Read(cause) if cause.kind() == std::io::ErrorKind::InvalidData => {
             failure(format!("cannot use {name}"))
                 .cause(cause)
                 .hint("use the unmodified file that `althing snapshot save` wrote")
         }
-        BackupError::Read(cause) => {
+        ReadOrRestoreError::Read(cause) => {
             failure(format!("cannot read {name}")).cause(cause).hint("check the path")
         }
-        BackupError::UnknownFormat | BackupError::Checksum | BackupError::State(_) => {
-            failure(format!("cannot use {name}"))
-                .hint("create a snapshot with `althing snapshot save FILE`")
-        }
-        BackupError::InUse => failure("the data folder is not empty".to_owned())
+        ReadOrRestoreError::UnknownFormat
+        | ReadOrRestoreError::Checksum
+        | ReadOrRestoreError::State(_) => failure(format!("cannot use {name}"))
+            .hint("create a snapshot with `althing snapshot save FILE`"),
+        ReadOrRestoreError::InUse => failure("the data folder is not empty".to_owned())
             .hint("choose a new or empty folder with --data"),
-        BackupError::Settings(_) => failure("the settings are inconsistent".to_owned()),
-        BackupError::JoinNotAllowed => failure(
+        ReadOrRestoreError::Settings(_) => failure("the settings are inconsistent".to_owned()),
+        ReadOrRestoreError::JoinNotAllowed => failure(
             "a restored node cannot join an existing cluster".to_owned(),
         )
         .hint("instead of --join, give all members the same --initial-cluster, in `serve` too"),
-        BackupError::RevisionOverflow => failure("the new revision would be too large".to_owned())
-            .hint("choose a smaller --bump-revision"),
-        BackupError::Open(_) | BackupError::Write(_) => {
+        ReadOrRestoreError::RevisionOverflow => {
+            failure("the new revision would be too large".to_owned())
+                .hint("choose a smaller --bump-revision")
+        }
+        ReadOrRestoreError::Open(_) | ReadOrRestoreError::Write(_) => {
             failure("cannot write the data folder".to_owned())
                 .hint("free disk space, or choose another folder with --data")
         }

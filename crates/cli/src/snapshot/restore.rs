@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::path::PathBuf;
 
-use althing_node::backup::{self, BackupError};
+use althing_node::backup::{self, ReadOrRestoreError};
 use clap::Args;
 
 use super::{backup_failure, show};
@@ -47,7 +47,7 @@ pub(super) fn run(
     let file = &arguments.file;
     let node = serve::node_settings(settings, Default::default());
     let summary = File::open(file)
-        .map_err(BackupError::Read)
+        .map_err(ReadOrRestoreError::Read)
         .and_then(|source| backup::restore(&node, source, arguments.bump_revision));
     let summary = summary.map_err(|error| backup_failure(file, &error))?;
     show(&node.data, &summary, global.format()).map(|()| Outcome::Done)

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::path::PathBuf;
 
-use althing_node::backup::{self, BackupError};
+use althing_node::backup::{self, ReadOrRestoreError};
 use clap::Args;
 
 use super::{backup_failure, show};
@@ -28,7 +28,7 @@ pub(super) fn run(
     arguments: &StatusArguments,
 ) -> Result<Outcome, Failure> {
     let file = &arguments.file;
-    let summary = File::open(file).map_err(BackupError::Read).and_then(backup::inspect);
+    let summary = File::open(file).map_err(ReadOrRestoreError::Read).and_then(backup::inspect);
     let summary = summary.map_err(|error| backup_failure(file, &error))?;
     show(file, &summary, global.format()).map(|()| Outcome::Done)
 }

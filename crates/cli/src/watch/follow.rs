@@ -8,7 +8,9 @@ use althing_etcd_api::etcdserverpb::watch_client::WatchClient;
 use althing_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use althing_etcd_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use althing_etcd_api::mvccpb::Event;
-use althing_etcd_client::{Reason, Rotation, is_permanent, require_leader, status_cause};
+use althing_etcd_client::{
+    Reason, Rotation, is_permanent_stream_error, require_leader, status_cause,
+};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_stream::StreamExt as _;
 use tonic::{Status, Streaming};
@@ -113,7 +115,9 @@ impl ResumingWatch {
                     self.on_disconnect("the server closed the stream");
                     continue;
                 }
-                Err(status) if is_permanent(&status) => return Err(self.refused(&status)),
+                Err(status) if is_permanent_stream_error(&status) => {
+                    return Err(self.refused(&status));
+                }
                 Err(status) => {
                     self.on_disconnect(&status_cause(&status));
                     continue;
@@ -170,7 +174,7 @@ impl ResumingWatch {
         });
         let (responses, first) = match responses.await {
             Ok(Ok(responses)) => responses,
-            Ok(Err(status)) if is_permanent(&status) => {
+            Ok(Err(status)) if is_permanent_stream_error(&status) => {
                 return Err(StartError::Permanent(self.refused(&status)));
             }
             Ok(Err(status)) => {

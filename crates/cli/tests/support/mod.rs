@@ -231,7 +231,7 @@ impl Server {
             let members =
                 response.map(|response| response.into_inner().members).unwrap_or_default();
             let is_started =
-                |member: &pb::Member| member.name == self.name && !member.own_urls().is_empty();
+                |member: &pb::Member| member.name == self.name && !member.api_urls().is_empty();
             if members.iter().any(is_started) {
                 return;
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use althing_engine_api::EngineUrl;
 use althing_engine_api::{Error, ErrorKind};
-use althing_etcd_client::{Channel, Client, Connector, Retry, RuntimeCheck, Tls, User};
+use althing_etcd_client::{Channel, Client, Connector, Retry, RuntimeAliveCheck, Tls, User};
 use tonic::{Response, Status};
 
 use super::errors;
@@ -39,7 +39,7 @@ impl Connection {
     }
 }
 
-fn watch_runtime() -> RuntimeCheck {
+fn watch_runtime() -> RuntimeAliveCheck {
     let probe = RuntimeProbe::here();
     Box::new(move || !probe.is_gone())
 }

@@ -21,7 +21,7 @@ impl Api {
         credentials: Credentials,
         message: pb::AlarmRequest,
     ) -> Result<pb::AlarmResponse, Status> {
-        self.authenticated(Method::Alarm, &credentials, |caller| async move {
+        self.run_authenticated(Method::Alarm, &credentials, |caller| async move {
             // `etcdctl endpoint health` lists the alarms, so every user may do that.
             let is_listing = message.action() == AlarmAction::Get;
             self.handle
@@ -103,7 +103,7 @@ impl Api {
         credentials: Credentials,
         message: pb::DowngradeRequest,
     ) -> Result<pb::DowngradeResponse, Status> {
-        self.authenticated(Method::Downgrade, &credentials, |caller| async move {
+        self.run_authenticated(Method::Downgrade, &credentials, |caller| async move {
             self.handle.require_permission(&caller, AccessRequest::Administer).await?;
             if message.action() == DowngradeAction::Cancel {
                 return Err(Status::failed_precondition("etcdserver: no inflight downgrade job"));

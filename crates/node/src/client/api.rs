@@ -61,18 +61,18 @@ impl Api {
         credentials: Credentials,
         message: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, Status> {
-        self.authenticated(Method::Range, &credentials, |caller| async move {
-            let range = convert::range(message).map_err(status::malformed)?;
-            validate_range(&range).map_err(status::rejected)?;
+        self.run_authenticated(Method::Range, &credentials, |caller| async move {
+            let range = convert::range(message).map_err(status::from_convert_error)?;
+            validate_range(&range).map_err(status::from_rejection)?;
             if !range.serializable {
-                self.handle.linearizable().await?;
+                self.handle.linearizable_barrier().await?;
             }
             let header = self.header(0, self.handle.term());
             let response = move |reply: RangeReply| {
                 let header = pb::ResponseHeader { revision: reply.revision, ..header };
                 convert::range_response(reply, header)
             };
-            self.handle.read(&caller, range, response).await
+            self.handle.read_range(&caller, range, response).await
         })
         .await
     }
@@ -82,7 +82,7 @@ impl Api {
         credentials: Credentials,
         message: pb::PutRequest,
     ) -> Result<pb::PutResponse, Status> {
-        self.authenticated(Method::Put, &credentials, |caller| async move {
+        self.run_authenticated(Method::Put, &credentials, |caller| async move {
             check_request_size(&message)?;
             let applied = self.handle.propose(&caller, Command::Put(convert::put(message))).await?;
             let Reply::Put(reply) = applied.reply else {
@@ -99,7 +99,7 @@ impl Api {
         credentials: Credentials,
         message: pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, Status> {
-        self.authenticated(Method::DeleteRange, &credentials, |caller| async move {
+        self.run_authenticated(Method::DeleteRange, &credentials, |caller| async move {
             check_request_size(&message)?;
             let applied = self
                 .handle
@@ -109,7 +109,7 @@ impl Api {
                 unreachable!("a delete command returns a delete reply");
             };
             let header = self.header(reply.revision, applied.term);
-            convert_reply(reply.previous.len(), move || {
+            convert_off_thread_if_large(reply.previous.len(), move || {
                 convert::delete_range_response(reply, header)
             })
             .await
@@ -125,10 +125,10 @@ impl Api {
         // Convert before authentication, which may wait: a decoded message of many small operations
         // occupies a hundred times its wire size.
         let txn = check_request_size(&message).and_then(|()| {
-            let txn = convert::txn(message).map_err(status::malformed)?;
-            validate_txn(&txn).map(|()| txn).map_err(status::rejected)
+            let txn = convert::txn(message).map_err(status::from_convert_error)?;
+            validate_txn(&txn).map(|()| txn).map_err(status::from_rejection)
         });
-        self.authenticated(Method::Txn, &credentials, |caller| async move {
+        self.run_authenticated(Method::Txn, &credentials, |caller| async move {
             let txn = txn?;
             let (reply, term) = if txn.is_read_only() {
                 (self.handle.read_txn(&caller, txn).await?, self.handle.term())
@@ -140,7 +140,10 @@ impl Api {
                 (reply, applied.term)
             };
             let header = self.header(reply.revision, term);
-            convert_reply(count_keys(&reply), move || convert::txn_response(reply, header)).await?
+            convert_off_thread_if_large(count_keys(&reply), move || {
+                convert::txn_response(reply, header)
+            })
+            .await?
         })
         .await
     }
@@ -152,7 +155,7 @@ impl Api {
         credentials: Credentials,
         message: pb::CompactionRequest,
     ) -> Result<pb::CompactionResponse, Status> {
-        self.authenticated(Method::Compact, &credentials, |caller| async move {
+        self.run_authenticated(Method::Compact, &credentials, |caller| async move {
             let revision = message.revision;
             let applied = self.handle.propose(&caller, Command::Compact { revision }).await?;
             let Reply::Compact { revision } = applied.reply else {
@@ -168,7 +171,7 @@ impl Api {
         credentials: Credentials,
         _: pb::StatusRequest,
     ) -> Result<pb::StatusResponse, Status> {
-        self.authenticated(Method::Status, &credentials, |caller| async move {
+        self.run_authenticated(Method::Status, &credentials, |caller| async move {
             self.handle.require_permission(&caller, AccessRequest::ClusterInfo).await?;
             let status = self.handle.status();
             let mut errors = Vec::new();
@@ -210,7 +213,7 @@ impl Api {
         credentials: Credentials,
         _: pb::DefragmentRequest,
     ) -> Result<pb::DefragmentResponse, Status> {
-        self.authenticated(Method::Defragment, &credentials, |caller| async move {
+        self.run_authenticated(Method::Defragment, &credentials, |caller| async move {
             self.handle.require_permission(&caller, AccessRequest::Administer).await?;
             Ok(pb::DefragmentResponse { header: None })
         })
@@ -224,11 +227,11 @@ impl Api {
         credentials: Credentials,
         _: pb::HashRequest,
     ) -> Result<pb::HashResponse, Status> {
-        self.authenticated(Method::Hash, &credentials, |caller| async move {
+        self.run_authenticated(Method::Hash, &credentials, |caller| async move {
             self.handle.require_permission(&caller, AccessRequest::Administer).await?;
             let (revision, hash) = self
                 .handle
-                .hash(&caller, |snapshot| Ok((snapshot.revision(), snapshot.hash())))
+                .hash_snapshot(&caller, |snapshot| Ok((snapshot.revision(), snapshot.hash())))
                 .await?;
             let header = Some(self.header(revision, self.handle.term()));
             Ok(pb::HashResponse { header, hash: fold_hash(hash) })
@@ -243,11 +246,11 @@ impl Api {
         credentials: Credentials,
         message: pb::HashKvRequest,
     ) -> Result<pb::HashKvResponse, Status> {
-        self.authenticated(Method::HashKv, &credentials, |caller| async move {
+        self.run_authenticated(Method::HashKv, &credentials, |caller| async move {
             self.handle.require_permission(&caller, AccessRequest::Administer).await?;
             let (current, hash) = self
                 .handle
-                .hash(&caller, move |snapshot| {
+                .hash_snapshot(&caller, move |snapshot| {
                     Ok((snapshot.revision(), snapshot.hash_of_keys(message.revision)?))
                 })
                 .await?;
@@ -280,7 +283,7 @@ impl Api {
 
     /// Authenticates and rate-limits the caller, runs `call`, and records the result in the metrics
     /// and the audit log.
-    pub(super) async fn authenticated<T, F>(
+    pub(super) async fn run_authenticated<T, F>(
         &self,
         method: Method,
         credentials: &Credentials,
@@ -291,7 +294,7 @@ impl Api {
     {
         let mut user = None;
         let response = self
-            .record_outcome(method, async {
+            .run_with_metrics(method, async {
                 // The witness stores no users. It serves Status and MemberList without
                 // authentication.
                 let is_about_itself = matches!(method, Method::Status | Method::MemberList);
@@ -302,7 +305,7 @@ impl Api {
                 if let Principal::User { name, .. } = &caller {
                     user = Some(Arc::clone(name));
                 }
-                self.rate_limiter.admit(&caller).map_err(status::rejected)?;
+                self.rate_limiter.admit(&caller).map_err(status::from_rejection)?;
                 call(caller).await
             })
             .await;
@@ -319,7 +322,7 @@ impl Api {
         self.audit.record(method, user, Some(status));
     }
 
-    pub(super) async fn record_outcome<T>(
+    pub(super) async fn run_with_metrics<T>(
         &self,
         method: Method,
         call: impl Future<Output = Result<T, Status>>,
@@ -331,7 +334,7 @@ impl Api {
 }
 
 /// Converts a reply with this many keys. A large reply is converted on another thread.
-async fn convert_reply<T: Send + 'static>(
+async fn convert_off_thread_if_large<T: Send + 'static>(
     keys: usize,
     convert: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
@@ -361,7 +364,7 @@ const fn fold_hash(hash: u64) -> u32 {
 /// Rejects a message above the request size limit. As in etcd, plain range requests are exempt.
 fn check_request_size(message: &impl Message) -> Result<(), Status> {
     if message.encoded_len() > REQUEST_BYTES_MAX {
-        return Err(status::rejected(Rejection::RequestTooLarge));
+        return Err(status::from_rejection(Rejection::RequestTooLarge));
     }
     Ok(())
 }

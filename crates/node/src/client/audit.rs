@@ -23,14 +23,14 @@ const NAME_LENGTH_MAX: usize = 128;
 /// of denials cannot suppress administrative entries.
 #[derive(Default)]
 pub(super) struct Audit {
-    admin_calls: Mutex<LimitedLog>,
-    denials: Mutex<LimitedLog>,
+    admin_calls: Mutex<LogRateLimit>,
+    denials: Mutex<LogRateLimit>,
 }
 
 /// A token bucket for log entries, and the number of entries that it has dropped.
-struct LimitedLog(TokenBucket, u64);
+struct LogRateLimit(TokenBucket, u64);
 
-impl Default for LimitedLog {
+impl Default for LogRateLimit {
     fn default() -> Self {
         Self(TokenBucket::full(RATE, Instant::now()), 0)
     }
@@ -46,7 +46,7 @@ impl Audit {
         }
         let log = if is_denied { &self.denials } else { &self.admin_calls };
         let mut state = log.lock().unwrap_or_else(PoisonError::into_inner);
-        let LimitedLog(bucket, left_out) = &mut *state;
+        let LogRateLimit(bucket, left_out) = &mut *state;
         if !bucket.take(RATE, Instant::now()) {
             *left_out += 1;
             return;

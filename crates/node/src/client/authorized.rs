@@ -65,11 +65,11 @@ impl AuthorizedHandle {
                 return Ok(principal);
             }
             // The token may be newer than the local state, so catch up and look again.
-            self.linearizable().await?;
+            self.linearizable_barrier().await?;
             return match self.principal_of_token(token) {
                 Some(principal) => Ok(principal),
                 None if !self.inner.is_auth_enabled() => Ok(Principal::Anonymous),
-                None => Err(status::rejected(Rejection::InvalidAuthToken)),
+                None => Err(status::from_rejection(Rejection::InvalidAuthToken)),
             };
         }
         let certificate = credentials.certificate.as_ref();
@@ -83,12 +83,16 @@ impl AuthorizedHandle {
     /// # Errors
     /// Fails on the witness. The error lists the members that store keys.
     pub(super) fn reject_if_witness(&self) -> Result<(), Status> {
-        if self.inner.is_witness() { Err(status::witness(&self.inner.status())) } else { Ok(()) }
+        if self.inner.is_witness() {
+            Err(status::witness_error(&self.inner.status()))
+        } else {
+            Ok(())
+        }
     }
 
     fn principal_of_token(&self, token: &str) -> Option<Principal> {
         let digest = token_digest_of(token);
-        let known = self.inner.shared.tokens.find(&digest);
+        let known = self.inner.shared.tokens.find_and_extend(&digest);
         let (None, Some(jwt)) = (&known, &self.jwt) else { return known };
         let claim = jwt.verify(token, unix_seconds())?;
         // Cache the result, because verifying a signature is slower than a lookup.
@@ -111,8 +115,13 @@ impl AuthorizedHandle {
             return Ok(());
         }
         // The permission may have just been granted through another node.
-        self.linearizable().await?;
-        self.inner.shared.keyspace().view(principal).authorize(access).map_err(status::rejected)
+        self.linearizable_barrier().await?;
+        self.inner
+            .shared
+            .keyspace()
+            .view(principal)
+            .authorize(access)
+            .map_err(status::from_rejection)
     }
 
     /// Returns a user's password hash and the auth revision at which it was set. The hash must
@@ -127,9 +136,9 @@ impl AuthorizedHandle {
     ///
     /// # Errors
     /// Fails if the password has changed in the meantime, or if the proposal fails.
-    pub(super) async fn sign_in(&self, sign_in: SignIn) -> Result<Applied, Status> {
+    pub(super) async fn replicate_token(&self, sign_in: SignIn) -> Result<Applied, Status> {
         let signed_in = self.inner.propose(&Principal::Server, Command::SignIn(sign_in)).await;
-        signed_in.map_err(status::failed)
+        signed_in.map_err(status::from_request_error)
     }
 
     /// Gives an administrator read access to all users and roles.
@@ -142,7 +151,10 @@ impl AuthorizedHandle {
         read: impl FnOnce(&AuthState) -> T,
     ) -> Result<T, Status> {
         let keyspace = self.inner.shared.keyspace();
-        keyspace.view(principal).authorize(AccessRequest::Administer).map_err(status::rejected)?;
+        keyspace
+            .view(principal)
+            .authorize(AccessRequest::Administer)
+            .map_err(status::from_rejection)?;
         Ok(read(keyspace.auth()))
     }
 }
@@ -154,7 +166,7 @@ impl AuthorizedHandle {
         principal: &Principal,
         command: Command,
     ) -> Result<Applied, Status> {
-        self.try_propose(principal, command).await.map_err(status::failed)
+        self.try_propose(principal, command).await.map_err(status::from_request_error)
     }
 
     /// Works like [`Self::propose`], but returns a typed error.
@@ -168,13 +180,13 @@ impl AuthorizedHandle {
     }
 
     /// Reads a range and passes the reply to `convert`. Large ranges are read on a blocking thread.
-    pub(super) async fn read<T: Send + 'static>(
+    pub(super) async fn read_range<T: Send + 'static>(
         &self,
         principal: &Principal,
         range: Range,
         convert: impl FnOnce(RangeReply) -> T + Send + 'static,
     ) -> Result<T, Status> {
-        validate_range(&range).map_err(status::rejected)?;
+        validate_range(&range).map_err(status::from_rejection)?;
         self.wait_until_caught_up().await?;
         if range.range_end.is_empty() || self.is_small_read([(&range.key, &range.range_end)]) {
             return self.with_view(principal, |view| view.range(&range)).map(convert);
@@ -187,12 +199,12 @@ impl AuthorizedHandle {
         principal: &Principal,
         txn: Txn,
     ) -> Result<TxnReply, Status> {
-        validate_txn(&txn).map_err(status::rejected)?;
+        validate_txn(&txn).map_err(status::from_rejection)?;
         // A transaction without operations has no `serializable` flag, so its comparisons must be
         // linearizable.
         let reads_nothing = txn.success.is_empty() && txn.failure.is_empty();
         match reads_nothing || !txn.is_serializable() {
-            true => self.linearizable().await?,
+            true => self.linearizable_barrier().await?,
             false => self.wait_until_caught_up().await?,
         }
         let compares = txn.compare.iter().map(|compare| (&compare.key, &compare.range_end));
@@ -213,7 +225,7 @@ impl AuthorizedHandle {
         principal: &Principal,
         read: impl FnOnce(View<'_>) -> Result<T, Rejection>,
     ) -> Result<T, Status> {
-        read(self.inner.shared.keyspace().view(principal)).map_err(status::rejected)
+        read(self.inner.shared.keyspace().view(principal)).map_err(status::from_rejection)
     }
 
     /// Runs `read` on the principal's view of a snapshot, on a blocking thread. Writes continue
@@ -231,7 +243,7 @@ impl AuthorizedHandle {
     ///
     /// # Errors
     /// Fails if the principal is not an administrator.
-    pub(super) async fn hash<T: Send + 'static>(
+    pub(super) async fn hash_snapshot<T: Send + 'static>(
         &self,
         principal: &Principal,
         hash: impl FnOnce(&Snapshot) -> Result<T, Rejection> + Send + 'static,
@@ -264,7 +276,7 @@ impl AuthorizedHandle {
             let snapshot = self.inner.shared.keyspace().snapshot();
             move || make(&snapshot)
         });
-        made.await?.map_err(status::rejected)
+        made.await?.map_err(status::from_rejection)
     }
 
     /// Whether the ranges contain few enough keys to be read inline, without queueing behind large
@@ -298,7 +310,7 @@ impl AuthorizedHandle {
     ///
     /// # Errors
     /// The outer error means that the server is shutting down.
-    pub(super) async fn read_long_history<T: Send + 'static>(
+    pub(super) async fn read_history_blocking<T: Send + 'static>(
         &self,
         principal: &Principal,
         range: &KeyRange,
@@ -324,7 +336,7 @@ impl AuthorizedHandle {
     ) -> Result<Option<i64>, Status> {
         self.wait_until_caught_up().await?;
         self.require_permission(principal, AccessRequest::LeaseRenew { id: lease }).await?;
-        self.inner.keep_alive(lease).await.map_err(status::failed)
+        self.inner.keep_alive(lease).await.map_err(status::from_request_error)
     }
 
     /// Returns the remaining time of a lease, or `None` if the lease does not exist.
@@ -336,7 +348,7 @@ impl AuthorizedHandle {
         self.wait_until_caught_up().await?;
         self.require_permission(principal, AccessRequest::LeaseTime { id: lease, keys: false })
             .await?;
-        self.inner.lease_ttl(lease).await.map_err(status::failed)
+        self.inner.lease_ttl(lease).await.map_err(status::from_request_error)
     }
 }
 
@@ -345,7 +357,7 @@ impl AuthorizedHandle {
     /// Requires an administrator, checked against up-to-date state. These operations are not
     /// authorized again when applied, and a node that has just started may not know any users yet.
     async fn require_admin(&self, principal: &Principal) -> Result<(), Status> {
-        self.linearizable().await?;
+        self.linearizable_barrier().await?;
         self.require_permission(principal, AccessRequest::Administer).await
     }
 
@@ -355,7 +367,7 @@ impl AuthorizedHandle {
         member: NewMember,
     ) -> Result<NodeId, Status> {
         self.require_admin(principal).await?;
-        self.inner.add_member(member).await.map_err(status::change_failed)
+        self.inner.add_member(member).await.map_err(status::from_change_error)
     }
 
     pub(super) async fn remove_member(
@@ -364,7 +376,7 @@ impl AuthorizedHandle {
         node: NodeId,
     ) -> Result<(), Status> {
         self.require_admin(principal).await?;
-        self.inner.remove_member(node).await.map_err(status::change_failed)
+        self.inner.remove_member(node).await.map_err(status::from_change_error)
     }
 
     pub(super) async fn promote_member(
@@ -373,7 +385,7 @@ impl AuthorizedHandle {
         node: NodeId,
     ) -> Result<(), Status> {
         self.require_admin(principal).await?;
-        self.inner.promote_member(node).await.map_err(status::change_failed)
+        self.inner.promote_member(node).await.map_err(status::from_change_error)
     }
 
     pub(super) async fn update_member(
@@ -383,7 +395,7 @@ impl AuthorizedHandle {
         peer_urls: Vec<String>,
     ) -> Result<(), Status> {
         self.require_admin(principal).await?;
-        self.inner.update_member(node, peer_urls).await.map_err(status::change_failed)
+        self.inner.update_member(node, peer_urls).await.map_err(status::from_change_error)
     }
 
     pub(super) async fn transfer_leadership(
@@ -392,21 +404,23 @@ impl AuthorizedHandle {
         to: NodeId,
     ) -> Result<(), Status> {
         self.require_admin(principal).await?;
-        self.inner.transfer_leadership(to).await.map_err(status::change_failed)
+        self.inner.transfer_leadership(to).await.map_err(status::from_change_error)
     }
 }
 
 /// Read barriers, which need no permission.
 impl AuthorizedHandle {
     /// Waits until the local keyspace contains every write acknowledged before this call.
-    pub(super) async fn linearizable(&self) -> Result<(), Status> {
-        in_span("confirm the read", self.inner.linearizable()).await.map_err(status::failed)?;
+    pub(super) async fn linearizable_barrier(&self) -> Result<(), Status> {
+        in_span("confirm the read", self.inner.linearizable_barrier())
+            .await
+            .map_err(status::from_request_error)?;
         // A joining node may only now have learned that it is the witness.
         self.reject_if_witness()
     }
 
     /// Waits until the local keyspace contains every write acknowledged before this node started.
     pub(super) async fn wait_until_caught_up(&self) -> Result<(), Status> {
-        self.inner.wait_until_caught_up().await.map_err(status::failed)
+        self.inner.wait_until_caught_up().await.map_err(status::from_request_error)
     }
 }

@@ -59,7 +59,7 @@ impl ConnectionService {
     }
 
     /// Acquires a permit for a Lock or Campaign call. Other calls need none.
-    fn waiter_permit<B>(
+    fn acquire_waiter_permit<B>(
         &self,
         request: &Request<B>,
     ) -> Result<Option<OwnedSemaphorePermit>, Status> {
@@ -84,15 +84,15 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
     type Future = ResponseFuture;
 
     fn call(&self, request: Request<Incoming>) -> ResponseFuture {
-        self.slot.mark_request();
-        let origin = self.services.allowed_origins.find(request.headers());
+        self.slot.mark_request_received();
+        let origin = self.services.allowed_origins.request_origin_if_allowed(request.headers());
         let ready = |response| ResponseFuture::new(async { Ok(response) });
-        let future = if let Some(rejection) = check_headers(&request, origin.is_some()) {
+        let future = if let Some(rejection) = header_rejection(&request, origin.is_some()) {
             ready(rejection)
         } else if origin.is_some() && request.method() == Method::OPTIONS {
-            ready(cors::preflight(request.headers()))
+            ready(cors::preflight_response(request.headers()))
         } else if websocket::is_upgrade(&request) && !self.services.is_for_monitoring {
-            let response = websocket::handshake(request.headers());
+            let response = websocket::handshake_response(request.headers());
             if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                 self.upgrade.get_or_init(|| Box::new(request.map(drop)));
             }
@@ -101,7 +101,9 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
             self.dispatch(request.map(Either::Left))
         };
         match origin {
-            Some(origin) => ResponseFuture::new(async { Ok(cors::allow(origin, future.await?)) }),
+            Some(origin) => ResponseFuture::new(async {
+                Ok(cors::add_allow_origin_header(origin, future.await?))
+            }),
             None => future,
         }
     }
@@ -120,7 +122,7 @@ impl ConnectionService {
     fn dispatch(&self, mut request: Request<RequestBody>) -> ResponseFuture {
         let is_monitoring = request.method() != Method::POST;
         let begun = self
-            .waiter_permit(&request)
+            .acquire_waiter_permit(&request)
             .and_then(|permit| Ok((permit, self.response_memory.begin_request(is_monitoring)?)));
         let (permit, call) = match begun {
             Ok(begun) => begun,
@@ -135,7 +137,7 @@ impl ConnectionService {
         if let Some(address) = self.client.address {
             request.extensions_mut().insert(address);
         }
-        let span = traces::span(&request);
+        let span = traces::request_span(&request);
         let mut response = self.services.dispatch(request).with_guard(call);
         if let Some(permit) = permit {
             let waiters = response;
@@ -154,10 +156,11 @@ impl ConnectionService {
 }
 
 /// Returns an error response if the request has too many headers or a forbidden origin.
-fn check_headers<B>(request: &Request<B>, is_origin_allowed: bool) -> Option<Response<Body>> {
+fn header_rejection<B>(request: &Request<B>, is_origin_allowed: bool) -> Option<Response<Body>> {
     let is_foreign = !is_origin_allowed && request.headers().contains_key(header::ORIGIN);
     let is_call = matches!(*request.method(), Method::POST | Method::OPTIONS)
-        || (websocket::is_upgrade(request) && !websocket::is_same_origin(request.headers()));
+        || (websocket::is_upgrade(request)
+            && !websocket::is_same_ip_or_localhost_origin(request.headers()));
     let (code, why) = if request.headers().len() > HEADERS_MAX {
         (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "too many request headers")
     } else if is_foreign && is_call {

@@ -184,7 +184,7 @@ pub(super) fn txn_response(
 fn operation_response(reply: OperationReply) -> Result<pb::ResponseOp, Status> {
     let response = match reply {
         OperationReply::Range(reply) => {
-            let header = revision_only(reply.revision);
+            let header = revision_only_header(reply.revision);
             Response::ResponseRange(range_response(reply, header))
         }
         OperationReply::Skipped => {
@@ -193,15 +193,15 @@ fn operation_response(reply: OperationReply) -> Result<pb::ResponseOp, Status> {
             return Err(Status::unknown(why));
         }
         OperationReply::Put(reply) => {
-            let header = revision_only(reply.revision);
+            let header = revision_only_header(reply.revision);
             Response::ResponsePut(put_response(reply, header))
         }
         OperationReply::DeleteRange(reply) => {
-            let header = revision_only(reply.revision);
+            let header = revision_only_header(reply.revision);
             Response::ResponseDeleteRange(delete_range_response(reply, header))
         }
         OperationReply::Txn(reply) => {
-            let header = revision_only(reply.revision);
+            let header = revision_only_header(reply.revision);
             Response::ResponseTxn(txn_response(reply, header)?)
         }
     };
@@ -209,7 +209,7 @@ fn operation_response(reply: OperationReply) -> Result<pb::ResponseOp, Status> {
 }
 
 /// Builds the header of a nested response. Only the outer header identifies the member.
-fn revision_only(revision: i64) -> pb::ResponseHeader {
+fn revision_only_header(revision: i64) -> pb::ResponseHeader {
     pb::ResponseHeader { revision, ..pb::ResponseHeader::default() }
 }
 
@@ -400,7 +400,7 @@ mod tests {
             value: "v".into(),
             lease: 4,
         };
-        let inner = Some(revision_only(5));
+        let inner = Some(revision_only_header(5));
         let wanted = [
             Response::ResponseRange(pb::RangeResponse {
                 header: inner,

@@ -24,7 +24,7 @@ pub struct OriginError {
 
 impl AllowedOrigins {
     /// Returns the `Origin` of a request if it is allowed.
-    pub(super) fn find(&self, headers: &HeaderMap) -> Option<HeaderValue> {
+    pub(super) fn request_origin_if_allowed(&self, headers: &HeaderMap) -> Option<HeaderValue> {
         let origin = headers.get(header::ORIGIN)?;
         self.0.iter().any(|allowed| allowed == "*" || allowed == origin).then(|| origin.clone())
     }
@@ -47,7 +47,7 @@ impl fmt::Display for AllowedOrigins {
 }
 
 /// Responds to the preflight request of an allowed origin.
-pub(super) fn preflight(request: &HeaderMap) -> Response<Body> {
+pub(super) fn preflight_response(request: &HeaderMap) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::NO_CONTENT;
     let headers = response.headers_mut();
@@ -59,7 +59,10 @@ pub(super) fn preflight(request: &HeaderMap) -> Response<Body> {
 }
 
 /// Lets pages from `origin` read the response.
-pub(super) fn allow(origin: HeaderValue, mut response: Response<Body>) -> Response<Body> {
+pub(super) fn add_allow_origin_header(
+    origin: HeaderValue,
+    mut response: Response<Body>,
+) -> Response<Body> {
     response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     response.headers_mut().append(header::VARY, header::ORIGIN.into());
     response

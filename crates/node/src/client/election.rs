@@ -25,7 +25,7 @@ impl Api {
         credentials: Credentials,
         message: pb::CampaignRequest,
     ) -> Result<pb::CampaignResponse, Status> {
-        self.authenticated(Method::Campaign, &credentials, |caller| async move {
+        self.run_authenticated(Method::Campaign, &credentials, |caller| async move {
             let pb::CampaignRequest { name, lease, value } = message;
             let entry = self.enqueue(&caller, &name, lease, value.as_ref().into()).await?;
             let (entry, revision) = entry.wait_until_first().await?;
@@ -43,8 +43,8 @@ impl Api {
         credentials: Credentials,
         message: pb::ProclaimRequest,
     ) -> Result<pb::ProclaimResponse, Status> {
-        self.authenticated(Method::Proclaim, &credentials, |caller| async move {
-            let leader = message.leader.ok_or_else(no_leader_key)?;
+        self.run_authenticated(Method::Proclaim, &credentials, |caller| async move {
+            let leader = message.leader.ok_or_else(missing_leader_key_error)?;
             let put = Put::new(leader.key.as_ref(), message.value.as_ref());
             let put = Operation::Put(Put { lease: leader.lease, ..put });
             let done = self.txn_if_queued(&caller, &leader.key, leader.rev, vec![put]).await?;
@@ -60,8 +60,8 @@ impl Api {
         credentials: Credentials,
         message: pb::ResignRequest,
     ) -> Result<pb::ResignResponse, Status> {
-        self.authenticated(Method::Resign, &credentials, |caller| async move {
-            let leader = message.leader.ok_or_else(no_leader_key)?;
+        self.run_authenticated(Method::Resign, &credentials, |caller| async move {
+            let leader = message.leader.ok_or_else(missing_leader_key_error)?;
             let delete = Operation::DeleteRange(DeleteRange::key(leader.key.as_ref()));
             // Resigning succeeds even if the caller is not the leader.
             let done = self.txn_if_queued(&caller, &leader.key, leader.rev, vec![delete]).await?;
@@ -79,8 +79,8 @@ impl Api {
         credentials: Credentials,
         message: pb::LeaderRequest,
     ) -> Result<pb::LeaderResponse, Status> {
-        self.authenticated(Method::Leader, &credentials, |caller| async move {
-            self.handle.linearizable().await?;
+        self.run_authenticated(Method::Leader, &credentials, |caller| async move {
+            self.handle.linearizable_barrier().await?;
             let leader = self.first_entry(&caller, &wait_queue::prefix(&message.name)).await?;
             let leader = leader.ok_or_else(|| Status::unknown("election: no leader"))?;
             Ok(self.leader_response(leader))
@@ -97,11 +97,12 @@ impl Api {
         let (responses, stream) = mpsc::channel(1);
         let api = self.clone();
         tokio::spawn(async move {
-            let observed = api.authenticated(Method::Observe, &credentials, |caller| {
+            let observed = api.run_authenticated(Method::Observe, &credentials, |caller| {
                 let (api, name, responses) = (&api, &message.name, &responses);
                 let credentials = &credentials;
                 async move {
-                    let stream = std::pin::pin!(api.send_leaders(&caller, name, responses));
+                    let stream =
+                        std::pin::pin!(api.stream_leader_changes(&caller, name, responses));
                     api.until_leader_lost(credentials, stream).await
                 }
             });
@@ -113,7 +114,7 @@ impl Api {
         ReceiverStream::new(stream)
     }
 
-    async fn send_leaders(
+    async fn stream_leader_changes(
         &self,
         caller: &Principal,
         name: &[u8],
@@ -124,7 +125,7 @@ impl Api {
         let range = KeyRange::new(key, end).expect("a prefix with a slash is a non-empty range");
         let mailbox = Arc::new(Mailbox::default());
         let _subscription = self.handle.watches.subscribe(&range, 0, &mailbox);
-        self.handle.linearizable().await?;
+        self.handle.linearizable_barrier().await?;
         let mut last_sent = 0;
         loop {
             let leader = self.first_entry(caller, &prefix).await?;
@@ -151,7 +152,7 @@ impl Api {
     }
 }
 
-fn no_leader_key() -> Status {
+fn missing_leader_key_error() -> Status {
     Status::invalid_argument("\"leader\" field must be provided")
 }
 

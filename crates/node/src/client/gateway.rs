@@ -58,17 +58,17 @@ fn routes(api: &Api) -> Router {
         .route("/maintenance/status", unary!(api, status))
         .route("/maintenance/alarm", unary!(api, alarm))
         .route("/maintenance/downgrade", unary!(api, downgrade))
-        .route("/maintenance/snapshot", snapshot(api))
+        .route("/maintenance/snapshot", snapshot_route(api))
         .route(
             "/watch",
-            streaming(api, |api, credentials, requests| api.watch(credentials, requests)),
+            streaming_route(api, |api, credentials, requests| api.watch(credentials, requests)),
         )
         .route("/lease/grant", unary!(api, lease_grant))
         .route("/lease/revoke", unary!(api, lease_revoke))
         .route("/kv/lease/revoke", unary!(api, lease_revoke))
         .route(
             "/lease/keepalive",
-            streaming(api, |api, credentials, requests| {
+            streaming_route(api, |api, credentials, requests| {
                 api.lease_keep_alive(credentials, requests)
             }),
         )
@@ -77,7 +77,7 @@ fn routes(api: &Api) -> Router {
         .route("/lease/leases", unary!(api, lease_leases))
         .route("/kv/lease/leases", unary!(api, lease_leases))
         .route("/maintenance/defragment", unary!(api, defragment))
-        .route("/maintenance/hash", unary(api, hash))
+        .route("/maintenance/hash", unary(api, hash_or_hash_kv))
         .route("/maintenance/hashkv", unary!(api, hash_kv))
         .merge(member_routes(api))
         .merge(lock_routes(api))
@@ -106,7 +106,7 @@ fn lock_routes(api: &Api) -> Router {
         .route("/election/proclaim", unary!(api, proclaim))
         .route("/election/leader", unary!(api, leader))
         .route("/election/resign", unary!(api, resign))
-        .route("/election/observe", observe(api))
+        .route("/election/observe", observe_route(api))
 }
 
 /// Builds the routes for authentication and users.
@@ -137,7 +137,7 @@ fn role_routes(api: &Api) -> Router {
 }
 
 /// Serves Hash. A request with a revision means HashKV, which has the same path in etcd 3.4.
-async fn hash(
+async fn hash_or_hash_kv(
     api: Api,
     credentials: Credentials,
     request: pb::HashKvRequest,
@@ -150,7 +150,7 @@ async fn hash(
     Ok(pb::HashKvResponse { header, hash, compact_revision: 0 })
 }
 
-fn snapshot(api: &Api) -> MethodRouter {
+fn snapshot_route(api: &Api) -> MethodRouter {
     let api = api.clone();
     post(move |request: Request| async move {
         let credentials = Credentials::from_http(request.headers(), request.extensions());
@@ -165,7 +165,7 @@ fn snapshot(api: &Api) -> MethodRouter {
     })
 }
 
-fn observe(api: &Api) -> MethodRouter {
+fn observe_route(api: &Api) -> MethodRouter {
     let api = api.clone();
     post(move |request: Request| async move {
         let credentials = Credentials::from_http(request.headers(), request.extensions());
@@ -177,7 +177,7 @@ fn observe(api: &Api) -> MethodRouter {
 }
 
 /// Builds a route for a bidirectional streaming call.
-fn streaming<Q, A, F, S>(api: &Api, method: F) -> MethodRouter
+fn streaming_route<Q, A, F, S>(api: &Api, method: F) -> MethodRouter
 where
     Q: DeserializeOwned + Default + Send + 'static,
     A: Message + Serialize + 'static,

@@ -15,7 +15,7 @@ use super::credentials::Credentials;
 use super::response_memory::LargeResponse;
 
 /// Wraps a message in a response, and marks a large one for encoding on a blocking thread.
-fn sized_response<T: Message>(message: T) -> Response<T> {
+fn response_marked_if_large<T: Message>(message: T) -> Response<T> {
     let is_large = LargeResponse::is_large(&message);
     let mut response = Response::new(message);
     if is_large {
@@ -30,7 +30,9 @@ impl Kv for Api {
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<pb::RangeResponse>, Status> {
-        self.range(Credentials::from_grpc(&request), request.into_inner()).await.map(sized_response)
+        self.range(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(response_marked_if_large)
     }
 
     async fn put(
@@ -46,14 +48,16 @@ impl Kv for Api {
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
         self.delete_range(Credentials::from_grpc(&request), request.into_inner())
             .await
-            .map(sized_response)
+            .map(response_marked_if_large)
     }
 
     async fn txn(
         &self,
         request: Request<pb::TxnRequest>,
     ) -> Result<Response<pb::TxnResponse>, Status> {
-        self.txn(Credentials::from_grpc(&request), request.into_inner()).await.map(sized_response)
+        self.txn(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(response_marked_if_large)
     }
 
     async fn compact(

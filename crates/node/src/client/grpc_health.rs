@@ -17,7 +17,7 @@ const WHOLE_SERVER: &str = "";
 const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Adds the health and reflection services to `routes`.
-pub(super) fn add_to(routes: Router, handle: &AuthorizedHandle) -> Router {
+pub(super) fn add_health_and_reflection(routes: Router, handle: &AuthorizedHandle) -> Router {
     let (reporter, health) = health_reporter();
     tokio::spawn(report_health(reporter, handle.clone()));
     let describe = || {

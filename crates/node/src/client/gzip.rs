@@ -19,19 +19,19 @@ const PREFIX_BYTES: usize = 5;
 const COMPRESSED: u8 = 1;
 
 /// Removes `grpc-encoding: gzip` from the headers. Returns whether it was present.
-pub(super) fn take_encoding(headers: &mut HeaderMap) -> bool {
+pub(super) fn remove_gzip_header(headers: &mut HeaderMap) -> bool {
     const NAME: &str = "grpc-encoding";
     headers.get(NAME).is_some_and(|value| value == "gzip") && headers.remove(NAME).is_some()
 }
 
 /// A request body that yields one uncompressed message per frame.
-pub(super) struct Decompressed {
+pub(super) struct DecompressedBody {
     body: Body,
     received: BytesMut,
     message_bytes_max: usize,
 }
 
-impl Decompressed {
+impl DecompressedBody {
     pub(super) fn new(body: Body, message_bytes_max: usize) -> Self {
         Self { body, received: BytesMut::new(), message_bytes_max }
     }
@@ -40,7 +40,7 @@ impl Decompressed {
         let Some(&[flag, ref length @ ..]) = self.received.first_chunk::<PREFIX_BYTES>() else {
             return Ok(None);
         };
-        let end = PREFIX_BYTES + self.within_limit(u32::from_be_bytes(*length) as usize)?;
+        let end = PREFIX_BYTES + self.check_size_limit(u32::from_be_bytes(*length) as usize)?;
         if self.received.len() < end {
             return Ok(None);
         }
@@ -53,11 +53,12 @@ impl Decompressed {
             .take(self.message_bytes_max as u64 + 1)
             .read_to_end(&mut plain)
             .map_err(|error| Status::internal(format!("grpc: failed to decompress: {error}")))?;
-        plain[1..PREFIX_BYTES].copy_from_slice(&(self.within_limit(length)? as u32).to_be_bytes());
+        plain[1..PREFIX_BYTES]
+            .copy_from_slice(&(self.check_size_limit(length)? as u32).to_be_bytes());
         Ok(Some(plain.into()))
     }
 
-    fn within_limit(&self, length: usize) -> Result<usize, Status> {
+    fn check_size_limit(&self, length: usize) -> Result<usize, Status> {
         let limit = self.message_bytes_max;
         if length > limit {
             let message = format!("grpc: received message larger than max ({limit})");
@@ -67,7 +68,7 @@ impl Decompressed {
     }
 }
 
-impl http_body::Body for Decompressed {
+impl http_body::Body for DecompressedBody {
     type Data = Bytes;
     type Error = Status;
 

@@ -68,9 +68,11 @@ impl Check {
                 api.handle.revision();
                 Ok(())
             }
-            Self::LinearizableRead => {
-                api.handle.linearizable().await.map_err(|status| status.message().to_owned())
-            }
+            Self::LinearizableRead => api
+                .handle
+                .linearizable_barrier()
+                .await
+                .map_err(|status| status.message().to_owned()),
             Self::Space if api.is_out_of_space() => {
                 Err("the database has reached its quota".to_owned())
             }
@@ -87,30 +89,30 @@ impl Check {
 }
 
 async fn livez(State(api): State<Api>, RawQuery(query): RawQuery) -> Response {
-    report("livez", LIVEZ, &api, &Query(query)).await
+    run_checks("livez", LIVEZ, &api, &QueryString(query)).await
 }
 
 async fn readyz(State(api): State<Api>, RawQuery(query): RawQuery) -> Response {
-    report("readyz", READYZ, &api, &Query(query)).await
+    run_checks("readyz", READYZ, &api, &QueryString(query)).await
 }
 
 async fn livez_check(State(api): State<Api>, Path(name): Path<String>) -> Response {
-    report_one("livez", LIVEZ, &api, &name).await
+    run_named_check("livez", LIVEZ, &api, &name).await
 }
 
 async fn readyz_check(State(api): State<Api>, Path(name): Path<String>) -> Response {
-    report_one("readyz", READYZ, &api, &name).await
+    run_named_check("readyz", READYZ, &api, &name).await
 }
 
-async fn report_one(page: &str, checks: &[Check], api: &Api, name: &str) -> Response {
+async fn run_named_check(page: &str, checks: &[Check], api: &Api, name: &str) -> Response {
     match checks.iter().find(|check| check.name() == name) {
-        Some(check) => report(page, &[*check], api, &Query(None)).await,
+        Some(check) => run_checks(page, &[*check], api, &QueryString(None)).await,
         None => StatusCode::NOT_FOUND.into_response(),
     }
 }
 
 /// Runs the checks. The response lists each result if `verbose` is set or a check failed.
-async fn report(page: &str, checks: &[Check], api: &Api, query: &Query) -> Response {
+async fn run_checks(page: &str, checks: &[Check], api: &Api, query: &QueryString) -> Response {
     let mut lines = String::new();
     let mut is_healthy = true;
     for check in checks {
@@ -138,7 +140,7 @@ async fn report(page: &str, checks: &[Check], api: &Api, query: &Query) -> Respo
 
 /// Serves etcd's legacy `/health` endpoint, which load balancers and scripts use.
 async fn health(State(api): State<Api>, RawQuery(query): RawQuery) -> Response {
-    match unhealthy_reason(&api, &Query(query)).await {
+    match unhealthy_reason(&api, &QueryString(query)).await {
         None => Json(json!({ "health": "true", "reason": "" })).into_response(),
         Some(reason) => {
             let body = Json(json!({ "health": "false", "reason": reason }));
@@ -147,7 +149,7 @@ async fn health(State(api): State<Api>, RawQuery(query): RawQuery) -> Response {
     }
 }
 
-async fn unhealthy_reason(api: &Api, query: &Query) -> Option<String> {
+async fn unhealthy_reason(api: &Api, query: &QueryString) -> Option<String> {
     for (kind, name) in [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")] {
         if api.has_alarm(kind) && !query.has_pair("exclude", name) {
             return Some(format!("ALARM {name}"));
@@ -162,9 +164,9 @@ async fn unhealthy_reason(api: &Api, query: &Query) -> Option<String> {
 }
 
 /// The query string of a URL.
-struct Query(Option<String>);
+struct QueryString(Option<String>);
 
-impl Query {
+impl QueryString {
     /// Whether the query has the parameter `name`, with or without a value.
     fn has_name(&self, name: &str) -> bool {
         self.pairs().any(|(found, _)| found == name)
@@ -187,11 +189,11 @@ mod tests {
 
     #[test]
     fn a_query_is_read_name_by_name() {
-        let query = Query(Some("verbose&exclude=space&exclude=storage".to_owned()));
+        let query = QueryString(Some("verbose&exclude=space&exclude=storage".to_owned()));
         assert!(query.has_name("verbose"));
         assert!(query.has_pair("exclude", "space") && query.has_pair("exclude", "storage"));
         assert!(!query.has_pair("exclude", "linearizable_read"));
         assert!(!query.has_name("verb"));
-        assert!(!Query(None).has_name("verbose"));
+        assert!(!QueryString(None).has_name("verbose"));
     }
 }

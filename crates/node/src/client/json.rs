@@ -10,16 +10,16 @@ pub(super) fn parse<Q: DeserializeOwned + Default>(text: &[u8]) -> Result<Q, Sta
         return Ok(Q::default());
     }
     serde_json::from_slice(text)
-        .or_else(|error| match serde_json::from_slice(&with_plain_integers(text)) {
+        .or_else(|error| match serde_json::from_slice(&normalize_integers(text)) {
             // Nulls and integers like `6e1` are rare, so only a failed parse pays for them.
             Ok(value) => serde_json::from_value(without_nulls(value)),
             Err(_) => Err(error),
         })
-        .map_err(|error| Status::invalid_argument(without_input(&error)))
+        .map_err(|error| Status::invalid_argument(redacted_error_message(&error)))
 }
 
 /// Describes an error without the offending value, which can be a password.
-fn without_input(error: &serde_json::Error) -> String {
+fn redacted_error_message(error: &serde_json::Error) -> String {
     let message = error.to_string();
     let Some((found, expected)) = message.rsplit_once(", expected ") else { return message };
     let kind = found.split(['`', '"']).next().unwrap_or_default().trim_end();
@@ -40,7 +40,7 @@ fn without_nulls(value: Value) -> Value {
 
 /// Rewrites whole numbers like `60.0` and `6e1` as `60`. This works on the text, because a detour
 /// through `f64` would change a 64-bit lease ID.
-fn with_plain_integers(mut text: &[u8]) -> Vec<u8> {
+fn normalize_integers(mut text: &[u8]) -> Vec<u8> {
     let mut output = Vec::with_capacity(text.len());
     let mut is_in_string = false;
     while let Some(&first) = text.first() {
@@ -52,7 +52,7 @@ fn with_plain_integers(mut text: &[u8]) -> Vec<u8> {
             _ => 1,
         };
         let (token, rest) = text.split_at(length);
-        match is_number.then(|| whole_number(token)).flatten() {
+        match is_number.then(|| parse_whole_number(token)).flatten() {
             Some(number) => output.extend_from_slice(number.to_string().as_bytes()),
             None => output.extend_from_slice(token),
         }
@@ -62,7 +62,7 @@ fn with_plain_integers(mut text: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the exact value of an unsigned JSON number, if it is whole and fits.
-fn whole_number(token: &[u8]) -> Option<u64> {
+fn parse_whole_number(token: &[u8]) -> Option<u64> {
     serde_json::from_slice::<IgnoredAny>(token).ok()?;
     let token = str::from_utf8(token).ok()?;
     let (mantissa, exponent) = token.split_once(['e', 'E']).unwrap_or((token, "0"));

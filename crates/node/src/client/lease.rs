@@ -15,7 +15,8 @@ use crate::handle::RequestError;
 use crate::metrics::Method;
 
 /// The response stream of a keep-alive call.
-pub(super) type Responses = ReceiverStream<Result<pb::LeaseKeepAliveResponse, Status>>;
+pub(super) type KeepAliveResponseStream =
+    ReceiverStream<Result<pb::LeaseKeepAliveResponse, Status>>;
 
 /// Maximum number of concurrent renewals per stream. Further requests wait.
 const CONCURRENT_RENEWALS_MAX: usize = 64;
@@ -29,16 +30,16 @@ impl Api {
         credentials: Credentials,
         message: pb::LeaseGrantRequest,
     ) -> Result<pb::LeaseGrantResponse, Status> {
-        self.authenticated(Method::LeaseGrant, &credentials, |caller| async move {
+        self.run_authenticated(Method::LeaseGrant, &credentials, |caller| async move {
             let ttl = message.ttl.max(self.handle.limits.lease_seconds_min);
             for _ in 0..ID_ATTEMPTS_MAX {
                 let id = if message.id == 0 { self.new_lease_id() } else { message.id };
                 match self.grant(&caller, id, ttl).await {
                     Err(RequestError::Rejected(Rejection::LeaseExists)) if message.id == 0 => {}
-                    response => return response.map_err(status::failed),
+                    response => return response.map_err(status::from_request_error),
                 }
             }
-            Err(status::rejected(Rejection::LeaseExists))
+            Err(status::from_rejection(Rejection::LeaseExists))
         })
         .await
     }
@@ -67,10 +68,12 @@ impl Api {
         for _ in 0..ID_ATTEMPTS_MAX {
             match self.grant(caller, self.new_lease_id(), ttl).await {
                 Err(RequestError::Rejected(Rejection::LeaseExists)) => {}
-                response => return response.map(|granted| granted.id).map_err(status::failed),
+                response => {
+                    return response.map(|granted| granted.id).map_err(status::from_request_error);
+                }
             }
         }
-        Err(status::rejected(Rejection::LeaseExists))
+        Err(status::from_rejection(Rejection::LeaseExists))
     }
 
     /// Returns a random lease ID. It is positive, like the IDs that etcd generates.
@@ -83,7 +86,7 @@ impl Api {
         credentials: Credentials,
         message: pb::LeaseRevokeRequest,
     ) -> Result<pb::LeaseRevokeResponse, Status> {
-        self.authenticated(Method::LeaseRevoke, &credentials, |caller| async move {
+        self.run_authenticated(Method::LeaseRevoke, &credentials, |caller| async move {
             let applied =
                 self.handle.propose(&caller, Command::LeaseRevoke { id: message.id }).await?;
             let Reply::LeaseRevoke { revision, .. } = applied.reply else {
@@ -100,7 +103,7 @@ impl Api {
         credentials: Credentials,
         message: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-        self.authenticated(Method::LeaseTimeToLive, &credentials, |caller| async move {
+        self.run_authenticated(Method::LeaseTimeToLive, &credentials, |caller| async move {
             let id = message.id;
             let time = self.handle.lease_ttl(&caller, id).await?;
             let header = Some(self.header(self.handle.revision(), self.handle.term()));
@@ -124,8 +127,8 @@ impl Api {
         credentials: Credentials,
         _: pb::LeaseLeasesRequest,
     ) -> Result<pb::LeaseLeasesResponse, Status> {
-        self.authenticated(Method::LeaseLeases, &credentials, |caller| async move {
-            self.handle.linearizable().await?;
+        self.run_authenticated(Method::LeaseLeases, &credentials, |caller| async move {
+            self.handle.linearizable_barrier().await?;
             let leases = self.handle.with_view(&caller, |view| view.leases())?;
             let header = Some(self.header(self.handle.revision(), self.handle.term()));
             let leases = leases.into_iter().map(|id| pb::LeaseStatus { id }).collect();
@@ -140,14 +143,16 @@ impl Api {
         &self,
         credentials: Credentials,
         requests: impl Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>> + Send + 'static,
-    ) -> Responses {
+    ) -> KeepAliveResponseStream {
         let (responses, stream) = mpsc::channel(CONCURRENT_RENEWALS_MAX);
         let api = self.clone();
         tokio::spawn(async move {
-            let kept = api.authenticated(Method::LeaseKeepAlive, &credentials, |caller| async {
-                let stream = std::pin::pin!(keep_alive(&api, caller, requests, &responses));
-                api.until_leader_lost(&credentials, stream).await
-            });
+            let kept =
+                api.run_authenticated(Method::LeaseKeepAlive, &credentials, |caller| async {
+                    let stream =
+                        std::pin::pin!(serve_keep_alive_stream(&api, caller, requests, &responses));
+                    api.until_leader_lost(&credentials, stream).await
+                });
             if let Err(status) = kept.await {
                 // The client may have disconnected.
                 let _ = responses.send(Err(status)).await;
@@ -177,7 +182,7 @@ impl Api {
     }
 }
 
-async fn keep_alive(
+async fn serve_keep_alive_stream(
     api: &Api,
     caller: Principal,
     requests: impl Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>>,
@@ -230,12 +235,12 @@ impl pb::lease_server::Lease for Api {
             .map(Response::new)
     }
 
-    type LeaseKeepAliveStream = Responses;
+    type LeaseKeepAliveStream = KeepAliveResponseStream;
 
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
-    ) -> Result<Response<Responses>, Status> {
+    ) -> Result<Response<KeepAliveResponseStream>, Status> {
         Ok(Response::new(
             self.lease_keep_alive(Credentials::from_grpc(&request), request.into_inner()),
         ))

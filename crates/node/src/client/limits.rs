@@ -9,14 +9,14 @@ pub const REQUEST_BYTES_MAX: usize = 3 << 19;
 pub const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + (512 << 10);
 
 /// Maximum size of a watch request in bytes.
-pub(super) const WATCH_BYTES_MAX: usize = 128 << 10;
+pub(super) const WATCH_REQUEST_BYTES_MAX: usize = 128 << 10;
 
 /// Maximum bytes charged for one watch stream. The stream stays open for long, but its requests are
 /// mostly freed after processing.
 pub(super) const WATCH_CHARGE_BYTES_MAX: usize = 8 << 10;
 
 /// Maximum size of a lease request in bytes.
-pub(super) const LEASE_BYTES_MAX: usize = 4 << 10;
+pub(super) const LEASE_REQUEST_BYTES_MAX: usize = 4 << 10;
 
 /// Resource limits and timeouts for the clients of one server.
 #[derive(Clone, Debug)]

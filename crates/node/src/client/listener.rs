@@ -46,7 +46,7 @@ pub(crate) async fn serve(
         };
         match accepted {
             Ok((stream, _)) => server.spawn_connection(stream, &closing),
-            Err(error) => back_off_after(&error).await,
+            Err(error) => back_off_after_accept_error(&error).await,
         }
     }
     drop(listener);
@@ -79,7 +79,7 @@ impl Server {
         let mut http1 = http1::Builder::new();
         http1
             .timer(TokioTimer::new())
-            .max_buf_size(HEAD_BYTES_MAX)
+            .max_buf_size(HTTP1_HEAD_BYTES_MAX)
             .header_read_timeout(limits.http1_idle_timeout);
 
         let mut http2 = http2::Builder::new(TokioExecutor::new());
@@ -119,10 +119,10 @@ impl Server {
         slot: Arc<Slot>,
         mut closing: watch::Receiver<Shutdown>,
     ) {
-        let _open = ConnectionCounter::new(&self.services);
+        let _open = ConnectionGaugeGuard::new(&self.services);
         let address = stream.peer_addr().ok().map(|address| ClientAddress(address.ip()));
         let opened = tokio::select! {
-            opened = self.open(stream, &slot) => opened,
+            opened = self.negotiate_connection(stream, &slot) => opened,
             _ = closing.changed() => return,
             () = slot.evicted() => return self.count_eviction(),
         };
@@ -142,15 +142,19 @@ impl Server {
                         .http1
                         .serve_connection(TokioIo::new(stream), &services)
                         .with_upgrades();
-                    until_closed(pin!(connection), |it| it.graceful_shutdown(), closing.clone())
-                        .await;
+                    run_until_closed(
+                        pin!(connection),
+                        |it| it.graceful_shutdown(),
+                        closing.clone(),
+                    )
+                    .await;
                     // A WebSocket stays in this task, where eviction and shutdown reach it.
-                    until_closed(pin!(services.serve_upgrade()), |_| {}, closing).await;
+                    run_until_closed(pin!(services.serve_upgrade()), |_| {}, closing).await;
                 }
                 Protocol::Http2 => {
                     let stream = TokioIo::new(stream.with_authority_filter());
                     let connection = self.http2.serve_connection(stream, services);
-                    until_closed(pin!(connection), |it| it.graceful_shutdown(), closing).await;
+                    run_until_closed(pin!(connection), |it| it.graceful_shutdown(), closing).await;
                 }
             }
         };
@@ -169,7 +173,7 @@ impl Server {
 }
 
 /// Maximum size of an HTTP/1.1 request head in bytes.
-const HEAD_BYTES_MAX: usize = 64 << 10;
+const HTTP1_HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// A connection that is ready for its first request.
 struct ReadyConnection {
@@ -180,7 +184,11 @@ struct ReadyConnection {
 
 impl Server {
     /// Performs the TLS handshake, if configured, and detects the HTTP version.
-    async fn open(&self, stream: TcpStream, slot: &Arc<Slot>) -> io::Result<ReadyConnection> {
+    async fn negotiate_connection(
+        &self,
+        stream: TcpStream,
+        slot: &Arc<Slot>,
+    ) -> io::Result<ReadyConnection> {
         // Each response is a single write, so Nagle's algorithm would only delay it.
         stream.set_nodelay(true)?;
         let mut stream = match &self.tls {
@@ -241,7 +249,7 @@ async fn close_gracefully(mut stream: TcpStream) {
 }
 
 /// Drives a connection to completion and forwards the shutdown signal to it.
-async fn until_closed<C: Future>(
+async fn run_until_closed<C: Future>(
     mut connection: Pin<&mut C>,
     close: impl Fn(Pin<&mut C>),
     mut closing: watch::Receiver<Shutdown>,
@@ -288,23 +296,23 @@ async fn detect_protocol(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(P
 }
 
 /// Counts a connection in the metrics until dropped.
-struct ConnectionCounter<'a>(&'a Services);
+struct ConnectionGaugeGuard<'a>(&'a Services);
 
-impl<'a> ConnectionCounter<'a> {
+impl<'a> ConnectionGaugeGuard<'a> {
     fn new(services: &'a Services) -> Self {
         services.handle.metrics.client_connections.increment();
         Self(services)
     }
 }
 
-impl Drop for ConnectionCounter<'_> {
+impl Drop for ConnectionGaugeGuard<'_> {
     fn drop(&mut self) {
         self.0.handle.metrics.client_connections.decrement();
     }
 }
 
 /// Sleeps after a failed accept. Without free file descriptors, the loop would otherwise spin.
-async fn back_off_after(error: &io::Error) {
+async fn back_off_after_accept_error(error: &io::Error) {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
     if matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset) {
         return;

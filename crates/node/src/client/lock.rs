@@ -14,7 +14,7 @@ impl Api {
         credentials: Credentials,
         message: pb::LockRequest,
     ) -> Result<pb::LockResponse, Status> {
-        self.authenticated(Method::Lock, &credentials, |caller| async move {
+        self.run_authenticated(Method::Lock, &credentials, |caller| async move {
             let entry =
                 self.enqueue(&caller, &message.name, message.lease, Value::default()).await?;
             let (entry, revision) = entry.wait_until_first().await?;
@@ -29,7 +29,7 @@ impl Api {
         credentials: Credentials,
         message: pb::UnlockRequest,
     ) -> Result<pb::UnlockResponse, Status> {
-        self.authenticated(Method::Unlock, &credentials, |caller| async move {
+        self.run_authenticated(Method::Unlock, &credentials, |caller| async move {
             let delete = DeleteRange::key(message.key.as_ref());
             let applied = self.handle.propose(&caller, Command::DeleteRange(delete)).await?;
             let Reply::DeleteRange(reply) = applied.reply else {

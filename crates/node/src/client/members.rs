@@ -7,7 +7,9 @@ use tonic::Status;
 
 use super::credentials::Credentials;
 use super::{Api, status};
-use crate::members::{ChangeError, MemberError, MemberInfo, NewMember, is_peer_url};
+use crate::members::{
+    ChangeOrTransferError, MemberChangeRejection, MemberInfo, NewMember, is_peer_url,
+};
 use crate::metrics::Method;
 
 impl Api {
@@ -16,7 +18,7 @@ impl Api {
         credentials: Credentials,
         message: pb::MemberAddRequest,
     ) -> Result<pb::MemberAddResponse, Status> {
-        self.authenticated(Method::MemberAdd, &credentials, |caller| async move {
+        self.run_authenticated(Method::MemberAdd, &credentials, |caller| async move {
             self.handle.require_permission(&caller, AccessRequest::Administer).await?;
             let peer_urls = validate_peer_urls(message.peer_ur_ls)?;
             let pb::MemberAddRequest { is_learner, is_witness, .. } = message;
@@ -35,7 +37,7 @@ impl Api {
         credentials: Credentials,
         message: pb::MemberRemoveRequest,
     ) -> Result<pb::MemberRemoveResponse, Status> {
-        self.authenticated(Method::MemberRemove, &credentials, |caller| async move {
+        self.run_authenticated(Method::MemberRemove, &credentials, |caller| async move {
             self.handle.remove_member(&caller, member_id(message.id)?).await?;
             let header = Some(self.membership_header());
             Ok(pb::MemberRemoveResponse { header, members: self.members() })
@@ -48,7 +50,7 @@ impl Api {
         credentials: Credentials,
         message: pb::MemberUpdateRequest,
     ) -> Result<pb::MemberUpdateResponse, Status> {
-        self.authenticated(Method::MemberUpdate, &credentials, |caller| async move {
+        self.run_authenticated(Method::MemberUpdate, &credentials, |caller| async move {
             self.handle.require_permission(&caller, AccessRequest::Administer).await?;
             let peer_urls = validate_peer_urls(message.peer_ur_ls)?;
             self.handle.update_member(&caller, member_id(message.id)?, peer_urls).await?;
@@ -63,7 +65,7 @@ impl Api {
         credentials: Credentials,
         message: pb::MemberPromoteRequest,
     ) -> Result<pb::MemberPromoteResponse, Status> {
-        self.authenticated(Method::MemberPromote, &credentials, |caller| async move {
+        self.run_authenticated(Method::MemberPromote, &credentials, |caller| async move {
             self.handle.promote_member(&caller, member_id(message.id)?).await?;
             let header = Some(self.membership_header());
             Ok(pb::MemberPromoteResponse { header, members: self.members() })
@@ -78,9 +80,9 @@ impl Api {
     ) -> Result<pb::MemberListResponse, Status> {
         // No permission is required, because some clients discover the endpoints before they log
         // in.
-        self.authenticated(Method::MemberList, &credentials, |_| async move {
+        self.run_authenticated(Method::MemberList, &credentials, |_| async move {
             if message.linearizable {
-                self.handle.linearizable().await?;
+                self.handle.linearizable_barrier().await?;
             }
             let header = Some(self.membership_header());
             Ok(pb::MemberListResponse { header, members: self.members() })
@@ -93,14 +95,14 @@ impl Api {
         credentials: Credentials,
         message: pb::MoveLeaderRequest,
     ) -> Result<pb::MoveLeaderResponse, Status> {
-        self.authenticated(Method::MoveLeader, &credentials, |caller: Principal| async move {
+        self.run_authenticated(Method::MoveLeader, &credentials, |caller: Principal| async move {
             self.handle.require_permission(&caller, AccessRequest::Administer).await?;
             // As in etcd, "not leader" takes precedence over an invalid target.
             if self.handle.status().leader != Some(self.handle.node) {
-                return Err(status::change_failed(ChangeError::NotLeader));
+                return Err(status::from_change_error(ChangeOrTransferError::NotLeader));
             }
             let Some(to) = NodeId::new(message.target_id) else {
-                return Err(status::change_failed(ChangeError::BadTransferee));
+                return Err(status::from_change_error(ChangeOrTransferError::BadTransferee));
             };
             self.handle.transfer_leadership(&caller, to).await?;
             Ok(pb::MoveLeaderResponse { header: None })
@@ -135,7 +137,7 @@ impl Api {
 }
 
 fn member_id(id: u64) -> Result<NodeId, Status> {
-    NodeId::new(id).ok_or_else(|| status::change_failed(MemberError::NotFound.into()))
+    NodeId::new(id).ok_or_else(|| status::from_change_error(MemberChangeRejection::NotFound.into()))
 }
 
 /// Validates peer URLs and removes consecutive duplicates.

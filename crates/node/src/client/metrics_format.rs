@@ -8,7 +8,8 @@ const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Returns the media type and the page in the preferred format. The default is OpenMetrics.
 pub(super) fn negotiate(headers: &HeaderMap, open_metrics: String) -> (&'static str, String) {
-    if quality(headers, "text/plain") > quality(headers, "application/openmetrics-text") {
+    if accept_weight(headers, "text/plain") > accept_weight(headers, "application/openmetrics-text")
+    {
         (PROMETHEUS, as_prometheus(&open_metrics))
     } else {
         (OPEN_METRICS, open_metrics)
@@ -16,7 +17,7 @@ pub(super) fn negotiate(headers: &HeaderMap, open_metrics: String) -> (&'static 
 }
 
 /// Returns the weight that `Accept` gives to a media type (RFC 9110 section 12.4.2).
-fn quality(headers: &HeaderMap, media_type: &str) -> f32 {
+fn accept_weight(headers: &HeaderMap, media_type: &str) -> f32 {
     let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let weights = values.flat_map(|value| value.split(',')).filter_map(|range| {
         let mut parts = range.split(';').map(str::trim);

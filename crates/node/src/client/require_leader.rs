@@ -20,7 +20,7 @@ pub(super) fn is_set(headers: &HeaderMap) -> bool {
 }
 
 pub(super) fn no_leader() -> Status {
-    status::failed(RequestError::NoLeader)
+    status::from_request_error(RequestError::NoLeader)
 }
 
 impl Api {

@@ -8,7 +8,7 @@ use http::Response;
 use tonic::body::Body;
 
 use super::response_memory::{InFlightRequest, LargeResponse};
-use super::status::with_etcd_status;
+use super::status::remap_oversized_message_status;
 use super::watch;
 
 pub(super) type BoxedResponse =
@@ -48,12 +48,12 @@ impl Future for ResponseFuture {
             let Ok(written) = ready!(self.response.as_mut().poll(context));
             response = written;
         }
-        if let Some(hint) = response.extensions_mut().remove::<watch::EncodingHint>() {
+        if let Some(hint) = response.extensions_mut().remove::<watch::OffThreadEncodingHint>() {
             response = response.map(|body| hint.wrap(body));
         }
-        let response = with_etcd_status(response);
+        let response = remap_oversized_message_status(response);
         Poll::Ready(Ok(match self.call.take() {
-            Some(call) => call.attach(response, context),
+            Some(call) => call.charge_response(response, context),
             None => response,
         }))
     }

@@ -91,13 +91,15 @@ impl ResponseMemory {
     /// Charges a response of `bytes` to the budget. Returns the charged amount, or zero if there is
     /// no room.
     fn charge(&self, bytes: usize) -> usize {
-        let half =
-            self.response_budget.half().saturating_sub(self.charged_bytes.load(Ordering::Relaxed));
+        let half = self
+            .response_budget
+            .half_capacity()
+            .saturating_sub(self.charged_bytes.load(Ordering::Relaxed));
         // Small responses may use the reserve, so that large reads cannot make other requests fail.
         let is_small = bytes < CHUNK_BYTES;
         let charge = if is_small { bytes } else { bytes.min(half) };
         let has_room = match is_small {
-            true => self.response_budget.take_reserved(charge),
+            true => self.response_budget.take_using_reserve(charge),
             false => self.response_budget.take_overdrawing(charge),
         };
         if charge == 0 || !has_room {
@@ -136,12 +138,12 @@ pub(super) struct InFlightRequest {
 
 impl InFlightRequest {
     /// Charges the response to the budget, or replaces it with an error if there is no room.
-    pub(super) fn attach(
+    pub(super) fn charge_response(
         self,
         response: Response<Body>,
         context: &mut Context<'_>,
     ) -> Response<Body> {
-        let (head, mut response) = match prefetch(response, context) {
+        let (head, mut response) = match prefetch_first_frame(response, context) {
             Ok(begun) => begun,
             Err(status) => return status.into_http(),
         };
@@ -182,16 +184,17 @@ impl LargeResponse {
 
     /// Encodes the response's message on a blocking thread.
     pub(super) async fn encode_off_thread(response: Response<Body>) -> Response<Body> {
-        let write = move || match prefetch(response, &mut Context::from_waker(Waker::noop())) {
-            Ok((head, response)) => Response::from_parts(head, Body::new(response)),
-            Err(status) => status.into_http(),
-        };
+        let write =
+            move || match prefetch_first_frame(response, &mut Context::from_waker(Waker::noop())) {
+                Ok((head, response)) => Response::from_parts(head, Body::new(response)),
+                Err(status) => status.into_http(),
+            };
         run_blocking(|| write).await.unwrap_or_else(Status::into_http)
     }
 }
 
 /// Polls the first frame of a response, which encodes its first message if one is ready.
-fn prefetch(
+fn prefetch_first_frame(
     response: Response<Body>,
     context: &mut Context<'_>,
 ) -> Result<(Parts, PrefetchedBody), Status> {
@@ -234,7 +237,7 @@ impl PrefetchedBody {
         };
         if connection.stream_budget.take_overdrawing(data.len()) {
             let response_budget = Arc::clone(&connection.stream_budget);
-            return Frame::data(Bytes::from_owner(Chunk {
+            return Frame::data(Bytes::from_owner(ChargedChunk {
                 charged_bytes: data.len(),
                 data,
                 response_budget,
@@ -280,7 +283,7 @@ impl http_body::Body for PrefetchedBody {
                 let data = self.data.split_to(length);
                 let charged_bytes = self.charged_bytes.saturating_sub(self.data.len());
                 self.charged_bytes -= charged_bytes;
-                Bytes::from_owner(Chunk::of_response(data, charged_bytes, connection))
+                Bytes::from_owner(ChargedChunk::of_response(data, charged_bytes, connection))
             }
             None => std::mem::take(&mut self.data),
         };
@@ -312,7 +315,7 @@ impl Drop for PrefetchedBody {
 }
 
 /// A chunk of a response. Dropping it after it is sent releases its share of the budget.
-struct Chunk {
+struct ChargedChunk {
     data: Bytes,
     charged_bytes: usize,
     response_budget: Arc<MemoryBudget>,
@@ -320,7 +323,7 @@ struct Chunk {
     connection: Option<Arc<ResponseMemory>>,
 }
 
-impl Chunk {
+impl ChargedChunk {
     fn of_response(data: Bytes, charged_bytes: usize, connection: Arc<ResponseMemory>) -> Self {
         connection.queued_chunks.fetch_add(1, Ordering::Relaxed);
         connection.chunk_queued.notify_one();
@@ -333,13 +336,13 @@ impl Chunk {
     }
 }
 
-impl AsRef<[u8]> for Chunk {
+impl AsRef<[u8]> for ChargedChunk {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }
 }
 
-impl Drop for Chunk {
+impl Drop for ChargedChunk {
     fn drop(&mut self) {
         self.response_budget.release(self.charged_bytes);
         if let Some(connection) = &self.connection {
@@ -362,7 +365,7 @@ mod tests {
         let body = Full::new(Bytes::from(vec![7; bytes]));
         let mut context = Context::from_waker(Waker::noop());
         let call = connection.begin_request(false).expect("there is room for calls");
-        call.attach(Response::new(Body::new(body)), &mut context)
+        call.charge_response(Response::new(Body::new(body)), &mut context)
     }
 
     const REFUSED: StatusCode = StatusCode::INTERNAL_SERVER_ERROR;

@@ -16,7 +16,7 @@ use prometheus_client::registry::{Registry, Unit};
 use tonic::Code;
 
 use super::authorized::AuthorizedHandle;
-use crate::metrics::{Histogram, Method, Metrics, RoundTrips};
+use crate::metrics::{Histogram, Method, Metrics, RoundTripHistograms};
 
 /// Renders all metrics in the OpenMetrics text format.
 pub(super) fn render(handle: &AuthorizedHandle) -> String {
@@ -89,7 +89,7 @@ fn write_status_metrics(handle: &AuthorizedHandle, page: &mut MetricWriter<'_, '
         "Size of keys, values and their history in bytes. The quota limits this size.",
         status.database_bytes,
     )?;
-    let (leases, attached) = handle.lease_counts();
+    let (leases, attached) = handle.lease_and_key_counts();
     page.gauge("lease_count", "Number of active leases.", leases as u64)?;
     page.gauge("lease_keys", "Number of keys attached to a lease.", attached as u64)?;
     page.gauge(
@@ -194,7 +194,7 @@ impl MetricWriter<'_, '_> {
         metric.encode_histogram::<NoLabelSet>(durations.sum(), count, &buckets, None)
     }
 
-    fn round_trips(&mut self, round_trips: &RoundTrips) -> fmt::Result {
+    fn round_trips(&mut self, round_trips: &RoundTripHistograms) -> fmt::Result {
         let mut family = self.0.encode_descriptor(
             "network_peer_round_trip_time",
             "Round-trip time to each peer, including the delay in both consensus loops.",

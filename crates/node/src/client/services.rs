@@ -21,7 +21,9 @@ use tonic::body::Body;
 use tower::Service;
 
 use super::authorized::AuthorizedHandle;
-use super::limits::{LEASE_BYTES_MAX, MESSAGE_BYTES_MAX, WATCH_BYTES_MAX, WATCH_CHARGE_BYTES_MAX};
+use super::limits::{
+    LEASE_REQUEST_BYTES_MAX, MESSAGE_BYTES_MAX, WATCH_CHARGE_BYTES_MAX, WATCH_REQUEST_BYTES_MAX,
+};
 use super::memory_budget::{MemoryBudget, MeteredBody};
 use super::response::{BoxedResponse, ResponseFuture};
 use super::response_memory::ResponseMemory;
@@ -84,12 +86,12 @@ impl Services {
             cluster: ClusterServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
             maintenance: MaintenanceServer::new(api.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
-            watch: WatchServer::new(api.clone()).max_decoding_message_size(WATCH_BYTES_MAX),
-            lease: LeaseServer::new(api.clone()).max_decoding_message_size(LEASE_BYTES_MAX),
+            watch: WatchServer::new(api.clone()).max_decoding_message_size(WATCH_REQUEST_BYTES_MAX),
+            lease: LeaseServer::new(api.clone()).max_decoding_message_size(LEASE_REQUEST_BYTES_MAX),
             lock: LockServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
             election: ElectionServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
             auth: AuthServer::new(api).max_decoding_message_size(MESSAGE_BYTES_MAX),
-            http: grpc_health::add_to(http, &handle).fallback(not_found),
+            http: grpc_health::add_health_and_reflection(http, &handle).fallback(not_found),
             is_for_monitoring: false,
             allowed_origins: AllowedOrigins::default(),
             handle,
@@ -100,22 +102,22 @@ impl Services {
         }
     }
 
-    fn metered(&self, mut request: Request<RequestBody>) -> Request<MeteredBody> {
+    fn meter_and_decompress(&self, mut request: Request<RequestBody>) -> Request<MeteredBody> {
         let path = request.uri().path();
         let (charged_max, message_bytes_max) = if path.starts_with("/etcdserverpb.Watch/") {
-            (WATCH_CHARGE_BYTES_MAX, WATCH_BYTES_MAX)
+            (WATCH_CHARGE_BYTES_MAX, WATCH_REQUEST_BYTES_MAX)
         } else if path.starts_with("/etcdserverpb.Lease/") {
-            (LEASE_BYTES_MAX, LEASE_BYTES_MAX)
+            (LEASE_REQUEST_BYTES_MAX, LEASE_REQUEST_BYTES_MAX)
         } else if path.ends_with("/watch") || path.ends_with("/lease/keepalive") {
             (json_stream::MESSAGE_BYTES_MAX, json_stream::MESSAGE_BYTES_MAX)
         } else {
             (usize::MAX, MESSAGE_BYTES_MAX)
         };
         let meter = |body| MeteredBody::new(body, Arc::clone(&self.request_budget), charged_max);
-        if gzip::take_encoding(request.headers_mut()) && gateway::is_grpc(request.headers()) {
+        if gzip::remove_gzip_header(request.headers_mut()) && gateway::is_grpc(request.headers()) {
             // Both forms of a message occupy memory, so both are metered.
             request = request.map(|body| {
-                let plain = gzip::Decompressed::new(Body::new(meter(body)), message_bytes_max);
+                let plain = gzip::DecompressedBody::new(Body::new(meter(body)), message_bytes_max);
                 Either::Right(Body::new(plain))
             });
         }
@@ -151,7 +153,7 @@ impl Services {
             let rejection = gateway::error_response(request.headers(), require_leader::no_leader());
             return ResponseFuture::new(async { Ok(rejection) });
         }
-        let request = self.metered(request);
+        let request = self.meter_and_decompress(request);
         let path = request.uri().path();
         let response = if self.is_for_monitoring {
             self.call_http(request)

@@ -53,7 +53,7 @@ impl Api {
         messages: &mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
     ) -> Result<(), Status> {
         let send = |caller| self.send_snapshot_to(caller, messages);
-        self.authenticated(Method::Snapshot, credentials, send).await
+        self.run_authenticated(Method::Snapshot, credentials, send).await
     }
 
     async fn send_snapshot_to(
@@ -72,7 +72,7 @@ impl Api {
         let runtime = Runtime::current();
         let sending = tokio::task::spawn_blocking(move || {
             let size = backup::state_size(&snapshot);
-            let mut sender = Sender { messages, runtime, left: backup::file_size(size) };
+            let mut sender = BackupSender { messages, runtime, left: backup::file_size(size) };
             // Sending only fails if the client is gone, so there is no receiver for the error.
             let _ = sender.send(snapshot, size);
         });
@@ -82,13 +82,13 @@ impl Api {
     }
 }
 
-struct Sender {
+struct BackupSender {
     messages: mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
     runtime: Runtime,
     left: u64,
 }
 
-impl Sender {
+impl BackupSender {
     fn send(&mut self, snapshot: Snapshot, size: u64) -> Result<(), ClientGone> {
         let mut digest = Context::new(&SHA256);
         let mut blob = backup::header(size);

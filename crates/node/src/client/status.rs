@@ -8,46 +8,45 @@ use tonic::{Code, Status};
 
 use super::convert::ConvertError;
 use crate::handle::RequestError;
-use crate::members::{ChangeError, MemberError, address};
+use crate::members::{ChangeOrTransferError, MemberChangeRejection, address};
 
 /// Converts a failed request to a gRPC status.
-pub(super) fn failed(error: RequestError) -> Status {
+pub(super) fn from_request_error(error: RequestError) -> Status {
     match error {
-        RequestError::Rejected(rejection) => rejected(rejection),
+        RequestError::Rejected(rejection) => from_rejection(rejection),
         RequestError::NoLeader => Status::unavailable("etcdserver: no leader"),
         RequestError::TimedOut => Status::unavailable("etcdserver: request timed out"),
         RequestError::Overloaded => Status::resource_exhausted("etcdserver: too many requests"),
-        RequestError::NoSpace => rejected(Rejection::NoSpace),
+        RequestError::NoSpace => from_rejection(Rejection::NoSpace),
         RequestError::Stopped => Status::unavailable("etcdserver: server stopped"),
     }
 }
 
 /// Converts a failed membership change or leadership transfer to a gRPC status.
-pub(super) fn change_failed(error: ChangeError) -> Status {
+pub(super) fn from_change_error(error: ChangeOrTransferError) -> Status {
     let code = match error {
-        ChangeError::Request(error) => return failed(error),
-        ChangeError::Refused(MemberError::NotFound) => Code::NotFound,
-        ChangeError::Refused(MemberError::Unhealthy) | ChangeError::TransferTookTooLong => {
-            Code::Unavailable
-        }
-        ChangeError::Refused(
-            MemberError::PeerUrlsExist
-            | MemberError::NotALearner
-            | MemberError::NotReady
-            | MemberError::TooMany
-            | MemberError::SecondWitness
-            | MemberError::WitnessTooEarly
-            | MemberError::NotEnoughStarted,
+        ChangeOrTransferError::Request(error) => return from_request_error(error),
+        ChangeOrTransferError::Refused(MemberChangeRejection::NotFound) => Code::NotFound,
+        ChangeOrTransferError::Refused(MemberChangeRejection::Unhealthy)
+        | ChangeOrTransferError::TransferTookTooLong => Code::Unavailable,
+        ChangeOrTransferError::Refused(
+            MemberChangeRejection::PeerUrlsExist
+            | MemberChangeRejection::NotALearner
+            | MemberChangeRejection::NotReady
+            | MemberChangeRejection::TooMany
+            | MemberChangeRejection::SecondWitness
+            | MemberChangeRejection::WitnessTooEarly
+            | MemberChangeRejection::NotEnoughStarted,
         )
-        | ChangeError::NotLeader
-        | ChangeError::BadTransferee => Code::FailedPrecondition,
+        | ChangeOrTransferError::NotLeader
+        | ChangeOrTransferError::BadTransferee => Code::FailedPrecondition,
     };
     Status::new(code, error.to_string())
 }
 
 /// Builds the error that the witness returns to clients. `Unavailable` makes them try another
 /// endpoint.
-pub(super) fn witness(server: &crate::handle::Status) -> Status {
+pub(super) fn witness_error(server: &crate::handle::Status) -> Status {
     let full = server.members.iter().filter(|member| !member.is_witness);
     let locations = full.map(|member| {
         let url = member.peer_urls.first().map_or("", |url| address(url));
@@ -60,7 +59,7 @@ pub(super) fn witness(server: &crate::handle::Status) -> Status {
 }
 
 /// Converts a keyspace rejection to a gRPC status.
-pub(super) fn rejected(rejection: Rejection) -> Status {
+pub(super) fn from_rejection(rejection: Rejection) -> Status {
     let code = match rejection.kind() {
         RejectionKind::Request => Code::InvalidArgument,
         RejectionKind::Range => Code::OutOfRange,
@@ -75,9 +74,9 @@ pub(super) fn rejected(rejection: Rejection) -> Status {
 }
 
 /// Converts a malformed request to a gRPC status.
-pub(super) fn malformed(error: ConvertError) -> Status {
+pub(super) fn from_convert_error(error: ConvertError) -> Status {
     match error {
-        ConvertError::Rejected(rejection) => rejected(rejection),
+        ConvertError::Rejected(rejection) => from_rejection(rejection),
         ConvertError::UnknownCompare => {
             Status::invalid_argument("etcdserver: unknown compare result or target")
         }
@@ -86,7 +85,7 @@ pub(super) fn malformed(error: ConvertError) -> Status {
 
 /// Replaces tonic's `OutOfRange` for an oversized message with `ResourceExhausted`, which etcd and
 /// other gRPC servers return.
-pub(super) fn with_etcd_status(response: Response<Body>) -> Response<Body> {
+pub(super) fn remap_oversized_message_status(response: Response<Body>) -> Response<Body> {
     let headers = response.headers();
     let is_out_of_range = headers.get(Status::GRPC_STATUS).is_some_and(|code| code == "11");
     let message = headers.get(Status::GRPC_MESSAGE).and_then(|message| message.to_str().ok());
@@ -146,7 +145,7 @@ mod tests {
             (RequestError::Stopped, Code::Unavailable, "etcdserver: server stopped"),
         ];
         for (error, code, message) in cases {
-            let status = failed(error);
+            let status = from_request_error(error);
             assert_eq!((status.code(), status.message()), (code, message));
         }
     }

@@ -16,11 +16,11 @@ use tokio::task::JoinHandle;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::status::with_etcd_status;
+use super::status::remap_oversized_message_status;
 use super::*;
 use crate::envelope::Envelope;
 use crate::handle::{
-    Applied, Handle, NodeInfo, Request as DriverRequest, RequestError, RequestLimits, Shared,
+    Applied, Handle, NodeInfo, Request as DriverRequest, RequestError, Shared, TimeLimits,
 };
 
 /// A server under test.
@@ -49,7 +49,7 @@ impl Server {
             name,
             initial_members: BTreeMap::new(),
             quota_bytes: 1 << 20,
-            limits: RequestLimits {
+            limits: TimeLimits {
                 timeout: Duration::from_secs(5),
                 lease_seconds_min: 2,
                 token_ttl: Duration::from_secs(300),
@@ -365,12 +365,12 @@ fn a_message_over_the_limit_is_a_resource_exhausted() {
     let by_tonic = Status::out_of_range(
         "Error, decoded message length too large: found 9 bytes, the limit is: 1 bytes",
     );
-    let response = with_etcd_status(by_tonic.into_http());
+    let response = remap_oversized_message_status(by_tonic.into_http());
     assert_eq!(code(&response), Some(Code::ResourceExhausted));
     let told = Status::from_header_map(response.headers()).expect("a status");
     assert_eq!(told.message(), "grpc: received message larger than max (1)");
     let by_the_keyspace =
         Status::out_of_range("etcdserver: mvcc: required revision has been compacted");
-    let response = with_etcd_status(by_the_keyspace.into_http());
+    let response = remap_oversized_message_status(by_the_keyspace.into_http());
     assert_eq!(code(&response), Some(Code::OutOfRange));
 }

@@ -15,7 +15,7 @@ pub const TRACES_TARGET: &str = "althing::traces";
 
 /// Creates the span of a request, which is disabled without a collector. Field names follow
 /// OpenTelemetry's semantic conventions.
-pub(super) fn span<B>(request: &Request<B>) -> Span {
+pub(super) fn request_span<B>(request: &Request<B>) -> Span {
     let path = request.uri().path();
     let span = trace_span!(
         target: TRACES_TARGET,
@@ -30,7 +30,7 @@ pub(super) fn span<B>(request: &Request<B>) -> Span {
         return span;
     }
     // A request without a trace context starts a new trace.
-    let parent = TraceContextPropagator::new().extract(&Headers(request.headers()));
+    let parent = TraceContextPropagator::new().extract(&HeaderExtractor(request.headers()));
     if let Err(error) = span.set_parent(parent) {
         tracing::debug!("cannot attach a request to its parent trace: {error}");
     }
@@ -63,9 +63,9 @@ pub(super) fn in_span<F: Future>(name: &'static str, part: F) -> impl Future<Out
     part.instrument(trace_span!(target: TRACES_TARGET, "part", otel.name = name))
 }
 
-struct Headers<'a>(&'a HeaderMap);
+struct HeaderExtractor<'a>(&'a HeaderMap);
 
-impl Extractor for Headers<'_> {
+impl Extractor for HeaderExtractor<'_> {
     fn get(&self, key: &str) -> Option<&str> {
         self.0.get(key).and_then(|value| value.to_str().ok())
     }

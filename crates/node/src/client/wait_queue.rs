@@ -43,7 +43,7 @@ pub(super) fn prefix(name: &[u8]) -> Vec<u8> {
     [name, b"/"].concat()
 }
 
-fn queue_range(prefix: &[u8]) -> Range {
+fn range_by_create_revision(prefix: &[u8]) -> Range {
     Range { limit: 1, sort_target: SortTarget::CreateRevision, ..Range::prefix(prefix) }
 }
 
@@ -54,8 +54,8 @@ impl Api {
         caller: &Principal,
         prefix: &[u8],
     ) -> Result<Option<KeyValue>, Status> {
-        let range = Range { sort_order: SortOrder::Ascend, ..queue_range(prefix) };
-        self.handle.read(caller, range, |reply| reply.kvs.into_iter().next()).await
+        let range = Range { sort_order: SortOrder::Ascend, ..range_by_create_revision(prefix) };
+        self.handle.read_range(caller, range, |reply| reply.kvs.into_iter().next()).await
     }
 
     /// Returns the entry immediately before the one with create revision `create_revision`.
@@ -66,8 +66,8 @@ impl Api {
         create_revision: i64,
     ) -> Result<Option<KeyValue>, Status> {
         let (sort_order, max_create_revision) = (SortOrder::Descend, create_revision - 1);
-        let range = Range { sort_order, max_create_revision, ..queue_range(prefix) };
-        self.handle.read(caller, range, |reply| reply.kvs.into_iter().next()).await
+        let range = Range { sort_order, max_create_revision, ..range_by_create_revision(prefix) };
+        self.handle.read_range(caller, range, |reply| reply.kvs.into_iter().next()).await
     }
 
     /// Adds an entry to the queue, or reuses the entry of this lease. If `lease` is zero, grants a
@@ -106,7 +106,7 @@ impl Api {
             lease
         };
         let key = Key::from([name, format!("/{}", lease_hex(lease)).as_bytes()].concat());
-        let is_new = compare(&key, CreateRevision(0));
+        let is_new = compare_equal(&key, CreateRevision(0));
         // Rewrite an existing key too, so that the cleanup of an earlier cancelled request does not
         // delete it.
         let put = Put { lease, ..Put::new(key.clone(), value) };
@@ -116,7 +116,7 @@ impl Api {
             success: vec![Operation::Put(put.clone())],
             failure: vec![find, Operation::Put(put)],
         };
-        let reply = self.transact(caller, txn).await?;
+        let reply = self.propose_txn(caller, txn).await?;
         let create_revision = match reply.replies.first() {
             Some(OperationReply::Range(found)) => {
                 found.kvs.first().map_or(reply.revision, |kv| kv.create_revision)
@@ -138,12 +138,12 @@ impl Api {
             let Some(ahead) = self.predecessor(caller, prefix, entry.create_revision).await? else {
                 // The entry is first, and no later entry can overtake it. A linearizable read
                 // confirms that it still exists.
-                self.handle.linearizable().await?;
+                self.handle.linearizable_barrier().await?;
                 let (create_revision, revision) = self.create_revision(caller, &entry.key)?;
                 return if create_revision == Some(entry.create_revision) {
                     Ok(revision)
                 } else {
-                    Err(entry_gone())
+                    Err(entry_gone_error())
                 };
             };
             let _ahead = self.watch_key(&ahead.key, &mailbox);
@@ -160,7 +160,7 @@ impl Api {
                     }
                 }
             } else if !is_queued {
-                return Err(entry_gone());
+                return Err(entry_gone_error());
             }
         }
     }
@@ -185,26 +185,27 @@ impl Api {
         create_revision: i64,
         operations: Vec<Operation>,
     ) -> Result<Option<TxnReply>, Status> {
-        let is_ours = compare(&key.into(), CreateRevision(create_revision));
+        let is_ours = compare_equal(&key.into(), CreateRevision(create_revision));
         let txn = Txn { compare: vec![is_ours], success: operations, failure: Vec::new() };
-        let reply = self.transact(caller, txn).await?;
+        let reply = self.propose_txn(caller, txn).await?;
         Ok(reply.succeeded.then_some(reply))
     }
 
     /// Removes the entry of a cancelled request. Keeps it if a later request with the same lease
     /// has rewritten it, or if an earlier request created it and may hold the lock. Only the first
     /// entry can hold the lock.
-    async fn dequeue(&self, caller: &Principal, prefix: &[u8], entry: &QueueEntry) {
+    async fn remove_cancelled_entry(&self, caller: &Principal, prefix: &[u8], entry: &QueueEntry) {
         /// Maximum time to retry without a leader. After that, the entry expires with its lease.
         const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
         const RETRY_DELAY: Duration = Duration::from_millis(100);
         let begin = Instant::now();
         loop {
-            let mut compares = vec![compare(&entry.key, ModRevision(entry.write_revision))];
+            let mut compares = vec![compare_equal(&entry.key, ModRevision(entry.write_revision))];
             if entry.write_revision != entry.create_revision {
                 match self.first_entry(caller, prefix).await {
                     Ok(Some(first)) if first.key != entry.key => {
-                        compares.push(compare(&first.key, CreateRevision(first.create_revision)));
+                        compares
+                            .push(compare_equal(&first.key, CreateRevision(first.create_revision)));
                     }
                     Ok(_) | Err(_) => return,
                 }
@@ -214,7 +215,7 @@ impl Api {
             let txn = Txn { compare: compares, success: vec![delete], failure: vec![find] };
             match self.handle.try_propose(caller, Command::Txn(txn)).await.map(|it| it.reply) {
                 // The first entry was deleted in the meantime, so check again.
-                Ok(Reply::Txn(reply)) if !reply.succeeded && is_unchanged(&reply, entry) => {}
+                Ok(Reply::Txn(reply)) if !reply.succeeded && is_entry_unchanged(&reply, entry) => {}
                 Err(NoLeader | TimedOut | Overloaded) if begin.elapsed() < RETRY_TIMEOUT => {
                     sleep(RETRY_DELAY).await;
                 }
@@ -223,7 +224,7 @@ impl Api {
         }
     }
 
-    async fn transact(&self, caller: &Principal, txn: Txn) -> Result<TxnReply, Status> {
+    async fn propose_txn(&self, caller: &Principal, txn: Txn) -> Result<TxnReply, Status> {
         let applied = self.handle.propose(caller, Command::Txn(txn)).await?;
         let Reply::Txn(reply) = applied.reply else {
             unreachable!("a txn command returns a txn reply");
@@ -233,7 +234,7 @@ impl Api {
 }
 
 /// Whether the transaction found the entry unchanged since this request wrote it.
-fn is_unchanged(reply: &TxnReply, entry: &QueueEntry) -> bool {
+fn is_entry_unchanged(reply: &TxnReply, entry: &QueueEntry) -> bool {
     let Some(OperationReply::Range(found)) = reply.replies.first() else { return false };
     found.kvs.first().is_some_and(|found| found.mod_revision == entry.write_revision)
 }
@@ -244,13 +245,13 @@ fn lease_hex(lease: i64) -> String {
     format!("{sign}{:x}", lease.unsigned_abs())
 }
 
-fn entry_gone() -> Status {
+fn entry_gone_error() -> Status {
     Status::failed_precondition(
         "etcdserver: the lease ended or the key was deleted while it waited for its turn",
     )
 }
 
-fn compare(key: &Key, target: CompareTarget) -> Compare {
+fn compare_equal(key: &Key, target: CompareTarget) -> Compare {
     Compare { key: key.clone(), range_end: Key::default(), result: CompareResult::Equal, target }
 }
 
@@ -274,7 +275,7 @@ impl Waiter {
         let result = self.api.wait_until_first(&self.caller, &prefix, &entry).await;
         if result.is_err() {
             // Clean up before responding, because shutdown only waits for requests in flight.
-            self.api.dequeue(&self.caller, &prefix, &entry).await;
+            self.api.remove_cancelled_entry(&self.caller, &prefix, &entry).await;
         }
         self.entry = None;
         result.map(|revision| (entry, revision))
@@ -285,6 +286,6 @@ impl Drop for Waiter {
     fn drop(&mut self) {
         let Some(entry) = self.entry.take() else { return };
         let (api, caller, prefix) = (self.api.clone(), self.caller.clone(), prefix(&self.name));
-        tokio::spawn(async move { api.dequeue(&caller, &prefix, &entry).await });
+        tokio::spawn(async move { api.remove_cancelled_entry(&caller, &prefix, &entry).await });
     }
 }

@@ -46,7 +46,7 @@ pub(super) fn is_upgrade<B>(request: &Request<B>) -> bool {
 
 /// Whether `Origin` is this server's address, which some WebSocket libraries send by default.
 /// DNS names do not qualify, because a hostile page can rebind its name to this server.
-pub(super) fn is_same_origin(headers: &HeaderMap) -> bool {
+pub(super) fn is_same_ip_or_localhost_origin(headers: &HeaderMap) -> bool {
     let origin = headers.get(header::ORIGIN).and_then(|it| Uri::try_from(it.as_bytes()).ok());
     let Some(origin) = origin.as_ref().and_then(Uri::authority) else { return false };
     let host = origin.host().trim_matches(['[', ']']);
@@ -55,7 +55,7 @@ pub(super) fn is_same_origin(headers: &HeaderMap) -> bool {
 }
 
 /// Responds to the opening handshake (section 4.2.2).
-pub(super) fn handshake(headers: &HeaderMap) -> Response<Body> {
+pub(super) fn handshake_response(headers: &HeaderMap) -> Response<Body> {
     const GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
     const VERSION: &str = "13";
     let is_supported = headers.get(header::SEC_WEBSOCKET_VERSION).is_some_and(|it| it == VERSION);

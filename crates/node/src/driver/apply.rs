@@ -25,7 +25,7 @@ impl<R: Replica> Driver<R> {
     }
 
     /// Applies one bounded batch of committed entries.
-    pub(super) fn apply(&mut self, now: Time) {
+    pub(super) fn apply_committed_batch(&mut self, now: Time) {
         if !self.can_apply() {
             return;
         }
@@ -39,8 +39,8 @@ impl<R: Replica> Driver<R> {
             match &entry.payload {
                 Payload::Noop => {
                     keyspace.skip_entry(entry.id.index);
-                    self.proposals.on_leader_entry(entry.id.ballot);
-                    self.leases.on_leader_entry(now, &keyspace);
+                    self.proposals.on_leader_noop_applied(entry.id.ballot);
+                    self.leases.on_leader_noop_applied(now, &keyspace);
                     leader_ballot = Some(entry.id.ballot);
                 }
                 Payload::Configuration(configuration) => {
@@ -63,7 +63,7 @@ impl<R: Replica> Driver<R> {
                 }
             }
             self.applied = entry.id;
-            self.since_snapshot.count(entry);
+            self.since_snapshot.record_entry(entry);
             if let Some(request) = self.pending_hash.take_if(|hash| hash.index <= entry.id.index)
                 && request.index == entry.id.index
             {
@@ -85,7 +85,7 @@ impl<R: Replica> Driver<R> {
         if let Some((request, snapshot)) = to_hash {
             self.start_hash(request, snapshot);
         }
-        self.publish_applied();
+        self.publish_ballot_and_release_reads();
     }
 
     /// Starts the lease timers if this node is still the leader under `ballot`, and stops them
@@ -93,9 +93,9 @@ impl<R: Replica> Driver<R> {
     fn update_lease_timers(&mut self, now: Time, ballot: Ballot, keyspace: &Keyspace) {
         let status = self.replica.status();
         if status.leader == Some(self.shared.node) && status.promise == ballot {
-            self.leases.start(now, ballot, keyspace);
+            self.leases.start_timers(now, ballot, keyspace);
         } else {
-            self.leases.stop();
+            self.leases.on_leader_change();
         }
     }
 
@@ -111,7 +111,7 @@ impl<R: Replica> Driver<R> {
             if status.leader != Some(shared.node) || status.promise != ballot {
                 return false;
             }
-            let id = shared.next_proposal();
+            let id = shared.next_proposal_id();
             let authorized = shared.keyspace().authorize(&Principal::Server, command);
             let authorized = authorized.expect("the server may expire leases");
             let envelope = Envelope::encode(shared.node, id, authorized);
@@ -119,7 +119,7 @@ impl<R: Replica> Driver<R> {
         });
     }
 
-    pub(super) fn publish_applied(&mut self) {
+    pub(super) fn publish_ballot_and_release_reads(&mut self) {
         self.shared.published.publish_applied_ballot(self.applied.ballot);
         self.reads.on_applied(self.applied.index);
     }
@@ -156,7 +156,7 @@ fn apply_command(
     if let Ok(reply) = &outcome {
         leases.on_applied(now, reply);
         match reply {
-            Reply::Auth { .. } => shared.publish_auth_enabled(keyspace),
+            Reply::Auth { .. } => shared.sync_auth_flag_and_tokens(keyspace),
             Reply::SignIn { sign_in, .. } => {
                 shared.tokens.add_from_log(sign_in, shared.has_caught_up())
             }

@@ -10,16 +10,16 @@ use althing_core::{Index, NodeId, Time};
 use althing_keyspace::{Alarm, AlarmKind, Command, Principal, Snapshot};
 
 use super::Driver;
-use crate::corruption_check::{CorruptionCheck, HashMessage};
+use crate::corruption_check::{CorruptionCheck, StateHashMessage};
 use crate::envelope::Envelope;
-use crate::snapshots::Job;
+use crate::snapshots::SnapshotJob;
 
 /// Maximum number of times that a check is postponed for unreachable or unresponsive members.
 const POSTPONEMENTS_MAX: u32 = 3;
 
 /// A request for the state hash that waits for its entry to be applied.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct PendingHash {
+pub(super) struct PendingHashRequest {
     /// The entry after which the state is hashed.
     pub(super) index: Index,
     /// The node that requested the hash.
@@ -29,7 +29,7 @@ pub(super) struct PendingHash {
 impl<R: Replica> Driver<R> {
     /// Starts a corruption check at the next log index, if this node is the leader and a check is
     /// due.
-    pub(super) fn start_corruption_check(&mut self, now: Time) {
+    pub(super) fn start_corruption_check_if_due(&mut self, now: Time) {
         if now < self.corruption_check_at {
             return;
         }
@@ -42,7 +42,7 @@ impl<R: Replica> Driver<R> {
             // Nothing was written since the last check started.
             return;
         }
-        self.finish_corruption_check();
+        self.raise_corruption_alarms();
         self.corruption_check = None;
         if !is_leader {
             return;
@@ -58,30 +58,30 @@ impl<R: Replica> Driver<R> {
         }
         let participants = peers.iter().copied().chain([self.shared.node]);
         self.corruption_check = Some(CorruptionCheck::new(index, members, participants));
-        self.pending_hash = Some(PendingHash { index, to: self.shared.node });
+        self.pending_hash = Some(PendingHashRequest { index, to: self.shared.node });
         for peer in peers {
-            self.peers.push_hash_message(peer, HashMessage::Request { index });
+            self.peers.push_hash_message(peer, StateHashMessage::Request { index });
         }
         self.peers.flush();
     }
 
-    pub(super) fn on_hash_message(&mut self, from: NodeId, message: HashMessage) {
+    pub(super) fn on_hash_message(&mut self, from: NodeId, message: StateHashMessage) {
         match message {
-            HashMessage::Request { index } => {
-                self.pending_hash = Some(PendingHash { index, to: from })
+            StateHashMessage::Request { index } => {
+                self.pending_hash = Some(PendingHashRequest { index, to: from })
             }
-            HashMessage::Response { index, hash } => self.record_hash(from, index, hash),
+            StateHashMessage::Response { index, hash } => self.record_hash(from, index, hash),
         }
     }
 
     /// Hashes the state on the snapshot thread. Drops the request if another hash is still running.
-    pub(super) fn start_hash(&mut self, request: PendingHash, snapshot: Snapshot) {
-        let PendingHash { index, to } = request;
+    pub(super) fn start_hash(&mut self, request: PendingHashRequest, snapshot: Snapshot) {
+        let PendingHashRequest { index, to } = request;
         if std::mem::replace(&mut self.is_hashing, true) {
             return;
         }
         // If the snapshot thread is gone, the node is already stopping.
-        let _ = self.snapshots.send(Job::Hash { index, to, snapshot });
+        let _ = self.snapshots.send(SnapshotJob::Hash { index, to, snapshot });
     }
 
     /// Delivers a finished hash to the node that requested it.
@@ -90,7 +90,7 @@ impl<R: Replica> Driver<R> {
         if to == self.shared.node {
             self.record_hash(to, index, hash);
         } else {
-            self.peers.push_hash_message(to, HashMessage::Response { index, hash });
+            self.peers.push_hash_message(to, StateHashMessage::Response { index, hash });
             self.peers.flush();
         }
     }
@@ -99,7 +99,7 @@ impl<R: Replica> Driver<R> {
         let Some(corruption_check) = &mut self.corruption_check else { return };
         corruption_check.record_hash(from, index, hash);
         if corruption_check.is_complete() {
-            self.finish_corruption_check();
+            self.raise_corruption_alarms();
             self.corruption_check = None;
         }
     }
@@ -111,7 +111,7 @@ impl<R: Replica> Driver<R> {
     }
 
     /// Raises a CORRUPT alarm for every member whose hash differs.
-    fn finish_corruption_check(&mut self) {
+    fn raise_corruption_alarms(&mut self) {
         let Some(corruption_check) = &self.corruption_check else { return };
         if corruption_check.is_undecided() && self.check_postponements < POSTPONEMENTS_MAX {
             self.check_postponements += 1;
@@ -125,7 +125,7 @@ impl<R: Replica> Driver<R> {
                 corruption_check.index()
             );
             let alarm = Alarm { kind: AlarmKind::Corrupt, member: member.number() };
-            let id = self.shared.next_proposal();
+            let id = self.shared.next_proposal_id();
             let envelope = {
                 let keyspace = self.shared.keyspace();
                 if keyspace.alarms().contains(&alarm) {

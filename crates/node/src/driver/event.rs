@@ -6,7 +6,7 @@ use althing_keyspace::Keyspace;
 use tokio::sync::mpsc;
 
 use crate::handle::Request;
-use crate::peers::Inbound;
+use crate::peers::InboundEvent;
 
 /// A report to the driver from another thread or task of this node.
 #[derive(Debug)]
@@ -69,6 +69,6 @@ impl Drop for PanicGuard {
 #[derive(Debug)]
 pub(crate) struct Inboxes<M> {
     pub(crate) events: mpsc::UnboundedReceiver<Event>,
-    pub(crate) received: mpsc::Receiver<Inbound<M>>,
+    pub(crate) received: mpsc::Receiver<InboundEvent<M>>,
     pub(crate) requests: mpsc::Receiver<Request>,
 }

@@ -76,7 +76,7 @@ impl<R: Replica> Driver<R> {
         drop(current);
         self.applied = entry.id;
         self.delayed_through = self.commit;
-        self.since_snapshot.count(&entry);
+        self.since_snapshot.record_entry(&entry);
         shared.metrics.apply.observe(now.since(started));
         if let Ok(reply) = &outcome {
             self.leases.on_applied(now, reply);
@@ -92,7 +92,7 @@ impl<R: Replica> Driver<R> {
         if let Some(request) = self.pending_hash.take_if(|hash| hash.index == entry.id.index) {
             self.start_hash(request, shared.keyspace().snapshot());
         }
-        self.publish_applied();
+        self.publish_ballot_and_release_reads();
         if now > started + STALL_THRESHOLD {
             self.postpone_lease_expiry(now);
         }

@@ -10,14 +10,15 @@ use tokio::sync::oneshot;
 use super::Driver;
 use crate::handle::RequestError;
 use crate::members::{
-    ChangeDecision, ChangeError, MemberChange, MemberError, MemberMessage, MemberResponse,
+    ChangeDecision, ChangeOrTransferError, MemberChange, MemberChangeMessage,
+    MemberChangeRejection, MemberChangeResponse,
 };
 
 /// A client that waits for a leadership transfer.
 #[derive(Debug)]
 pub(super) struct PendingTransfer {
     to: NodeId,
-    respond: oneshot::Sender<Result<(), ChangeError>>,
+    respond: oneshot::Sender<Result<(), ChangeOrTransferError>>,
 }
 
 /// Maximum lag in entries for the automatic promotion of a learner. A learner this close does not
@@ -32,10 +33,10 @@ impl<R: Replica> Driver<R> {
         &mut self,
         now: Time,
         change: MemberChange,
-        respond: oneshot::Sender<Result<MemberResponse, RequestError>>,
+        respond: oneshot::Sender<Result<MemberChangeResponse, RequestError>>,
     ) {
         // The client may have disconnected.
-        if let Some(response) = self.evaluate_change(now, &change) {
+        if let Some(response) = self.validate_and_propose_change(now, &change) {
             let _ = respond.send(Ok(response));
             return;
         }
@@ -44,32 +45,44 @@ impl<R: Replica> Driver<R> {
             return;
         };
         if let Some(number) = self.member_requests.register(now, respond) {
-            self.peers.push_members(leader, &MemberMessage::Request { number, change });
+            self.peers.push_member_change(leader, &MemberChangeMessage::Request { number, change });
         }
     }
 
-    pub(super) fn on_member_message(&mut self, now: Time, from: NodeId, message: MemberMessage) {
+    pub(super) fn on_member_message(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        message: MemberChangeMessage,
+    ) {
         match message {
             // Unknown peers may replicate to this node, but may not request membership changes.
-            MemberMessage::Request { .. } if !self.shared.membership().contains(from) => {}
-            MemberMessage::Request { number, change } => {
-                if let Some(response) = self.evaluate_change(now, &change) {
-                    self.peers.push_members(from, &MemberMessage::Response { number, response });
+            MemberChangeMessage::Request { .. } if !self.shared.membership().contains(from) => {}
+            MemberChangeMessage::Request { number, change } => {
+                if let Some(response) = self.validate_and_propose_change(now, &change) {
+                    self.peers.push_member_change(
+                        from,
+                        &MemberChangeMessage::Response { number, response },
+                    );
                 }
             }
-            MemberMessage::Response { number, response } => {
+            MemberChangeMessage::Response { number, response } => {
                 self.member_requests.complete(number, response)
             }
         }
     }
 
     /// Validates and proposes a membership change. Returns `None` if this node is not the leader.
-    fn evaluate_change(&mut self, now: Time, change: &MemberChange) -> Option<MemberResponse> {
+    fn validate_and_propose_change(
+        &mut self,
+        now: Time,
+        change: &MemberChange,
+    ) -> Option<MemberChangeResponse> {
         let status = self.replica.status();
         if status.leader != Some(self.shared.node) {
             return None;
         }
-        let response = |decision| Some(MemberResponse { ballot: status.promise, decision });
+        let response = |decision| Some(MemberChangeResponse { ballot: status.promise, decision });
         let membership = self.shared.membership();
         let current = &status.configuration;
         if current.is_joint() {
@@ -88,9 +101,9 @@ impl<R: Replica> Driver<R> {
                 // The learner itself is unreachable, so report that instead of an unhealthy
                 // cluster.
                 MemberChange::Promote { node } if !self.peers.is_connected(*node) => {
-                    MemberError::NotReady
+                    MemberChangeRejection::NotReady
                 }
-                _ => MemberError::Unhealthy,
+                _ => MemberChangeRejection::Unhealthy,
             };
             return response(ChangeDecision::Rejected(why));
         }
@@ -109,7 +122,9 @@ impl<R: Replica> Driver<R> {
                 | ReconfigureError::UnderWay(_)
                 | ReconfigureError::Transferring,
             ) => ChangeDecision::Retry,
-            Err(ReconfigureError::Behind { .. }) => ChangeDecision::Rejected(MemberError::NotReady),
+            Err(ReconfigureError::Behind { .. }) => {
+                ChangeDecision::Rejected(MemberChangeRejection::NotReady)
+            }
             Err(ReconfigureError::InvalidChange(invalid)) => {
                 ChangeDecision::Rejected(invalid.into())
             }
@@ -124,7 +139,7 @@ impl<R: Replica> Driver<R> {
 
     /// Promotes a learner that is marked for automatic promotion and has caught up. Only the leader
     /// does this.
-    pub(super) fn promote_learners(&mut self, now: Time) {
+    pub(super) fn auto_promote_learner(&mut self, now: Time) {
         let membership = self.shared.membership();
         let is_learner = |node| membership.current.is_learner(node);
         if !membership.current.members().any(|(node, _)| is_learner(node)) {
@@ -140,7 +155,7 @@ impl<R: Replica> Driver<R> {
             if !is_due || !self.peers.is_connected(node) {
                 continue;
             }
-            let response = self.evaluate_change(now, &MemberChange::Promote { node });
+            let response = self.validate_and_propose_change(now, &MemberChange::Promote { node });
             if response.is_some_and(|response| response.decision == ChangeDecision::Proposed) {
                 tracing::info!("promoting learner {node} to voter: it has caught up");
                 // Only one membership change can be in progress.
@@ -154,22 +169,24 @@ impl<R: Replica> Driver<R> {
         &mut self,
         now: Time,
         to: Option<NodeId>,
-        respond: oneshot::Sender<Result<(), ChangeError>>,
+        respond: oneshot::Sender<Result<(), ChangeOrTransferError>>,
     ) {
-        let Some(to) = to.or_else(|| self.successor()) else {
+        let Some(to) = to.or_else(|| self.best_successor()) else {
             // The client may have disconnected.
-            let _ = respond.send(Err(ChangeError::BadTransferee));
+            let _ = respond.send(Err(ChangeOrTransferError::BadTransferee));
             return;
         };
         let outcome = match self.replica.transfer(now, to) {
             Ok(()) => None,
             Err(TransferError::UnderWay(other)) if other == to => None,
-            Err(TransferError::UnderWay(_)) => Some(Err(ChangeError::TransferTookTooLong)),
+            Err(TransferError::UnderWay(_)) => {
+                Some(Err(ChangeOrTransferError::TransferTookTooLong))
+            }
             Err(TransferError::AlreadyLeads) => Some(Ok(())),
-            Err(TransferError::NotLeader(_)) => Some(Err(ChangeError::NotLeader)),
-            Err(TransferError::TooFewToElect) => Some(Err(MemberError::Unhealthy.into())),
+            Err(TransferError::NotLeader(_)) => Some(Err(ChangeOrTransferError::NotLeader)),
+            Err(TransferError::TooFewToElect) => Some(Err(MemberChangeRejection::Unhealthy.into())),
             Err(TransferError::NotAVoter | TransferError::Witness) => {
-                Some(Err(ChangeError::BadTransferee))
+                Some(Err(ChangeOrTransferError::BadTransferee))
             }
         };
         match outcome {
@@ -184,7 +201,7 @@ impl<R: Replica> Driver<R> {
     }
 
     /// Returns the reachable voter with the most up-to-date log, excluding the witness.
-    fn successor(&self) -> Option<NodeId> {
+    fn best_successor(&self) -> Option<NodeId> {
         let Status { configuration, matched, .. } = self.replica.status();
         let connected: Vec<NodeId> = self.peers.connected_members().collect();
         let can_lead = |node: NodeId| {
@@ -203,7 +220,7 @@ impl<R: Replica> Driver<R> {
         if self.installing.is_some()
             && now >= self.next_transfer_at
             && self.leader == Some(self.shared.node)
-            && let Some(to) = self.successor()
+            && let Some(to) = self.best_successor()
             && self.replica.transfer(now, to).is_ok()
         {
             self.next_transfer_at = now + TRANSFER_INTERVAL_MIN;
@@ -215,7 +232,7 @@ impl<R: Replica> Driver<R> {
             TransferOutcome::Done => Ok(()),
             TransferOutcome::Abandoned => {
                 self.next_transfer_at = Time::ZERO;
-                Err(ChangeError::TransferTookTooLong)
+                Err(ChangeOrTransferError::TransferTookTooLong)
             }
         };
         for waiting in self.transfers.extract_if(.., |waiting| waiting.to == to) {
@@ -238,7 +255,7 @@ impl<R: Replica> Driver<R> {
 
     /// Schedules the shutdown of this node after its removal. The delay lets pending messages go
     /// out, such as a former leader's handover to its successor.
-    pub(super) fn on_removed(&mut self, now: Time, reported_by: Option<NodeId>) {
+    pub(super) fn schedule_stop_after_removal(&mut self, now: Time, reported_by: Option<NodeId>) {
         if self.stop_at.is_some() {
             return;
         }

@@ -7,7 +7,7 @@ use althing_core::{Entry, LogId, Time};
 use althing_keyspace::Keyspace;
 
 use super::Driver;
-use crate::snapshots::Job;
+use crate::snapshots::SnapshotJob;
 
 /// The thresholds that trigger a snapshot.
 #[derive(Clone, Copy, Debug)]
@@ -24,26 +24,26 @@ pub(crate) struct SnapshotPolicy {
 
 /// Counts the entries and bytes applied since the last snapshot.
 #[derive(Debug, Default)]
-pub(super) struct SinceSnapshot {
+pub(super) struct AppliedSinceSnapshot {
     pub(super) entries: u64,
     pub(super) bytes: u64,
     pub(super) is_saving: bool,
 }
 
-impl SinceSnapshot {
-    pub(super) fn count(&mut self, entry: &Entry) {
+impl AppliedSinceSnapshot {
+    pub(super) fn record_entry(&mut self, entry: &Entry) {
         self.entries += 1;
         self.bytes += entry.payload.size() as u64;
     }
 }
 
 impl<R: Replica> Driver<R> {
-    pub(super) fn snapshot_job(&self, job: Job) -> Result<(), String> {
+    pub(super) fn send_snapshot_job(&self, job: SnapshotJob) -> Result<(), String> {
         self.snapshots.send(job).map_err(|_| "the snapshot thread has stopped".to_owned())
     }
 
     /// Starts saving a snapshot in the background if one is due.
-    pub(super) fn save_snapshot(&mut self, now: Time) -> Result<(), String> {
+    pub(super) fn save_snapshot_if_due(&mut self, now: Time) -> Result<(), String> {
         let since = &mut self.since_snapshot;
         let SnapshotPolicy { entries, bytes, bytes_max } = self.snapshot_policy;
         if since.is_saving || (since.entries < entries && since.bytes < bytes) {
@@ -62,9 +62,9 @@ impl<R: Replica> Driver<R> {
             return Ok(());
         };
         let configuration = Arc::clone(configuration);
-        *since = SinceSnapshot { is_saving: true, ..SinceSnapshot::default() };
+        *since = AppliedSinceSnapshot { is_saving: true, ..AppliedSinceSnapshot::default() };
         let snapshot = self.shared.keyspace().snapshot();
-        self.snapshot_job(Job::Save { id: self.applied, configuration, snapshot })
+        self.send_snapshot_job(SnapshotJob::Save { id: self.applied, configuration, snapshot })
     }
 
     /// Replaces the keyspace with a snapshot from the leader.
@@ -79,15 +79,15 @@ impl<R: Replica> Driver<R> {
         self.since_snapshot.bytes = 0;
         let mut current = self.shared.keyspace_mut();
         let replaced = std::mem::replace(&mut *current, keyspace);
-        self.shared.publish_auth_enabled(&current);
+        self.shared.sync_auth_flag_and_tokens(&current);
         self.shared.watches.notify(&current);
         drop(current);
         if let Some(configuration) = self.replica.configuration_at(id.index) {
             self.shared.publish_committed_configuration(id.index, Arc::clone(configuration));
         }
         // If the snapshot thread is gone, the old keyspace is freed here.
-        let _ = self.snapshots.send(Job::Discard(Box::new(replaced)));
-        self.publish_applied();
+        let _ = self.snapshots.send(SnapshotJob::Discard(Box::new(replaced)));
+        self.publish_ballot_and_release_reads();
         tracing::info!("installed snapshot {id} from the leader");
     }
 }

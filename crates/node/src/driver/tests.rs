@@ -18,7 +18,7 @@ use crate::Consensus;
 use crate::clock::Clock;
 use crate::driver::{DriverConfig, Event};
 use crate::envelope::Envelope;
-use crate::handle::{Handle, NodeInfo, RequestLimits, Shared};
+use crate::handle::{Handle, NodeInfo, Shared, TimeLimits};
 use crate::peer_positions::PeerPositionTracker;
 use crate::peers::{NodeIdentity, PeerContext, Peers};
 
@@ -104,7 +104,7 @@ impl Replica for LaggingReplica {
 async fn driver(
     replica: LaggingReplica,
     keyspace: Keyspace,
-) -> (Driver<LaggingReplica>, Receiver<Job>) {
+) -> (Driver<LaggingReplica>, Receiver<SnapshotJob>) {
     let applied = id(keyspace.applied().0);
     let (node, cluster) = (NodeId::new(1).expect("not zero"), ClusterId(1));
     let second = Duration::from_secs(1);
@@ -116,7 +116,7 @@ async fn driver(
         consensus: Consensus::Raft,
         initial_members: [].into(),
         quota_bytes: u64::MAX,
-        limits: RequestLimits { timeout: second, lease_seconds_min: 1, token_ttl: second },
+        limits: TimeLimits { timeout: second, lease_seconds_min: 1, token_ttl: second },
     };
     let shared = Arc::new(Shared::new(info, 1, stopping, keyspace));
     let (events, _events) = mpsc::unbounded_channel::<Event>();
@@ -161,13 +161,13 @@ async fn a_snapshot_overtakes_entries_that_are_not_applied_yet() {
     let stored = ChunkOutcome::Complete { configuration: Arc::default() };
     driver.on_event(Event::ChunkStored { id: id(3), stored }).expect("nothing fails");
     driver.step().expect("nothing fails");
-    assert!(matches!(jobs.try_recv(), Ok(Job::Restore { id: it }) if it == id(3)));
+    assert!(matches!(jobs.try_recv(), Ok(SnapshotJob::Restore { id: it }) if it == id(3)));
 }
 
 const KEYS: usize = long_command::INLINE_KEYS_MAX + 1;
 
 /// Returns a driver whose next entries are a long delete (proposal 1) and a put (proposal 2).
-async fn before_a_long_delete() -> (Driver<LaggingReplica>, Receiver<Job>) {
+async fn before_a_long_delete() -> (Driver<LaggingReplica>, Receiver<SnapshotJob>) {
     let mut keyspace = Keyspace::new();
     for number in 0..KEYS {
         let put = Command::Put(Put::new(format!("k{number}").as_str(), ""));
@@ -191,7 +191,7 @@ async fn before_a_long_delete() -> (Driver<LaggingReplica>, Receiver<Job>) {
 async fn the_driver_keeps_running_during_a_long_delete() {
     let (mut driver, _jobs) = before_a_long_delete().await;
     let shared = Arc::clone(&driver.shared);
-    driver.expire_at = Time::NEVER;
+    driver.periodic_tasks_at = Time::NEVER;
     let outcomes = [1, 2].map(|number| {
         let (respond, outcome) = oneshot::channel();
         driver.proposals.park(Time::ZERO, ProposalId(number), Arc::new([]), respond);
@@ -200,7 +200,7 @@ async fn the_driver_keeps_running_during_a_long_delete() {
     let after_the_timeout = Time::ZERO + Duration::from_secs(10);
     for _ in 0..3 {
         driver.step().expect("nothing fails");
-        driver.expire(after_the_timeout);
+        driver.run_periodic_tasks(after_the_timeout);
         assert_eq!(shared.keyspace().key_count(), KEYS, "readers see the old state");
     }
     let mailbox = Arc::default();
@@ -215,7 +215,7 @@ async fn the_driver_keeps_running_during_a_long_delete() {
     assert_eq!(shared.keyspace().key_count(), 0);
     let revision = shared.keyspace().revision();
     assert_eq!(mailbox.take(), [(1, revision), (4, revision)].into());
-    driver.expire(after_the_timeout);
+    driver.run_periodic_tasks(after_the_timeout);
     driver.step().expect("nothing fails");
     assert_eq!(shared.keyspace().key_count(), 1, "the put follows the delete");
     for mut outcome in outcomes {

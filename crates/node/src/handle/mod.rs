@@ -16,7 +16,7 @@ pub use self::error::RequestError;
 pub use self::request::Applied;
 pub(crate) use self::request::Request;
 pub use self::shared::NodeState;
-pub(crate) use self::shared::{NodeInfo, RequestLimits, Shared};
+pub(crate) use self::shared::{NodeInfo, Shared, TimeLimits};
 pub use self::status::{MemberStatus, Status};
 use crate::envelope::Envelope;
 
@@ -51,15 +51,15 @@ impl Handle {
         principal: &Principal,
         command: Command,
     ) -> Result<Applied, RequestError> {
-        let authorized = match self.authorize(principal, &command) {
+        let authorized = match self.authorize_and_check_quota(principal, &command) {
             Err(RequestError::Rejected(_)) => {
                 // The permission may have just been granted through another node.
-                self.linearizable().await?;
-                self.authorize(principal, &command)?
+                self.linearizable_barrier().await?;
+                self.authorize_and_check_quota(principal, &command)?
             }
             authorized => authorized?,
         };
-        let id = self.shared.next_proposal();
+        let id = self.shared.next_proposal_id();
         let envelope = Envelope::encode(self.shared.node, id, authorized);
         // Free the command before waiting, because the envelope contains a copy.
         drop(command);
@@ -71,7 +71,7 @@ impl Handle {
         outcome.await.unwrap_or(Err(RequestError::Stopped))
     }
 
-    fn authorize<'a>(
+    fn authorize_and_check_quota<'a>(
         &self,
         principal: &'a Principal,
         command: &'a Command,
@@ -92,7 +92,7 @@ impl Handle {
     ///
     /// # Errors
     /// See [`RequestError`].
-    pub async fn linearizable(&self) -> Result<(), RequestError> {
+    pub async fn linearizable_barrier(&self) -> Result<(), RequestError> {
         let (respond, outcome) = oneshot::channel();
         self.send(Request::Read { respond })?;
         outcome.await.unwrap_or(Err(RequestError::Stopped))?;
@@ -110,7 +110,7 @@ impl Handle {
         if self.shared.has_caught_up() {
             return Ok(());
         }
-        self.linearizable().await
+        self.linearizable_barrier().await
     }
 
     /// Queues a request for the driver without waiting for room.

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::RequestError;
 use crate::leases::{LeaseRequest, LeaseResponse};
-use crate::members::{ChangeError, MemberChange, MemberResponse};
+use crate::members::{ChangeOrTransferError, MemberChange, MemberChangeResponse};
 
 /// The channel that returns the result of a request.
 type Responder<T> = oneshot::Sender<Result<T, RequestError>>;
@@ -24,9 +24,9 @@ pub(crate) enum Request {
     /// Responds once the local keyspace contains every write acknowledged before this request.
     Read { respond: Responder<()> },
     /// Submits a membership change to the leader.
-    Members { change: MemberChange, respond: Responder<MemberResponse> },
+    Members { change: MemberChange, respond: Responder<MemberChangeResponse> },
     /// Transfers the leadership to `to`, or to the most up-to-date voter if `to` is `None`.
-    Transfer { to: Option<NodeId>, respond: oneshot::Sender<Result<(), ChangeError>> },
+    Transfer { to: Option<NodeId>, respond: oneshot::Sender<Result<(), ChangeOrTransferError>> },
 }
 
 /// The result of a committed and applied command.

@@ -33,12 +33,12 @@ pub(crate) struct NodeInfo {
     /// The initial members, as listed in the settings.
     pub(crate) initial_members: BTreeMap<NodeId, MemberInfo>,
     pub(crate) quota_bytes: u64,
-    pub(crate) limits: RequestLimits,
+    pub(crate) limits: TimeLimits,
 }
 
 /// Time limits for requests, leases and tokens.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RequestLimits {
+pub(crate) struct TimeLimits {
     /// Maximum time that a request waits for its result.
     pub(crate) timeout: Duration,
     /// Minimum lease TTL in seconds. A lease must outlast an election.
@@ -65,12 +65,12 @@ pub struct NodeState {
     is_auth_enabled: AtomicBool,
     /// Whether the keyspace contains every write acknowledged before this node started.
     has_caught_up: AtomicBool,
-    pub(crate) limits: RequestLimits,
+    pub(crate) limits: TimeLimits,
     /// Becomes `true` when the node starts to shut down.
     stopping: watch::Receiver<bool>,
     /// The next proposal ID. It starts at a random value, so that entries of an earlier run are not
     /// mistaken for proposals of this run.
-    next_proposal: AtomicU64,
+    next_proposal_id: AtomicU64,
     hasher: RandomState,
     keyspace: RwLock<Keyspace>,
     membership: watch::Sender<MembershipView>,
@@ -120,7 +120,7 @@ impl Shared {
             has_caught_up: AtomicBool::new(false),
             limits,
             stopping,
-            next_proposal: AtomicU64::new(first_proposal),
+            next_proposal_id: AtomicU64::new(first_proposal),
             hasher: RandomState::new(),
             keyspace: RwLock::new(keyspace),
             membership: watch::Sender::new(MembershipView {
@@ -141,12 +141,12 @@ impl Shared {
     }
 
     /// Allocates a proposal ID.
-    pub(crate) fn next_proposal(&self) -> ProposalId {
-        ProposalId(self.next_proposal.fetch_add(1, Ordering::Relaxed))
+    pub(crate) fn next_proposal_id(&self) -> ProposalId {
+        ProposalId(self.next_proposal_id.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Caches whether authentication is enabled, and drops all tokens if it is disabled.
-    pub(crate) fn publish_auth_enabled(&self, keyspace: &Keyspace) {
+    pub(crate) fn sync_auth_flag_and_tokens(&self, keyspace: &Keyspace) {
         let is_enabled = keyspace.auth().is_enabled();
         self.is_auth_enabled.store(is_enabled, Ordering::Release);
         if !is_enabled {
@@ -253,7 +253,7 @@ impl NodeState {
 
     /// Returns a random number that is very likely unique in the cluster.
     pub(crate) fn random_id(&self) -> u64 {
-        let number = self.next_proposal.fetch_add(1, Ordering::Relaxed);
+        let number = self.next_proposal_id.fetch_add(1, Ordering::Relaxed);
         self.hasher.hash_one(number)
     }
 
@@ -339,7 +339,7 @@ impl NodeState {
     }
 
     /// Returns the number of leases and the number of keys attached to them.
-    pub(crate) fn lease_counts(&self) -> (usize, usize) {
+    pub(crate) fn lease_and_key_counts(&self) -> (usize, usize) {
         let keyspace = self.read_keyspace();
         let attached = keyspace.leases().map(|(_, lease)| lease.keys().len()).sum();
         (keyspace.leases().len(), attached)

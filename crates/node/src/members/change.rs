@@ -23,7 +23,7 @@ pub(crate) enum MemberChange {
 
 /// The reason why a membership change was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum MemberError {
+pub enum MemberChangeRejection {
     /// The member does not exist or was removed.
     #[error("etcdserver: member not found")]
     NotFound,
@@ -53,7 +53,7 @@ pub enum MemberError {
     WitnessTooEarly,
 }
 
-impl MemberError {
+impl MemberChangeRejection {
     const ALL: [Self; 9] = [
         Self::NotFound,
         Self::PeerUrlsExist,
@@ -77,7 +77,7 @@ impl MemberError {
     }
 }
 
-impl From<InvalidChange> for MemberError {
+impl From<InvalidChange> for MemberChangeRejection {
     fn from(invalid: InvalidChange) -> Self {
         match invalid {
             InvalidChange::NotAMember(_) | InvalidChange::WasRemoved(_) => Self::NotFound,
@@ -133,32 +133,32 @@ impl MemberChange {
         &self,
         membership: &MembershipView,
         configuration: &Configuration,
-    ) -> Result<(Vec<Change>, Configuration), MemberError> {
+    ) -> Result<(Vec<Change>, Configuration), MemberChangeRejection> {
         let member_infos = membership.member_infos(configuration);
         let node = self.node();
         let is_new = matches!(self, Self::Add { .. });
         if !is_new && !configuration.contains(node) {
-            return Err(MemberError::NotFound);
+            return Err(MemberChangeRejection::NotFound);
         }
         if let Self::Add { peer_urls, .. } | Self::UpdateUrls { peer_urls, .. } = self {
             let has = |(other, info): (&NodeId, &MemberInfo)| {
                 *other != node && info.peer_urls.iter().any(|url| peer_urls.contains(url))
             };
             if member_infos.iter().any(has) {
-                return Err(MemberError::PeerUrlsExist);
+                return Err(MemberChangeRejection::PeerUrlsExist);
             }
         }
         let is_early = configuration.voters().nodes().len() < 2;
         if matches!(self, Self::Add { is_witness: true, .. }) && is_early {
-            return Err(MemberError::WitnessTooEarly);
+            return Err(MemberChangeRejection::WitnessTooEarly);
         }
-        let mut steps = missing_metadata(configuration, &member_infos, node);
-        steps.push(self.step(&member_infos));
+        let mut steps = missing_metadata_steps(configuration, &member_infos, node);
+        steps.push(self.to_config_change(&member_infos));
         let next = configuration.changed(&steps)?;
         Ok((steps, next))
     }
 
-    fn step(&self, member_infos: &BTreeMap<NodeId, MemberInfo>) -> Change {
+    fn to_config_change(&self, member_infos: &BTreeMap<NodeId, MemberInfo>) -> Change {
         match self.clone() {
             Self::Add { node, peer_urls, auto_promote, is_witness } => {
                 let info = MemberInfo { name: String::new(), peer_urls, auto_promote }.encode();
@@ -214,7 +214,7 @@ impl MemberChange {
 }
 
 /// Returns steps that store the missing metadata of all initial members except `changing`.
-fn missing_metadata(
+fn missing_metadata_steps(
     configuration: &Configuration,
     member_infos: &BTreeMap<NodeId, MemberInfo>,
     changing: NodeId,
@@ -286,20 +286,26 @@ mod tests {
         let (membership, initial_members) = initial_cluster();
         let refused = |change: MemberChange| change.plan(&membership, &initial_members).map(|_| ());
         let (node4, node1) = (node(4), node(1));
-        assert_eq!(refused(MemberChange::Remove { node: node4 }), Err(MemberError::NotFound));
-        assert_eq!(refused(MemberChange::Promote { node: node1 }), Err(MemberError::NotALearner));
+        assert_eq!(
+            refused(MemberChange::Remove { node: node4 }),
+            Err(MemberChangeRejection::NotFound)
+        );
+        assert_eq!(
+            refused(MemberChange::Promote { node: node1 }),
+            Err(MemberChangeRejection::NotALearner)
+        );
         let moved = MemberChange::UpdateUrls { node: node1, peer_urls: url(2) };
-        assert_eq!(refused(moved), Err(MemberError::PeerUrlsExist));
+        assert_eq!(refused(moved), Err(MemberChangeRejection::PeerUrlsExist));
         let twice = MemberChange::Add {
             node: node4,
             peer_urls: url(3),
             auto_promote: true,
             is_witness: false,
         };
-        assert_eq!(refused(twice), Err(MemberError::PeerUrlsExist));
+        assert_eq!(refused(twice), Err(MemberChangeRejection::PeerUrlsExist));
         let alone = Configuration::of([node1]);
         let last = MemberChange::Remove { node: node1 }.plan(&membership, &alone).map(|_| ());
-        assert_eq!(last, Err(MemberError::NotEnoughStarted));
+        assert_eq!(last, Err(MemberChangeRejection::NotEnoughStarted));
     }
 
     #[test]
@@ -315,9 +321,9 @@ mod tests {
             witness(4).plan(&membership, &initial_members).expect("the change is valid");
         assert!(next.is_learner(node(4)) && next.is_witness(node(4)));
         let second = witness(5).plan(&membership, &next).map(|_| ());
-        assert_eq!(second, Err(MemberError::SecondWitness));
+        assert_eq!(second, Err(MemberChangeRejection::SecondWitness));
         let early = witness(5).plan(&membership, &Configuration::of([node(1)])).map(|_| ());
-        assert_eq!(early, Err(MemberError::WitnessTooEarly));
+        assert_eq!(early, Err(MemberChangeRejection::WitnessTooEarly));
     }
 
     #[test]
@@ -352,10 +358,10 @@ mod tests {
             change.encode(&mut Writer(&mut bytes));
             assert_eq!(MemberChange::decode(&mut Reader::new(&bytes)), Ok(change));
         }
-        for error in MemberError::ALL {
+        for error in MemberChangeRejection::ALL {
             let mut bytes = Vec::new();
             error.encode(&mut Writer(&mut bytes));
-            assert_eq!(MemberError::decode(&mut Reader::new(&bytes)), Ok(error));
+            assert_eq!(MemberChangeRejection::decode(&mut Reader::new(&bytes)), Ok(error));
         }
     }
 }

@@ -3,20 +3,20 @@
 use althing_core::Ballot;
 use althing_core::codec::{DecodeError, Reader, Writer};
 
-use super::change::{MemberChange, MemberError};
+use super::change::{MemberChange, MemberChangeRejection};
 
 /// A peer message about a membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum MemberMessage {
+pub(crate) enum MemberChangeMessage {
     /// A request to the presumed leader.
     Request { number: u64, change: MemberChange },
     /// The leader's response. Other nodes ignore requests.
-    Response { number: u64, response: MemberResponse },
+    Response { number: u64, response: MemberChangeResponse },
 }
 
 /// The leader's response to a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct MemberResponse {
+pub(crate) struct MemberChangeResponse {
     /// The ballot of the responding leader.
     pub(crate) ballot: Ballot,
     pub(crate) decision: ChangeDecision,
@@ -30,10 +30,10 @@ pub(crate) enum ChangeDecision {
     /// The leader cannot start a change now. The requester should retry.
     Retry,
     /// The change is invalid or unsafe.
-    Rejected(MemberError),
+    Rejected(MemberChangeRejection),
 }
 
-impl MemberMessage {
+impl MemberChangeMessage {
     pub(crate) fn encode(&self, writer: &mut Writer<'_>) {
         match self {
             Self::Request { number, change } => {
@@ -41,7 +41,7 @@ impl MemberMessage {
                 writer.u64(*number);
                 change.encode(writer);
             }
-            Self::Response { number, response: MemberResponse { ballot, decision } } => {
+            Self::Response { number, response: MemberChangeResponse { ballot, decision } } => {
                 writer.u8(2);
                 writer.u64(*number);
                 writer.ballot(*ballot);
@@ -67,10 +67,10 @@ impl MemberMessage {
                 let decision = match reader.u8()? {
                     1 => ChangeDecision::Proposed,
                     2 => ChangeDecision::Retry,
-                    3 => ChangeDecision::Rejected(MemberError::decode(reader)?),
+                    3 => ChangeDecision::Rejected(MemberChangeRejection::decode(reader)?),
                     tag => return Err(DecodeError::UnknownTag { what: "verdict", tag }),
                 };
-                Self::Response { number, response: MemberResponse { ballot, decision } }
+                Self::Response { number, response: MemberChangeResponse { ballot, decision } }
             }
             tag => return Err(DecodeError::UnknownTag { what: "membership message", tag }),
         })
@@ -86,22 +86,22 @@ mod tests {
     #[test]
     fn messages_round_trip() {
         let node = NodeId::new(7).expect("not zero");
-        let response = |decision| MemberMessage::Response {
+        let response = |decision| MemberChangeMessage::Response {
             number: 3,
-            response: MemberResponse { ballot: Ballot::new(4, node), decision },
+            response: MemberChangeResponse { ballot: Ballot::new(4, node), decision },
         };
         for message in [
-            MemberMessage::Request { number: 9, change: MemberChange::Remove { node } },
+            MemberChangeMessage::Request { number: 9, change: MemberChange::Remove { node } },
             response(ChangeDecision::Proposed),
             response(ChangeDecision::Retry),
-            response(ChangeDecision::Rejected(MemberError::Unhealthy)),
+            response(ChangeDecision::Rejected(MemberChangeRejection::Unhealthy)),
         ] {
             let mut bytes = Vec::new();
             message.encode(&mut Writer(&mut bytes));
             for cut in 0..bytes.len() {
-                assert!(MemberMessage::decode(&mut Reader::new(&bytes[..cut])).is_err());
+                assert!(MemberChangeMessage::decode(&mut Reader::new(&bytes[..cut])).is_err());
             }
-            assert_eq!(MemberMessage::decode(&mut Reader::new(&bytes)), Ok(message));
+            assert_eq!(MemberChangeMessage::decode(&mut Reader::new(&bytes)), Ok(message));
         }
     }
 }

@@ -21,9 +21,9 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use change::MemberChange;
-pub use change::MemberError;
+pub use change::MemberChangeRejection;
 pub(crate) use info::{MemberInfo, address, decode_strings, encode_strings, is_peer_url};
-pub(crate) use message::{ChangeDecision, MemberMessage, MemberResponse};
+pub(crate) use message::{ChangeDecision, MemberChangeMessage, MemberChangeResponse};
 pub(crate) use view::MembershipView;
 
 use crate::handle::{Handle, Request, RequestError};
@@ -37,10 +37,10 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An error from a membership change or a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ChangeError {
+pub enum ChangeOrTransferError {
     /// The change is invalid or currently unsafe. Nothing changed.
     #[error(transparent)]
-    Refused(#[from] MemberError),
+    Refused(#[from] MemberChangeRejection),
     /// The request failed. Only `NoLeader` and `Overloaded` mean that nothing changed.
     #[error(transparent)]
     Request(#[from] RequestError),
@@ -70,8 +70,8 @@ impl Handle {
     /// Adds a member as a learner and returns its ID.
     ///
     /// # Errors
-    /// See [`ChangeError`].
-    pub async fn add_member(&self, member: NewMember) -> Result<NodeId, ChangeError> {
+    /// See [`ChangeOrTransferError`].
+    pub async fn add_member(&self, member: NewMember) -> Result<NodeId, ChangeOrTransferError> {
         let NewMember { peer_urls, is_learner, is_witness } = member;
         let node = loop {
             let known = self.membership();
@@ -88,36 +88,36 @@ impl Handle {
     /// Removes a member permanently.
     ///
     /// # Errors
-    /// See [`ChangeError`].
-    pub async fn remove_member(&self, node: NodeId) -> Result<(), ChangeError> {
+    /// See [`ChangeOrTransferError`].
+    pub async fn remove_member(&self, node: NodeId) -> Result<(), ChangeOrTransferError> {
         self.change_members(MemberChange::Remove { node }).await
     }
 
     /// Promotes a learner to voter, if it has caught up.
     ///
     /// # Errors
-    /// See [`ChangeError`].
-    pub async fn promote_member(&self, node: NodeId) -> Result<(), ChangeError> {
+    /// See [`ChangeOrTransferError`].
+    pub async fn promote_member(&self, node: NodeId) -> Result<(), ChangeOrTransferError> {
         self.change_members(MemberChange::Promote { node }).await
     }
 
     /// Replaces the peer URLs of a member.
     ///
     /// # Errors
-    /// See [`ChangeError`].
+    /// See [`ChangeOrTransferError`].
     pub async fn update_member(
         &self,
         node: NodeId,
         peer_urls: Vec<String>,
-    ) -> Result<(), ChangeError> {
+    ) -> Result<(), ChangeOrTransferError> {
         self.change_members(MemberChange::UpdateUrls { node, peer_urls }).await
     }
 
     /// Transfers the leadership from this node to another member.
     ///
     /// # Errors
-    /// See [`ChangeError`].
-    pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), ChangeError> {
+    /// See [`ChangeOrTransferError`].
+    pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), ChangeOrTransferError> {
         self.transfer(Some(to)).await
     }
 
@@ -125,22 +125,22 @@ impl Handle {
     /// shutdown.
     ///
     /// # Errors
-    /// See [`ChangeError`].
-    pub async fn resign(&self) -> Result<(), ChangeError> {
+    /// See [`ChangeOrTransferError`].
+    pub async fn resign(&self) -> Result<(), ChangeOrTransferError> {
         self.transfer(None).await
     }
 
-    async fn transfer(&self, to: Option<NodeId>) -> Result<(), ChangeError> {
+    async fn transfer(&self, to: Option<NodeId>) -> Result<(), ChangeOrTransferError> {
         let (respond, outcome) = oneshot::channel();
         self.send(Request::Transfer { to, respond })?;
         let outcome = timeout(self.limits.timeout, outcome).await;
-        let outcome = outcome.map_err(|_| ChangeError::TransferTookTooLong)?;
+        let outcome = outcome.map_err(|_| ChangeOrTransferError::TransferTookTooLong)?;
         outcome.unwrap_or_else(|_| Err(RequestError::Stopped.into()))
     }
 
-    async fn change_members(&self, change: MemberChange) -> Result<(), ChangeError> {
+    async fn change_members(&self, change: MemberChange) -> Result<(), ChangeOrTransferError> {
         let deadline = Instant::now() + self.limits.timeout;
-        self.linearizable().await?;
+        self.linearizable_barrier().await?;
         let known = self.membership();
         if !known.committed.is_joint() {
             change.plan(&known, &known.committed)?;
@@ -148,11 +148,9 @@ impl Handle {
         let mut may_commit = false;
         match self.retry_change(&change, deadline, &mut may_commit).await {
             // These errors promise that nothing changed, so clients resend the request.
-            Err(ChangeError::Request(RequestError::NoLeader | RequestError::Overloaded))
-                if may_commit =>
-            {
-                Err(RequestError::TimedOut.into())
-            }
+            Err(ChangeOrTransferError::Request(
+                RequestError::NoLeader | RequestError::Overloaded,
+            )) if may_commit => Err(RequestError::TimedOut.into()),
             outcome => outcome,
         }
     }
@@ -164,29 +162,29 @@ impl Handle {
         change: &MemberChange,
         deadline: Instant,
         may_commit: &mut bool,
-    ) -> Result<(), ChangeError> {
+    ) -> Result<(), ChangeOrTransferError> {
         loop {
             let response = self.request_change(change).await;
             *may_commit |= matches!(
                 response,
-                Ok(MemberResponse { decision: ChangeDecision::Proposed, .. })
+                Ok(MemberChangeResponse { decision: ChangeDecision::Proposed, .. })
                     | Err(RequestError::TimedOut)
             );
             let last_error = match response {
-                Ok(MemberResponse { decision: ChangeDecision::Proposed, .. }) => {
+                Ok(MemberChangeResponse { decision: ChangeDecision::Proposed, .. }) => {
                     let left = deadline.saturating_duration_since(Instant::now());
                     if self.wait_until_committed(left.min(COMMIT_TIMEOUT), change).await {
                         return Ok(());
                     }
                     RequestError::TimedOut
                 }
-                Ok(MemberResponse { decision: ChangeDecision::Retry, .. }) => {
+                Ok(MemberChangeResponse { decision: ChangeDecision::Retry, .. }) => {
                     RequestError::TimedOut
                 }
-                Ok(MemberResponse { ballot, decision: ChangeDecision::Rejected(why) }) => {
+                Ok(MemberChangeResponse { ballot, decision: ChangeDecision::Rejected(why) }) => {
                     // Trust the rejection only if a later linearizable read shows no newer leader.
                     // Lease responses are verified in the same way.
-                    self.linearizable().await?;
+                    self.linearizable_barrier().await?;
                     if self.applied_ballot() <= ballot {
                         return Err(why.into());
                     }
@@ -210,7 +208,10 @@ impl Handle {
         timeout(time, made).await.is_ok_and(|made| made.is_ok())
     }
 
-    async fn request_change(&self, change: &MemberChange) -> Result<MemberResponse, RequestError> {
+    async fn request_change(
+        &self,
+        change: &MemberChange,
+    ) -> Result<MemberChangeResponse, RequestError> {
         let (respond, outcome) = oneshot::channel();
         self.send(Request::Members { change: change.clone(), respond })?;
         outcome.await.unwrap_or(Err(RequestError::Stopped))
@@ -227,10 +228,12 @@ mod tests {
 
     use super::*;
     use crate::Consensus;
-    use crate::handle::{NodeInfo, RequestLimits, Shared};
+    use crate::handle::{NodeInfo, Shared, TimeLimits};
 
     /// Removes a member through a driver that gives these responses and commits nothing.
-    async fn remove_with(responses: Vec<Result<ChangeDecision, RequestError>>) -> ChangeError {
+    async fn remove_with(
+        responses: Vec<Result<ChangeDecision, RequestError>>,
+    ) -> ChangeOrTransferError {
         let nodes = [1, 2, 3].map(|id| NodeId::new(id).expect("not zero"));
         let timeout = Duration::from_secs(60);
         let info = NodeInfo {
@@ -240,7 +243,7 @@ mod tests {
             consensus: Consensus::Raft,
             initial_members: [].into(),
             quota_bytes: u64::MAX,
-            limits: RequestLimits { timeout, lease_seconds_min: 1, token_ttl: timeout },
+            limits: TimeLimits { timeout, lease_seconds_min: 1, token_ttl: timeout },
         };
         let (_stop, stopping) = watch::channel(false);
         let shared = Arc::new(Shared::new(info, 1, stopping, Keyspace::new()));
@@ -254,7 +257,8 @@ mod tests {
                     Request::Members { respond, .. } => {
                         let decision = responses.next().expect("no further attempt is made");
                         let ballot = Ballot::unvoted(1);
-                        let response = decision.map(|decision| MemberResponse { ballot, decision });
+                        let response =
+                            decision.map(|decision| MemberChangeResponse { ballot, decision });
                         respond.send(response).expect("the caller waits");
                     }
                     _ => unreachable!("a membership change sends no other request"),

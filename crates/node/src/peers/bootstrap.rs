@@ -35,7 +35,7 @@ use super::inbound::{accept_tls, reply};
 use super::outbound::{configure_socket, request_bootstrap};
 
 /// The bootstrap check of one initial member.
-pub(crate) struct Bootstrap {
+pub(crate) struct BootstrapCheck {
     pub(crate) request: BootstrapRequest,
     /// The peer addresses of the other initial members, as `host:port`.
     pub(crate) others: Vec<String>,
@@ -60,7 +60,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of bootstrap requests served concurrently.
 const REQUESTS_MAX: usize = 64;
 
-impl Bootstrap {
+impl BootstrapCheck {
     /// Polls the peers until the check is decided, and serves their requests meanwhile.
     pub(crate) async fn run(self, listener: net::TcpListener) -> std::io::Result<BootstrapResult> {
         if self.others.is_empty() {
@@ -116,7 +116,9 @@ impl Bootstrap {
                 "cluster ID mismatch: the peer belongs to cluster {cluster}; check the initial \
                  cluster, the cluster token and the write quorum on both nodes"
             )),
-            Ok(BootstrapResponse::OtherProtocol(theirs)) => Some(self.mismatch(theirs).to_string()),
+            Ok(BootstrapResponse::OtherProtocol(theirs)) => {
+                Some(self.protocol_mismatch(theirs).to_string())
+            }
             Ok(
                 BootstrapResponse::Empty
                 | BootstrapResponse::NeverStarted
@@ -127,7 +129,7 @@ impl Bootstrap {
         }
     }
 
-    fn mismatch(&self, theirs: &str) -> OtherProtocol {
+    fn protocol_mismatch(&self, theirs: &str) -> OtherProtocol {
         OtherProtocol { ours: self.request.protocol.clone(), theirs: theirs.to_owned() }
     }
 
@@ -152,7 +154,7 @@ impl Bootstrap {
             })
             .collect();
         if let Some(theirs) = others.first().filter(|_| initial_members - others.len() < majority) {
-            return Some(Err(BootstrapError::OtherProtocol(self.mismatch(theirs))));
+            return Some(Err(BootstrapError::OtherProtocol(self.protocol_mismatch(theirs))));
         }
         if count(&BootstrapResponse::NeverStarted) > 0 {
             return Some(Ok(()));
@@ -217,13 +219,13 @@ mod tests {
 
     use super::*;
 
-    fn bootstrap(others: usize) -> Bootstrap {
+    fn bootstrap(others: usize) -> BootstrapCheck {
         let request = BootstrapRequest {
             cluster: ClusterId(7),
             node: NodeId::new(1).expect("not zero"),
             protocol: "raft/1".to_owned(),
         };
-        Bootstrap { request, others: vec![String::new(); others], tls: None }
+        BootstrapCheck { request, others: vec![String::new(); others], tls: None }
     }
 
     #[test]

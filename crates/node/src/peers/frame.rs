@@ -11,7 +11,7 @@ use tokio::time::error::Elapsed;
 ///
 /// Layout: payload length (4 bytes), CRC32C of the length and the payload (4 bytes), payload.
 /// Integers are little-endian.
-pub(super) struct Frame;
+pub(super) struct FrameWriter;
 
 /// Maximum payload size in bytes. It exceeds the largest consensus message.
 pub(super) const PAYLOAD_SIZE_MAX: usize = 32 << 20;
@@ -62,7 +62,7 @@ impl From<DecodeError> for FrameError {
     }
 }
 
-impl Frame {
+impl FrameWriter {
     /// Appends a frame to `buffer`. `write` appends the payload.
     pub(super) fn write(buffer: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
         let start = buffer.len();
@@ -157,8 +157,8 @@ mod tests {
 
     fn two_frames() -> Vec<u8> {
         let mut bytes = Vec::new();
-        Frame::write(&mut bytes, |payload| payload.extend_from_slice(b"first"));
-        Frame::write(&mut bytes, |payload| payload.extend_from_slice(&[7; 100_000]));
+        FrameWriter::write(&mut bytes, |payload| payload.extend_from_slice(b"first"));
+        FrameWriter::write(&mut bytes, |payload| payload.extend_from_slice(&[7; 100_000]));
         bytes
     }
 

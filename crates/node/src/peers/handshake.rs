@@ -13,7 +13,7 @@ const MAGIC: &[u8; 8] = b"althing\n";
 /// versions reject each other.
 const VERSION: u32 = 5;
 /// The tag of a protocol mismatch response. It is the same in every version and response type.
-const OTHER_PROTOCOL: u8 = 4;
+const PROTOCOL_MISMATCH_TAG: u8 = 4;
 /// Maximum size of a protocol name in bytes.
 const PROTOCOL_SIZE_MAX: usize = 64;
 
@@ -211,8 +211,8 @@ impl Handshake {
         let handshake = match reader.u8()? {
             1 => Self::Hello(Hello {
                 cluster: ClusterId(reader.u64()?),
-                from: node(&mut reader)?,
-                to: node(&mut reader)?,
+                from: decode_node_id(&mut reader)?,
+                to: decode_node_id(&mut reader)?,
                 protocol: reader.string(PROTOCOL_SIZE_MAX)?,
                 committed_index: reader.index()?,
                 last: reader.index()?,
@@ -224,7 +224,7 @@ impl Handshake {
             }),
             3 => Self::Bootstrap(BootstrapRequest {
                 cluster: ClusterId(reader.u64()?),
-                node: node(&mut reader)?,
+                node: decode_node_id(&mut reader)?,
                 protocol: reader.string(PROTOCOL_SIZE_MAX)?,
             }),
             tag => return Err(DecodeError::UnknownTag { what: "greeting", tag }),
@@ -249,7 +249,7 @@ impl HelloResponse {
             }
             Self::NotAMember => writer.u8(3),
             Self::OtherProtocol(protocol) => {
-                writer.u8(OTHER_PROTOCOL);
+                writer.u8(PROTOCOL_MISMATCH_TAG);
                 writer.bytes(protocol.as_bytes());
             }
             Self::Removed => writer.u8(5),
@@ -265,9 +265,9 @@ impl HelloResponse {
         let response = match reader.u8()? {
             0 => Self::Accepted,
             1 => Self::OtherCluster(ClusterId(reader.u64()?)),
-            2 => Self::OtherNode(node(&mut reader)?),
+            2 => Self::OtherNode(decode_node_id(&mut reader)?),
             3 => Self::NotAMember,
-            OTHER_PROTOCOL => Self::OtherProtocol(reader.string(PROTOCOL_SIZE_MAX)?),
+            PROTOCOL_MISMATCH_TAG => Self::OtherProtocol(reader.string(PROTOCOL_SIZE_MAX)?),
             5 => Self::Removed,
             6 => Self::RolledBack { held: reader.index()? },
             tag => return Err(DecodeError::UnknownTag { what: "answer", tag }),
@@ -293,7 +293,7 @@ impl JoinResponse {
             }
             Self::Unknown => writer.u8(3),
             Self::OtherProtocol(protocol) => {
-                writer.u8(OTHER_PROTOCOL);
+                writer.u8(PROTOCOL_MISMATCH_TAG);
                 writer.bytes(protocol.as_bytes());
             }
         }
@@ -302,11 +302,14 @@ impl JoinResponse {
     pub(super) fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
         let response = match reader.u8()? {
-            0 => Self::Member { cluster: ClusterId(reader.u64()?), node: node(&mut reader)? },
+            0 => Self::Member {
+                cluster: ClusterId(reader.u64()?),
+                node: decode_node_id(&mut reader)?,
+            },
             1 => Self::NotAMember,
-            2 => Self::StartedBefore(node(&mut reader)?),
+            2 => Self::StartedBefore(decode_node_id(&mut reader)?),
             3 => Self::Unknown,
-            OTHER_PROTOCOL => Self::OtherProtocol(reader.string(PROTOCOL_SIZE_MAX)?),
+            PROTOCOL_MISMATCH_TAG => Self::OtherProtocol(reader.string(PROTOCOL_SIZE_MAX)?),
             tag => return Err(DecodeError::UnknownTag { what: "admission", tag }),
         };
         reader.finish()?;
@@ -328,7 +331,7 @@ impl BootstrapResponse {
                 writer.u64(cluster.0);
             }
             Self::OtherProtocol(protocol) => {
-                writer.u8(OTHER_PROTOCOL);
+                writer.u8(PROTOCOL_MISMATCH_TAG);
                 writer.bytes(protocol.as_bytes());
             }
         }
@@ -341,7 +344,7 @@ impl BootstrapResponse {
             1 => Self::NeverStarted,
             2 => Self::StartedBefore,
             3 => Self::Removed,
-            OTHER_PROTOCOL => Self::OtherProtocol(reader.string(PROTOCOL_SIZE_MAX)?),
+            PROTOCOL_MISMATCH_TAG => Self::OtherProtocol(reader.string(PROTOCOL_SIZE_MAX)?),
             5 => Self::OtherCluster(ClusterId(reader.u64()?)),
             6 => Self::Unknown,
             tag => return Err(DecodeError::UnknownTag { what: "opinion", tag }),
@@ -351,7 +354,7 @@ impl BootstrapResponse {
     }
 }
 
-fn node(reader: &mut Reader<'_>) -> Result<NodeId, DecodeError> {
+fn decode_node_id(reader: &mut Reader<'_>) -> Result<NodeId, DecodeError> {
     NodeId::new(reader.u64()?).ok_or(DecodeError::Invalid { what: "node zero" })
 }
 

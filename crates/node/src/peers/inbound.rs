@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::either::Either;
 
-use super::frame::{Frame, FrameError, FrameReader};
+use super::frame::{FrameError, FrameReader, FrameWriter};
 use super::handshake::{
     BootstrapRequest, BootstrapResponse, Handshake, Hello, HelloResponse, JoinRequest, JoinResponse,
 };
@@ -26,19 +26,19 @@ use crate::handle::Handle;
 use crate::members::MembershipView;
 use crate::peer_positions::PeerPositionTracker;
 use crate::probes::Probe;
-use crate::tls::{Stream, has_server_certificate};
+use crate::tls::{Stream, certificate_allows_server_auth};
 
 /// Maximum time for a new connection to complete TLS and send its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for the linearizable read that confirms that a member has never started.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
+const BOOTSTRAP_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of inbound peer connections: one per possible member, and as many again for
 /// connections that are opening or closing. Connections without a handshake are evicted first.
 const CONNECTIONS_MAX: usize = 128;
 
 /// An event from a peer, with its sender.
 #[derive(Debug)]
-pub(crate) struct Inbound<M> {
+pub(crate) struct InboundEvent<M> {
     pub(crate) from: NodeId,
     pub(crate) event: PeerEvent<M>,
 }
@@ -61,7 +61,7 @@ pub(super) struct Acceptor<M> {
     pub(super) membership: watch::Receiver<MembershipView>,
     /// Used to serve join and bootstrap requests.
     pub(super) handle: Handle,
-    pub(super) received: mpsc::Sender<Inbound<M>>,
+    pub(super) received: mpsc::Sender<InboundEvent<M>>,
     /// The log positions that the peers have reported.
     pub(super) peer_positions: Arc<PeerPositionTracker>,
     /// The members that have connected since this node started.
@@ -141,7 +141,7 @@ impl<M: Message> Acceptor<M> {
             HelloResponse::NotAMember => {
                 let event =
                     PeerEvent::Connected { addresses: hello.addresses, has_newer_addresses };
-                let _ = self.received.send(Inbound { from, event }).await;
+                let _ = self.received.send(InboundEvent { from, event }).await;
                 return Ok(());
             }
             HelloResponse::OtherCluster(_)
@@ -155,9 +155,9 @@ impl<M: Message> Acceptor<M> {
                 return Ok(());
             }
         }
-        slot.mark_request();
+        slot.mark_request_received();
         let event = PeerEvent::Connected { addresses: hello.addresses, has_newer_addresses };
-        if self.received.send(Inbound { from, event }).await.is_err() {
+        if self.received.send(InboundEvent { from, event }).await.is_err() {
             return Ok(());
         }
         let mut membership = self.membership.clone();
@@ -201,7 +201,7 @@ impl<M: Message> Acceptor<M> {
                 self.peer_positions.record(from, held);
             }
             let event = PeerEvent::Message(message);
-            if self.received.send(Inbound { from, event }).await.is_err() {
+            if self.received.send(InboundEvent { from, event }).await.is_err() {
                 return Ok(());
             }
         }
@@ -222,7 +222,7 @@ impl<M: Message> Acceptor<M> {
         if request.protocol != M::PROTOCOL {
             return BootstrapResponse::OtherProtocol(M::PROTOCOL.to_owned());
         }
-        if let Some(response) = self.known_history(request.node) {
+        if let Some(response) = self.bootstrap_rejection(request.node) {
             return response;
         }
         if self.handle.has_empty_log() {
@@ -231,9 +231,9 @@ impl<M: Message> Acceptor<M> {
         if self.handle.status().leader.is_none() {
             return BootstrapResponse::Unknown;
         }
-        match timeout(CONFIRMATION_TIMEOUT, self.handle.linearizable()).await {
+        match timeout(BOOTSTRAP_READ_TIMEOUT, self.handle.linearizable_barrier()).await {
             Ok(Ok(())) => {
-                self.known_history(request.node).unwrap_or(BootstrapResponse::NeverStarted)
+                self.bootstrap_rejection(request.node).unwrap_or(BootstrapResponse::NeverStarted)
             }
             Ok(Err(_)) | Err(_) => BootstrapResponse::Unknown,
         }
@@ -241,7 +241,7 @@ impl<M: Message> Acceptor<M> {
 
     /// Returns a rejection if the local state shows that the member has started before or was
     /// removed.
-    fn known_history(&self, node: NodeId) -> Option<BootstrapResponse> {
+    fn bootstrap_rejection(&self, node: NodeId) -> Option<BootstrapResponse> {
         if self.membership.borrow().was_removed(node) {
             return Some(BootstrapResponse::Removed);
         }
@@ -259,7 +259,7 @@ impl<M: Message> Acceptor<M> {
         if request.protocol != M::PROTOCOL {
             return JoinResponse::OtherProtocol(M::PROTOCOL.to_owned());
         }
-        if self.handle.linearizable().await.is_err() {
+        if self.handle.linearizable_barrier().await.is_err() {
             return JoinResponse::Unknown;
         }
         let members = self.handle.status().members;
@@ -278,7 +278,7 @@ impl<M: Message> Acceptor<M> {
 pub(super) async fn accept_tls(tls: &Tls, stream: TcpStream) -> io::Result<Stream> {
     let Some(tls) = tls else { return Ok(Either::Left(stream)) };
     let stream = Either::Right(Box::new(tls.get().acceptor.accept(stream).await?.into()));
-    if !has_server_certificate(&stream) {
+    if !certificate_allows_server_auth(&stream) {
         tracing::warn!("rejected a peer that presented a client certificate");
         return Err(io::ErrorKind::PermissionDenied.into());
     }
@@ -290,7 +290,7 @@ pub(super) async fn reply(
     encode: impl FnOnce(&mut Vec<u8>),
 ) -> Result<(), FrameError> {
     let mut reply = Vec::new();
-    Frame::write(&mut reply, encode);
+    FrameWriter::write(&mut reply, encode);
     writer.write_all(&reply).await?;
     Ok(writer.flush().await?)
 }

@@ -3,9 +3,9 @@
 use althing_consensus::Message;
 use althing_core::codec::{DecodeError, Reader, Writer};
 
-use crate::corruption_check::HashMessage;
+use crate::corruption_check::StateHashMessage;
 use crate::leases::LeaseMessage;
-use crate::members::MemberMessage;
+use crate::members::MemberChangeMessage;
 use crate::probes::Probe;
 
 /// The payload of a frame on an established peer connection.
@@ -18,33 +18,33 @@ pub(crate) enum PeerMessage<M> {
     /// A forwarded lease request or its response.
     Lease(LeaseMessage),
     /// A forwarded membership change or its response.
-    Members(MemberMessage),
+    Members(MemberChangeMessage),
     /// A round-trip time probe or its response.
     Probe(Probe),
     /// A state hash request or response of the corruption check.
-    StateHash(HashMessage),
+    StateHash(StateHashMessage),
 }
 
-const CONSENSUS: u8 = 1;
-const LEASE: u8 = 2;
-const MEMBERS: u8 = 3;
-const PROBE: u8 = 4;
-const STATE_HASH: u8 = 5;
+const CONSENSUS_TAG: u8 = 1;
+const LEASE_TAG: u8 = 2;
+const MEMBER_CHANGE_TAG: u8 = 3;
+const PROBE_TAG: u8 = 4;
+const STATE_HASH_TAG: u8 = 5;
 
 impl<M: Message> PeerMessage<M> {
     pub(super) fn encode_consensus(message: &M, writer: &mut Writer<'_>) {
-        writer.u8(CONSENSUS);
+        writer.u8(CONSENSUS_TAG);
         message.encode(writer);
     }
 
     pub(super) fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
         let message = match reader.u8()? {
-            CONSENSUS => Self::Consensus(M::decode(&mut reader)?),
-            LEASE => Self::Lease(LeaseMessage::decode(&mut reader)?),
-            MEMBERS => Self::Members(MemberMessage::decode(&mut reader)?),
-            PROBE => Self::Probe(Probe::decode(&mut reader)?),
-            STATE_HASH => Self::StateHash(HashMessage::decode(&mut reader)?),
+            CONSENSUS_TAG => Self::Consensus(M::decode(&mut reader)?),
+            LEASE_TAG => Self::Lease(LeaseMessage::decode(&mut reader)?),
+            MEMBER_CHANGE_TAG => Self::Members(MemberChangeMessage::decode(&mut reader)?),
+            PROBE_TAG => Self::Probe(Probe::decode(&mut reader)?),
+            STATE_HASH_TAG => Self::StateHash(StateHashMessage::decode(&mut reader)?),
             tag => return Err(DecodeError::UnknownTag { what: "parcel", tag }),
         };
         reader.finish()?;
@@ -53,21 +53,21 @@ impl<M: Message> PeerMessage<M> {
 }
 
 pub(super) fn encode_lease(message: &LeaseMessage, writer: &mut Writer<'_>) {
-    writer.u8(LEASE);
+    writer.u8(LEASE_TAG);
     message.encode(writer);
 }
 
-pub(super) fn encode_members(message: &MemberMessage, writer: &mut Writer<'_>) {
-    writer.u8(MEMBERS);
+pub(super) fn encode_member_change(message: &MemberChangeMessage, writer: &mut Writer<'_>) {
+    writer.u8(MEMBER_CHANGE_TAG);
     message.encode(writer);
 }
 
 pub(super) fn encode_probe(probe: Probe, writer: &mut Writer<'_>) {
-    writer.u8(PROBE);
+    writer.u8(PROBE_TAG);
     probe.encode(writer);
 }
 
-pub(super) fn encode_hash_message(message: HashMessage, writer: &mut Writer<'_>) {
-    writer.u8(STATE_HASH);
+pub(super) fn encode_hash_message(message: StateHashMessage, writer: &mut Writer<'_>) {
+    writer.u8(STATE_HASH_TAG);
     message.encode(writer);
 }

@@ -27,21 +27,21 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
-pub(crate) use bootstrap::{Bootstrap, BootstrapError};
-use frame::Frame;
+pub(crate) use bootstrap::{BootstrapCheck, BootstrapError};
+use frame::FrameWriter;
 pub(crate) use handshake::BootstrapRequest;
 pub use handshake::OtherProtocol;
 use inbound::Acceptor;
-pub(crate) use inbound::{Inbound, PeerEvent};
+pub(crate) use inbound::{InboundEvent, PeerEvent};
 pub(crate) use joining::{JoinError, Joiner};
 pub(crate) use message::PeerMessage;
-use outbound::{PeerAddress, PeerSender, SendQueue};
+use outbound::{DialTarget, PeerSender, SendQueue};
 
-use crate::corruption_check::HashMessage;
+use crate::corruption_check::StateHashMessage;
 use crate::driver::Event;
 use crate::handle::Handle;
 use crate::leases::LeaseMessage;
-use crate::members::{MemberInfo, MemberMessage, MembershipView};
+use crate::members::{MemberChangeMessage, MemberInfo, MembershipView};
 use crate::peer_positions::PeerPositionTracker;
 use crate::probes::Probe;
 use crate::tls::{PeerTls, ReloadingTls};
@@ -86,7 +86,7 @@ pub(crate) struct Peers {
 #[derive(Debug)]
 struct PeerConnection {
     queue: Arc<SendQueue>,
-    peer_address: watch::Sender<PeerAddress>,
+    dial_target: watch::Sender<DialTarget>,
     task: AbortHandle,
 }
 
@@ -98,14 +98,14 @@ impl Drop for PeerConnection {
 
 impl Peers {
     /// Maximum number of non-members to dial.
-    const GUESTS_MAX: usize = 64;
+    const DIALED_NON_MEMBERS_MAX: usize = 64;
 
     /// Starts to accept peer connections, but dials no peer yet. Dropping the result closes all
     /// connections.
     pub(crate) fn start<M: Message>(
         context: PeerContext,
         listener: TcpListener,
-        received: mpsc::Sender<Inbound<M>>,
+        received: mpsc::Sender<InboundEvent<M>>,
     ) -> Self {
         let mut tasks = JoinSet::new();
         let acceptor = Acceptor {
@@ -127,20 +127,20 @@ impl Peers {
         for (peer, connection) in &self.connections {
             if !members.contains_key(peer) {
                 connection
-                    .peer_address
+                    .dial_target
                     .send_if_modified(|known| std::mem::replace(&mut known.is_member, false));
             }
         }
         for (peer, addresses) in members {
             if peer != self.context.identity.node {
-                self.dial(peer, PeerAddress { addresses, is_member: true });
+                self.dial(peer, DialTarget { addresses, is_member: true });
             }
         }
     }
 
     /// Merges the addresses from a peer's handshake into the known ones, and dials the peer. They
     /// are tried first if `has_newer_addresses` is set.
-    pub(crate) fn on_handshake(
+    pub(crate) fn merge_addresses_and_dial(
         &mut self,
         peer: NodeId,
         reported: Vec<String>,
@@ -149,7 +149,7 @@ impl Peers {
         let known = self.connections.get(&peer).filter(|connection| !connection.task.is_finished());
         let (known, is_member) = match known {
             Some(connection) => {
-                let known = connection.peer_address.borrow();
+                let known = connection.dial_target.borrow();
                 (known.addresses.clone(), known.is_member)
             }
             None => (Vec::new(), false),
@@ -162,62 +162,62 @@ impl Peers {
             }
         }
         addresses.truncate(2 * MemberInfo::URLS_MAX);
-        self.dial(peer, PeerAddress { addresses, is_member });
+        self.dial(peer, DialTarget { addresses, is_member });
     }
 
     /// Resumes dialing a peer that has sent a message, because it may be waiting for a response.
-    pub(crate) fn on_message(&mut self, peer: NodeId) {
+    pub(crate) fn redial_if_stopped(&mut self, peer: NodeId) {
         if let Some(connection) =
             self.connections.get(&peer).filter(|connection| connection.task.is_finished())
         {
-            let peer_address = connection.peer_address.borrow().clone();
-            self.dial(peer, peer_address);
+            let dial_target = connection.dial_target.borrow().clone();
+            self.dial(peer, dial_target);
         }
     }
 
-    fn dial(&mut self, peer: NodeId, peer_address: PeerAddress) {
+    fn dial(&mut self, peer: NodeId, dial_target: DialTarget) {
         while self.tasks.try_join_next().is_some() {}
         if let Some(connection) =
             self.connections.get(&peer).filter(|connection| !connection.task.is_finished())
         {
-            connection.peer_address.send_if_modified(|known| {
-                let is_changed = *known != peer_address;
-                *known = peer_address;
+            connection.dial_target.send_if_modified(|known| {
+                let is_changed = *known != dial_target;
+                *known = dial_target;
                 is_changed
             });
             return;
         }
-        if !peer_address.is_member && !self.has_guest_capacity() {
+        if !dial_target.is_member && !self.can_dial_non_member() {
             return;
         }
         let queue = Arc::new(SendQueue::default());
-        let (peer_address, seen) = watch::channel(peer_address);
+        let (dial_target, seen) = watch::channel(dial_target);
         let sender = PeerSender {
             identity: self.context.identity,
             peer,
             protocol: self.protocol,
             tls: self.context.tls.clone(),
             queue: Arc::clone(&queue),
-            peer_address: seen,
+            dial_target: seen,
             membership: self.context.membership.clone(),
             handle: self.context.handle.clone(),
             own_addresses: Arc::clone(&self.context.own_addresses),
             events: self.context.events.clone(),
         };
         let task = self.tasks.spawn(sender.run());
-        self.connections.insert(peer, PeerConnection { queue, peer_address, task });
+        self.connections.insert(peer, PeerConnection { queue, dial_target, task });
     }
 
-    fn has_guest_capacity(&mut self) -> bool {
+    fn can_dial_non_member(&mut self) -> bool {
         // Keep stopped connections for as long as possible: their addresses are needed if the peer
         // sends again.
-        if self.connections.len() > 2 * Self::GUESTS_MAX {
+        if self.connections.len() > 2 * Self::DIALED_NON_MEMBERS_MAX {
             self.connections.retain(|_, connection| !connection.task.is_finished());
         }
         let is_guest = |connection: &&PeerConnection| {
-            !connection.task.is_finished() && !connection.peer_address.borrow().is_member
+            !connection.task.is_finished() && !connection.dial_target.borrow().is_member
         };
-        self.connections.values().filter(is_guest).count() < Self::GUESTS_MAX
+        self.connections.values().filter(is_guest).count() < Self::DIALED_NON_MEMBERS_MAX
     }
 
     /// Whether the outbound connection to `peer` is established.
@@ -228,7 +228,7 @@ impl Peers {
     /// Returns the members with an established outbound connection.
     pub(crate) fn connected_members(&self) -> impl Iterator<Item = NodeId> {
         let is_reached = |connection: &PeerConnection| {
-            connection.queue.is_connected() && connection.peer_address.borrow().is_member
+            connection.queue.is_connected() && connection.dial_target.borrow().is_member
         };
         self.connections
             .iter()
@@ -245,7 +245,7 @@ impl Peers {
     }
 
     /// Queues a consensus message for the next [`Self::flush`].
-    pub(crate) fn push<M: Message>(&self, to: NodeId, message: &M) {
+    pub(crate) fn push_consensus<M: Message>(&self, to: NodeId, message: &M) {
         self.push_frame(to, |writer| PeerMessage::encode_consensus(message, writer));
     }
 
@@ -255,8 +255,8 @@ impl Peers {
     }
 
     /// Queues a membership message for the next [`Self::flush`].
-    pub(crate) fn push_members(&self, to: NodeId, message: &MemberMessage) {
-        self.push_frame(to, |writer| message::encode_members(message, writer));
+    pub(crate) fn push_member_change(&self, to: NodeId, message: &MemberChangeMessage) {
+        self.push_frame(to, |writer| message::encode_member_change(message, writer));
     }
 
     /// Queues a probe for the next [`Self::flush`].
@@ -265,7 +265,7 @@ impl Peers {
     }
 
     /// Queues a corruption check message for the next [`Self::flush`].
-    pub(crate) fn push_hash_message(&self, to: NodeId, message: HashMessage) {
+    pub(crate) fn push_hash_message(&self, to: NodeId, message: StateHashMessage) {
         self.push_frame(to, |writer| message::encode_hash_message(message, writer));
     }
 
@@ -273,14 +273,14 @@ impl Peers {
         if let Some(connection) = self.connections.get(&to) {
             connection
                 .queue
-                .push(|buffer| Frame::write(buffer, |payload| encode(&mut Writer(payload))));
+                .push(|buffer| FrameWriter::write(buffer, |payload| encode(&mut Writer(payload))));
         }
     }
 
     /// Wakes the sender tasks that have queued messages.
     pub(crate) fn flush(&self) {
         for connection in self.connections.values() {
-            connection.queue.flush();
+            connection.queue.wake_sender();
         }
     }
 }

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::either::Either;
 
-use super::frame::{Frame, FrameReader};
+use super::frame::{FrameReader, FrameWriter};
 use super::handshake::{
     BootstrapRequest, BootstrapResponse, Handshake, Hello, HelloResponse, JoinRequest,
     JoinResponse, OtherProtocol,
@@ -63,7 +63,7 @@ impl SendQueue {
         }
     }
 
-    pub(super) fn flush(&self) {
+    pub(super) fn wake_sender(&self) {
         if !self.lock().is_empty() {
             self.filled.notify_one();
         }
@@ -90,7 +90,7 @@ impl SendQueue {
 
 /// The addresses of a peer, and whether to keep dialing it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct PeerAddress {
+pub(super) struct DialTarget {
     /// The addresses as `host:port`, the most likely one first.
     pub(super) addresses: Vec<String>,
     /// Whether the peer is a member. Dialing a non-member stops after a few failures.
@@ -104,7 +104,7 @@ pub(super) struct PeerSender {
     pub(super) protocol: &'static str,
     pub(super) tls: Tls,
     pub(super) queue: Arc<SendQueue>,
-    pub(super) peer_address: watch::Receiver<PeerAddress>,
+    pub(super) dial_target: watch::Receiver<DialTarget>,
     pub(super) membership: watch::Receiver<MembershipView>,
     pub(super) handle: Handle,
     /// The peer addresses of this node.
@@ -115,7 +115,7 @@ pub(super) struct PeerSender {
 
 impl PeerSender {
     /// Maximum number of consecutive failed attempts to dial a non-member.
-    const GUEST_ATTEMPTS_MAX: usize = 5;
+    const NON_MEMBER_DIAL_ATTEMPTS_MAX: usize = 5;
 
     /// Connects to the peer, sends the queued frames, and reconnects after failures.
     pub(super) async fn run(mut self) {
@@ -123,9 +123,8 @@ impl PeerSender {
         let mut logged = BTreeMap::new();
         let mut failures = 0_usize;
         loop {
-            let PeerAddress { addresses, is_member } =
-                self.peer_address.borrow_and_update().clone();
-            if !is_member && failures >= Self::GUEST_ATTEMPTS_MAX {
+            let DialTarget { addresses, is_member } = self.dial_target.borrow_and_update().clone();
+            if !is_member && failures >= Self::NON_MEMBER_DIAL_ATTEMPTS_MAX {
                 return;
             }
             // For a member, try the first address on every second attempt. The others may be
@@ -160,7 +159,7 @@ impl PeerSender {
             }
             tokio::select! {
                 () = sleep(backoff) => backoff = (backoff * 2).min(BACKOFF_MAX),
-                changed = self.peer_address.changed() => {
+                changed = self.dial_target.changed() => {
                     if changed.is_err() {
                         return;
                     }
@@ -199,7 +198,7 @@ impl PeerSender {
                     };
                     // The driver may have stopped already.
                     let _ = logged.map(|event| self.events.send(event));
-                    Err(self.explain(refusal))
+                    Err(self.refusal_message(refusal))
                 }
                 Err(error) => Err(not_a_peer_error(&error)),
             }
@@ -209,7 +208,7 @@ impl PeerSender {
             .unwrap_or_else(|_| Err("timed out waiting for a response".to_owned()))
     }
 
-    fn explain(&self, refusal: HelloResponse) -> String {
+    fn refusal_message(&self, refusal: HelloResponse) -> String {
         match refusal {
             HelloResponse::OtherProtocol(theirs) => {
                 let ours = self.protocol.to_owned();
@@ -226,7 +225,7 @@ pub(super) async fn request_join(
     address: &str,
     request: JoinRequest,
 ) -> Result<JoinResponse, String> {
-    let exchange = round_trip(tls, address, Handshake::Join(request), JoinResponse::decode);
+    let exchange = exchange_handshake(tls, address, Handshake::Join(request), JoinResponse::decode);
     timeout(JOIN_TIMEOUT, exchange)
         .await
         .unwrap_or_else(|_| Err("timed out waiting for a response".to_owned()))
@@ -239,13 +238,13 @@ pub(super) async fn request_bootstrap(
     request: BootstrapRequest,
 ) -> Result<BootstrapResponse, String> {
     let exchange =
-        round_trip(tls, address, Handshake::Bootstrap(request), BootstrapResponse::decode);
+        exchange_handshake(tls, address, Handshake::Bootstrap(request), BootstrapResponse::decode);
     timeout(BOOTSTRAP_TIMEOUT, exchange)
         .await
         .unwrap_or_else(|_| Err("timed out waiting for a response".to_owned()))
 }
 
-async fn round_trip<A>(
+async fn exchange_handshake<A>(
     tls: &Tls,
     address: &str,
     handshake: Handshake,
@@ -269,7 +268,7 @@ async fn open_connection(
     configure_socket(&stream).map_err(|error| error.to_string())?;
     let (reader, mut writer) = split(connect_tls(tls, address, stream).await?);
     let mut frame = Vec::new();
-    Frame::write(&mut frame, |payload| handshake.encode(payload));
+    FrameWriter::write(&mut frame, |payload| handshake.encode(payload));
     writer.write_all(&frame).await.map_err(|error| error.to_string())?;
     writer.flush().await.map_err(|error| error.to_string())?;
     Ok((FrameReader::new(reader), writer))

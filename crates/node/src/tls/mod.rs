@@ -55,7 +55,7 @@ pub(crate) fn certificate_common_name(stream: &Stream) -> Option<String> {
 /// Whether the other side's certificate allows server authentication, as every member's does. This
 /// keeps clients of the same CA from acting as peers. A certificate without extended key usage
 /// allows every use.
-pub(crate) fn has_server_certificate(stream: &Stream) -> bool {
+pub(crate) fn certificate_allows_server_auth(stream: &Stream) -> bool {
     let Either::Right(stream) = stream else { return true };
     let (_, connection) = stream.get_ref();
     let Some(first) = connection.peer_certificates().and_then(<[_]>::first) else { return false };

@@ -13,7 +13,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 
 use super::TlsFiles;
-use super::revocation::RevocationCheck;
+use super::revocation::RevocationVerifier;
 use crate::pem::{self, PemError};
 
 /// An error from loading TLS files.
@@ -92,39 +92,40 @@ impl PemFiles {
     }
 
     /// Builds the server configuration. It requires client certificates if a CA file is set.
-    pub(super) fn server(&self, protocols: &[&[u8]]) -> Result<ServerConfig, TlsError> {
-        let builder = ServerConfig::builder_with_provider(provider());
+    pub(super) fn server_config(&self, protocols: &[&[u8]]) -> Result<ServerConfig, TlsError> {
+        let builder = ServerConfig::builder_with_provider(crypto_provider());
         let builder = builder
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions");
         let builder = match (&self.authorities, &self.files.authorities) {
             (Some(pem), Some(path)) => {
                 let roots = Arc::new(roots(pem, path)?);
-                let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider())
-                    .build()
-                    .expect("there is at least one root");
+                let verifier =
+                    WebPkiClientVerifier::builder_with_provider(roots, crypto_provider())
+                        .build()
+                        .expect("there is at least one root");
                 builder.with_client_cert_verifier(self.with_revocation(verifier)?)
             }
             _ => builder.with_no_client_auth(),
         };
         let mut config = builder
             .with_single_cert(self.chain()?, self.key()?)
-            .map_err(|error| self.mismatch(error))?;
+            .map_err(|error| self.key_mismatch_error(error))?;
         config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
         Ok(config)
     }
 
     /// Builds the configuration for dialing peers. It verifies the peer's name against the CAs and
     /// presents this node's certificate.
-    pub(super) fn client(&self) -> Result<ClientConfig, TlsError> {
+    pub(super) fn peer_client_config(&self) -> Result<ClientConfig, TlsError> {
         let (Some(pem), Some(path)) = (&self.authorities, &self.files.authorities) else {
             return Err(TlsError::NoAuthorities);
         };
         let roots = Arc::new(roots(pem, path)?);
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider())
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots, crypto_provider())
             .build()
             .expect("there is at least one root");
-        let builder = ClientConfig::builder_with_provider(provider());
+        let builder = ClientConfig::builder_with_provider(crypto_provider());
         let builder = builder
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions");
@@ -132,7 +133,7 @@ impl PemFiles {
             .dangerous()
             .with_custom_certificate_verifier(self.with_revocation(verifier)?)
             .with_client_auth_cert(self.chain()?, self.key()?)
-            .map_err(|error| self.mismatch(error))
+            .map_err(|error| self.key_mismatch_error(error))
     }
 
     /// Returns the certificate's expiry in Unix seconds, or `None` if it cannot be parsed.
@@ -148,17 +149,17 @@ impl PemFiles {
 
     fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
         pem::first_section(&self.key)
-            .map_err(|error| not_pem(&self.files.key, "private key", error))
+            .map_err(|error| not_pem_error(&self.files.key, "private key", error))
     }
 
-    fn revoked(&self) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
+    fn revocation_lists(&self) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
         let (Some(pem), Some(path)) = (&self.revoked, &self.files.revoked) else {
             return Ok(Vec::new());
         };
-        all(pem, path, "certificate revocation list")
+        parse_sections(pem, path, "certificate revocation list")
     }
 
-    fn mismatch(&self, error: rustls::Error) -> TlsError {
+    fn key_mismatch_error(&self, error: rustls::Error) -> TlsError {
         TlsError::Identity {
             certificate: self.files.certificate.clone(),
             key: self.files.key.clone(),
@@ -169,15 +170,17 @@ impl PemFiles {
     fn with_revocation<V: ?Sized>(
         &self,
         verifier: Arc<V>,
-    ) -> Result<Arc<RevocationCheck<V>>, TlsError> {
-        RevocationCheck::new(verifier, &self.revoked()?).map(Arc::new).map_err(|error| {
-            let path = self.files.revoked.clone().unwrap_or_default();
-            TlsError::Revoked { path, error: error.into() }
-        })
+    ) -> Result<Arc<RevocationVerifier<V>>, TlsError> {
+        RevocationVerifier::new(verifier, &self.revocation_lists()?).map(Arc::new).map_err(
+            |error| {
+                let path = self.files.revoked.clone().unwrap_or_default();
+                TlsError::Revoked { path, error: error.into() }
+            },
+        )
     }
 }
 
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+fn crypto_provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
@@ -196,15 +199,19 @@ fn roots(pem: &[u8], path: &Path) -> Result<RootCertStore, TlsError> {
 }
 
 fn certificates(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    all(pem, path, "certificate")
+    parse_sections(pem, path, "certificate")
 }
 
 /// Parses all PEM sections of type `T`. Fails if there are none.
-fn all<T: PemObject>(pem: &[u8], path: &Path, expected: &'static str) -> Result<Vec<T>, TlsError> {
-    pem::sections(pem).map_err(|error| not_pem(path, expected, error))
+fn parse_sections<T: PemObject>(
+    pem: &[u8],
+    path: &Path,
+    expected: &'static str,
+) -> Result<Vec<T>, TlsError> {
+    pem::sections(pem).map_err(|error| not_pem_error(path, expected, error))
 }
 
-fn not_pem(path: &Path, expected: &'static str, error: PemError) -> TlsError {
+fn not_pem_error(path: &Path, expected: &'static str, error: PemError) -> TlsError {
     let detail = match error {
         PemError::Missing => String::new(),
         error => format!(": {error}"),

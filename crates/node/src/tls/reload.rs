@@ -41,7 +41,7 @@ pub(crate) struct ClientTls(pub(crate) TlsAcceptor);
 
 impl FromPemFiles for ClientTls {
     fn build(contents: &PemFiles) -> Result<Self, TlsError> {
-        let config: ServerConfig = contents.server(&[b"h2", b"http/1.1"])?;
+        let config: ServerConfig = contents.server_config(&[b"h2", b"http/1.1"])?;
         Ok(Self(Arc::new(config).into()))
     }
 }
@@ -55,8 +55,8 @@ pub(crate) struct PeerTls {
 
 impl FromPemFiles for PeerTls {
     fn build(contents: &PemFiles) -> Result<Self, TlsError> {
-        let client: ClientConfig = contents.client()?;
-        let server: ServerConfig = contents.server(&[])?;
+        let client: ClientConfig = contents.peer_client_config()?;
+        let server: ServerConfig = contents.server_config(&[])?;
         Ok(Self { acceptor: Arc::new(server).into(), connector: Arc::new(client).into() })
     }
 }
@@ -80,7 +80,7 @@ impl<T: FromPemFiles> ReloadingTls<T> {
     ///
     /// A reload invalidates resumable sessions, so a client that is no longer trusted must present
     /// its certificate again.
-    pub(super) fn reload(&self) -> Result<bool, TlsError> {
+    pub(super) fn reload_if_changed(&self) -> Result<bool, TlsError> {
         let contents = PemFiles::read(&self.files)?;
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         if *last == contents {
@@ -118,7 +118,9 @@ impl<T: FromPemFiles> ReloadingTls<T> {
             sleep(POLL_INTERVAL).await;
             let current = Arc::clone(&self);
             // Keep slow disk reads off the consensus thread.
-            let Ok(reloaded) = tokio::task::spawn_blocking(move || current.reload()).await else {
+            let Ok(reloaded) =
+                tokio::task::spawn_blocking(move || current.reload_if_changed()).await
+            else {
                 return;
             };
             match reloaded {

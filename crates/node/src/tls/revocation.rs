@@ -19,13 +19,13 @@ use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
 /// Adds the revocation check to a certificate verifier.
 #[derive(Debug)]
-pub(super) struct RevocationCheck<V: ?Sized> {
+pub(super) struct RevocationVerifier<V: ?Sized> {
     inner: Arc<V>,
     /// Revoked serial numbers by issuer name.
     revoked: HashMap<String, HashSet<BigUint>>,
 }
 
-impl<V: ?Sized> RevocationCheck<V> {
+impl<V: ?Sized> RevocationVerifier<V> {
     pub(super) fn new(
         inner: Arc<V>,
         lists: &[CertificateRevocationListDer<'_>],
@@ -40,7 +40,7 @@ impl<V: ?Sized> RevocationCheck<V> {
         Ok(Self { inner, revoked })
     }
 
-    fn check(
+    fn reject_revoked(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -60,7 +60,7 @@ impl<V: ?Sized> RevocationCheck<V> {
     }
 }
 
-impl ClientCertVerifier for RevocationCheck<dyn ClientCertVerifier> {
+impl ClientCertVerifier for RevocationVerifier<dyn ClientCertVerifier> {
     fn verify_client_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -68,7 +68,7 @@ impl ClientCertVerifier for RevocationCheck<dyn ClientCertVerifier> {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.inner.verify_client_cert(leaf, intermediates, now)?;
-        self.check(leaf, intermediates)?;
+        self.reject_revoked(leaf, intermediates)?;
         Ok(verified)
     }
 
@@ -99,7 +99,7 @@ impl ClientCertVerifier for RevocationCheck<dyn ClientCertVerifier> {
     }
 }
 
-impl<V: ServerCertVerifier> ServerCertVerifier for RevocationCheck<V> {
+impl<V: ServerCertVerifier> ServerCertVerifier for RevocationVerifier<V> {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -109,7 +109,7 @@ impl<V: ServerCertVerifier> ServerCertVerifier for RevocationCheck<V> {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let verified = self.inner.verify_server_cert(leaf, intermediates, name, ocsp, now)?;
-        self.check(leaf, intermediates)?;
+        self.reject_revoked(leaf, intermediates)?;
         Ok(verified)
     }
 

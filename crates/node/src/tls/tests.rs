@@ -111,7 +111,7 @@ async fn only_members_of_the_same_ca_can_connect() {
     // A node with a foreign certificate is rejected even if it trusts both CAs.
     let both = strange.path().join("ca.crt");
     fs::write(&both, theirs.pem() + &ours.pem()).expect("writable");
-    assert!(stranger.reload().expect("valid files"));
+    assert!(stranger.reload_if_changed().expect("valid files"));
     assert!(!can_connect(&stranger, &one).await);
 }
 
@@ -142,7 +142,7 @@ async fn the_certificate_of_a_client_is_not_that_of_a_member() {
         };
         let (_dialled, accepted) = tokio::join!(dialed, accepted);
         let accepted: Stream = Either::Right(Box::new(accepted.into()));
-        assert_eq!(has_server_certificate(&accepted), expected, "{uses:?}");
+        assert_eq!(certificate_allows_server_auth(&accepted), expected, "{uses:?}");
     }
 }
 
@@ -153,14 +153,14 @@ async fn valid_files_are_reloaded_and_invalid_ones_ignored() {
     let current =
         ReloadingTls::<PeerTls>::open(files(moving.path(), &before)).expect("valid files");
     let other = ReloadingTls::<PeerTls>::open(files(fixed.path(), &after)).expect("valid files");
-    assert!(!current.reload().expect("the same files"));
+    assert!(!current.reload_if_changed().expect("the same files"));
     assert!(!can_connect(&current, &other).await);
 
     let files = files(moving.path(), &after);
     let key = fs::read(&files.key).expect("readable");
     fs::write(&files.key, KeyPair::generate().expect("randomness").serialize_pem())
         .expect("writable");
-    let last_error = current.reload().expect_err("the key does not match").to_string();
+    let last_error = current.reload_if_changed().expect_err("the key does not match").to_string();
     assert!(
         last_error.contains("node.crt") && last_error.contains("cannot be used together"),
         "{last_error}"
@@ -169,7 +169,7 @@ async fn valid_files_are_reloaded_and_invalid_ones_ignored() {
     assert!(!can_connect(&current, &other).await);
 
     fs::write(&files.key, key).expect("writable");
-    assert!(current.reload().expect("valid files"));
+    assert!(current.reload_if_changed().expect("valid files"));
     assert!(can_connect(&current, &other).await);
 }
 
@@ -193,7 +193,7 @@ async fn a_revoked_certificate_is_rejected() {
     let der = CertificateDer::from_pem_slice(&pem).expect("a certificate");
     let (_, certificate) = X509Certificate::from_der(&der).expect("a certificate");
     write(&[SerialNumber::from_slice(certificate.raw_serial())]);
-    assert!(guarded.reload().expect("valid files"));
+    assert!(guarded.reload_if_changed().expect("valid files"));
     assert!(!can_connect(&revoked_node, &guarded).await, "as a client");
     assert!(!can_connect(&guarded, &revoked_node).await, "as a server");
     assert!(can_connect(&revoked_node, &revoked_node).await, "without a list, nothing is revoked");

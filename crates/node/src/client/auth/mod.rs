@@ -39,7 +39,7 @@ pub enum TokenSettings {
 
 impl TokenSettings {
     /// Returns the lifetime of a token.
-    pub const fn time(&self) -> Duration {
+    pub const fn ttl(&self) -> Duration {
         match self {
             Self::Simple { time } | Self::Jwt { time, .. } => *time,
         }

@@ -114,7 +114,7 @@ impl PasswordService {
         hash: Option<PasswordHash>,
         address: Option<IpAddr>,
     ) -> Result<bool, Status> {
-        let one = address.map(|address| self.reserve_for(address)).transpose()?;
+        let one = address.map(|address| self.acquire_address_permit(address)).transpose()?;
         let admission = match &one {
             Some(one) => Some(Arc::clone(&one.admission).acquire_owned().await),
             None => None,
@@ -130,7 +130,7 @@ impl PasswordService {
         .await
     }
 
-    fn reserve_for(&self, address: IpAddr) -> Result<AddressPermit, Status> {
+    fn acquire_address_permit(&self, address: IpAddr) -> Result<AddressPermit, Status> {
         let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
         let (address, all) =
             (address_group(address), by_address.values().map(|queue| queue.count).sum::<usize>());
@@ -216,12 +216,12 @@ mod tests {
         let passwords = PasswordService::default();
         let [here, there] = [[10, 0, 0, 1], [10, 0, 0, 2]].map(IpAddr::from);
         let mut queue: Vec<_> = (0..PENDING_PER_ADDRESS_MAX)
-            .map(|_| passwords.reserve_for(here).expect("the queue has room"))
+            .map(|_| passwords.acquire_address_permit(here).expect("the queue has room"))
             .collect();
-        assert!(passwords.reserve_for(here).is_err());
-        let other = passwords.reserve_for(there).expect("it is the first");
+        assert!(passwords.acquire_address_permit(here).is_err());
+        let other = passwords.acquire_address_permit(there).expect("it is the first");
         queue.pop();
-        queue.push(passwords.reserve_for(here).expect("one slot was freed"));
+        queue.push(passwords.acquire_address_permit(here).expect("one slot was freed"));
         drop((queue, other));
         assert!(passwords.by_address.lock().expect("no panic").is_empty());
     }

@@ -27,11 +27,11 @@ impl Api {
     ) -> Result<pb::AuthenticateResponse, Status> {
         let user = message.name.clone();
         let response = self
-            .record_outcome(Method::Authenticate, async {
+            .run_with_metrics(Method::Authenticate, async {
                 let password = Zeroizing::new(std::mem::take(&mut message.password));
-                self.handle.linearizable().await?;
+                self.handle.linearizable_barrier().await?;
                 if !self.handle.is_auth_enabled() {
-                    return Err(status::rejected(Rejection::AuthNotEnabled));
+                    return Err(status::from_rejection(Rejection::AuthNotEnabled));
                 }
                 let known = self.handle.password_hash(&message.name);
                 let hash = known.as_ref().map(|(hash, _)| hash.clone());
@@ -41,7 +41,7 @@ impl Api {
                     .verify(password, hash, credentials.address)
                     .await?;
                 let (true, Some((_, since))) = (is_valid, known) else {
-                    return Err(status::rejected(Rejection::AuthFailed));
+                    return Err(status::from_rejection(Rejection::AuthFailed));
                 };
                 let name: Arc<str> = message.name.into();
                 let token = match self.authenticator.jwt() {
@@ -58,7 +58,7 @@ impl Api {
     async fn issue_simple_token(&self, name: Arc<str>, since: u64) -> Result<String, Status> {
         let (token, token_digest) = new_token();
         let issued_seconds = unix_seconds();
-        self.handle.sign_in(SignIn { name, since, token_digest, issued_seconds }).await?;
+        self.handle.replicate_token(SignIn { name, since, token_digest, issued_seconds }).await?;
         Ok(token)
     }
 
@@ -95,7 +95,7 @@ impl Api {
         credentials: Credentials,
         _: pb::AuthEnableRequest,
     ) -> Result<pb::AuthEnableResponse, Status> {
-        self.authenticated(Method::AuthEnable, &credentials, |caller| async move {
+        self.run_authenticated(Method::AuthEnable, &credentials, |caller| async move {
             let header = self.propose_auth_change(&caller, AuthChange::Enable).await?;
             Ok(pb::AuthEnableResponse { header })
         })
@@ -107,7 +107,7 @@ impl Api {
         credentials: Credentials,
         _: pb::AuthDisableRequest,
     ) -> Result<pb::AuthDisableResponse, Status> {
-        self.authenticated(Method::AuthDisable, &credentials, |caller| async move {
+        self.run_authenticated(Method::AuthDisable, &credentials, |caller| async move {
             let header = self.propose_auth_change(&caller, AuthChange::Disable).await?;
             Ok(pb::AuthDisableResponse { header })
         })
@@ -119,8 +119,8 @@ impl Api {
         credentials: Credentials,
         _: pb::AuthStatusRequest,
     ) -> Result<pb::AuthStatusResponse, Status> {
-        self.authenticated(Method::AuthStatus, &credentials, |caller| async move {
-            self.handle.linearizable().await?;
+        self.run_authenticated(Method::AuthStatus, &credentials, |caller| async move {
+            self.handle.linearizable_barrier().await?;
             let (enabled, auth_revision) = self
                 .handle
                 .with_auth_state(&caller, |auth| (auth.is_enabled(), auth.revision()))?;
@@ -134,7 +134,7 @@ impl Api {
         credentials: Credentials,
         mut message: pb::AuthUserAddRequest,
     ) -> Result<pb::AuthUserAddResponse, Status> {
-        self.authenticated(Method::UserAdd, &credentials, |caller| async move {
+        self.run_authenticated(Method::UserAdd, &credentials, |caller| async move {
             let password = std::mem::take(&mut message.password);
             let has_none = message.options.as_ref().is_some_and(|options| options.no_password);
             let password = match has_none {
@@ -153,8 +153,8 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthUserGetRequest,
     ) -> Result<pb::AuthUserGetResponse, Status> {
-        self.authenticated(Method::UserGet, &credentials, |caller| async move {
-            self.handle.linearizable().await?;
+        self.run_authenticated(Method::UserGet, &credentials, |caller| async move {
+            self.handle.linearizable_barrier().await?;
             let roles = self.handle.with_view(&caller, |view| {
                 Ok(view.user(&message.name)?.roles().map(str::to_owned).collect())
             })?;
@@ -168,8 +168,8 @@ impl Api {
         credentials: Credentials,
         _: pb::AuthUserListRequest,
     ) -> Result<pb::AuthUserListResponse, Status> {
-        self.authenticated(Method::UserList, &credentials, |caller| async move {
-            self.handle.linearizable().await?;
+        self.run_authenticated(Method::UserList, &credentials, |caller| async move {
+            self.handle.linearizable_barrier().await?;
             let users =
                 |auth: &althing_keyspace::AuthState| auth.users().map(str::to_owned).collect();
             let users = self.handle.with_auth_state(&caller, users)?;
@@ -183,7 +183,7 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthUserDeleteRequest,
     ) -> Result<pb::AuthUserDeleteResponse, Status> {
-        self.authenticated(Method::UserDelete, &credentials, |caller| async move {
+        self.run_authenticated(Method::UserDelete, &credentials, |caller| async move {
             let change = AuthChange::UserDelete { name: message.name.as_str().into() };
             let header = self.propose_auth_change(&caller, change).await?;
             Ok(pb::AuthUserDeleteResponse { header })
@@ -196,7 +196,7 @@ impl Api {
         credentials: Credentials,
         mut message: pb::AuthUserChangePasswordRequest,
     ) -> Result<pb::AuthUserChangePasswordResponse, Status> {
-        self.authenticated(Method::UserChangePassword, &credentials, |caller| async move {
+        self.run_authenticated(Method::UserChangePassword, &credentials, |caller| async move {
             let password =
                 self.hash_new_password(&caller, std::mem::take(&mut message.password)).await?;
             let change = AuthChange::UserPassword { name: message.name.as_str().into(), password };
@@ -211,7 +211,7 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthUserGrantRoleRequest,
     ) -> Result<pb::AuthUserGrantRoleResponse, Status> {
-        self.authenticated(Method::UserGrantRole, &credentials, |caller| async move {
+        self.run_authenticated(Method::UserGrantRole, &credentials, |caller| async move {
             let pb::AuthUserGrantRoleRequest { user, role } = message;
             let change = AuthChange::UserGrantRole { name: user.into(), role: role.into() };
             let header = self.propose_auth_change(&caller, change).await?;
@@ -225,7 +225,7 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthUserRevokeRoleRequest,
     ) -> Result<pb::AuthUserRevokeRoleResponse, Status> {
-        self.authenticated(Method::UserRevokeRole, &credentials, |caller| async move {
+        self.run_authenticated(Method::UserRevokeRole, &credentials, |caller| async move {
             let pb::AuthUserRevokeRoleRequest { name, role } = message;
             let change = AuthChange::UserRevokeRole { name: name.into(), role: role.into() };
             let header = self.propose_auth_change(&caller, change).await?;
@@ -239,7 +239,7 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthRoleAddRequest,
     ) -> Result<pb::AuthRoleAddResponse, Status> {
-        self.authenticated(Method::RoleAdd, &credentials, |caller| async move {
+        self.run_authenticated(Method::RoleAdd, &credentials, |caller| async move {
             let change = AuthChange::RoleAdd { name: message.name.into() };
             let header = self.propose_auth_change(&caller, change).await?;
             Ok(pb::AuthRoleAddResponse { header })
@@ -252,8 +252,8 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthRoleGetRequest,
     ) -> Result<pb::AuthRoleGetResponse, Status> {
-        self.authenticated(Method::RoleGet, &credentials, |caller| async move {
-            self.handle.linearizable().await?;
+        self.run_authenticated(Method::RoleGet, &credentials, |caller| async move {
+            self.handle.linearizable_barrier().await?;
             let perm = self.handle.with_view(&caller, |view| {
                 Ok(view.role(&message.role)?.grants().map(permission_to_proto).collect())
             })?;
@@ -267,8 +267,8 @@ impl Api {
         credentials: Credentials,
         _: pb::AuthRoleListRequest,
     ) -> Result<pb::AuthRoleListResponse, Status> {
-        self.authenticated(Method::RoleList, &credentials, |caller| async move {
-            self.handle.linearizable().await?;
+        self.run_authenticated(Method::RoleList, &credentials, |caller| async move {
+            self.handle.linearizable_barrier().await?;
             let roles =
                 |auth: &althing_keyspace::AuthState| auth.roles().map(str::to_owned).collect();
             let roles = self.handle.with_auth_state(&caller, roles)?;
@@ -282,7 +282,7 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthRoleDeleteRequest,
     ) -> Result<pb::AuthRoleDeleteResponse, Status> {
-        self.authenticated(Method::RoleDelete, &credentials, |caller| async move {
+        self.run_authenticated(Method::RoleDelete, &credentials, |caller| async move {
             let change = AuthChange::RoleDelete { name: message.role.into() };
             let header = self.propose_auth_change(&caller, change).await?;
             Ok(pb::AuthRoleDeleteResponse { header })
@@ -295,10 +295,10 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthRoleGrantPermissionRequest,
     ) -> Result<pb::AuthRoleGrantPermissionResponse, Status> {
-        self.authenticated(Method::RoleGrantPermission, &credentials, |caller| async move {
+        self.run_authenticated(Method::RoleGrantPermission, &credentials, |caller| async move {
             let grant =
                 message.perm.ok_or(Rejection::PermissionNotGiven).and_then(grant_from_proto);
-            let grant = grant.map_err(status::rejected)?;
+            let grant = grant.map_err(status::from_rejection)?;
             let change = AuthChange::RoleGrant { name: message.name.into(), grant };
             let header = self.propose_auth_change(&caller, change).await?;
             Ok(pb::AuthRoleGrantPermissionResponse { header })
@@ -311,7 +311,7 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthRoleRevokePermissionRequest,
     ) -> Result<pb::AuthRoleRevokePermissionResponse, Status> {
-        self.authenticated(Method::RoleRevokePermission, &credentials, |caller| async move {
+        self.run_authenticated(Method::RoleRevokePermission, &credentials, |caller| async move {
             let change = AuthChange::RoleRevoke {
                 name: message.role.into(),
                 key: message.key.as_ref().into(),
@@ -349,7 +349,7 @@ fn grant_from_proto(permission: authpb::Permission) -> Result<Grant, Rejection> 
 }
 
 /// Implements the gRPC trait by forwarding each method to the `Api` handler of the same name.
-macro_rules! calls {
+macro_rules! impl_auth_service {
     ($($name:ident($request:ident) -> $response:ident),* $(,)?) => {
         #[tonic::async_trait]
         impl Auth for Api {
@@ -364,7 +364,7 @@ macro_rules! calls {
     };
 }
 
-calls! {
+impl_auth_service! {
     auth_enable(AuthEnableRequest) -> AuthEnableResponse,
     auth_disable(AuthDisableRequest) -> AuthDisableResponse,
     auth_status(AuthStatusRequest) -> AuthStatusResponse,

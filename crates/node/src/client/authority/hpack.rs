@@ -10,7 +10,7 @@ const AUTHORITY_INDEX: usize = 1;
 ///
 /// The replacement has the same decoded length. Both sides therefore evict the same entries from
 /// their dynamic tables (section 4.1).
-pub(super) fn repair(block: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn repair_authority(block: &[u8]) -> Option<Vec<u8>> {
     let mut rest = block;
     loop {
         // Section 6: the leading bits select the representation.
@@ -32,7 +32,8 @@ pub(super) fn repair(block: &[u8]) -> Option<Vec<u8>> {
         let value = read_string(&mut rest)?;
         if is_authority {
             let is_malformed = Authority::try_from(&value[..]).is_err();
-            return is_malformed.then(|| [before, &placeholder(value.len()), rest].concat());
+            return is_malformed
+                .then(|| [before, &placeholder_authority(value.len()), rest].concat());
         }
     }
 }
@@ -68,7 +69,7 @@ fn read_string(input: &mut &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Encodes a valid host name of this length as a string literal.
-fn placeholder(length: usize) -> Vec<u8> {
+fn placeholder_authority(length: usize) -> Vec<u8> {
     let mut literal = vec![length.min(0x7f) as u8];
     if let Some(mut rest) = length.checked_sub(0x7f) {
         while rest >= 0x80 {

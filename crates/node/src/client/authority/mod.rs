@@ -65,7 +65,7 @@ impl AuthorityFilter {
             }
             let Some(payload) = rest.get(..length) else { break };
             match kind {
-                HEADERS => self.block.extend_from_slice(fragment(payload, flags)?),
+                HEADERS => self.block.extend_from_slice(header_block_fragment(payload, flags)?),
                 CONTINUATION => self.block.extend_from_slice(payload),
                 _ => {
                     output.extend_from_slice(&self.held.split_to(end));
@@ -81,7 +81,7 @@ impl AuthorityFilter {
     }
 
     fn forward_block(&mut self, stream: [u8; 4], flags: u8, output: &mut Vec<u8>) -> Option<()> {
-        let repaired = hpack::repair(&std::mem::take(&mut self.block));
+        let repaired = hpack::repair_authority(&std::mem::take(&mut self.block));
         let original = self.held.split_to(std::mem::take(&mut self.scanned));
         self.has_repaired |= repaired.is_some();
         match repaired {
@@ -93,7 +93,7 @@ impl AuthorityFilter {
 }
 
 /// Strips padding and priority from the payload of a HEADERS frame. h2 ignores both.
-fn fragment(mut payload: &[u8], flags: u8) -> Option<&[u8]> {
+fn header_block_fragment(mut payload: &[u8], flags: u8) -> Option<&[u8]> {
     if flags & PADDED != 0 {
         let (padding, rest) = payload.split_first()?;
         payload = &rest[..rest.len().checked_sub(usize::from(*padding))?];

@@ -45,7 +45,7 @@ fn every_malformed_authority_is_replaced_for_any_read_size() {
 #[test]
 fn a_long_authority_with_a_literal_name_keeps_its_length() {
     let block = |byte| [&b"\x00\x0a:authority\x7f\xad\x01"[..], &[byte; 300], b"\x83"].concat();
-    assert_eq!(hpack::repair(&block(b'#')), Some(block(b'x')));
+    assert_eq!(hpack::repair_authority(&block(b'#')), Some(block(b'x')));
 }
 
 #[test]

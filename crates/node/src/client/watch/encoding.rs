@@ -19,7 +19,7 @@ use http_body_util::StreamBody;
 use tonic::body::Body;
 use tonic::{Response, Status};
 
-use super::Responses;
+use super::WatchResponseStream;
 use crate::client::blocking::run_blocking;
 
 /// Encoding this many events takes about a millisecond.
@@ -31,12 +31,12 @@ pub(super) fn has_many_events(response: &WatchResponse) -> bool {
 
 /// A response extension that is set while the next message is large.
 #[derive(Clone, Default)]
-pub(in crate::client) struct EncodingHint(Arc<AtomicBool>);
+pub(in crate::client) struct OffThreadEncodingHint(Arc<AtomicBool>);
 
-impl EncodingHint {
+impl OffThreadEncodingHint {
     /// Builds a response whose messages set the hint.
     pub(super) fn attach(
-        mut responses: Responses,
+        mut responses: WatchResponseStream,
     ) -> Response<BoxStream<'static, Result<WatchResponse, Status>>> {
         let hint = Self::default();
         let (is_large, mut held) = (Arc::clone(&hint.0), None);

@@ -23,7 +23,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Request, Response, Status, Streaming};
 
-pub(super) use self::encoding::EncodingHint;
+pub(super) use self::encoding::OffThreadEncodingHint;
 use self::encoding::has_many_events;
 use self::watcher::{EventBatch, WatchOptions, Watcher};
 use super::blocking::run_blocking;
@@ -33,7 +33,7 @@ use crate::metrics::Method;
 use crate::watches::Mailbox;
 
 /// The response stream of a Watch call.
-pub(super) type Responses = ReceiverStream<Result<pb::WatchResponse, Status>>;
+pub(super) type WatchResponseStream = ReceiverStream<Result<pb::WatchResponse, Status>>;
 
 /// The watch ID of a response that applies to the whole stream.
 const ALL_WATCHES: i64 = -1;
@@ -50,7 +50,7 @@ impl pb::watch_server::Watch for Api {
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let credentials = Credentials::from_grpc(&request);
-        Ok(EncodingHint::attach(self.watch(credentials, request.into_inner())))
+        Ok(OffThreadEncodingHint::attach(self.watch(credentials, request.into_inner())))
     }
 }
 
@@ -61,7 +61,7 @@ impl Api {
         &self,
         credentials: Credentials,
         requests: impl Stream<Item = Result<pb::WatchRequest, Status>> + Send + 'static,
-    ) -> Responses {
+    ) -> WatchResponseStream {
         let (responses, stream) = mpsc::channel(1);
         let api = self.clone();
         tokio::spawn(async move {
@@ -84,7 +84,7 @@ impl Api {
                 })?;
                 api.until_leader_lost(&credentials, pin!(watches.serve(requests, &responses))).await
             };
-            if let Err(status) = api.record_outcome(Method::Watch, ended).await {
+            if let Err(status) = api.run_with_metrics(Method::Watch, ended).await {
                 // The client may have disconnected.
                 let _ = responses.send(Err(status)).await;
             }
@@ -143,7 +143,7 @@ impl WatchStreamState {
         let mut witness_check = interval_at(Instant::now() + period, period);
         loop {
             if self.queued.is_empty() {
-                self.read_next_batch().await?;
+                self.queue_next_responses().await?;
             }
             // With nothing to send but more history to scan, yield to other tasks and continue.
             let has_more_history = self.queued.is_empty() && !self.behind.is_empty();
@@ -158,7 +158,7 @@ impl WatchStreamState {
                 }
                 request = requests.next(), if can_read => {
                     match request {
-                        Some(request) => self.request(request?),
+                        Some(request) => self.handle_request(request?),
                         None => has_more_requests = false,
                     }
                 }
@@ -169,7 +169,7 @@ impl WatchStreamState {
         }
     }
 
-    fn request(&mut self, request: pb::WatchRequest) {
+    fn handle_request(&mut self, request: pb::WatchRequest) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(&request),
             Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id),
@@ -278,7 +278,7 @@ impl WatchStreamState {
 
     /// Responds to a pending progress request if possible, then reads a batch for the next watch
     /// that is behind.
-    async fn read_next_batch(&mut self) -> Result<(), Status> {
+    async fn queue_next_responses(&mut self) -> Result<(), Status> {
         if self.is_progress_requested && self.behind.is_empty() {
             let notified_revision = self.api.handle.watches.notified_revision();
             self.drain_mailbox();
@@ -288,10 +288,10 @@ impl WatchStreamState {
                 self.queued.push_back(self.response(ALL_WATCHES, notified_revision));
             }
         }
-        let Some(id) = self.next_behind() else { return Ok(()) };
+        let Some(id) = self.pop_next_lagging_watch() else { return Ok(()) };
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
         let caller = self.caller.as_ref().expect("only authenticated callers have watches");
-        let read = watcher.read(&self.api.handle, caller).await?;
+        let read = watcher.read_batch(&self.api.handle, caller).await?;
         let fragments = watcher.options().fragments;
         match read {
             Ok(EventBatch { events, through, has_more }) => {
@@ -316,7 +316,7 @@ impl WatchStreamState {
         Ok(())
     }
 
-    fn next_behind(&mut self) -> Option<i64> {
+    fn pop_next_lagging_watch(&mut self) -> Option<i64> {
         let after = self.behind.range((Excluded(self.last_served), Unbounded)).next();
         let id = *after.or_else(|| self.behind.first())?;
         self.behind.remove(&id);
@@ -328,7 +328,7 @@ impl WatchStreamState {
         self.remove_watch(id);
         let canceled = pb::WatchResponse {
             canceled: true,
-            cancel_reason: go_error_text(&status::rejected(rejection)),
+            cancel_reason: go_error_text(&status::from_rejection(rejection)),
             ..self.response(id, self.revision())
         };
         self.queued.push_back(canceled);

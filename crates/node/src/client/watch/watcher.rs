@@ -71,7 +71,7 @@ impl WatchOptions {
         })
     }
 
-    fn accepts(&self, event: &Event) -> bool {
+    fn accepts_event_type(&self, event: &Event) -> bool {
         if event.is_delete { self.deletes } else { self.puts }
     }
 }
@@ -106,7 +106,7 @@ impl Watcher {
     /// The inner error means that unread history was compacted or the caller lost the read
     /// permission. The watch must then be cancelled. The outer error means that the server is
     /// shutting down.
-    pub(super) async fn read(
+    pub(super) async fn read_batch(
         &mut self,
         handle: &AuthorizedHandle,
         caller: &Principal,
@@ -114,7 +114,7 @@ impl Watcher {
         let (range, next_revision) = (&self.options.range, self.next_revision);
         let short = handle.read_history(caller, range, next_revision, |current, history| {
             let mut limited = history.take(INLINE_WRITES_MAX);
-            let batch = self.options.batch(next_revision, current, &mut limited);
+            let batch = self.options.collect_batch(next_revision, current, &mut limited);
             (batch.has_more || history.next().is_none()).then_some(batch)
         });
         let batch = match short.transpose() {
@@ -122,8 +122,8 @@ impl Watcher {
             None => {
                 let options = self.options.clone();
                 handle
-                    .read_long_history(caller, range, next_revision, move |current, history| {
-                        options.batch(next_revision, current, history)
+                    .read_history_blocking(caller, range, next_revision, move |current, history| {
+                        options.collect_batch(next_revision, current, history)
                     })
                     .await?
             }
@@ -133,7 +133,7 @@ impl Watcher {
 }
 
 impl WatchOptions {
-    fn batch(
+    fn collect_batch(
         &self,
         next_revision: i64,
         current: i64,
@@ -156,7 +156,9 @@ impl WatchOptions {
                 continue;
             }
             let event = write.event(self.prev_kv);
-            let Some(event) = event.filter(|event| self.accepts(event)) else { continue };
+            let Some(event) = event.filter(|event| self.accepts_event_type(event)) else {
+                continue;
+            };
             bytes += event_size(&event);
             batch.events.push(convert::event(event));
         }
