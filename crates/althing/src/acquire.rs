@@ -143,7 +143,7 @@ impl Acquire {
     }
 
     /// Awaits the request and maps [`ErrorKind::Busy`] to `None`.
-    pub(crate) async fn or_none(self) -> Result<Option<Guard>, Error> {
+    pub(crate) async fn none_if_busy(self) -> Result<Option<Guard>, Error> {
         match self.await {
             Ok(guard) => Ok(Some(guard)),
             Err(error) if error.is_busy() => Ok(None),
@@ -187,7 +187,7 @@ impl Acquire {
         let Some(owner) = &self.owner else { return acquired.await };
         let shared = self.client.owners().slot(resource, owner);
         let waits = self.wait_policy != WaitPolicy::NoWait;
-        let held = shared.or_acquire(self.access, waits, last_error, acquired).boxed().await;
+        let held = shared.share_or_acquire(self.access, waits, last_error, acquired).boxed().await;
         held.unwrap_or_else(|| Err(resource.busy()))
     }
 
@@ -213,7 +213,7 @@ impl Acquire {
                 }
                 Err(error) => return Err(error),
             };
-            let claim = self.claim(resource, &session);
+            let claim = self.new_claim(resource, &session);
             let mut active_claim = ActiveClaim::new(&self.client, session, claim, last_error);
             let error = match active_claim.acquire().await {
                 Ok(token) => return Ok(Guard::new(active_claim, token)),
@@ -232,7 +232,7 @@ impl Acquire {
         }
     }
 
-    fn claim(&self, resource: &Resource, session: &Session) -> Claim {
+    fn new_claim(&self, resource: &Resource, session: &Session) -> Claim {
         let owner = || match &self.owner {
             Some(owner) => owner.as_bytes().into(),
             None => owner::default_name(),

@@ -117,10 +117,10 @@ impl ActiveClaim {
         self.last_error.record_busy();
         if !position.is_admitted(self.claim.access) {
             // Boxing keeps the future of the uncontended path small.
-            position = self.wait(position).boxed().await?;
+            position = self.wait_for_admission(position).boxed().await?;
         }
         match self.session.loss() {
-            Some(loss) => Err(self.lost(loss)),
+            Some(loss) => Err(self.lost_error(loss)),
             None => {
                 self.was_admitted = true;
                 self.session.track_holder(&self.claim, &self.is_removed);
@@ -130,17 +130,20 @@ impl ActiveClaim {
     }
 
     /// Waits until the blocking members have left.
-    async fn wait(&self, mut position: QueuePosition) -> Result<QueuePosition, Error> {
+    async fn wait_for_admission(
+        &self,
+        mut position: QueuePosition,
+    ) -> Result<QueuePosition, Error> {
         while !position.is_admitted(self.claim.access) {
             let waited = tokio::select! {
-                loss = self.session.lost() => return Err(self.lost(loss)),
+                loss = self.session.lost() => return Err(self.lost_error(loss)),
                 waited = self.session.engine().gone(&self.claim.line, &position.ahead) => waited,
             };
             if let Err(error) = waited {
                 self.sleep_before_retry(error).await?;
             }
             // Read the position again: the claim itself may have been removed.
-            position = self.look().await?.ok_or_else(|| self.lost(Loss::Removed))?;
+            position = self.read_position().await?.ok_or_else(|| self.lost_error(Loss::Removed))?;
             // The engine responds again, so earlier errors no longer explain a timeout.
             self.last_error.record_busy();
         }
@@ -174,7 +177,7 @@ impl ActiveClaim {
         }
     }
 
-    async fn look(&self) -> Result<Option<QueuePosition>, Error> {
+    async fn read_position(&self) -> Result<Option<QueuePosition>, Error> {
         loop {
             match self.session.engine().look(&self.claim).await {
                 Ok(position) => return Ok(position),
@@ -221,7 +224,7 @@ impl ActiveClaim {
     fn mark_left(&mut self) {
         self.has_left = true;
         if self.enter_may_arrive {
-            self.client.sessions().abandon(&self.session, &self.claim, true);
+            self.client.sessions().abandon_claim_and_retire(&self.session, &self.claim, true);
         }
     }
 
@@ -231,7 +234,7 @@ impl ActiveClaim {
         loop {
             match self.session.engine().say(&self.claim, payload).await {
                 Ok(true) => break,
-                Ok(false) => return Err(self.lost(Loss::Removed)),
+                Ok(false) => return Err(self.lost_error(Loss::Removed)),
                 Err(error) => {
                     may_arrive |= error.kind() == ErrorKind::Unknown;
                     self.sleep_before_retry(error).await?;
@@ -244,7 +247,7 @@ impl ActiveClaim {
     }
 
     /// Stops resending the payload. Returns whether an update may still arrive.
-    fn stop_updates(&mut self) -> bool {
+    fn stop_resending_payload(&mut self) -> bool {
         self.session.pending_updates().forget(&self.claim) || *self.update_in_flight.get_mut()
     }
 
@@ -253,18 +256,18 @@ impl ActiveClaim {
     /// # Errors
     /// The claim was already removed, or the engine rejects the request.
     pub(crate) async fn leave(&mut self) -> Result<(), Error> {
-        let update_may_arrive = self.stop_updates();
+        let update_may_arrive = self.stop_resending_payload();
         let may_arrive = std::mem::replace(&mut self.leave_was_sent, true)
             || self.enter_may_arrive
             || update_may_arrive;
-        let left = leave(&self.session, &self.claim, may_arrive).await;
+        let left = leave_with_retries(&self.session, &self.claim, may_arrive).await;
         // After an error, `drop` tries again.
         if left.is_ok() {
             self.mark_left();
         }
         match left {
             Ok(true) => Ok(()),
-            Ok(false) => Err(self.lost(Loss::Removed)),
+            Ok(false) => Err(self.lost_error(Loss::Removed)),
             Err(error) => Err(error),
         }
     }
@@ -278,12 +281,12 @@ impl ActiveClaim {
         tracing::debug!(%error, resource = %self.claim.line, "request failed, retrying");
         self.last_error.record(&error);
         tokio::select! {
-            loss = self.session.lost() => Err(self.lost(loss).with_source(error)),
+            loss = self.session.lost() => Err(self.lost_error(loss).with_source(error)),
             () = tokio::time::sleep(self.session.term().pause()) => Ok(()),
         }
     }
 
-    pub(crate) fn lost(&self, loss: Loss) -> Error {
+    pub(crate) fn lost_error(&self, loss: Loss) -> Error {
         let message = format!("{} was lost: {loss}", self.claim.line);
         Error::new(ErrorKind::Lost, message)
     }
@@ -291,27 +294,27 @@ impl ActiveClaim {
 
 impl Drop for ActiveClaim {
     fn drop(&mut self) {
-        if self.has_left || self.was_admitted && self.session.must_expire() {
+        if self.has_left || self.was_admitted && self.session.must_not_revoke() {
             return;
         }
         let (client, session, claim) =
             (self.client.clone(), self.session.clone(), self.claim.clone());
         let slot = self.pending_enter.get_mut().unwrap_or_else(PoisonError::into_inner);
         let (pending_enter, mut enter_may_arrive) = (slot.take(), self.enter_may_arrive);
-        let update_may_arrive = self.stop_updates();
+        let update_may_arrive = self.stop_resending_payload();
         let may_arrive = self.leave_was_sent || update_may_arrive;
         let home = client.runtime().clone();
-        session.begin_release(&claim);
+        session.track_pending_release(&claim);
         background::spawn(&home, async move {
             if let Some(pending_enter) = pending_enter {
                 // The request may use timers of its original runtime, so skip it if that has
                 // stopped.
                 enter_may_arrive |= session.has_stopped_renewing() || pending_enter.await.is_err();
             }
-            let left = leave(&session, &claim, may_arrive || enter_may_arrive).await;
-            session.finish_release(&claim);
+            let left = leave_with_retries(&session, &claim, may_arrive || enter_may_arrive).await;
+            session.untrack_pending_release(&claim);
             if enter_may_arrive || left.is_err() {
-                client.sessions().abandon(&session, &claim, enter_may_arrive);
+                client.sessions().abandon_claim_and_retire(&session, &claim, enter_may_arrive);
             }
         });
     }
@@ -319,7 +322,11 @@ impl Drop for ActiveClaim {
 
 /// Removes a claim, retrying until the engine responds or the lease expires. Returns `false` if the
 /// claim was already missing. Its ID becomes reusable unless an earlier request `may_arrive` later.
-async fn leave(session: &Session, claim: &Arc<Claim>, may_arrive: bool) -> Result<bool, Error> {
+async fn leave_with_retries(
+    session: &Session,
+    claim: &Arc<Claim>,
+    may_arrive: bool,
+) -> Result<bool, Error> {
     let mut may_have_left = false;
     loop {
         match session.engine().leave(claim).await {

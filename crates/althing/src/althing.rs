@@ -162,7 +162,7 @@ impl Althing {
     /// expire. It also waits for an embedded node to stop, unless a clone, primitive or guard of
     /// this connection still exists.
     pub async fn close(self) {
-        self.client.sessions().end().await;
+        self.client.sessions().close().await;
         let stopped = self.client.engine().stopped();
         let was_last = Arc::into_inner(self.client).is_some();
         if was_last {

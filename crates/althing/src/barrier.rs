@@ -30,7 +30,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 impl Barrier {
     pub(crate) fn new(client: &Arc<Client>, name: &str, parties: u32) -> Self {
-        let (resource, parties) = client.counted_resource(Kind::Barrier, name, parties);
+        let (resource, parties) = client.validate_counted_resource(Kind::Barrier, name, parties);
         Self { client: client.clone(), resource, parties }
     }
 
@@ -51,7 +51,7 @@ impl Barrier {
     fn last_token_of_round(&self, members: &[Member], own: Token) -> Option<Token> {
         // Parties up to the highest mark belong to a complete round, even if some have not seen
         // that.
-        let before = members.iter().filter_map(parse_mark).max();
+        let before = members.iter().filter_map(parse_last_token_of_round).max();
         if before.is_some_and(|last| own <= last) {
             return before;
         }
@@ -94,7 +94,7 @@ impl Arrive {
         self
     }
 
-    async fn pass(self) -> Result<(), Error> {
+    async fn arrive_and_wait(self) -> Result<(), Error> {
         let Barrier { client, resource, .. } = &self.barrier;
         let start = Instant::now();
         let join = Acquire::new(client, resource, Access::Open).payload(b"").lease(self.lease);
@@ -107,7 +107,7 @@ impl Arrive {
         let mut watch = Watch::new(client, resource.clone());
         let passed = guard.run(async {
             let last_error = LastError::recording();
-            let opened = self.until_open(resource, &mut watch, guard.token(), &last_error);
+            let opened = self.wait_until_open(resource, &mut watch, guard.token(), &last_error);
             let last = match self.wait_policy {
                 WaitPolicy::Forever | WaitPolicy::NoWait => opened.await?,
                 WaitPolicy::AtMost(limit) => {
@@ -118,7 +118,7 @@ impl Arrive {
             // A party that leaves no longer counts, so all stay until each has seen the barrier
             // open. The mark proves the round complete to parties that read after some have left.
             guard.set_payload(last.to_string()).await?;
-            let is_late = |member: &Member| member.token <= last && !is_marked(member);
+            let is_late = |member: &Member| member.token <= last && !has_seen_barrier_open(member);
             while next_members(&mut watch, &last_error).await?.iter().any(is_late) {}
             Ok(())
         });
@@ -131,7 +131,7 @@ impl Arrive {
     }
 
     /// Waits until the round of `own` is complete. Returns the last token of that round.
-    async fn until_open(
+    async fn wait_until_open(
         &self,
         resource: &Resource,
         watch: &mut Watch,
@@ -162,7 +162,7 @@ impl IntoFuture for Arrive {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.pass())
+        Box::pin(self.arrive_and_wait())
     }
 }
 
@@ -183,12 +183,12 @@ async fn next_members<'a>(
 }
 
 /// Parses the mark in a member's payload: the last token of the round in which it passed.
-fn parse_mark(member: &Member) -> Option<Token> {
+fn parse_last_token_of_round(member: &Member) -> Option<Token> {
     std::str::from_utf8(&member.payload).ok()?.parse().ok().and_then(Token::new)
 }
 
-fn is_marked(member: &Member) -> bool {
-    parse_mark(member).is_some()
+fn has_seen_barrier_open(member: &Member) -> bool {
+    parse_last_token_of_round(member).is_some()
 }
 
 #[cfg(test)]

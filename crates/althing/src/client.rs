@@ -47,7 +47,7 @@ impl Client {
     }
 
     /// Validates the name and checks that the engine supports this kind of resource.
-    pub(crate) fn resource(&self, kind: Kind, name: &str) -> Result<Resource, Error> {
+    pub(crate) fn validate_resource(&self, kind: Kind, name: &str) -> Result<Resource, Error> {
         let guarantees = self.engine().guarantees();
         if let Some((_, why)) = guarantees.refused.iter().find(|(refused, _)| *refused == kind) {
             let message =
@@ -61,14 +61,14 @@ impl Client {
     ///
     /// A count of zero makes the resource an error, which the first use reports, as it does for an
     /// invalid name. The returned count is then a placeholder.
-    pub(crate) fn counted_resource(
+    pub(crate) fn validate_counted_resource(
         &self,
         kind: Kind,
         name: &str,
         count: u32,
     ) -> (Result<Resource, Error>, NonZeroU32) {
         match NonZeroU32::new(count) {
-            Some(count) => (self.resource(kind, name), count),
+            Some(count) => (self.validate_resource(kind, name), count),
             None => {
                 let unit = if kind == Kind::Barrier { "party" } else { "permit" };
                 let message = format!("a {kind} needs at least one {unit}");

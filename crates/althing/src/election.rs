@@ -31,7 +31,7 @@ pub struct Election {
 
 impl Election {
     pub(crate) fn new(client: &Arc<Client>, name: &str) -> Self {
-        Self { client: client.clone(), resource: client.resource(Kind::Election, name) }
+        Self { client: client.clone(), resource: client.validate_resource(Kind::Election, name) }
     }
 
     /// Returns a request that completes when this candidate becomes the leader.

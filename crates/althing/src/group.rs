@@ -28,7 +28,7 @@ pub struct Group {
 
 impl Group {
     pub(crate) fn new(client: &Arc<Client>, name: &str) -> Self {
-        Self { client: client.clone(), resource: client.resource(Kind::Group, name) }
+        Self { client: client.clone(), resource: client.validate_resource(Kind::Group, name) }
     }
 
     /// Returns a request to join the group.

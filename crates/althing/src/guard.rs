@@ -74,7 +74,7 @@ impl Guard {
     /// # Errors
     /// [`ErrorKind::Lost`](crate::ErrorKind::Lost), with the reason, if the guard is lost.
     pub fn check(&self) -> Result<(), Error> {
-        self.loss().map_or(Ok(()), |loss| Err(self.active_claim().lost(loss)))
+        self.loss().map_or(Ok(()), |loss| Err(self.active_claim().lost_error(loss)))
     }
 
     /// Returns how long the guard stays held without another renewal; zero once it is lost.
@@ -131,7 +131,7 @@ impl Guard {
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
         tokio::select! {
             biased;
-            loss = self.lost() => Err(self.active_claim().lost(loss)),
+            loss = self.lost() => Err(self.active_claim().lost_error(loss)),
             // Work that blocks its thread can finish after a loss that the other branch missed.
             done = work => self.check().map(|()| done),
         }
@@ -177,7 +177,7 @@ impl Guard {
         // Other guards of the same owner still hold the claim.
         let Some(mut held_claim) = held_claim else { return Ok(()) };
         if let Some(loss) = held_claim.active_claim.recorded_loss() {
-            return Err(held_claim.active_claim.lost(loss));
+            return Err(held_claim.active_claim.lost_error(loss));
         }
         let left = held_claim.active_claim.leave().await;
         held_claim.was_lost = left.as_ref().is_err_and(Error::is_lost);

@@ -134,7 +134,7 @@ impl KvWatch {
             }
             let now = engine.list(&self.prefix).await?;
             let is_first = self.known.is_none();
-            let changes = changes(self.known.as_deref().unwrap_or_default(), &now);
+            let changes = diff(self.known.as_deref().unwrap_or_default(), &now);
             self.known = Some(now);
             if is_first || !changes.is_empty() {
                 return Ok(changes);
@@ -160,7 +160,7 @@ impl KvWatch {
     }
 }
 
-fn changes(before: &[Entry], now: &[Entry]) -> Vec<Change> {
+fn diff(before: &[Entry], now: &[Entry]) -> Vec<Change> {
     let mut gone: BTreeMap<&str, &Entry> =
         before.iter().map(|entry| (&*entry.key, entry)).collect();
     let mut changes = Vec::new();

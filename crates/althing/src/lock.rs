@@ -16,7 +16,7 @@ pub struct Lock {
 
 impl Lock {
     pub(crate) fn new(client: &Arc<Client>, name: &str) -> Self {
-        Self { client: client.clone(), resource: client.resource(Kind::Lock, name) }
+        Self { client: client.clone(), resource: client.validate_resource(Kind::Lock, name) }
     }
 
     /// Returns a request for the lock. Await it to acquire.
@@ -29,7 +29,7 @@ impl Lock {
     /// # Errors
     /// The name is invalid, or the engine fails the request.
     pub async fn try_acquire(&self) -> Result<Option<Guard>, Error> {
-        self.acquire().no_wait().or_none().await
+        self.acquire().no_wait().none_if_busy().await
     }
 }
 
@@ -45,7 +45,10 @@ pub struct RwLock {
 
 impl RwLock {
     pub(crate) fn new(client: &Arc<Client>, name: &str) -> Self {
-        Self { client: client.clone(), resource: client.resource(Kind::ReadWriteLock, name) }
+        Self {
+            client: client.clone(),
+            resource: client.validate_resource(Kind::ReadWriteLock, name),
+        }
     }
 
     /// Returns a request for shared access. Await it to acquire.
@@ -59,7 +62,7 @@ impl RwLock {
     /// # Errors
     /// The name is invalid, or the engine fails the request.
     pub async fn try_read(&self) -> Result<Option<Guard>, Error> {
-        self.read().no_wait().or_none().await
+        self.read().no_wait().none_if_busy().await
     }
 
     /// Returns a request for exclusive access. Await it to acquire.
@@ -72,7 +75,7 @@ impl RwLock {
     /// # Errors
     /// The name is invalid, or the engine fails the request.
     pub async fn try_write(&self) -> Result<Option<Guard>, Error> {
-        self.write().no_wait().or_none().await
+        self.write().no_wait().none_if_busy().await
     }
 }
 
@@ -86,7 +89,7 @@ pub struct Semaphore {
 
 impl Semaphore {
     pub(crate) fn new(client: &Arc<Client>, name: &str, permits: u32) -> Self {
-        let (resource, permits) = client.counted_resource(Kind::Semaphore, name, permits);
+        let (resource, permits) = client.validate_counted_resource(Kind::Semaphore, name, permits);
         Self { client: client.clone(), resource, permits }
     }
 
@@ -100,6 +103,6 @@ impl Semaphore {
     /// # Errors
     /// The name or the number of permits is invalid, or the engine fails the request.
     pub async fn try_acquire(&self) -> Result<Option<Guard>, Error> {
-        self.acquire().no_wait().or_none().await
+        self.acquire().no_wait().none_if_busy().await
     }
 }

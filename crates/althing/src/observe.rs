@@ -68,25 +68,25 @@ pub(crate) struct GaugeGuard(&'static str);
 #[cfg(feature = "services")]
 impl GaugeGuard {
     /// Gauge: 1 while this coordinator is the leader.
-    pub(crate) const LEADS: &str = "althing_service_coordinator_leads";
+    pub(crate) const IS_LEADER: &str = "althing_service_coordinator_leads";
     /// Gauge: unfinished service transactions that this coordinator runs.
-    pub(crate) const TRANSACTIONS: &str = "althing_service_transactions";
+    pub(crate) const RUNNING_TRANSACTIONS: &str = "althing_service_transactions";
     /// Gauge: service calls that have been failing for more than a second.
-    pub(crate) const FAILING: &str = "althing_service_calls_failing";
+    pub(crate) const FAILING_CALLS: &str = "althing_service_calls_failing";
 
     pub(crate) fn new(gauge: &'static str) -> Self {
-        Self::change(gauge, 1.0);
+        Self::adjust(gauge, 1.0);
         Self(gauge)
     }
 
     /// Registers all gauges, so that a standby coordinator exports them too.
-    pub(crate) fn begin() {
-        for gauge in [Self::LEADS, Self::TRANSACTIONS, Self::FAILING] {
-            Self::change(gauge, 0.0);
+    pub(crate) fn register_all() {
+        for gauge in [Self::IS_LEADER, Self::RUNNING_TRANSACTIONS, Self::FAILING_CALLS] {
+            Self::adjust(gauge, 0.0);
         }
     }
 
-    fn change(gauge: &'static str, by: f64) {
+    fn adjust(gauge: &'static str, by: f64) {
         #[cfg(feature = "metrics")]
         metrics::gauge!(gauge).increment(by);
         tracing::trace!(gauge, by, "counted");
@@ -96,7 +96,7 @@ impl GaugeGuard {
 #[cfg(feature = "services")]
 impl Drop for GaugeGuard {
     fn drop(&mut self) {
-        Self::change(self.0, -1.0);
+        Self::adjust(self.0, -1.0);
     }
 }
 

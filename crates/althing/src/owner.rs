@@ -46,7 +46,7 @@ impl OwnerSlot {
     ///
     /// # Errors
     /// The owner holds a read lock and requests the write lock, which would deadlock.
-    pub(crate) async fn or_acquire(
+    pub(crate) async fn share_or_acquire(
         &self,
         wanted: Access,
         waits: bool,

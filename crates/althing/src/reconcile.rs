@@ -65,7 +65,7 @@ impl Reconciler {
         }
         drop(released);
         if had_outage {
-            tokio::spawn(self.admitted.clone().verify(engine.clone()));
+            tokio::spawn(self.admitted.clone().flag_missing(engine.clone()));
         }
         if !self.abandoned.lock().is_empty() {
             tokio::spawn(self.abandoned.clone().remove_all(engine.clone()));
@@ -98,7 +98,7 @@ impl AdmittedClaims {
     }
 
     /// Looks up every claim and flags the missing ones as removed.
-    async fn verify(self: Arc<Self>, engine: Arc<dyn Engine>) {
+    async fn flag_missing(self: Arc<Self>, engine: Arc<dyn Engine>) {
         // Run one check at a time, so that checks do not pile up on a slow server.
         let Ok(_verifying) = self.verifying.try_lock() else { return };
         let all = self.lock().clone();

@@ -13,7 +13,7 @@
 //!    lease, so guards are lost before other clients can acquire. It sets `has_ended` last, so
 //!    `drop` revokes again if `end` was cancelled.
 //!
-//! An unconfirmed session with a lock delay is never revoked; see [`Session::must_expire`].
+//! An unconfirmed session with a lock delay is never revoked; see [`Session::must_not_revoke`].
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -117,7 +117,7 @@ impl Session {
         let tolerance = settings.lease / 100;
         if ttl.is_zero() || !settings.delay.is_zero() && ttl + tolerance < settings.lease {
             let longest = lease.ttl;
-            revoke(&*engine, &lease, Term::new(sent, lease.ttl)).await;
+            revoke_with_retries(&*engine, &lease, Term::new(sent, lease.ttl)).await;
             let message =
                 format!("lease plus delay exceeds the engine's maximum lease of {longest:?}");
             let hint = "use a shorter lease or a shorter delay";
@@ -167,7 +167,7 @@ impl Session {
 
     /// Returns whether the lease must expire instead of being revoked. Its holders have stopped,
     /// but their requests may still be in flight, and the lock delay must pass first.
-    pub(crate) fn must_expire(&self) -> bool {
+    pub(crate) fn must_not_revoke(&self) -> bool {
         !self.delay.is_zero() && self.loss() == Some(Loss::Unconfirmed)
     }
 
@@ -237,13 +237,13 @@ impl Session {
     }
 
     /// Registers a background release, so that it completes even if the runtime shuts down first.
-    pub(crate) fn begin_release(&self, claim: &Arc<Claim>) {
+    pub(crate) fn track_pending_release(&self, claim: &Arc<Claim>) {
         if self.loss().is_none() && !self.engine.ends_with_connection(&claim.line) {
             self.releases.insert(&self.engine, claim);
         }
     }
 
-    pub(crate) fn finish_release(&self, claim: &Claim) {
+    pub(crate) fn untrack_pending_release(&self, claim: &Claim) {
         self.releases.remove(claim);
     }
 
@@ -255,16 +255,16 @@ impl Session {
     pub(crate) async fn end(&self) {
         self.renewal_task.abort();
         self.releases.clear();
-        if !self.must_expire() {
+        if !self.must_not_revoke() {
             self.state.send_modify(|state| state.loss = Some(Loss::LeaseEnded));
-            revoke(&*self.engine, &self.lease, self.term()).await;
+            revoke_with_retries(&*self.engine, &self.lease, self.term()).await;
         }
         self.has_ended.store(true, Ordering::Relaxed);
     }
 }
 
 /// Revokes a lease, retrying until that succeeds or the lease expires.
-async fn revoke(engine: &dyn Engine, lease: &Lease, term: Term) {
+async fn revoke_with_retries(engine: &dyn Engine, lease: &Lease, term: Term) {
     let revoked = async {
         while engine.revoke(lease).await.is_err() {
             tokio::time::sleep(term.pause()).await;
@@ -281,11 +281,13 @@ async fn revoke(engine: &dyn Engine, lease: &Lease, term: Term) {
 impl Drop for Session {
     fn drop(&mut self) {
         self.renewal_task.abort();
-        if *self.has_ended.get_mut() || self.must_expire() {
+        if *self.has_ended.get_mut() || self.must_not_revoke() {
             return;
         }
         let (engine, lease, term) = (self.engine.clone(), self.lease.clone(), self.term());
-        background::spawn(&self.runtime, async move { revoke(&*engine, &lease, term).await });
+        background::spawn(&self.runtime, async move {
+            revoke_with_retries(&*engine, &lease, term).await
+        });
     }
 }
 
@@ -320,7 +322,7 @@ async fn renew_until_lost(
                 Ok(true) => {
                     // A holder may already have acted on the loss, so a late confirmation is
                     // ignored.
-                    if !confirm(&state, sent, ttl) {
+                    if !extend_term_if_in_time(&state, sent, ttl) {
                         break Loss::Unconfirmed;
                     }
                     observe::record_renewal(true);
@@ -348,7 +350,11 @@ async fn renew_until_lost(
 }
 
 /// Extends the term after a successful renewal. Returns `false` if the confirmation came too late.
-fn confirm(state: &watch::Sender<LeaseState>, sent: Duration, ttl: Duration) -> bool {
+fn extend_term_if_in_time(
+    state: &watch::Sender<LeaseState>,
+    sent: Duration,
+    ttl: Duration,
+) -> bool {
     let mut is_in_time = false;
     state.send_if_modified(|state| {
         is_in_time = clock::now() < state.term.stop_at();

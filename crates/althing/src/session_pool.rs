@@ -106,13 +106,18 @@ impl SessionPool {
 
     /// Abandons a claim that may still be in a queue. It is removed after each renewal, and at the
     /// latest when the session, now retired, ends.
-    pub(crate) fn abandon(&self, session: &Arc<Session>, claim: &Arc<Claim>, may_arrive: bool) {
+    pub(crate) fn abandon_claim_and_retire(
+        &self,
+        session: &Arc<Session>,
+        claim: &Arc<Claim>,
+        may_arrive: bool,
+    ) {
         session.abandon(claim, may_arrive);
         self.retire(session);
     }
 
     /// Ends all sessions, even if guards still use them.
-    pub(crate) async fn end(&self) {
+    pub(crate) async fn close(&self) {
         let closed = || PoolState { is_closed: true, ..PoolState::default() };
         let PoolState { current, retired, .. } =
             self.with_state(|state| std::mem::replace(state, closed()));

@@ -16,13 +16,13 @@ use tokio::time::{sleep, timeout};
 use crate::engine::{Claim, ClaimId, Engine};
 
 /// Maximum time that the releases of one lease delay a shutdown.
-const DELAY_MAX: Duration = Duration::from_secs(2);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The background releases of one lease that have not finished.
 #[derive(Debug)]
 pub(crate) struct PendingReleases {
     claims: Arc<Mutex<Claims>>,
-    /// An idle task that owns the [`Completion`].
+    /// An idle task that owns the [`ReleaseOnDrop`].
     sentinel: AbortHandle,
     runtime: Handle,
 }
@@ -34,7 +34,7 @@ impl PendingReleases {
     /// Watches for the shutdown of the current runtime.
     pub(crate) fn new() -> Self {
         let claims = Arc::default();
-        let completion = Completion(Arc::clone(&claims));
+        let completion = ReleaseOnDrop(Arc::clone(&claims));
         let sentinel = tokio::spawn(async move {
             let _completion = completion;
             std::future::pending::<()>().await;
@@ -69,9 +69,9 @@ impl Drop for PendingReleases {
 }
 
 /// Sends the pending releases when dropped, and blocks until the engine responds.
-struct Completion(Arc<Mutex<Claims>>);
+struct ReleaseOnDrop(Arc<Mutex<Claims>>);
 
-impl Drop for Completion {
+impl Drop for ReleaseOnDrop {
     fn drop(&mut self) {
         let claims = std::mem::take(&mut *lock(&self.0));
         if claims.is_empty() {
@@ -79,19 +79,19 @@ impl Drop for Completion {
         }
         // Runtimes cannot nest on one thread. After any failure the claims expire with their lease.
         let thread = std::thread::Builder::new().name("althing-release".to_owned());
-        let _ = thread.spawn(move || release(&claims)).map(|thread| thread.join());
+        let _ = thread.spawn(move || release_all_blocking(&claims)).map(|thread| thread.join());
     }
 }
 
-fn release(claims: &Claims) {
+fn release_all_blocking(claims: &Claims) {
     IS_COMPLETING.set(true);
     let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return };
     let releases = claims.values().map(async |(engine, claim)| {
         while engine.leave(claim).await.is_err_and(|error| error.is_transient()) {
-            sleep(DELAY_MAX / 20).await;
+            sleep(RELEASE_TIMEOUT / 20).await;
         }
     });
-    let _ = runtime.block_on(async { timeout(DELAY_MAX, join_all(releases)).await });
+    let _ = runtime.block_on(async { timeout(RELEASE_TIMEOUT, join_all(releases)).await });
     // A name lookup that hangs must not extend the delay.
     runtime.shutdown_background();
 }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 ///
 /// It has the size of a pointer, which keeps results small.
 #[derive(Clone)]
-pub struct Error(Box<Report>);
+pub struct Error(Box<ErrorFields>);
 
 #[derive(Clone)]
-struct Report {
+struct ErrorFields {
     kind: ErrorKind,
     message: String,
     hint: Option<String>,
@@ -48,7 +48,7 @@ pub enum ErrorKind {
 impl Error {
     /// Creates an error. `message` is one sentence without a final period.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self(Box::new(Report { kind, message: message.into(), hint: None, source: None }))
+        Self(Box::new(ErrorFields { kind, message: message.into(), hint: None, source: None }))
     }
 
     /// Adds advice on what to do next. [`Error::next_step`] returns it.
@@ -130,7 +130,7 @@ impl fmt::Display for Error {
 /// This is the output when `main` returns the error. The alternate form `{:#?}` prints all fields.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Report { kind, message, hint, source } = &*self.0;
+        let ErrorFields { kind, message, hint, source } = &*self.0;
         if f.alternate() {
             return f
                 .debug_struct("Error")

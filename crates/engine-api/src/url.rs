@@ -189,12 +189,12 @@ impl FromStr for EngineUrl {
 
 impl EngineUrl {
     fn parse_parts(&mut self, authority: &str, path: &str, query: &str) -> Result<(), Error> {
-        (self.path, self.options) = (decode(path)?, options(query)?);
+        (self.path, self.options) = (percent_decode(path)?, parse_options(query)?);
         let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (user, password) =
             login.split_once(':').map_or((login, None), |(user, password)| (user, Some(password)));
-        self.user = Some(decode(user)?).filter(|user| !user.is_empty());
-        self.password = password.map(decode).transpose()?;
+        self.user = Some(percent_decode(user)?).filter(|user| !user.is_empty());
+        self.password = password.map(percent_decode).transpose()?;
         // libpq's form for the port of a Unix socket: `//:5433/app?host=/run/postgresql`.
         if let Some(port) = hosts.strip_prefix(':').filter(|_| self.options.contains_key("host")) {
             self.options.entry("port".to_owned()).or_insert_with(|| port.to_owned());
@@ -216,19 +216,19 @@ fn split_authority(location: &str) -> (&str, &str) {
     }
 }
 
-fn options(query: &str) -> Result<BTreeMap<String, String>, Error> {
+fn parse_options(query: &str) -> Result<BTreeMap<String, String>, Error> {
     let mut options = BTreeMap::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let name = decode(name.trim())?;
-        if options.insert(name.clone(), decode(value)?).is_some() {
+        let name = percent_decode(name.trim())?;
+        if options.insert(name.clone(), percent_decode(value)?).is_some() {
             return Err(input_error(format!("the URL has the option `{name}` twice")));
         }
     }
     Ok(options)
 }
 
-fn decode(text: &str) -> Result<String, Error> {
+fn percent_decode(text: &str) -> Result<String, Error> {
     let decoded = percent_decode_str(text).decode_utf8();
     decoded
         .map(String::from)

@@ -128,9 +128,11 @@ async fn start(url: &mut EngineUrl) -> Result<EmbeddedNode, Error> {
     let may_wait = || clock::since(start) < STOP_TIMEOUT;
     loop {
         let mut options = url.clone();
-        let (settings, listeners) = match configure(&mut options) {
+        let (settings, listeners) = match configure_and_bind(&mut options) {
             Err(error)
-                if is_in_use(&error) && RUNNING_NODES.load(Ordering::Relaxed) > 0 && may_wait() =>
+                if is_address_in_use(&error)
+                    && RUNNING_NODES.load(Ordering::Relaxed) > 0
+                    && may_wait() =>
             {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
@@ -155,7 +157,7 @@ async fn start(url: &mut EngineUrl) -> Result<EmbeddedNode, Error> {
     }
 }
 
-fn configure(url: &mut EngineUrl) -> Result<(Settings, Listeners), Error> {
+fn configure_and_bind(url: &mut EngineUrl) -> Result<(Settings, Listeners), Error> {
     let invalid = |message: String| Error::new(ErrorKind::Input, message);
     let Some(data) = url.take("data").filter(|data| !data.is_empty()) else {
         let hint = "for example `althing://embedded?data=/var/lib/app/althing`";
@@ -180,12 +182,12 @@ fn configure(url: &mut EngineUrl) -> Result<(Settings, Listeners), Error> {
         }
         None => {
             let peer = listen("127.0.0.1:0")?;
-            let address = peer.local_addr().map_err(cannot_listen)?.to_string();
+            let address = peer.local_addr().map_err(listen_error)?.to_string();
             let name = url.take("name").unwrap_or_else(|| "n1".to_owned());
             (vec![MemberAddress { name: name.clone(), peer: address }], name, peer)
         }
     };
-    let tls = tls(url)?;
+    let tls = tls_files_from_url(url)?;
     let is_trusted = url.take_parsed("insecure")?.unwrap_or(false);
     if let Some(remote) = members.iter().find(|member| !is_loopback(&member.peer))
         && tls.is_none()
@@ -200,12 +202,12 @@ fn configure(url: &mut EngineUrl) -> Result<(Settings, Listeners), Error> {
     if let Some(consensus) = url.take_parsed("consensus")? {
         settings.consensus = consensus;
     }
-    let address = client.local_addr().map_err(cannot_listen)?;
+    let address = client.local_addr().map_err(listen_error)?;
     settings.advertise_client = vec![format!("http://{address}")];
     Ok((settings, Listeners { client, peer }))
 }
 
-fn tls(url: &mut EngineUrl) -> Result<Option<TlsFiles>, Error> {
+fn tls_files_from_url(url: &mut EngineUrl) -> Result<Option<TlsFiles>, Error> {
     match ["cert", "key", "ca"].map(|option| url.take(option)) {
         [None, None, None] => Ok(None),
         [Some(certificate), Some(key), Some(authorities)] => Ok(Some(TlsFiles {
@@ -235,12 +237,12 @@ fn listen(address: &str) -> Result<TcpListener, Error> {
 }
 
 /// Returns whether binding failed because the address is in use.
-fn is_in_use(error: &Error) -> bool {
+fn is_address_in_use(error: &Error) -> bool {
     let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
     cause.is_some_and(|cause| cause.kind() == io::ErrorKind::AddrInUse)
 }
 
-fn cannot_listen(error: io::Error) -> Error {
+fn listen_error(error: io::Error) -> Error {
     Error::new(ErrorKind::Server, "the embedded member cannot listen").with_source(error)
 }
 

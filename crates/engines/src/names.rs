@@ -14,7 +14,7 @@ const COUNT_MAX: usize = 4096;
 pub(crate) struct MemberNames(Mutex<BTreeMap<Token, String>>);
 
 impl MemberNames {
-    pub(crate) fn note(&self, token: Token, name: &str) {
+    pub(crate) fn insert(&self, token: Token, name: &str) {
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         names.insert(token, name.to_owned());
         if names.len() > COUNT_MAX {
@@ -22,7 +22,7 @@ impl MemberNames {
         }
     }
 
-    pub(crate) fn of(&self, token: Token) -> Option<String> {
+    pub(crate) fn get(&self, token: Token) -> Option<String> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&token).cloned()
     }
 }

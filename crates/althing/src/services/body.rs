@@ -16,14 +16,18 @@ pub(super) fn branch_body(json: &str) -> Result<String> {
 }
 
 /// Returns the bodies of all branches in the array `field` of an object.
-pub(super) fn extract(json: &str, field: &str) -> Result<Vec<String>> {
+pub(super) fn branch_bodies(json: &str, field: &str) -> Result<Vec<String>> {
     let document: Object<'_> = from_str(json)?;
     let branches: Vec<&RawValue> = from_str(document.get(field).map_or("[]", |it| it.get()))?;
     branches.into_iter().map(|branch| branch_body(branch.get())).collect()
 }
 
 /// Serializes `document` with these bodies in the branches of its array `field`.
-pub(super) fn insert(document: &impl Serialize, field: &str, bodies: &[String]) -> Result<String> {
+pub(super) fn serialize_with_bodies(
+    document: &impl Serialize,
+    field: &str,
+    bodies: &[String],
+) -> Result<String> {
     let rounded = serde_json::to_string(document)?;
     let mut document: Object<'_> = from_str(&rounded)?;
     let mut branches: Vec<Object<'_>> = from_str(document[field].get())?;

@@ -34,7 +34,7 @@ use crate::{Althing, Error, ErrorKind, Write};
 /// # }
 /// ```
 #[derive(Clone)]
-pub struct Coordinator(Arc<Shared>);
+pub struct Coordinator(Arc<CoordinatorState>);
 
 /// The ID and current state of a transaction.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -49,7 +49,7 @@ pub struct Status {
 }
 
 /// State shared by the coordinator and its tasks.
-pub(super) struct Shared {
+pub(super) struct CoordinatorState {
     pub(super) althing: Althing,
     pub(super) client: reqwest::Client,
     /// Wakes calls that are in backoff, so that they retry immediately.
@@ -80,7 +80,11 @@ impl Coordinator {
             tracing::warn!(cause, "calls to https:// services fail; install ca-certificates");
             builder().tls_certs_only([]).build().expect("this client loads no certificates")
         });
-        Self(Arc::new(Shared { althing: althing.clone(), client, retry_now: Notify::new() }))
+        Self(Arc::new(CoordinatorState {
+            althing: althing.clone(),
+            client,
+            retry_now: Notify::new(),
+        }))
     }
 
     /// Executes transactions by calling the services. Never returns. The coordinators of one engine
@@ -124,7 +128,7 @@ impl Coordinator {
             return Err(error.with_hint("add at least one step"));
         }
         let work = Workflow::saga(saga)?;
-        let bodies = body::extract(json, work.branches_field())
+        let bodies = body::branch_bodies(json, work.branches_field())
             .and_then(|bodies| bodies.iter().map(|it| body::canonical(it)).collect());
         self.create(id, work, bodies.map_err(invalid_json)?, timeout).await
     }
@@ -148,7 +152,7 @@ impl Coordinator {
     /// 512 KiB. If the engine does not respond, the reservation may have been registered.
     pub async fn reserve(&self, id: &str, reservation: Reservation) -> Result<usize, Error> {
         let body = reservation.body.to_string();
-        self.register(id, reservation, body).await
+        self.add_reservation(id, reservation, body).await
     }
 
     /// Registers a [`Reservation`] given as JSON. Numbers in its body reach the service unchanged.
@@ -158,7 +162,7 @@ impl Coordinator {
     pub async fn reserve_json(&self, id: &str, json: &str) -> Result<usize, Error> {
         let reservation = serde_json::from_str(json).map_err(invalid_json)?;
         let body = body::branch_body(json).and_then(|body| body::canonical(&body));
-        self.register(id, reservation, body.map_err(invalid_json)?).await
+        self.add_reservation(id, reservation, body.map_err(invalid_json)?).await
     }
 
     /// Confirms all reservations.
@@ -219,7 +223,7 @@ impl Coordinator {
         self.0.retry_now.notify_waiters();
     }
 
-    async fn register(
+    async fn add_reservation(
         &self,
         id: &str,
         reservation: Reservation,
@@ -241,7 +245,7 @@ impl Coordinator {
         timeout: Option<Duration>,
     ) -> Result<(), Error> {
         check_id(id)?;
-        let began = now();
+        let began = unix_seconds();
         let deadline = timeout.map(|timeout| began.saturating_add(timeout.as_secs().max(1)));
         let run = match work {
             Workflow::Saga { .. } => format!("{:08x}", rand::random::<u32>()),
@@ -267,7 +271,8 @@ impl Status {
     /// Serializes the status with the numbers in its bodies as they were submitted.
     pub fn to_json(&self) -> String {
         let Transaction { work, bodies, .. } = &self.transaction;
-        body::insert(self, work.branches_field(), bodies).expect("bodies are valid JSON")
+        body::serialize_with_bodies(self, work.branches_field(), bodies)
+            .expect("bodies are valid JSON")
     }
 
     fn new(id: &str, transaction: Transaction) -> Self {
@@ -281,7 +286,7 @@ impl Status {
     }
 }
 
-impl Shared {
+impl CoordinatorState {
     /// Returns a transaction and the revision of its entry.
     pub(super) async fn read(&self, id: &str) -> Result<Option<(Transaction, u64)>, Error> {
         let Some(entry) = self.althing.kv().get(&key(id)).await? else { return Ok(None) };
@@ -343,7 +348,7 @@ pub(super) fn key(id: &str) -> String {
 }
 
 /// Returns the Unix time in seconds. Deadlines use the wall clock because machines share them.
-pub(super) fn now() -> u64 {
+pub(super) fn unix_seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 

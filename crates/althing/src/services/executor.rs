@@ -8,13 +8,13 @@ use reqwest::{Client, StatusCode};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::coordinator::{KEY_PREFIX, Shared, now};
+use super::coordinator::{CoordinatorState, KEY_PREFIX, unix_seconds};
 use super::state::{Call, Generation, Transaction};
 use crate::observe::{self, GaugeGuard};
 use crate::{Change, Error, Write};
 
 /// Initial and maximum backoff between attempts of a call.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(60));
+const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(60));
 /// Delay before retrying a failed write to the engine.
 const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum responses saved in one write. Each one replays the whole transaction.
@@ -44,7 +44,7 @@ struct TransactionRef {
 
 impl TransactionRef {
     /// Reads this transaction, retrying after errors. Returns `None` if it is finished or deleted.
-    async fn read_unfinished(&self, shared: &Shared) -> Option<Transaction> {
+    async fn read_unfinished(&self, shared: &CoordinatorState) -> Option<Transaction> {
         loop {
             match shared.read(&self.id).await {
                 Ok(found) => {
@@ -55,7 +55,7 @@ impl TransactionRef {
                 Err(error) => {
                     let transaction = &self.id;
                     tracing::warn!(%error, transaction, "cannot read the transaction; retrying");
-                    tokio::time::sleep(BACKOFF.0).await;
+                    tokio::time::sleep(BACKOFF_RANGE.0).await;
                 }
             }
         }
@@ -64,7 +64,7 @@ impl TransactionRef {
     /// Updates this transaction. Does nothing if its ID has been reused.
     async fn update(
         &self,
-        shared: &Shared,
+        shared: &CoordinatorState,
         change: impl Fn(&mut Transaction) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let guarded = |it: &mut Transaction| {
@@ -75,8 +75,8 @@ impl TransactionRef {
 }
 
 /// Campaigns for leadership and executes transactions while leading. Repeats after any error.
-pub(super) async fn run_executor(shared: Arc<Shared>) {
-    GaugeGuard::begin();
+pub(super) async fn run_executor(shared: Arc<CoordinatorState>) {
+    GaugeGuard::register_all();
     loop {
         let result = async {
             let leadership = shared.althing.election(KEY_PREFIX).campaign("").await?;
@@ -88,14 +88,14 @@ pub(super) async fn run_executor(shared: Arc<Shared>) {
                 %error,
                 "the coordinator is not calling services; retrying the leader election"
             );
-            tokio::time::sleep(BACKOFF.0).await;
+            tokio::time::sleep(BACKOFF_RANGE.0).await;
         }
     }
 }
 
 /// Watches all transactions and spawns a task for each unfinished one.
-async fn execute_all(shared: Arc<Shared>) -> Result<(), Error> {
-    let _leads = GaugeGuard::new(GaugeGuard::LEADS);
+async fn execute_all(shared: Arc<CoordinatorState>) -> Result<(), Error> {
+    let _leads = GaugeGuard::new(GaugeGuard::IS_LEADER);
     let [first_attempts, retries] = [(); 2].map(|()| Semaphore::new(CONCURRENT_CALLS_MAX));
     let limits = Arc::new(CallLimits { first_attempts, retries });
     let mut tasks: BTreeMap<String, (Generation, Arc<Notify>, AbortHandle)> = BTreeMap::new();
@@ -133,12 +133,13 @@ async fn execute_all(shared: Arc<Shared>) -> Result<(), Error> {
 }
 
 /// Periodically deletes finished transactions that are past their retention time.
-async fn delete_expired(shared: Arc<Shared>) {
+async fn delete_expired(shared: Arc<CoordinatorState>) {
     loop {
         // Errors are ignored, because the next scan tries again.
         for entry in shared.althing.kv().list(KEY_PREFIX).await.unwrap_or_default() {
             let is_old = serde_json::from_slice::<Transaction>(&entry.value).is_ok_and(|it| {
-                it.work.outcome().is_some() && it.began.saturating_add(RETENTION_SECONDS) < now()
+                it.work.outcome().is_some()
+                    && it.began.saturating_add(RETENTION_SECONDS) < unix_seconds()
             });
             if is_old {
                 let delete = Write::delete(&entry.key).if_revision(entry.revision);
@@ -151,12 +152,12 @@ async fn delete_expired(shared: Arc<Shared>) {
 
 /// Makes the calls of one transaction until it finishes.
 async fn execute(
-    shared: Arc<Shared>,
+    shared: Arc<CoordinatorState>,
     target: TransactionRef,
     changed: Arc<Notify>,
     limits: Arc<CallLimits>,
 ) {
-    let _gauge = GaugeGuard::new(GaugeGuard::TRANSACTIONS);
+    let _gauge = GaugeGuard::new(GaugeGuard::RUNNING_TRANSACTIONS);
     let id = &target.id;
     let mut calls = JoinSet::new();
     // Calls whose responses are not saved yet, and the responses received for them.
@@ -175,7 +176,7 @@ async fn execute(
                     shared.clone(),
                     limits.clone(),
                     target.clone(),
-                    transaction.service_id(id),
+                    transaction.transaction_header(id),
                     call,
                     url.to_owned(),
                     transaction.bodies[call.1].clone(),
@@ -184,7 +185,8 @@ async fn execute(
             };
             in_flight.entry(call).or_insert_with(spawn_call);
         }
-        let remaining = transaction.deadline.map(|deadline| deadline.saturating_sub(now()));
+        let remaining =
+            transaction.deadline.map(|deadline| deadline.saturating_sub(unix_seconds()));
         let is_expired = remaining == Some(0);
         let until_deadline = Duration::from_secs(remaining.unwrap_or(3_600));
         let decided = tokio::select! {
@@ -221,7 +223,7 @@ async fn execute(
 
 /// Saves responses in the transaction's stored state.
 async fn save_responses(
-    shared: &Shared,
+    shared: &CoordinatorState,
     target: &TransactionRef,
     responses: &[(Call, bool)],
 ) -> Result<(), Error> {
@@ -236,16 +238,16 @@ async fn save_responses(
 
 /// Calls a service until it succeeds or refuses. Returns `true` if it refused.
 async fn call_with_retries(
-    shared: Arc<Shared>,
+    shared: Arc<CoordinatorState>,
     limits: Arc<CallLimits>,
     target: TransactionRef,
-    service_id: String,
+    transaction_header: String,
     call: Call,
     url: String,
     body: String,
 ) -> bool {
     let id = &target.id;
-    let mut backoff = BACKOFF.0;
+    let mut backoff = BACKOFF_RANGE.0;
     // The last recorded error, and the guard that counts this call as failing.
     let mut reported_failure: Option<(String, GaugeGuard)> = None;
     for failures in 1_u32.. {
@@ -253,7 +255,7 @@ async fn call_with_retries(
             let limits = if failures == 1 { &limits.first_attempts } else { &limits.retries };
             let _permit = limits.acquire().await;
             let began = Instant::now();
-            let response = call_once(&shared.client, &service_id, call, &url, &body).await;
+            let response = call_once(&shared.client, &transaction_header, call, &url, &body).await;
             observe::record_service_call(response.label(), began.elapsed());
             response
         };
@@ -277,12 +279,12 @@ async fn call_with_retries(
                 Ok(())
             };
             let _ = target.update(&shared, record).await;
-            reported_failure = Some((error, GaugeGuard::new(GaugeGuard::FAILING)));
+            reported_failure = Some((error, GaugeGuard::new(GaugeGuard::FAILING_CALLS)));
         }
         let wait = backoff.mul_f64(rand::random_range(0.5..1.0));
         // `Coordinator::retry` cuts the backoff short.
         let _ = tokio::time::timeout(wait, shared.retry_now.notified()).await;
-        backoff = (backoff * 2).min(BACKOFF.1);
+        backoff = (backoff * 2).min(BACKOFF_RANGE.1);
     }
     if reported_failure.is_some() {
         tracing::info!(

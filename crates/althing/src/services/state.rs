@@ -16,7 +16,7 @@ const STEPS_MAX: usize = 1_000;
 
 /// Maximum stored size of a transaction, in bytes, on creation or a new reservation. Every engine
 /// accepts at least twice this size, which leaves room for the responses.
-const BYTES_MAX: usize = 512 << 10;
+const TRANSACTION_BYTES_MAX: usize = 512 << 10;
 
 /// A sequence or graph of steps that are either all done or all undone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -142,14 +142,16 @@ impl Transaction {
     /// Parses the stored form.
     pub(super) fn decode(stored: &[u8]) -> serde_json::Result<Self> {
         let transaction: Self = serde_json::from_slice(stored)?;
-        let bodies =
-            body::extract(&String::from_utf8_lossy(stored), transaction.work.branches_field())?;
+        let bodies = body::branch_bodies(
+            &String::from_utf8_lossy(stored),
+            transaction.work.branches_field(),
+        )?;
         Ok(Self { bodies, ..transaction })
     }
 
     /// Returns the stored form.
     pub(super) fn encode(&self) -> Vec<u8> {
-        body::insert(self, self.work.branches_field(), &self.bodies)
+        body::serialize_with_bodies(self, self.work.branches_field(), &self.bodies)
             .expect("bodies are valid JSON")
             .into_bytes()
     }
@@ -172,16 +174,17 @@ impl Transaction {
     }
 
     /// Returns the value of the `althing-transaction` header for the transaction `id`.
-    pub(super) fn service_id(&self, id: &str) -> String {
+    pub(super) fn transaction_header(&self, id: &str) -> String {
         if self.run.is_empty() { id.to_owned() } else { format!("{id}.{}", self.run) }
     }
 
     /// Returns the stored form. Fails if it is too large or could not be parsed again.
     pub(super) fn encode_checked(&self) -> Result<Vec<u8>, Error> {
         let encoded = self.encode();
-        if encoded.len() > BYTES_MAX {
-            let message =
-                format!("the transaction would exceed the size limit of {BYTES_MAX} bytes");
+        if encoded.len() > TRANSACTION_BYTES_MAX {
+            let message = format!(
+                "the transaction would exceed the size limit of {TRANSACTION_BYTES_MAX} bytes"
+            );
             let hint = "send IDs in the request bodies instead of large data";
             return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
         }
@@ -315,7 +318,9 @@ impl Workflow {
     /// Returns the calls that can be made now and have no recorded response.
     pub(super) fn due_calls(&self) -> Vec<Call> {
         match self {
-            Self::Saga { .. } => self.saga_machine().due().into_iter().map(call).collect(),
+            Self::Saga { .. } => {
+                self.saga_machine().due().into_iter().map(from_saga_call).collect()
+            }
             Self::Tcc { .. } => {
                 let settle = |due| match due {
                     tcc::Call::Confirm(number) => (Operation::Confirm, number),
@@ -433,7 +438,7 @@ impl Workflow {
     }
 }
 
-const fn call(due: saga::Call) -> Call {
+const fn from_saga_call(due: saga::Call) -> Call {
     match due {
         saga::Call::Do(step) => (Operation::Do, step),
         saga::Call::Undo(step) => (Operation::Undo, step),

@@ -86,6 +86,6 @@ impl Barrier {
     ) -> Result<bool, StatementError> {
         let id = format!("{}/{operation}", self.name);
         let rows = connection.run(&C::DIALECT.insert_barrier(&id)).await?;
-        Ok(C::DIALECT.was_inserted(&rows))
+        Ok(C::DIALECT.was_barrier_inserted(&rows))
     }
 }

@@ -7,14 +7,14 @@ use async_trait::async_trait;
 use tokio::time::timeout;
 
 use super::connection::{Connection, StatementError, check_in_sync};
-use super::database::{Database, DatabaseInner, REQUEST_TIMEOUT, Resolver};
-use super::dialect::SESSION_RESET;
+use super::database::{Database, DatabaseState, REQUEST_TIMEOUT, Resolver};
+use super::dialect::SQLSTATE_SESSION_RESET;
 use super::id::{BranchId, TransactionId};
 use crate::{Error, ErrorKind};
 
 /// One SQL database's branch of a transaction, with its connection.
 pub(super) struct SqlBranch<C: Connection> {
-    inner: Arc<DatabaseInner<C>>,
+    inner: Arc<DatabaseState<C>>,
     /// `None` after a failure or release. Both happen only in `begin`, commit or rollback.
     connection: Option<C>,
     id: BranchId,
@@ -58,10 +58,10 @@ pub(super) trait Participant: Send + Sync {
     async fn commit_as_last_agent(&mut self) -> BranchResult;
 
     /// Commits or rolls back the prepared branch. Returns whether that succeeded.
-    async fn finish(&mut self, is_commit: bool) -> bool;
+    async fn finish_prepared(&mut self, is_commit: bool) -> bool;
 
     /// Rolls back the branch if it is still open, and returns its connection to the pool.
-    async fn release(&mut self);
+    async fn rollback_if_open_and_release(&mut self);
 
     /// Returns the connection, for downcasting to the type that the branch was begun with.
     fn connection(&self) -> &dyn Any;
@@ -108,9 +108,12 @@ impl<C: Connection> SqlBranch<C> {
     async fn run(&mut self, statements: &str) -> Result<(), StatementError> {
         let response = timeout(REQUEST_TIMEOUT, self.open_connection()?.run(statements)).await;
         let response = response.unwrap_or_else(|_| Err(StatementError::timed_out()));
-        let response = response.map_err(|error| C::DIALECT.classify_error(error));
-        if response.as_ref().is_err_and(|it| it.code.is_none() || it.is(SESSION_RESET)) {
-            self.abandon();
+        let response = response.map_err(|error| C::DIALECT.strip_code_if_outcome_unknown(error));
+        if response
+            .as_ref()
+            .is_err_and(|it| it.code.is_none() || it.has_code(SQLSTATE_SESSION_RESET))
+        {
+            self.discard_connection();
         }
         response.map(|_| ())
     }
@@ -123,20 +126,22 @@ impl<C: Connection> SqlBranch<C> {
 
     /// Verifies the connection, on which the application may have cancelled a statement. A
     /// connection that is out of sync is closed, and the server rolls the branch back.
-    async fn verify_in_sync(&mut self) -> Result<(), StatementError> {
+    async fn verify_in_sync_or_discard(&mut self) -> Result<(), StatementError> {
         let checked = timeout(REQUEST_TIMEOUT, check_in_sync(self.open_connection()?)).await;
-        checked.unwrap_or_else(|_| Err(StatementError::timed_out())).inspect_err(|_| self.abandon())
+        checked
+            .unwrap_or_else(|_| Err(StatementError::timed_out()))
+            .inspect_err(|_| self.discard_connection())
     }
 
     /// Discards the connection, so that the server rolls back its open transaction.
-    fn abandon(&mut self) {
+    fn discard_connection(&mut self) {
         if let Some(connection) = self.connection.take() {
             connection.abandon();
         }
     }
 
     async fn run_final_statements(&mut self, statements: &str) -> BranchResult {
-        if let Err(error) = self.verify_in_sync().await {
+        if let Err(error) = self.verify_in_sync_or_discard().await {
             return BranchResult::Refused(C::DIALECT.abort_error(self.inner.name(), &error));
         }
         let Err(error) = self.run(statements).await else {
@@ -158,20 +163,20 @@ impl<C: Connection> SqlBranch<C> {
             true => vec![C::DIALECT.end_read_only().to_owned()],
             false => C::DIALECT.rollback(&self.id),
         };
-        let mut rolled_back = self.verify_in_sync().await;
+        let mut rolled_back = self.verify_in_sync_or_discard().await;
         for statement in statements {
             // Only the last result matters: `XA END` fails if the branch has already ended.
             rolled_back = self.run(&statement).await;
         }
         if rolled_back.is_err() {
-            self.abandon();
+            self.discard_connection();
         }
     }
 }
 
 impl<C: Connection> Drop for SqlBranch<C> {
     fn drop(&mut self) {
-        self.abandon();
+        self.discard_connection();
     }
 }
 
@@ -217,13 +222,13 @@ impl<C: Connection> Participant for SqlBranch<C> {
         .await
     }
 
-    async fn finish(&mut self, is_commit: bool) -> bool {
-        let finished = self.run(&C::DIALECT.finish(&self.id, is_commit)).await;
+    async fn finish_prepared(&mut self, is_commit: bool) -> bool {
+        let finished = self.run(&C::DIALECT.finish_prepared(&self.id, is_commit)).await;
         // After an error the prepared branch may still be attached to the connection.
-        finished.inspect_err(|_| self.abandon()).is_ok()
+        finished.inspect_err(|_| self.discard_connection()).is_ok()
     }
 
-    async fn release(&mut self) {
+    async fn rollback_if_open_and_release(&mut self) {
         if self.is_open {
             self.rollback().await;
         }

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::branch::{BranchResult, Participant};
 use super::id::TransactionId;
 use super::log::BranchDatabases;
-use super::manager::Shared;
+use super::manager::ManagerState;
 use super::trace_stage;
 use crate::{Error, ErrorKind};
 
@@ -35,7 +35,7 @@ pub(super) struct CommitDriver {
 }
 
 /// A participant and the result of its completed request.
-struct Completion {
+struct ParticipantResponse {
     node: NodeId,
     participant: Box<dyn Participant>,
     response: Option<Message>,
@@ -45,18 +45,18 @@ struct Completion {
 }
 
 /// The state of a transaction when its driver stops.
-pub(super) struct CommitEnd {
+pub(super) struct CommitResult {
     /// Whether all branches are finished, so that no sweep is needed.
     pub(super) is_complete: bool,
     /// The error to report to the caller, unless success was already reported.
     pub(super) unreported_error: Option<(oneshot::Sender<Result<(), Error>>, Error)>,
 }
 
-type InFlightRequests = FuturesUnordered<BoxFuture<'static, Completion>>;
+type InFlightRequests = FuturesUnordered<BoxFuture<'static, ParticipantResponse>>;
 
 impl CommitDriver {
     /// Runs until every participant has applied the decision or has failed to respond.
-    pub(super) async fn run(mut self, shared: &Shared) -> CommitEnd {
+    pub(super) async fn run(mut self, shared: &ManagerState) -> CommitResult {
         let mut coordinator = Coordinator::new(self.participants.keys().copied(), self.last_agent);
         let mut in_flight = InFlightRequests::new();
         let mut needs_sweep = false;
@@ -74,18 +74,18 @@ impl CommitDriver {
         }
         if let Err(error) = written {
             // The log may or may not hold the decision, so no branch may be finished yet.
-            return CommitEnd {
+            return CommitResult {
                 is_complete: false,
                 unreported_error: self.response.map(|response| (response, error)),
             };
         }
         for participant in self.participants.values_mut() {
-            participant.release().await;
+            participant.rollback_if_open_and_release().await;
         }
         let rolled_back = || Error::new(ErrorKind::Aborted, "the transaction was rolled back");
         let unreported_error =
             self.response.map(|response| (response, self.first_error.unwrap_or_else(rolled_back)));
-        CommitEnd { is_complete: !needs_sweep && !coordinator.is_waiting(), unreported_error }
+        CommitResult { is_complete: !needs_sweep && !coordinator.is_waiting(), unreported_error }
     }
 
     /// Writes the step's log record, and then sends its messages to the participants.
@@ -93,7 +93,7 @@ impl CommitDriver {
         &mut self,
         coordinator: &mut Coordinator,
         step: Step<Coordinator>,
-        shared: &Shared,
+        shared: &ManagerState,
         in_flight: &mut InFlightRequests,
     ) -> Result<(), Error> {
         let mut is_refused = false;
@@ -166,7 +166,7 @@ async fn execute_message(
     mut participant: Box<dyn Participant>,
     message: Message,
     decider: Option<String>,
-) -> Completion {
+) -> ParticipantResponse {
     let id = participant.id().transaction;
     let (mut error, mut needs_sweep) = (None, false);
     let response = match message {
@@ -198,7 +198,7 @@ async fn execute_message(
                 }
                 BranchResult::Unknown(unknown) => {
                     error = Some(unknown);
-                    await_last_agent(&*participant).await
+                    poll_last_agent_decision(&*participant).await
                 }
             };
             trace_stage(id, "the last agent has decided");
@@ -206,7 +206,7 @@ async fn execute_message(
         }
         Message::Decide(decision) => {
             let is_commit = decision == Decision::Commit;
-            let is_done = participant.finish(is_commit).await;
+            let is_done = participant.finish_prepared(is_commit).await;
             needs_sweep = !is_done;
             trace_stage(
                 id,
@@ -216,14 +216,14 @@ async fn execute_message(
         }
         Message::Vote(_) | Message::Done | Message::Ask => None,
     };
-    Completion { node, participant, response, error, needs_sweep }
+    ParticipantResponse { node, participant, response, error, needs_sweep }
 }
 
 /// Queries the last agent's decision until it responds. The other branches are blocked meanwhile.
-async fn await_last_agent(participant: &dyn Participant) -> Decision {
+async fn poll_last_agent_decision(participant: &dyn Participant) -> Decision {
     let resolver = participant.resolver();
     loop {
-        match resolver.last_agent_committed(participant.id().transaction).await {
+        match resolver.fence_and_check_last_agent(participant.id().transaction).await {
             Ok(true) => return Decision::Commit,
             Ok(false) => return Decision::Abort,
             Err(error) => {

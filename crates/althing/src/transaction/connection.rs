@@ -78,9 +78,9 @@ pub(super) async fn run_autocommitted<C: Connection>(
 
 /// A connection with a statement in flight. Dropping it discards the connection, so that an error
 /// or a cancelled call cannot return it to a pool.
-pub(super) struct InFlight<C: Connection>(Option<C>);
+pub(super) struct DiscardOnDrop<C: Connection>(Option<C>);
 
-impl<C: Connection> InFlight<C> {
+impl<C: Connection> DiscardOnDrop<C> {
     pub(super) const fn new(connection: C) -> Self {
         Self(Some(connection))
     }
@@ -95,7 +95,7 @@ impl<C: Connection> InFlight<C> {
     }
 }
 
-impl<C: Connection> Drop for InFlight<C> {
+impl<C: Connection> Drop for DiscardOnDrop<C> {
     fn drop(&mut self) {
         if let Some(connection) = self.0.take() {
             connection.abandon();
@@ -106,13 +106,13 @@ impl<C: Connection> Drop for InFlight<C> {
 /// Collects the last non-empty result set of a multi-statement query.
 #[cfg(any(feature = "postgres", feature = "sqlx"))]
 #[derive(Default)]
-pub(super) struct Rows {
+pub(super) struct LastResultSet {
     rows: Vec<Vec<String>>,
     has_ended: bool,
 }
 
 #[cfg(any(feature = "postgres", feature = "sqlx"))]
-impl Rows {
+impl LastResultSet {
     pub(super) fn push(&mut self, row: Vec<String>) {
         if std::mem::take(&mut self.has_ended) {
             self.rows.clear();
@@ -151,7 +151,7 @@ impl StatementError {
     }
 
     /// Returns whether the error has this code.
-    pub(crate) fn is(&self, code: &str) -> bool {
+    pub(crate) fn has_code(&self, code: &str) -> bool {
         self.code.as_deref() == Some(code)
     }
 }
@@ -173,7 +173,7 @@ mod postgres {
     use tokio_postgres::error::{DbError, Severity, SqlState};
     use tokio_postgres::{Client, SimpleQueryMessage};
 
-    use super::{Connection, Dialect, Rows, StatementError, async_trait};
+    use super::{Connection, Dialect, LastResultSet, StatementError, async_trait};
 
     #[async_trait]
     impl Connection for Client {
@@ -233,7 +233,7 @@ mod postgres {
                     .map_or_else(|| error.to_string(), |reported| reported.message().to_owned()),
             }
         })?;
-        let mut rows = Rows::default();
+        let mut rows = LastResultSet::default();
         for message in response {
             if let SimpleQueryMessage::Row(row) = message {
                 let text = |column| row.get(column).unwrap_or_default().to_owned();

@@ -8,16 +8,18 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
-use super::connection::{Connection, InFlight, StatementError, check_in_sync, run_autocommitted};
+use super::connection::{
+    Connection, DiscardOnDrop, StatementError, check_in_sync, run_autocommitted,
+};
 use super::dialect::{DELETE_BATCH_SIZE, Dialect};
 use super::id::{BranchId, TransactionId};
 use crate::{Error, ErrorKind};
 
 /// A SQL database that takes part in transactions. Clones share its connection pool.
-pub struct Database<C>(pub(super) Arc<DatabaseInner<C>>);
+pub struct Database<C>(pub(super) Arc<DatabaseState<C>>);
 
 /// The shared state of a [`Database`].
-pub(super) struct DatabaseInner<C> {
+pub(super) struct DatabaseState<C> {
     name: String,
     dial: ConnectionFactory<C>,
     /// Up to `idle_max` idle connections, each with the time it was returned.
@@ -81,8 +83,8 @@ impl<C: Connection> Database<C> {
         let (name, dial) = (check_name(name)?, Box::new(dial));
         let (idle, capabilities) = (Mutex::default(), Capabilities::default());
         let non_durable = Vec::new();
-        let mut inner = DatabaseInner { name, dial, idle, idle_max, capabilities, non_durable };
-        (inner.capabilities, inner.non_durable) = inner.install().await?;
+        let mut inner = DatabaseState { name, dial, idle, idle_max, capabilities, non_durable };
+        (inner.capabilities, inner.non_durable) = inner.create_table_and_probe().await?;
         if !inner.non_durable.is_empty() {
             let (name, settings) = (&inner.name, inner.non_durable.join(", "));
             tracing::warn!(
@@ -135,11 +137,11 @@ impl<C: Connection> Database<C> {
     }
 }
 
-impl<C: Connection> DatabaseInner<C> {
+impl<C: Connection> DatabaseState<C> {
     /// Creates the marker table if it is missing. Returns the capabilities and the non-durable
     /// settings.
-    async fn install(&self) -> Result<(Capabilities, Vec<String>), Error> {
-        let mut in_flight = InFlight::new(self.connection().await?.0);
+    async fn create_table_and_probe(&self) -> Result<(Capabilities, Vec<String>), Error> {
+        let mut in_flight = DiscardOnDrop::new(self.connection().await?.0);
         let connection = in_flight.connection();
         let failed = |error: StatementError| {
             let message = format!("{} cannot take part in transactions: {error}", self.name);
@@ -212,7 +214,7 @@ impl<C: Connection> DatabaseInner<C> {
             let mut in_flight = self.dial_in_sync().await?;
             let connection = in_flight.connection();
             if self.capabilities.is_dedicated {
-                connection.run(&C::DIALECT.init_session()).await.map_err(|error| {
+                connection.run(&C::DIALECT.init_dedicated_session()).await.map_err(|error| {
                     let message =
                         format!("cannot open a dedicated session on {}: {error}", self.name);
                     Error::new(ErrorKind::Server, message).with_source(error)
@@ -227,10 +229,10 @@ impl<C: Connection> DatabaseInner<C> {
     }
 
     /// Gets a connection from the factory. Replaces it once if it is dead or out of sync.
-    async fn dial_in_sync(&self) -> Result<InFlight<C>, Error> {
+    async fn dial_in_sync(&self) -> Result<DiscardOnDrop<C>, Error> {
         let mut is_replacement = false;
         loop {
-            let mut in_flight = InFlight::new((self.dial)().await?);
+            let mut in_flight = DiscardOnDrop::new((self.dial)().await?);
             let Err(error) = check_in_sync(in_flight.connection()).await else {
                 return Ok(in_flight);
             };
@@ -292,11 +294,12 @@ impl<C: Connection> DatabaseInner<C> {
         for attempt in 0.. {
             let connection = self.connection().await;
             let (connection, _) = connection.map_err(|error| broken(error.to_string()))?;
-            let mut in_flight = InFlight::new(connection);
+            let mut in_flight = DiscardOnDrop::new(connection);
             let response = run_autocommitted(in_flight.connection(), statements);
             let response = timeout(REQUEST_TIMEOUT, response).await;
             let response = response.unwrap_or_else(|_| Err(StatementError::timed_out()));
-            let response = response.map_err(|error| C::DIALECT.classify_error(error));
+            let response =
+                response.map_err(|error| C::DIALECT.strip_code_if_outcome_unknown(error));
             match response {
                 Err(StatementError { code: None, .. }) if attempt == 0 => self.close_idle(),
                 Err(StatementError { code: None, message }) => return Err(broken(message)),
@@ -337,7 +340,7 @@ impl Prepared {
         self.branch.as_ref().map_or_else(Clone::clone, BranchId::gid)
     }
 
-    pub(super) fn is(&self, branch: &BranchId) -> bool {
+    pub(super) fn is_branch(&self, branch: &BranchId) -> bool {
         self.branch.as_ref().is_ok_and(|found| found.marker() == branch.marker())
     }
 
@@ -368,20 +371,24 @@ pub(super) trait Resolver: Send + Sync {
     async fn decider(&self, branch: &BranchId) -> Result<Option<Decider>, StatementError>;
 
     /// Commits or rolls back a prepared branch. Returns `false` if it does not exist.
-    async fn finish(&self, branch: &BranchId, is_commit: bool) -> Result<bool, StatementError>;
+    async fn finish_prepared(
+        &self,
+        branch: &BranchId,
+        is_commit: bool,
+    ) -> Result<bool, StatementError>;
 
     /// Returns whether any of these commit markers exists.
-    async fn has_marker(&self, markers: &[String]) -> Result<bool, StatementError>;
+    async fn has_any_marker(&self, markers: &[String]) -> Result<bool, StatementError>;
 
     /// Returns whether any branch of the transaction committed here. If none did, this database can
     /// no longer commit it as the last agent.
-    async fn has_committed_branch(
+    async fn fence_and_check_any_committed(
         &self,
         transaction: TransactionId,
     ) -> Result<bool, StatementError>;
 
     /// Returns whether this database committed as the last agent. If it did not, it no longer can.
-    async fn last_agent_committed(
+    async fn fence_and_check_last_agent(
         &self,
         transaction: TransactionId,
     ) -> Result<bool, StatementError>;
@@ -391,7 +398,7 @@ pub(super) trait Resolver: Send + Sync {
 }
 
 #[async_trait]
-impl<C: Connection> Resolver for DatabaseInner<C> {
+impl<C: Connection> Resolver for DatabaseState<C> {
     fn name(&self) -> &str {
         &self.name
     }
@@ -414,12 +421,16 @@ impl<C: Connection> Resolver for DatabaseInner<C> {
         Ok(name.map(|name| if name.is_empty() { Decider::Log } else { Decider::LastAgent(name) }))
     }
 
-    async fn finish(&self, branch: &BranchId, is_commit: bool) -> Result<bool, StatementError> {
-        match self.run(&C::DIALECT.finish(branch, is_commit)).await {
+    async fn finish_prepared(
+        &self,
+        branch: &BranchId,
+        is_commit: bool,
+    ) -> Result<bool, StatementError> {
+        match self.run(&C::DIALECT.finish_prepared(branch, is_commit)).await {
             Ok(_) => Ok(true),
             Err(error) if C::DIALECT.is_not_found(&error) => {
                 // MariaDB also reports "not found" while the branch's original connection is open.
-                if !self.prepared().await?.iter().any(|found| found.is(branch)) {
+                if !self.prepared().await?.iter().any(|found| found.is_branch(branch)) {
                     return Ok(false);
                 }
                 self.kill_owning_session(branch).await;
@@ -429,18 +440,18 @@ impl<C: Connection> Resolver for DatabaseInner<C> {
         }
     }
 
-    async fn has_marker(&self, markers: &[String]) -> Result<bool, StatementError> {
+    async fn has_any_marker(&self, markers: &[String]) -> Result<bool, StatementError> {
         Ok(!self.run(&C::DIALECT.find_marker(markers)).await?.is_empty())
     }
 
-    async fn has_committed_branch(
+    async fn fence_and_check_any_committed(
         &self,
         transaction: TransactionId,
     ) -> Result<bool, StatementError> {
-        self.fence_and_find_marker(transaction, &transaction.markers()).await
+        self.fence_and_find_marker(transaction, &transaction.possible_markers()).await
     }
 
-    async fn last_agent_committed(
+    async fn fence_and_check_last_agent(
         &self,
         transaction: TransactionId,
     ) -> Result<bool, StatementError> {

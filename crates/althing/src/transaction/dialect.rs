@@ -7,7 +7,7 @@
 
 use super::connection::StatementError;
 use super::id::{BranchId, TransactionId};
-use super::xid::{FORMAT, RECOVER, Xid};
+use super::xid::{FORMAT_ID, XA_RECOVER_QUERY, Xid};
 use crate::{Error, ErrorKind};
 
 /// The table of commit markers, in the connection's default schema or database.
@@ -25,7 +25,7 @@ pub enum Dialect {
 }
 
 /// SQLSTATE for an unknown prepared statement: the application has reset the session.
-pub(super) const SESSION_RESET: &str = "26000";
+pub(super) const SQLSTATE_SESSION_RESET: &str = "26000";
 
 /// Maximum markers deleted per statement, so that inserts are not blocked for long.
 pub(super) const DELETE_BATCH_SIZE: usize = 1000;
@@ -36,7 +36,7 @@ pub(super) const ONE_UNPREPARED_WRITER_HINT: &str =
 
 impl Dialect {
     /// Initializes a dedicated PostgreSQL session. The statements fail in any other session.
-    pub(super) fn init_session(self) -> String {
+    pub(super) fn init_dedicated_session(self) -> String {
         format!(
             "SELECT current_setting('althing.session'); \
              PREPARE althing_witness(text) AS INSERT INTO {TABLE} (id) VALUES ({})",
@@ -136,10 +136,10 @@ impl Dialect {
     }
 
     /// Commits or rolls back a prepared branch.
-    pub(super) fn finish(self, branch: &BranchId, is_commit: bool) -> String {
+    pub(super) fn finish_prepared(self, branch: &BranchId, is_commit: bool) -> String {
         let verb = if is_commit { "COMMIT" } else { "ROLLBACK" };
         match self {
-            Self::Postgres => format!("{verb} PREPARED {}", literal(&branch.gid())),
+            Self::Postgres => format!("{verb} PREPARED {}", postgres_literal(&branch.gid())),
             Self::MySql => format!("XA {verb} {}", xid(branch)),
             // SQLite has no prepared branches. This fails with the code that means "not found".
             Self::Sqlite => "ROLLBACK".to_owned(),
@@ -180,7 +180,7 @@ impl Dialect {
                 "SELECT gid, floor(1000 * extract(epoch FROM clock_timestamp() - prepared)) \
                  FROM pg_prepared_xacts WHERE database = current_database()"
             }
-            Self::MySql => RECOVER,
+            Self::MySql => XA_RECOVER_QUERY,
             Self::Sqlite => "SELECT '' WHERE false",
         }
     }
@@ -250,7 +250,7 @@ impl Dialect {
     }
 
     /// Returns whether the result of `insert_barrier` shows a new row.
-    pub(super) fn was_inserted(self, rows: &[Vec<String>]) -> bool {
+    pub(super) fn was_barrier_inserted(self, rows: &[Vec<String>]) -> bool {
         let first = rows.first().and_then(|row| row.first());
         first.is_some_and(|first| self != Self::MySql || first == "1")
     }
@@ -259,11 +259,11 @@ impl Dialect {
     /// is invalid in this dialect.
     pub(super) fn finish_named(self, name: &str, is_commit: bool) -> Option<String> {
         if let Some(branch) = BranchId::parse(name) {
-            return Some(self.finish(&branch, is_commit));
+            return Some(self.finish_prepared(&branch, is_commit));
         }
         let verb = if is_commit { "COMMIT" } else { "ROLLBACK" };
         match self {
-            Self::Postgres => Some(format!("{verb} PREPARED {}", literal(name))),
+            Self::Postgres => Some(format!("{verb} PREPARED {}", postgres_literal(name))),
             Self::MySql => {
                 let is_plain =
                     name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"',".contains(&byte));
@@ -343,7 +343,7 @@ impl Dialect {
 
     /// Removes the code from connection-level errors, which marks the outcome as unknown. Servers
     /// and proxies can return these errors for a commit that succeeded.
-    pub(super) fn classify_error(self, error: StatementError) -> StatementError {
+    pub(super) fn strip_code_if_outcome_unknown(self, error: StatementError) -> StatementError {
         let code = error.code.as_deref().unwrap_or_default();
         let is_connection_error = match self {
             // Class 08 is connection exception, and class 57 is operator intervention.
@@ -364,10 +364,10 @@ impl Dialect {
     /// Returns whether the error means that the prepared branch does not exist.
     pub(super) fn is_not_found(self, error: &StatementError) -> bool {
         match self {
-            Self::Postgres => error.is("42704"),
+            Self::Postgres => error.has_code("42704"),
             // 1402: MariaDB has rolled back a branch that wrote nothing.
-            Self::MySql => error.is("1397") || error.is("1402"),
-            Self::Sqlite => error.is("1"),
+            Self::MySql => error.has_code("1397") || error.has_code("1402"),
+            Self::Sqlite => error.has_code("1"),
         }
     }
 
@@ -379,7 +379,7 @@ impl Dialect {
         let hint = match error.code.as_deref().unwrap_or_default() {
             "25P02" => "an earlier statement failed; check its error",
             "23502" | "25006" => ENDED_BY_APPLICATION,
-            SESSION_RESET => {
+            SQLSTATE_SESSION_RESET => {
                 "the session was reset by a DISCARD or DEALLOCATE from the application"
             }
             "55000" | "53200" if self == Self::Postgres => {
@@ -416,10 +416,10 @@ fn marker_expression(name: &str, is_dedicated: bool) -> String {
 }
 
 /// Returns a PostgreSQL string literal that does not depend on `standard_conforming_strings`.
-fn literal(text: &str) -> String {
+fn postgres_literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
 fn xid(branch: &BranchId) -> String {
-    format!("'{}','{}',{FORMAT}", branch.transaction, branch.branch)
+    format!("'{}','{}',{FORMAT_ID}", branch.transaction, branch.branch)
 }

@@ -11,13 +11,13 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::branch::{Participant, SqlBranch};
-use super::commit::{CommitDriver, CommitEnd};
+use super::commit::{CommitDriver, CommitResult};
 use super::connection::Connection;
 use super::database::Database;
 use super::id::TransactionId;
 #[cfg(feature = "etcd")]
 use super::keyspace::{self, Keys, Keyspace};
-use super::manager::ActiveGuard;
+use super::manager::ActiveTransactionGuard;
 use super::trace_stage;
 use crate::{Error, ErrorKind};
 
@@ -45,7 +45,7 @@ pub enum Protocol {
 pub struct Transaction {
     id: TransactionId,
     protocol: Protocol,
-    active: ActiveGuard,
+    active: ActiveTransactionGuard,
     participants: Vec<Box<dyn Participant>>,
 }
 
@@ -75,7 +75,7 @@ impl Transaction {
     /// Maximum wait for a decision, after which `commit` reports an unknown outcome.
     const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-    pub(super) fn new(protocol: Protocol, active: ActiveGuard) -> Self {
+    pub(super) fn new(protocol: Protocol, active: ActiveTransactionGuard) -> Self {
         Self { id: active.id(), protocol, active, participants: Vec::new() }
     }
 
@@ -134,7 +134,7 @@ impl Transaction {
             self.begin_branch(other, next + 1, false),
         );
         let (one, other) = participants.await?;
-        Ok((self.add(one), self.add(other)))
+        Ok((self.add_participant(one), self.add_participant(other)))
     }
 
     async fn begin<C: Connection>(
@@ -144,7 +144,7 @@ impl Transaction {
     ) -> Result<BranchHandle<C>, Error> {
         let participant =
             self.begin_branch(database, self.next_branch_number(1)?, is_read_only).await?;
-        Ok(self.add(participant))
+        Ok(self.add_participant(participant))
     }
 
     async fn begin_branch<C: Connection>(
@@ -166,7 +166,7 @@ impl Transaction {
     pub fn on_keys(&mut self, keyspace: &Keyspace) -> Result<BranchHandle<Keys>, Error> {
         self.active.shared().check_registered(keyspace.name())?;
         let number = self.next_branch_number(1)?;
-        Ok(self.add(keyspace::KeyspaceBranch::begin(keyspace, self.id, number)))
+        Ok(self.add_participant(keyspace::KeyspaceBranch::begin(keyspace, self.id, number)))
     }
 
     /// Returns the next branch number. Fails if `count` more branches would exceed the limit.
@@ -180,7 +180,7 @@ impl Transaction {
         Ok(existing + 1)
     }
 
-    fn add<C>(&mut self, participant: impl Participant + 'static) -> BranchHandle<C> {
+    fn add_participant<C>(&mut self, participant: impl Participant + 'static) -> BranchHandle<C> {
         self.participants.push(Box::new(participant));
         trace_stage(self.id, "a part has begun");
         BranchHandle {
@@ -225,7 +225,7 @@ impl Transaction {
         };
         let commit_permit = active.shared().commit_permit().await;
         tokio::spawn(async move {
-            let CommitEnd { is_complete, unreported_error } = driver.run(active.shared()).await;
+            let CommitResult { is_complete, unreported_error } = driver.run(active.shared()).await;
             active.end(is_complete);
             drop(commit_permit);
             // The caller may have stopped waiting.
@@ -247,7 +247,7 @@ impl Transaction {
     /// Rolls back all branches and returns their connections to the pools.
     pub async fn rollback(mut self) {
         for participant in &mut self.participants {
-            participant.release().await;
+            participant.rollback_if_open_and_release().await;
         }
     }
 }

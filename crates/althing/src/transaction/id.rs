@@ -31,13 +31,13 @@ pub(crate) struct BranchId {
 }
 
 /// Prefix of the names of Althing's prepared transactions.
-const PREFIX: &str = "althing:";
+const GID_PREFIX: &str = "althing:";
 
 impl BranchId {
     /// Returns the name of the prepared transaction in PostgreSQL, which allows 199 bytes.
     pub(crate) fn gid(&self) -> String {
         let decider = self.decider.as_ref().map_or_else(String::new, |name| format!("@{name}"));
-        format!("{PREFIX}{}{decider}", self.marker())
+        format!("{GID_PREFIX}{}{decider}", self.marker())
     }
 
     /// Returns the ID of this branch's commit marker.
@@ -47,7 +47,7 @@ impl BranchId {
 
     /// Parses the output of [`Self::gid`]. Returns `None` for names from other programs.
     pub(crate) fn parse(gid: &str) -> Option<Self> {
-        let (transaction, rest) = gid.strip_prefix(PREFIX)?.split_once(':')?;
+        let (transaction, rest) = gid.strip_prefix(GID_PREFIX)?.split_once(':')?;
         match rest.split_once('@') {
             Some((branch, decider)) => Some(Self {
                 decider: Some(decider.to_owned()),
@@ -70,7 +70,7 @@ impl TransactionId {
 
     /// Returns every marker ID that the transaction can have. Markers are looked up by exact ID,
     /// because not every server can use an index for a prefix search.
-    pub(crate) fn markers(self) -> Vec<String> {
+    pub(crate) fn possible_markers(self) -> Vec<String> {
         let parts = (1..=Self::BRANCHES_MAX).map(|branch| format!("{self}:{branch}"));
         parts.chain([self.last_agent_marker()]).collect()
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use althing_engines::etcd::optimistic::{self, Changes};
+use althing_engines::etcd::optimistic::{self, ReadWriteSet};
 use async_trait::async_trait;
 
 use super::branch::{BranchResult, Participant};
@@ -18,10 +18,10 @@ use crate::{Error, ErrorKind};
 
 /// The keyspace of an Althing or etcd cluster. Clones share its connections.
 #[derive(Clone)]
-pub struct Keyspace(pub(super) Arc<Cluster>);
+pub struct Keyspace(pub(super) Arc<KeyspaceState>);
 
 /// The shared state of a [`Keyspace`].
-pub(super) struct Cluster {
+pub(super) struct KeyspaceState {
     name: String,
     keys: optimistic::OptimisticStore,
 }
@@ -29,8 +29,8 @@ pub(super) struct Cluster {
 /// A transaction's view of a [`Keyspace`]. It tracks reads and buffers writes.
 #[derive(Debug)]
 pub struct Keys {
-    cluster: Arc<Cluster>,
-    changes: Changes,
+    cluster: Arc<KeyspaceState>,
+    changes: ReadWriteSet,
 }
 
 impl Keyspace {
@@ -48,7 +48,7 @@ impl Keyspace {
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
         let name = check_name(name)?;
         let keys = optimistic::OptimisticStore::open(&mut url.parse()?).await?;
-        Ok(Self(Arc::new(Cluster { name, keys })))
+        Ok(Self(Arc::new(KeyspaceState { name, keys })))
     }
 }
 
@@ -58,15 +58,15 @@ impl fmt::Debug for Keyspace {
     }
 }
 
-impl fmt::Debug for Cluster {
+impl fmt::Debug for KeyspaceState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Cluster").field("name", &self.name).finish_non_exhaustive()
     }
 }
 
 impl Keys {
-    pub(super) const fn new(cluster: Arc<Cluster>) -> Self {
-        Self { cluster, changes: Changes { read: BTreeMap::new(), written: BTreeMap::new() } }
+    pub(super) const fn new(cluster: Arc<KeyspaceState>) -> Self {
+        Self { cluster, changes: ReadWriteSet { read: BTreeMap::new(), written: BTreeMap::new() } }
     }
 
     /// Returns the value of a key, or `None` if it does not exist.
@@ -110,13 +110,13 @@ impl KeyspaceBranch {
         Self { id, keys: Keys::new(keyspace.0.clone()) }
     }
 
-    fn refused(&self, why: impl fmt::Display) -> Error {
+    fn abort_error(&self, why: impl fmt::Display) -> Error {
         let name = &self.keys.cluster.name;
         Error::new(ErrorKind::Aborted, format!("the branch on {name} failed: {why}"))
     }
 
     fn conflict(&self) -> BranchResult {
-        let error = self.refused("a key was modified after the transaction read it");
+        let error = self.abort_error("a key was modified after the transaction read it");
         BranchResult::Refused(error.with_hint("retry the transaction"))
     }
 }
@@ -146,13 +146,13 @@ impl Participant for KeyspaceBranch {
     async fn prepare(&mut self, _: Option<String>) -> BranchResult {
         if !self.is_read_only() {
             let error =
-                self.refused("it cannot prepare, and another participant decides the outcome");
+                self.abort_error("it cannot prepare, and another participant decides the outcome");
             return BranchResult::Refused(error.with_hint(ONE_UNPREPARED_WRITER_HINT));
         }
-        match self.keys.cluster.keys.are_unchanged(&self.keys.changes).await {
+        match self.keys.cluster.keys.is_read_set_unchanged(&self.keys.changes).await {
             Ok(true) => BranchResult::Done,
             Ok(false) => self.conflict(),
-            Err(error) => BranchResult::Refused(self.refused(&error).with_source(error)),
+            Err(error) => BranchResult::Refused(self.abort_error(&error).with_source(error)),
         }
     }
 
@@ -162,22 +162,22 @@ impl Participant for KeyspaceBranch {
         let failed = match keys.commit(&name, &self.keys.changes).await {
             Ok(true) => return BranchResult::Done,
             Ok(false) => self.conflict(),
-            Err(error) => BranchResult::Refused(self.refused(&error).with_source(error)),
+            Err(error) => BranchResult::Refused(self.abort_error(&error).with_source(error)),
         };
         // The request may still arrive. This query fences it and returns the final outcome.
-        match keys.has_committed(&name).await {
+        match keys.fence_and_check_committed(&name).await {
             Ok(true) => BranchResult::Done,
             Ok(false) => failed,
-            Err(error) => BranchResult::Unknown(self.refused(&error).with_source(error)),
+            Err(error) => BranchResult::Unknown(self.abort_error(&error).with_source(error)),
         }
     }
 
-    async fn finish(&mut self, _: bool) -> bool {
+    async fn finish_prepared(&mut self, _: bool) -> bool {
         // A keyspace branch is never prepared.
         true
     }
 
-    async fn release(&mut self) {}
+    async fn rollback_if_open_and_release(&mut self) {}
 
     fn connection(&self) -> &dyn Any {
         &self.keys
@@ -189,7 +189,7 @@ impl Participant for KeyspaceBranch {
 }
 
 #[async_trait]
-impl Resolver for Cluster {
+impl Resolver for KeyspaceState {
     fn name(&self) -> &str {
         &self.name
     }
@@ -202,26 +202,29 @@ impl Resolver for Cluster {
         Ok(None)
     }
 
-    async fn finish(&self, _: &BranchId, _: bool) -> Result<bool, StatementError> {
+    async fn finish_prepared(&self, _: &BranchId, _: bool) -> Result<bool, StatementError> {
         Ok(false)
     }
 
-    async fn has_marker(&self, _: &[String]) -> Result<bool, StatementError> {
+    async fn has_any_marker(&self, _: &[String]) -> Result<bool, StatementError> {
         Ok(false)
     }
 
-    async fn has_committed_branch(
+    async fn fence_and_check_any_committed(
         &self,
         transaction: TransactionId,
     ) -> Result<bool, StatementError> {
-        self.last_agent_committed(transaction).await
+        self.fence_and_check_last_agent(transaction).await
     }
 
-    async fn last_agent_committed(
+    async fn fence_and_check_last_agent(
         &self,
         transaction: TransactionId,
     ) -> Result<bool, StatementError> {
-        self.keys.has_committed(&transaction.last_agent_marker()).await.map_err(connection_error)
+        self.keys
+            .fence_and_check_committed(&transaction.last_agent_marker())
+            .await
+            .map_err(connection_error)
     }
 
     async fn delete_old_markers(&self, days: u32) -> Result<bool, StatementError> {

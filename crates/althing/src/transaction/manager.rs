@@ -24,8 +24,8 @@ use crate::{EngineUrl, Error, ErrorKind};
 /// in the background. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct Transactions {
-    shared: Arc<Shared>,
-    _sweeper: Arc<Sweeper>,
+    shared: Arc<ManagerState>,
+    _sweeper: Arc<SweepTaskGuard>,
 }
 
 /// Configures and opens [`Transactions`]. Created by [`Transactions::with_log`].
@@ -48,7 +48,7 @@ pub enum Outcome {
 }
 
 /// State shared by the manager, its transactions and the sweep.
-pub(super) struct Shared {
+pub(super) struct ManagerState {
     log: Box<dyn DecisionLog>,
     databases: BTreeMap<String, Arc<dyn Resolver>>,
     run: u64,
@@ -86,7 +86,7 @@ impl Transactions {
         let number = self.shared.next.fetch_add(1, Ordering::Relaxed);
         let id = TransactionId { log_id: self.shared.log.log_id(), run: self.shared.run, number };
         self.shared.active().insert(id, false);
-        Transaction::new(protocol, ActiveGuard { id, shared: self.shared.clone() })
+        Transaction::new(protocol, ActiveTransactionGuard { id, shared: self.shared.clone() })
     }
 
     /// Looks up the outcome of a transaction, typically after a commit failed with
@@ -109,7 +109,7 @@ impl Transactions {
             return Ok(Outcome::Committed);
         }
         for (name, database) in &self.shared.databases {
-            let found = database.has_committed_branch(id).await.map_err(|error| {
+            let found = database.fence_and_check_any_committed(id).await.map_err(|error| {
                 let message = format!("cannot query {name} for the outcome of {id}: {error}");
                 Error::new(ErrorKind::Unreachable, message).with_source(error)
             })?;
@@ -137,7 +137,7 @@ impl Transactions {
 
     /// Returns the report of the last sweep.
     pub fn last_sweep(&self) -> SweepReport {
-        self.shared.report().clone()
+        self.shared.last_sweep_report().clone()
     }
 
     /// Former name of [`Self::last_sweep`].
@@ -207,7 +207,7 @@ impl TransactionsBuilder {
                 return Err(Error::new(ErrorKind::Input, message));
             }
         }
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ManagerState {
             log: log::open(&self.log).await?,
             databases,
             run: rand::random(),
@@ -220,11 +220,11 @@ impl TransactionsBuilder {
         });
         let sweeper =
             tokio::spawn(sweep_periodically(shared.clone(), self.interval)).abort_handle();
-        Ok(Transactions { shared, _sweeper: Arc::new(Sweeper(sweeper)) })
+        Ok(Transactions { shared, _sweeper: Arc::new(SweepTaskGuard(sweeper)) })
     }
 }
 
-async fn sweep_periodically(shared: Arc<Shared>, interval: Duration) {
+async fn sweep_periodically(shared: Arc<ManagerState>, interval: Duration) {
     loop {
         if let Err(error) = sweep(&shared).await {
             tracing::warn!(%error, "cannot resolve in-doubt transactions");
@@ -237,15 +237,15 @@ async fn sweep_periodically(shared: Arc<Shared>, interval: Duration) {
 
 /// Stops the background sweep when the last clone of [`Transactions`] is dropped.
 #[derive(Debug)]
-struct Sweeper(AbortHandle);
+struct SweepTaskGuard(AbortHandle);
 
-impl Drop for Sweeper {
+impl Drop for SweepTaskGuard {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
-impl Shared {
+impl ManagerState {
     pub(super) fn log(&self) -> &dyn DecisionLog {
         &*self.log
     }
@@ -265,7 +265,7 @@ impl Shared {
         }
     }
 
-    pub(super) fn report(&self) -> MutexGuard<'_, SweepReport> {
+    pub(super) fn last_sweep_report(&self) -> MutexGuard<'_, SweepReport> {
         self.report.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -293,7 +293,7 @@ impl Shared {
     }
 }
 
-impl fmt::Debug for Shared {
+impl fmt::Debug for ManagerState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Shared").field("log", &self.log).finish_non_exhaustive()
     }
@@ -308,17 +308,17 @@ impl fmt::Debug for TransactionsBuilder {
 }
 
 /// Marks a transaction as in progress until dropped, so that sweeps skip it.
-pub(super) struct ActiveGuard {
+pub(super) struct ActiveTransactionGuard {
     id: TransactionId,
-    shared: Arc<Shared>,
+    shared: Arc<ManagerState>,
 }
 
-impl ActiveGuard {
+impl ActiveTransactionGuard {
     pub(super) const fn id(&self) -> TransactionId {
         self.id
     }
 
-    pub(super) fn shared(&self) -> &Shared {
+    pub(super) fn shared(&self) -> &ManagerState {
         &self.shared
     }
 
@@ -333,7 +333,7 @@ impl ActiveGuard {
     }
 }
 
-impl Drop for ActiveGuard {
+impl Drop for ActiveTransactionGuard {
     fn drop(&mut self) {
         self.shared.active().remove(&self.id);
     }

@@ -101,7 +101,7 @@ fn run(file: &File, statements: &str) -> rusqlite::Result<Vec<Vec<String>>> {
     let mut rows = Vec::new();
     let mut batch = Batch::new(file, statements);
     while let Some(mut statement) = batch.next()? {
-        let found = step(&mut statement)?;
+        let found = query_rows(&mut statement)?;
         if !found.is_empty() {
             rows = found;
         }
@@ -109,7 +109,7 @@ fn run(file: &File, statements: &str) -> rusqlite::Result<Vec<Vec<String>>> {
     Ok(rows)
 }
 
-fn step(statement: &mut Statement<'_>) -> rusqlite::Result<Vec<Vec<String>>> {
+fn query_rows(statement: &mut Statement<'_>) -> rusqlite::Result<Vec<Vec<String>>> {
     let columns = statement.column_count();
     let mut found = Vec::new();
     let mut rows = statement.query([])?;

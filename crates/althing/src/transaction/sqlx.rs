@@ -10,7 +10,7 @@ use sqlx::{
     PgConnection, Pool, Postgres, Row as _,
 };
 
-use super::connection::{Connection, Rows, StatementError};
+use super::connection::{Connection, LastResultSet, StatementError};
 use super::database::Database;
 use super::dialect::Dialect;
 use crate::{Error, ErrorKind};
@@ -105,7 +105,7 @@ where
         let code = error.as_database_error().and_then(&code);
         StatementError { code, message: error.to_string() }
     };
-    let mut rows = Rows::default();
+    let mut rows = LastResultSet::default();
     let mut responses = sqlx::raw_sql(AssertSqlSafe(statements)).fetch_many(connection);
     while let Some(response) = responses.next().await {
         match response.map_err(convert)? {

@@ -17,7 +17,7 @@ use super::connection::StatementError;
 use super::database::{Decider, Prepared, Resolver};
 use super::id::{BranchId, TransactionId};
 use super::log::BranchDatabases;
-use super::manager::Shared;
+use super::manager::ManagerState;
 use crate::{Error, observe};
 
 /// Days for which commit markers are kept.
@@ -72,13 +72,13 @@ const DELETE_BATCHES_MAX: usize = 20;
 const CONCURRENCY: usize = 16;
 
 /// Runs one sweep over all databases.
-pub(super) async fn sweep(shared: &Shared) -> Result<SweepReport, Error> {
+pub(super) async fn sweep(shared: &ManagerState) -> Result<SweepReport, Error> {
     // Concurrent sweeps would mistake each other's work for that of a crashed coordinator.
     let mut previous = shared.last_unresolved().await;
     let mut sweep =
         Sweep { shared, unresponsive: Mutex::default(), report: SweepReport::default() };
     // The order of these reads matters: see the module documentation.
-    let prepared = sweep.list().await;
+    let prepared = sweep.list_prepared().await;
     let mut active: BTreeSet<TransactionId> = shared.active().keys().copied().collect();
     let mut committed = shared.log().unfinished().await?;
     // A transaction can begin and be decided while the log is read.
@@ -101,8 +101,8 @@ pub(super) async fn sweep(shared: &Shared) -> Result<SweepReport, Error> {
             ),
         }
     }
-    sweep.resolve(orphans).await;
-    for id in sweep.commit(&committed).await {
+    sweep.resolve_orphans(orphans).await;
+    for id in sweep.commit_logged(&committed).await {
         shared.log().end(id);
     }
     // Expired markers are deleted only if no branch stays in doubt, because resolving it may need
@@ -129,12 +129,12 @@ pub(super) async fn sweep(shared: &Shared) -> Result<SweepReport, Error> {
     }
     *previous = Some(sweep.report.doubts.clone());
     observe::record_sweep(&sweep.report);
-    *shared.report() = sweep.report.clone();
+    *shared.last_sweep_report() = sweep.report.clone();
     Ok(sweep.report)
 }
 
 struct Sweep<'a> {
-    shared: &'a Shared,
+    shared: &'a ManagerState,
     /// Databases that did not respond. This sweep skips them from then on, so that they do not
     /// delay the recovery of other databases.
     unresponsive: Mutex<BTreeMap<String, StatementError>>,
@@ -149,9 +149,12 @@ type Tasks<'a, P, T> = Vec<BoxFuture<'a, (P, Result<T, InDoubtReason>)>>;
 
 impl Sweep<'_> {
     /// Lists the prepared transactions of all databases.
-    async fn list(&mut self) -> Vec<(Arc<dyn Resolver>, Prepared)> {
+    async fn list_prepared(&mut self) -> Vec<(Arc<dyn Resolver>, Prepared)> {
         let databases = self.shared.databases().values();
-        let lists = join_all(databases.clone().map(|it| self.request(&**it, it.prepared()))).await;
+        let lists = join_all(
+            databases.clone().map(|it| self.request_unless_unresponsive(&**it, it.prepared())),
+        )
+        .await;
         let mut all = Vec::new();
         for (database, list) in databases.zip(lists) {
             match list {
@@ -166,7 +169,7 @@ impl Sweep<'_> {
     }
 
     /// Runs a request, unless the database has already failed to respond in this sweep.
-    async fn request<T>(
+    async fn request_unless_unresponsive<T>(
         &self,
         database: &dyn Resolver,
         future: impl Future<Output = Result<T, StatementError>>,
@@ -184,12 +187,12 @@ impl Sweep<'_> {
 
     /// Resolves branches that have no record in the log. They are aborted unless a last agent or
     /// another branch has committed.
-    async fn resolve(&mut self, orphans: Vec<Orphan>) {
+    async fn resolve_orphans(&mut self, orphans: Vec<Orphan>) {
         let mut tasks: Tasks<'_, Orphan, Option<bool>> = Vec::new();
         for (database, branch, age) in orphans {
             let this = &*self;
             tasks.push(Box::pin(async move {
-                let done = this.resolve_one(&*database, &branch).await;
+                let done = this.resolve_orphan(&*database, &branch).await;
                 ((database, branch, age), done)
             }));
         }
@@ -210,34 +213,44 @@ impl Sweep<'_> {
         unclaimed.retain(|marker, _| !claimed.contains(marker));
         for (database, branch, age) in unclaimed.into_values() {
             // The branch has finished since it was listed, or is in an unregistered database.
-            let prepared = self.request(&*database, database.prepared()).await.unwrap_or_default();
-            if prepared.iter().any(|found| found.is(&branch)) {
+            let prepared = self
+                .request_unless_unresponsive(&*database, database.prepared())
+                .await
+                .unwrap_or_default();
+            if prepared.iter().any(|found| found.is_branch(&branch)) {
                 self.record_in_doubt(database.name(), branch.gid(), age, InDoubtReason::NoDatabase);
             }
         }
     }
 
     /// Resolves one branch. Returns whether it was committed, or `None` if it was not found.
-    async fn resolve_one(
+    async fn resolve_orphan(
         &self,
         database: &dyn Resolver,
         branch: &BranchId,
     ) -> Result<Option<bool>, InDoubtReason> {
         let unreachable = |error: StatementError| InDoubtReason::Unreachable(error.to_string());
-        let decider =
-            self.request(database, database.decider(branch)).await.map_err(unreachable)?;
+        let decider = self
+            .request_unless_unresponsive(database, database.decider(branch))
+            .await
+            .map_err(unreachable)?;
         let is_commit = match &decider {
             None => return Ok(None),
             Some(Decider::Log) => self.was_committed_elsewhere(branch.transaction).await,
             Some(Decider::LastAgent(name)) => {
                 let decider = self.shared.databases().get(name).ok_or(InDoubtReason::NoDatabase)?;
                 let asked = self
-                    .request(&**decider, decider.last_agent_committed(branch.transaction))
+                    .request_unless_unresponsive(
+                        &**decider,
+                        decider.fence_and_check_last_agent(branch.transaction),
+                    )
                     .await;
                 asked.map_err(unreachable)?
             }
         };
-        let done = self.request(database, database.finish(branch, is_commit)).await;
+        let done = self
+            .request_unless_unresponsive(database, database.finish_prepared(branch, is_commit))
+            .await;
         let done = done.map_err(unreachable)?;
         if done && is_commit && decider == Some(Decider::Log) {
             let transaction = branch.transaction;
@@ -253,14 +266,15 @@ impl Sweep<'_> {
     /// log. That happens if the log was restored from an older copy. It is rare, so unreachable
     /// databases are skipped instead of blocking recovery.
     async fn was_committed_elsewhere(&self, transaction: TransactionId) -> bool {
-        let markers = transaction.markers();
+        let markers = transaction.possible_markers();
         let databases = self.shared.databases().values();
-        let asked = databases.map(|it| self.request(&**it, it.has_marker(&markers)));
+        let asked = databases
+            .map(|it| self.request_unless_unresponsive(&**it, it.has_any_marker(&markers)));
         join_all(asked).await.into_iter().any(|found| found.unwrap_or(false))
     }
 
     /// Commits all branches of these transactions. Returns those that are now fully committed.
-    async fn commit(
+    async fn commit_logged(
         &mut self,
         committed: &BTreeMap<TransactionId, BranchDatabases>,
     ) -> Vec<TransactionId> {
@@ -270,7 +284,7 @@ impl Sweep<'_> {
                 let branch = BranchId { transaction: *transaction, branch: *branch, decider: None };
                 let this = &*self;
                 tasks.push(Box::pin(async move {
-                    let done = this.commit_one(&branch, database_name).await;
+                    let done = this.ensure_committed(&branch, database_name).await;
                     ((branch, &**database_name), done)
                 }));
             }
@@ -290,7 +304,7 @@ impl Sweep<'_> {
     }
 
     /// Ensures that a branch is committed. Returns `false` if it already was.
-    async fn commit_one(
+    async fn ensure_committed(
         &self,
         branch: &BranchId,
         database_name: &str,
@@ -298,11 +312,16 @@ impl Sweep<'_> {
         let unreachable = |error: StatementError| InDoubtReason::Unreachable(error.to_string());
         let database =
             self.shared.databases().get(database_name).ok_or(InDoubtReason::NoDatabase)?;
-        if self.request(&**database, database.finish(branch, true)).await.map_err(unreachable)? {
+        if self
+            .request_unless_unresponsive(&**database, database.finish_prepared(branch, true))
+            .await
+            .map_err(unreachable)?
+        {
             return Ok(true);
         }
-        let has_committed =
-            self.request(&**database, database.has_marker(&[branch.marker()])).await;
+        let has_committed = self
+            .request_unless_unresponsive(&**database, database.has_any_marker(&[branch.marker()]))
+            .await;
         if has_committed.map_err(unreachable)? { Ok(false) } else { Err(InDoubtReason::Lost) }
     }
 

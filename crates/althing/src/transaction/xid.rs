@@ -5,11 +5,12 @@ use std::fmt;
 use super::id::BranchId;
 
 /// The format ID of Althing's branches.
-pub(super) const FORMAT: &str = "1634497640";
+pub(super) const FORMAT_ID: &str = "1634497640";
 
 /// Lists prepared branches with their names encoded as text, because a name can hold any bytes.
 /// MariaDB executes only the first comment, and MySQL only the second.
-pub(super) const RECOVER: &str = "XA RECOVER /*M!100303 FORMAT='SQL' */ /*!50705 CONVERT XID */";
+pub(super) const XA_RECOVER_QUERY: &str =
+    "XA RECOVER /*M!100303 FORMAT='SQL' */ /*!50705 CONVERT XID */";
 
 /// The name of a prepared branch. It displays as an SQL literal.
 pub(super) struct Xid<'a> {
@@ -19,7 +20,7 @@ pub(super) struct Xid<'a> {
 }
 
 impl<'a> Xid<'a> {
-    /// Parses a row of [`RECOVER`].
+    /// Parses a row of [`XA_RECOVER_QUERY`].
     pub(super) fn parse(row: &'a [String]) -> Option<Self> {
         let [format, global_length, _, data] = row else { return None };
         // MariaDB uses hexadecimal for any name that contains a quote.
@@ -38,7 +39,7 @@ impl<'a> Xid<'a> {
     /// Returns the branch ID, if Althing prepared the branch.
     pub(super) fn branch(&self) -> Option<BranchId> {
         let (global, qualifier) = (str::from_utf8(&self.global), str::from_utf8(&self.qualifier));
-        BranchId::from_xid(global.ok()?, qualifier.ok()?).filter(|_| self.format == FORMAT)
+        BranchId::from_xid(global.ok()?, qualifier.ok()?).filter(|_| self.format == FORMAT_ID)
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) struct Connection(althing_etcd_client::Connection);
 impl Connection {
     /// Starts at the endpoint with the index `first`. Does not connect.
     pub(super) fn new(client: &Client, first: usize) -> Self {
-        Self(althing_etcd_client::Connection::new(client, first, watch_runtime))
+        Self(althing_etcd_client::Connection::new(client, first, runtime_liveness_check))
     }
 
     /// Sends a request, and fails over as `retry` allows until the timeout expires.
@@ -39,7 +39,7 @@ impl Connection {
     }
 }
 
-fn watch_runtime() -> RuntimeAliveCheck {
+fn runtime_liveness_check() -> RuntimeAliveCheck {
     let probe = RuntimeProbe::here();
     Box::new(move || !probe.is_gone())
 }

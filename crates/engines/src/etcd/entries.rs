@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use super::Etcd;
 use super::keys::{self, prefix_end, prefix_start};
 use super::leases::lease_id;
-use super::store::{created_at, delete, get_key_only, get_prefix, modified_at, put};
+use super::store::{create_revision_is, delete, get_key_only, get_prefix, mod_revision_is, put};
 
 #[async_trait]
 impl Entries for Etcd {
@@ -21,21 +21,21 @@ impl Entries for Etcd {
         let key = format!("{}{key}", self.prefix);
         let range = RangeRequest { keys_only: false, ..get_key_only(&key) };
         let range = self.store.range(range).await?;
-        Ok(range.kvs.first().and_then(|pair| self.entry(pair)))
+        Ok(range.kvs.first().and_then(|pair| self.to_entry(pair)))
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
         let range = self.store.range(get_prefix(&format!("{}{prefix}", self.prefix))).await?;
-        Ok(range.kvs.iter().filter_map(|pair| self.entry(pair)).collect())
+        Ok(range.kvs.iter().filter_map(|pair| self.to_entry(pair)).collect())
     }
 
     async fn write(&self, write: &Write) -> Result<Written, Error> {
         let key = format!("{}{}", self.prefix, write.key);
         let condition = match write.condition {
             Condition::Any => None,
-            Condition::Absent => Some(created_at(&key, 0)),
+            Condition::Absent => Some(create_revision_is(&key, 0)),
             Condition::Revision(revision) => {
-                Some(modified_at(&key, i64::try_from(revision).unwrap_or(i64::MAX)))
+                Some(mod_revision_is(&key, i64::try_from(revision).unwrap_or(i64::MAX)))
             }
         };
         let lease = match write.ttl.filter(|_| write.value.is_some()) {
@@ -55,7 +55,7 @@ impl Entries for Etcd {
         }
         let before = written.ranges.first().and_then(|range| range.kvs.first());
         let old = before.map_or(0, |pair| pair.lease);
-        if old != lease && is_lease_of(old, &key) {
+        if old != lease && is_entry_lease(old, &key) {
             self.revoke_unused(old).await;
         }
         Ok(Written::Done(u64::try_from(written.revision).unwrap_or(0)))
@@ -71,12 +71,12 @@ impl Entries for Etcd {
         let subscription = self.store.watches.subscribe(&[watched]).await?;
         let range =
             self.store.range(RangeRequest { keys_only: true, ..get_prefix(&prefix) }).await?;
-        let now = range.kvs.iter().filter_map(|pair| self.entry(pair));
+        let now = range.kvs.iter().filter_map(|pair| self.to_entry(pair));
         let now = now.map(|entry| (entry.key, entry.revision));
         if !now.eq(known.iter().map(|entry| (entry.key.clone(), entry.revision))) {
             return Ok(());
         }
-        let is_entry = |pair: &KeyValue| self.entry(pair).is_some();
+        let is_entry = |pair: &KeyValue| self.to_entry(pair).is_some();
         subscription.wait_for(|event| event.kv.as_ref().is_some_and(is_entry)).await;
         Ok(())
     }
@@ -85,7 +85,7 @@ impl Entries for Etcd {
 impl Etcd {
     /// Converts a key-value pair to an entry. Returns `None` if it is a member of a wait queue, or
     /// if its key is invalid for an entry.
-    fn entry(&self, pair: &KeyValue) -> Option<Entry> {
+    fn to_entry(&self, pair: &KeyValue) -> Option<Entry> {
         let key = std::str::from_utf8(&pair.key).ok()?.strip_prefix(&*self.prefix)?;
         let revision = u64::try_from(pair.mod_revision).ok()?;
         let is_member = keys::resource_of(&self.prefix, &pair.key, pair.lease).is_some();
@@ -96,7 +96,7 @@ impl Etcd {
     /// Grants a lease for a single entry. The lease ID contains the hash of the key.
     async fn grant_entry_lease(&self, key: &str, ttl: Duration) -> Result<i64, Error> {
         loop {
-            let id = i64::from(rand::random::<u32>() >> 12) << HASH_BITS | hash(key);
+            let id = i64::from(rand::random::<u32>() >> 12) << HASH_BITS | key_hash(key);
             match self.leases.grant(ttl, id).await {
                 // With a chance of one in a million, the ID is that of the entry's previous lease.
                 Err(error) if error.message().contains("lease already exists") => {}
@@ -122,13 +122,13 @@ const HASH_BITS: u32 = 43;
 /// Returns whether a lease was granted for this entry. Such a lease has no other keys and can be
 /// revoked when the entry gets a new one. Otherwise each rewrite would leak a lease until its TTL
 /// expires.
-fn is_lease_of(lease: i64, key: &str) -> bool {
-    lease > 0 && lease & ((1 << HASH_BITS) - 1) == hash(key)
+fn is_entry_lease(lease: i64, key: &str) -> bool {
+    lease > 0 && lease & ((1 << HASH_BITS) - 1) == key_hash(key)
 }
 
 /// Returns the low bits of FNV-1a. Every process that writes the key must agree, so this must never
 /// change.
-fn hash(key: &str) -> i64 {
+fn key_hash(key: &str) -> i64 {
     let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     let hash = key.as_bytes().iter().fold(0xcbf2_9ce4_8422_2325, mix);
     (hash & ((1 << HASH_BITS) - 1)) as i64
@@ -140,9 +140,9 @@ mod tests {
 
     #[test]
     fn a_lease_id_identifies_its_entry() {
-        let lease = 5 << HASH_BITS | hash("a");
-        assert!(is_lease_of(lease, "a"));
-        assert!(!is_lease_of(lease, "b"));
-        assert!(!is_lease_of(0, "a"));
+        let lease = 5 << HASH_BITS | key_hash("a");
+        assert!(is_entry_lease(lease, "a"));
+        assert!(!is_entry_lease(lease, "b"));
+        assert!(!is_entry_lease(0, "a"));
     }
 }

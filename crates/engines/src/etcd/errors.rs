@@ -7,10 +7,11 @@ use althing_etcd_client::{Error as ClientError, Reason, TlsFault, server_message
 use tonic::Status;
 
 /// A server that closes every connection usually disagrees with the client about TLS.
-const TLS_MISMATCH: &str = "a TLS server needs `etcds://`, and perhaps `?cert=FILE&key=FILE`";
-const NOT_RUNNING: &str = "is etcd or Althing running there? Check the host and port";
-const NO_MAJORITY: &str = "a majority of the members must be running and connected";
-pub(super) const FREE_SPACE: &str = "compact, defragment and disarm the alarm, or raise the quota";
+const TLS_MISMATCH_HINT: &str = "a TLS server needs `etcds://`, and perhaps `?cert=FILE&key=FILE`";
+const NOT_RUNNING_HINT: &str = "is etcd or Althing running there? Check the host and port";
+const NO_MAJORITY_HINT: &str = "a majority of the members must be running and connected";
+pub(super) const FREE_SPACE_HINT: &str =
+    "compact, defragment and disarm the alarm, or raise the quota";
 
 pub(super) fn convert(error: ClientError) -> Error {
     let unreachable = |message: String| Error::new(ErrorKind::Unreachable, message);
@@ -26,7 +27,7 @@ pub(super) fn convert(error: ClientError) -> Error {
         }
         ClientError::Connect { endpoint, source } => {
             unreachable(format!("cannot reach {endpoint}"))
-                .with_hint(TlsFault::of(&source).map_or(NOT_RUNNING, tls_hint))
+                .with_hint(TlsFault::of(&source).map_or(NOT_RUNNING_HINT, tls_hint))
                 .with_source(source)
         }
         ClientError::ConnectTimeout { endpoint, limit } => {
@@ -39,8 +40,8 @@ pub(super) fn convert(error: ClientError) -> Error {
             let all = unreachable(format!("cannot reach a member at {}", endpoints.join(", ")));
             match causes.pop().map(convert) {
                 Some(only) if endpoints.len() == 1 => only,
-                Some(last) => all.with_hint(NOT_RUNNING).with_source(last),
-                None => all.with_hint(NOT_RUNNING),
+                Some(last) => all.with_hint(NOT_RUNNING_HINT).with_source(last),
+                None => all.with_hint(NOT_RUNNING_HINT),
             }
         }
         ClientError::MalformedToken { endpoint } => {
@@ -58,13 +59,15 @@ fn from_status(status: &Status, endpoint: &str) -> Error {
     let refused =
         |kind| Error::new(kind, format!("{endpoint} refused: {}", server_message(status)));
     match Reason::of(status) {
-        Reason::NoLeader => error(Unreachable, "the cluster has no leader").with_hint(NO_MAJORITY),
+        Reason::NoLeader => {
+            error(Unreachable, "the cluster has no leader").with_hint(NO_MAJORITY_HINT)
+        }
         Reason::Witness => refused(Unreachable),
         Reason::Learner => error(Unreachable, "the member is a learner and serves no clients")
             .with_hint("list voting members in the URL"),
         Reason::TooManyRequests => error(Unreachable, "too many requests"),
         Reason::NotSent => error(Unreachable, "the connection closed before the request was sent")
-            .with_hint(TLS_MISMATCH),
+            .with_hint(TLS_MISMATCH_HINT),
         Reason::Tls(fault) => {
             error(Unreachable, "the TLS handshake failed").with_hint(tls_hint(fault))
         }
@@ -80,7 +83,9 @@ fn from_status(status: &Status, endpoint: &str) -> Error {
             "grant access with `role grant-permission ROLE readwrite NAME/ --prefix` of `althing` \
              or `etcdctl`",
         ),
-        Reason::NoSpace => error(Server, "the storage quota is exceeded").with_hint(FREE_SPACE),
+        Reason::NoSpace => {
+            error(Server, "the storage quota is exceeded").with_hint(FREE_SPACE_HINT)
+        }
         Reason::RequestTooLarge => error(Server, "the request exceeds the cluster's size limit"),
         Reason::Unimplemented => {
             refused(Server).with_hint("check that this is an etcd v3 client port")
@@ -107,20 +112,20 @@ const fn tls_hint(fault: TlsFault) -> &'static str {
 /// Reports an unknown outcome as unreachable, for the first request after opening: the caller has
 /// not requested any change yet. A TLS server that requires a client certificate may close the
 /// connection at any moment without an alert.
-pub(super) fn while_connecting(error: Error) -> Error {
+pub(super) fn unknown_to_unreachable(error: Error) -> Error {
     if error.kind() != ErrorKind::Unknown {
         return error;
     }
     // A timeout can be a TLS mismatch too, but more often the cluster has no leader.
     let hint = match error.source() {
-        None => format!("{NO_MAJORITY}; {TLS_MISMATCH}"),
-        Some(_) => TLS_MISMATCH.to_owned(),
+        None => format!("{NO_MAJORITY_HINT}; {TLS_MISMATCH_HINT}"),
+        Some(_) => TLS_MISMATCH_HINT.to_owned(),
     };
     error.with_hint(hint).with_kind(ErrorKind::Unreachable)
 }
 
 /// Returns `None` if an authenticated user lacks the permission for a request.
-pub(super) fn if_permitted<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+pub(super) fn none_if_denied<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     let is_denied = |error: &Error| {
         let status = error.source().and_then(|source| source.downcast_ref::<Status>());
         status.is_some_and(|status| Reason::of(status) == Reason::PermissionDenied)

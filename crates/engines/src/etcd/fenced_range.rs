@@ -6,7 +6,7 @@ use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_client::Retry;
 
 use super::connection::client_from_url;
-use super::store::{Store, created_at, delete, get_key, get_prefix, modified_at, put};
+use super::store::{Store, create_revision_is, delete, get_key, get_prefix, mod_revision_is, put};
 use super::{errors, keys};
 
 /// Exclusive access to the keys under one prefix, until another writer takes over.
@@ -27,7 +27,7 @@ impl FencedRange {
     /// Takes over the range and fences the previous writer. Stores `identity` only if the range is
     /// new.
     pub async fn take_over(mut url: EngineUrl, identity: &str) -> Result<Self, Error> {
-        let prefix = keys::prefix(&mut url);
+        let prefix = keys::take_prefix(&mut url);
         let store = Store::new(&client_from_url(&mut url)?);
         let name = url.path().trim_matches('/');
         if name.is_empty() {
@@ -41,14 +41,17 @@ impl FencedRange {
             Self { store, prefix, takeover_revision: 0, identity: identity.to_owned() };
         let key = fenced_range.writer_key();
         loop {
-            let found =
-                fenced_range.store.range(get_key(&key)).await.map_err(errors::while_connecting)?;
+            let found = fenced_range
+                .store
+                .range(get_key(&key))
+                .await
+                .map_err(errors::unknown_to_unreachable)?;
             let condition = match found.kvs.first() {
                 Some(found) => {
                     fenced_range.identity = String::from_utf8_lossy(&found.value).into_owned();
-                    modified_at(&key, found.mod_revision)
+                    mod_revision_is(&key, found.mod_revision)
                 }
-                None => created_at(&key, 0),
+                None => create_revision_is(&key, 0),
             };
             let write = vec![put(&key, fenced_range.identity.as_bytes(), 0)];
             // A retried request may fail against its own first attempt. The loop then repeats.
@@ -68,27 +71,28 @@ impl FencedRange {
 
     /// Writes at most [`WRITES_MAX`] entries atomically. Returns `false` if this writer is fenced.
     pub async fn write(&self, entries: &[(String, String)]) -> Result<bool, Error> {
-        let puts = entries.iter().map(|(key, value)| put(&self.entry(key), value.as_bytes(), 0));
+        let puts =
+            entries.iter().map(|(key, value)| put(&self.entry_key(key), value.as_bytes(), 0));
         Ok(self.transact(Retry::ByCaller, puts.collect()).await?.is_some())
     }
 
     /// Deletes at most [`WRITES_MAX`] entries, unless this writer is fenced.
     pub async fn delete(&self, keys: &[String]) -> Result<(), Error> {
-        let deletes = keys.iter().map(|key| delete(&self.entry(key)));
+        let deletes = keys.iter().map(|key| delete(&self.entry_key(key)));
         self.transact(Retry::Safe, deletes.collect()).await?;
         Ok(())
     }
 
     /// Returns all entries, or `None` if this writer is fenced.
     pub async fn read(&self) -> Result<Option<Vec<(String, String)>>, Error> {
-        let range = Operation::RequestRange(get_prefix(&self.entry("")));
+        let range = Operation::RequestRange(get_prefix(&self.entry_key("")));
         let Some(found) = self.transact(Retry::Safe, vec![range]).await? else {
             return Ok(None);
         };
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let entries = found.into_iter().flat_map(|range| range.kvs).map(|found| {
             let key = text(&found.key);
-            (key.strip_prefix(&self.entry("")).unwrap_or(&key).to_owned(), text(&found.value))
+            (key.strip_prefix(&self.entry_key("")).unwrap_or(&key).to_owned(), text(&found.value))
         });
         Ok(Some(entries.collect()))
     }
@@ -98,7 +102,7 @@ impl FencedRange {
         retry: Retry,
         operations: Vec<Operation>,
     ) -> Result<Option<Vec<althing_etcd_api::etcdserverpb::RangeResponse>>, Error> {
-        let is_writer = modified_at(&self.writer_key(), self.takeover_revision);
+        let is_writer = mod_revision_is(&self.writer_key(), self.takeover_revision);
         let done = self.store.transact(retry, Some(is_writer), operations, vec![]).await?;
         Ok(done.succeeded.then_some(done.ranges))
     }
@@ -107,7 +111,7 @@ impl FencedRange {
         format!("{}writer", self.prefix)
     }
 
-    fn entry(&self, key: &str) -> String {
+    fn entry_key(&self, key: &str) -> String {
         format!("{}committed/{key}", self.prefix)
     }
 }

@@ -17,7 +17,7 @@ const SHARED_LABEL: &str = "shared";
 
 /// Takes the URL option `prefix`, which precedes every key. Appends a slash so that `app` does not
 /// include the keys of `app2`.
-pub(super) fn prefix(url: &mut EngineUrl) -> String {
+pub(super) fn take_prefix(url: &mut EngineUrl) -> String {
     let mut prefix = url.take("prefix").unwrap_or_default();
     if !prefix.is_empty() && !prefix.ends_with('/') {
         prefix.push('/');
@@ -36,7 +36,7 @@ pub(super) struct QueueKeys {
 
 /// The data of a member that is available without reading its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct MemberKey {
+pub(super) struct MemberMetadata {
     pub(super) token: Token,
     pub(super) is_shared: bool,
 }
@@ -59,13 +59,13 @@ impl QueueKeys {
     }
 
     /// Parses a key. Returns `None` if it has the prefix but is not a member of this queue.
-    pub(super) fn member(&self, pair: &KeyValue) -> Option<MemberKey> {
+    pub(super) fn parse_member(&self, pair: &KeyValue) -> Option<MemberMetadata> {
         let key = std::str::from_utf8(&pair.key).ok()?;
         let label = kind_label(key.strip_prefix(&self.prefix)?, pair.lease)?;
         let is_shared = label == Some(SHARED_LABEL);
         let is_in_queue = is_shared || label.is_none_or(|label| label == self.kind.word());
         let token = u64::try_from(pair.create_revision).ok().and_then(Token::new)?;
-        is_in_queue.then_some(MemberKey { token, is_shared })
+        is_in_queue.then_some(MemberMetadata { token, is_shared })
     }
 }
 
@@ -144,7 +144,7 @@ mod tests {
             let key = QueueKeys::new("p", own).key(&claim(own, Access::Exclusive));
             assert_eq!(resource_of("p", key.as_bytes(), 0xa1).as_ref(), Some(own), "{key}");
             for other in &resources {
-                let member = QueueKeys::new("p", other).member(&pair(&key));
+                let member = QueueKeys::new("p", other).parse_member(&pair(&key));
                 assert_eq!(member.is_some(), own == other, "{key} in {other}");
             }
         }
@@ -154,7 +154,7 @@ mod tests {
     fn a_prefix_ends_with_a_slash() {
         for (option, expected) in [("", ""), ("?prefix=app", "app/"), ("?prefix=/app/", "/app/")] {
             let mut url = format!("etcd://host{option}").parse().expect(option);
-            assert_eq!(prefix(&mut url), expected);
+            assert_eq!(take_prefix(&mut url), expected);
         }
     }
 
@@ -162,12 +162,12 @@ mod tests {
     fn keys_of_etcd_clients_are_members_of_locks_and_elections() {
         for kind in Kind::ALL {
             let resource = Resource::new(kind, "a").expect("a valid name");
-            let member = QueueKeys::new("", &resource).member(&pair("a/a1"));
+            let member = QueueKeys::new("", &resource).parse_member(&pair("a/a1"));
             assert_eq!(member.is_some(), matches!(kind, Kind::Lock | Kind::Election));
         }
         for entry in ["a/a2", "a/config", "a/a1.lock", "a/a1/b"] {
             let resource = Resource::new(Kind::Lock, "a").expect("a valid name");
-            assert_eq!(QueueKeys::new("", &resource).member(&pair(entry)), None, "{entry}");
+            assert_eq!(QueueKeys::new("", &resource).parse_member(&pair(entry)), None, "{entry}");
         }
     }
 
@@ -176,7 +176,7 @@ mod tests {
         let resource = Resource::new(Kind::ReadWriteLock, "a").expect("a valid name");
         let queue = QueueKeys::new("", &resource);
         for access in [Access::Shared, Access::Exclusive] {
-            let seen = queue.member(&pair(&queue.key(&claim(&resource, access))));
+            let seen = queue.parse_member(&pair(&queue.key(&claim(&resource, access))));
             assert_eq!(seen.map(|seen| seen.is_shared), Some(access.is_shared()));
         }
     }

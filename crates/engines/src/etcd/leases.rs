@@ -45,7 +45,7 @@ impl Leases {
 
     /// Restarts the TTL of a lease. Returns `false` if the lease no longer exists.
     pub(super) async fn renew(&self, id: i64) -> Result<bool, Error> {
-        let in_flight = InFlight::start(&self.in_flight);
+        let in_flight = InFlightRenewal::start(&self.in_flight);
         let position =
             (self.last_good.load(Ordering::Relaxed) + in_flight.before) % self.renewals.len();
         let send = |channel| keep_alive(channel, id);
@@ -72,19 +72,19 @@ impl Leases {
 }
 
 /// Counts a renewal as in flight until it is dropped.
-struct InFlight<'a> {
+struct InFlightRenewal<'a> {
     count: &'a AtomicUsize,
     /// The number of renewals that were already in flight.
     before: usize,
 }
 
-impl<'a> InFlight<'a> {
+impl<'a> InFlightRenewal<'a> {
     fn start(count: &'a AtomicUsize) -> Self {
         Self { count, before: count.fetch_add(1, Ordering::Relaxed) }
     }
 }
 
-impl Drop for InFlight<'_> {
+impl Drop for InFlightRenewal<'_> {
     fn drop(&mut self) {
         self.count.fetch_sub(1, Ordering::Relaxed);
     }

@@ -39,7 +39,7 @@ use althing_etcd_client::{Client, Retry};
 
 use super::names::MemberNames;
 use connection::client_from_url;
-use errors::if_permitted;
+use errors::none_if_denied;
 use leases::{Leases, TTL_SECONDS_MAX};
 use store::Store;
 
@@ -91,7 +91,7 @@ pub(super) async fn open_embedded(
 }
 
 async fn connect(url: &mut EngineUrl) -> Result<Etcd, Error> {
-    let prefix = keys::prefix(url);
+    let prefix = keys::take_prefix(url);
     let client = client_from_url(url)?;
     if !url.path().is_empty() {
         let message = format!("`{}:` URLs have no path", url.scheme());
@@ -99,7 +99,8 @@ async fn connect(url: &mut EngineUrl) -> Result<Etcd, Error> {
         return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
     }
     let store = Store::new(&client);
-    let guarantees = query_guarantees(&store, &client).await.map_err(errors::while_connecting)?;
+    let guarantees =
+        query_guarantees(&store, &client).await.map_err(errors::unknown_to_unreachable)?;
     let leases = Leases::new(&client);
     let names = MemberNames::default();
     Ok(Etcd {
@@ -120,11 +121,11 @@ async fn connect(url: &mut EngineUrl) -> Result<Etcd, Error> {
 async fn query_guarantees(store: &Store, client: &Client) -> Result<Guarantees, Error> {
     let status = async |channel| MaintenanceClient::new(channel).status(StatusRequest {}).await;
     let status =
-        if_permitted(store.connection.call(Retry::Safe, status).await)?.unwrap_or_default();
+        none_if_denied(store.connection.call(Retry::Safe, status).await)?.unwrap_or_default();
     let addresses = client.endpoints().join(", ");
     let api = format!("etcd {}", status.version);
     let engine = format!("the cluster with the API of {} at {addresses}", api.trim_end());
-    if version(&status.version).is_some_and(|version| version < VERSION_MIN) {
+    if parse_version(&status.version).is_some_and(|version| version < VERSION_MIN) {
         let (major, minor) = VERSION_MIN;
         let message = format!("{engine} is too old");
         let hint = format!("upgrade to etcd {major}.{minor} or later");
@@ -132,7 +133,7 @@ async fn query_guarantees(store: &Store, client: &Client) -> Result<Guarantees, 
     }
     let list = MemberListRequest { linearizable: true };
     let list = async |channel| ClusterClient::new(channel).member_list(list).await;
-    let list = if_permitted(store.connection.call(Retry::Safe, list).await)?.unwrap_or_default();
+    let list = none_if_denied(store.connection.call(Retry::Safe, list).await)?.unwrap_or_default();
     let voters = list.members.iter().filter(|member| !member.is_learner).count();
     Ok(Guarantees {
         engine,
@@ -145,17 +146,17 @@ async fn query_guarantees(store: &Store, client: &Client) -> Result<Guarantees, 
         has_expiring_entries: true,
         ends_with_connection: false,
         refused: Vec::new(),
-        weaknesses: weaknesses(&status),
+        weaknesses: alarm_weaknesses(&status),
     })
 }
 
-fn version(text: &str) -> Option<(u32, u32)> {
+fn parse_version(text: &str) -> Option<(u32, u32)> {
     let mut parts = text.split('.').map(str::parse);
     Some((parts.next()?.ok()?, parts.next()?.ok()?))
 }
 
 /// Converts the cluster's active alarms to weaknesses.
-fn weaknesses(status: &StatusResponse) -> Vec<Weakness> {
+fn alarm_weaknesses(status: &StatusResponse) -> Vec<Weakness> {
     let is_raised = |alarm: &str| status.errors.iter().any(|error| error.contains(alarm));
     let corrupt = is_raised("CORRUPT").then(|| Weakness {
         word: "corrupt",
@@ -166,7 +167,7 @@ fn weaknesses(status: &StatusResponse) -> Vec<Weakness> {
     let full = is_raised("NOSPACE").then(|| Weakness {
         word: "nospace",
         found: "its storage quota is exceeded, so it rejects new claims".to_owned(),
-        remedy: errors::FREE_SPACE.to_owned(),
+        remedy: errors::FREE_SPACE_HINT.to_owned(),
         is_grave: false,
     });
     corrupt.into_iter().chain(full).collect()
@@ -178,16 +179,16 @@ mod tests {
 
     #[test]
     fn versions_are_compared_as_numbers() {
-        assert_eq!(version("3.10.1"), Some((3, 10)));
-        assert!(version("3.10.1") > version("3.4.23"));
-        assert_eq!(version("next"), None);
+        assert_eq!(parse_version("3.10.1"), Some((3, 10)));
+        assert!(parse_version("3.10.1") > parse_version("3.4.23"));
+        assert_eq!(parse_version("next"), None);
     }
 
     #[test]
     fn an_alarm_is_a_weakness() {
         let errors = vec!["memberID:1 alarm:CORRUPT ".to_owned()];
         let status = StatusResponse { errors, ..Default::default() };
-        assert!(matches!(&weaknesses(&status)[..], [Weakness { is_grave: true, .. }]));
-        assert!(weaknesses(&StatusResponse::default()).is_empty());
+        assert!(matches!(&alarm_weaknesses(&status)[..], [Weakness { is_grave: true, .. }]));
+        assert!(alarm_weaknesses(&StatusResponse::default()).is_empty());
     }
 }

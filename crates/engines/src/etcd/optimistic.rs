@@ -17,7 +17,7 @@ use althing_etcd_client::Retry;
 use super::connection::client_from_url;
 use super::leases::{grant, lease_id};
 use super::store::{
-    Store, created_at, delete, get_key, get_prefix, modified_at, put, sort_by_creation,
+    Store, create_revision_is, delete, get_key, get_prefix, mod_revision_is, put, sort_by_creation,
 };
 use super::{errors, keys};
 
@@ -30,7 +30,7 @@ pub struct OptimisticStore {
 
 /// The read set and the write set of a transaction.
 #[derive(Debug, Default)]
-pub struct Changes {
+pub struct ReadWriteSet {
     /// The mod revision of each key that was read; zero if the key was absent.
     pub read: BTreeMap<String, i64>,
     /// The new value of each written key; `None` deletes the key.
@@ -38,17 +38,17 @@ pub struct Changes {
 }
 
 /// The value of a commit marker whose transaction has committed.
-const COMMITTED: &[u8] = b"committed";
+const MARKER_COMMITTED: &[u8] = b"committed";
 /// The value of a commit marker that prevents its transaction from committing.
-const FORBIDDEN: &[u8] = b"forbidden";
+const MARKER_FENCED: &[u8] = b"forbidden";
 
 impl OptimisticStore {
     /// Connects to the cluster of a URL. Fails immediately if the user may not write commit
     /// markers.
     pub async fn open(url: &mut EngineUrl) -> Result<Self, Error> {
-        let prefix = keys::prefix(url);
+        let prefix = keys::take_prefix(url);
         let keys = Self { store: Store::new(&client_from_url(url)?), prefix };
-        keys.has_committed("nothing").await.map_err(errors::while_connecting)?;
+        keys.fence_and_check_committed("nothing").await.map_err(errors::unknown_to_unreachable)?;
         Ok(keys)
     }
 
@@ -60,36 +60,36 @@ impl OptimisticStore {
     }
 
     /// Returns whether every key of the read set still has its recorded revision.
-    pub async fn are_unchanged(&self, changes: &Changes) -> Result<bool, Error> {
-        let unchanged = self.unchanged(changes);
-        Ok(self.store.transact(Retry::Safe, unchanged, vec![], vec![]).await?.succeeded)
+    pub async fn is_read_set_unchanged(&self, changes: &ReadWriteSet) -> Result<bool, Error> {
+        let read_set_conditions = self.read_set_conditions(changes);
+        Ok(self.store.transact(Retry::Safe, read_set_conditions, vec![], vec![]).await?.succeeded)
     }
 
     /// Applies the write set unless the read set has changed, and returns whether it did. After
-    /// `false` or an error, a delayed request can still commit until [`Self::has_committed`] is
+    /// `false` or an error, a delayed request can still commit until [`Self::fence_and_check_committed`] is
     /// called.
-    pub async fn commit(&self, name: &str, changes: &Changes) -> Result<bool, Error> {
-        let marker = self.marker(name);
-        let conditions = self.unchanged(changes).chain([created_at(&marker, 0)]);
+    pub async fn commit(&self, name: &str, changes: &ReadWriteSet) -> Result<bool, Error> {
+        let marker = self.marker_key(name);
+        let conditions = self.read_set_conditions(changes).chain([create_revision_is(&marker, 0)]);
         let write = |(key, value): (&String, &Option<Vec<u8>>)| match value {
             Some(value) => put(&self.key(key), value, 0),
             None => delete(&self.key(key)),
         };
-        let writes = changes.written.iter().map(write).chain([put(&marker, COMMITTED, 0)]);
+        let writes = changes.written.iter().map(write).chain([put(&marker, MARKER_COMMITTED, 0)]);
         let done = self.store.transact(Retry::Safe, conditions, writes.collect(), vec![]);
         Ok(done.await?.succeeded)
     }
 
     /// Returns whether the named transaction has committed. If not, prevents it from ever
     /// committing.
-    pub async fn has_committed(&self, name: &str) -> Result<bool, Error> {
-        let marker = self.marker(name);
-        let is_absent = [created_at(&marker, 0)];
-        let forbid = vec![put(&marker, FORBIDDEN, 0)];
+    pub async fn fence_and_check_committed(&self, name: &str) -> Result<bool, Error> {
+        let marker = self.marker_key(name);
+        let is_absent = [create_revision_is(&marker, 0)];
+        let forbid = vec![put(&marker, MARKER_FENCED, 0)];
         let read = vec![Operation::RequestRange(get_key(&marker))];
         let done = self.store.transact(Retry::Safe, is_absent, forbid, read).await?;
         let mut found = done.ranges.iter().flat_map(|range| &range.kvs);
-        Ok(found.any(|found| found.value.starts_with(COMMITTED)))
+        Ok(found.any(|found| found.value.starts_with(MARKER_COMMITTED)))
     }
 
     /// Deletes one batch of commit markers that are at least `hours` old. Returns whether more may
@@ -104,8 +104,8 @@ impl OptimisticStore {
         /// Maximum number of deletions per transaction, within etcd's limit of operations.
         const BATCH_MAX: i64 = 100;
         const HOUR: Duration = Duration::from_secs(60 * 60);
-        let (hourglass, milestone) = (self.marker("hourglass"), self.marker("milestone"));
-        let hour_has_passed = || Some(created_at(&hourglass, 0));
+        let (hourglass, milestone) = (self.marker_key("hourglass"), self.marker_key("milestone"));
+        let hour_has_passed = || Some(create_revision_is(&hourglass, 0));
         let read = vec![Operation::RequestRange(get_key(&milestone))];
         let seen = self.store.transact(Retry::Safe, hour_has_passed(), read, vec![]).await?;
         if !seen.succeeded {
@@ -114,7 +114,7 @@ impl OptimisticStore {
         let started = seen.ranges.iter().flat_map(|range| &range.kvs).next();
         let elapsed_hours = started.map_or(0, |milestone| 1 + parse_hours(&milestone.value));
         let is_unchanged =
-            modified_at(&milestone, started.map_or(0, |milestone| milestone.mod_revision));
+            mod_revision_is(&milestone, started.map_or(0, |milestone| milestone.mod_revision));
         let Some(started) = started.filter(|_| elapsed_hours >= hours) else {
             let lease = lease_id(&grant(&self.store.connection, HOUR, 0).await?)?;
             let elapsed_hours = elapsed_hours.to_string();
@@ -128,7 +128,7 @@ impl OptimisticStore {
             limit: BATCH_MAX,
             keys_only: true,
             max_create_revision: started.create_revision,
-            ..sort_by_creation(SortOrder::Ascend, get_prefix(&self.marker("")))
+            ..sort_by_creation(SortOrder::Ascend, get_prefix(&self.marker_key("")))
         };
         let old = self.store.range(old).await?;
         let deletes = old.kvs.iter().map(|found| delete(&String::from_utf8_lossy(&found.key)));
@@ -136,15 +136,15 @@ impl OptimisticStore {
         Ok(old.more)
     }
 
-    fn unchanged(&self, changes: &Changes) -> impl Iterator<Item = Compare> {
-        changes.read.iter().map(|(key, revision)| modified_at(&self.key(key), *revision))
+    fn read_set_conditions(&self, changes: &ReadWriteSet) -> impl Iterator<Item = Compare> {
+        changes.read.iter().map(|(key, revision)| mod_revision_is(&self.key(key), *revision))
     }
 
     fn key(&self, key: &str) -> String {
         format!("{}{key}", self.prefix)
     }
 
-    fn marker(&self, name: &str) -> String {
+    fn marker_key(&self, name: &str) -> String {
         format!("{}althing/transactions/{name}", self.prefix)
     }
 }

@@ -22,12 +22,12 @@ use async_trait::async_trait;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 
 use super::Etcd;
-use super::errors::if_permitted;
-use super::keys::{self, MemberKey, QueueKeys, prefix_end, prefix_start};
+use super::errors::none_if_denied;
+use super::keys::{self, MemberMetadata, QueueKeys, prefix_end, prefix_start};
 use super::leases::lease_id;
 use super::store::{
-    created_at, get_key, get_key_only, get_prefix, modified_at, none_created_since, put,
-    sort_by_creation,
+    create_revision_is, get_key, get_key_only, get_prefix, mod_revision_is, none_created_since,
+    put, sort_by_creation,
 };
 
 /// The number of keys to read at the front of a queue in addition to the permits. A woken waiter is
@@ -48,36 +48,38 @@ struct ClaimKeys<'a> {
 /// The members that one range request returned.
 struct QueuePage {
     /// Each member with its key.
-    members: Vec<(MemberKey, String)>,
+    members: Vec<(MemberMetadata, String)>,
     /// Whether the response covers the whole queue.
     is_complete: bool,
 }
 
 impl ClaimKeys<'_> {
-    fn front(&self) -> RangeRequest {
-        sort_by_creation(SortOrder::Ascend, self.page())
+    fn front_request(&self) -> RangeRequest {
+        sort_by_creation(SortOrder::Ascend, self.page_request())
     }
 
-    fn back(&self) -> RangeRequest {
-        sort_by_creation(SortOrder::Descend, self.page())
+    fn back_request(&self) -> RangeRequest {
+        sort_by_creation(SortOrder::Descend, self.page_request())
     }
 
     /// Returns a request for as many keys as usually decide admission.
-    fn page(&self) -> RangeRequest {
+    fn page_request(&self) -> RangeRequest {
         let permits = self.claim.access.permits().map_or(0, NonZeroU32::get);
         let limit = i64::from(permits.saturating_add(EXTRA_FRONT_KEYS)).min(PAGE_KEYS_MAX);
         RangeRequest { limit, keys_only: true, ..get_prefix(&self.queue.prefix) }
     }
 
     fn parse_page(&self, range: &RangeResponse) -> QueuePage {
-        let members =
-            range.kvs.iter().filter_map(|pair| Some((self.queue.member(pair)?, key_text(pair))));
+        let members = range
+            .kvs
+            .iter()
+            .filter_map(|pair| Some((self.queue.parse_member(pair)?, key_text(pair))));
         QueuePage { members: members.collect(), is_complete: !range.more }
     }
 }
 
 impl Etcd {
-    fn locate<'a>(&self, claim: &'a Claim) -> ClaimKeys<'a> {
+    fn claim_keys<'a>(&self, claim: &'a Claim) -> ClaimKeys<'a> {
         let queue = QueueKeys::new(&self.prefix, &claim.line);
         let key = queue.key(claim);
         ClaimKeys { claim, queue, key }
@@ -103,8 +105,8 @@ impl Etcd {
             return Ok(None);
         }
         let own = self.store.range(get_key_only(&claim_keys.key)).await?;
-        let own = own.kvs.first().and_then(|pair| claim_keys.queue.member(pair));
-        let Some(MemberKey { token, .. }) = own else { return Ok(None) };
+        let own = own.kvs.first().and_then(|pair| claim_keys.queue.parse_member(pair));
+        let Some(MemberMetadata { token, .. }) = own else { return Ok(None) };
         let ahead = self.blockers(claim_keys, token.number(), true, None).await?;
         Ok(ahead.map(|ahead| QueuePosition { token, ahead }))
     }
@@ -123,8 +125,8 @@ impl Etcd {
         mut back: Option<RangeResponse>,
     ) -> Result<Option<Vec<Token>>, Error> {
         let access = claim_keys.claim.access;
-        let own = is_queued.then(|| created_at(&claim_keys.key, to_revision(before)));
-        let mut page = claim_keys.back();
+        let own = is_queued.then(|| create_revision_is(&claim_keys.key, to_revision(before)));
+        let mut page = claim_keys.back_request();
         let (mut seen, mut last) = (Vec::new(), to_revision(before));
         loop {
             let found = match back.take() {
@@ -162,7 +164,7 @@ impl Etcd {
     }
 
     /// Removes a claim that is not admitted and does not wait. Otherwise returns its position.
-    async fn leave_unless_waiting(
+    async fn leave_if_refused(
         &self,
         claim: &Claim,
         position: QueuePosition,
@@ -218,7 +220,7 @@ impl WaitQueues for Etcd {
     /// The transaction is not resent: a retry could succeed and be released, and the first request
     /// could arrive after that. The caller cleans up after an unknown outcome.
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let claim_keys = self.locate(claim);
+        let claim_keys = self.claim_keys(claim);
         let lease = lease_id(&claim.lease)?;
         let mut seen_at = 0;
         let mut tries = 0;
@@ -226,17 +228,17 @@ impl WaitQueues for Etcd {
             // Under contention, which includes resources with the same prefix, the claim is
             // enqueued unconditionally and removed again if it would have to wait.
             let condition = match claim.waits || tries >= CONDITIONAL_ATTEMPTS_MAX {
-                true => created_at(&claim_keys.key, 0),
+                true => create_revision_is(&claim_keys.key, 0),
                 false => none_created_since(&claim_keys.queue.prefix, seen_at),
             };
             tries += 1;
             let then = vec![
                 put(&claim_keys.key, &claim.payload, lease),
-                Operation::RequestRange(claim_keys.back()),
+                Operation::RequestRange(claim_keys.back_request()),
             ];
             // The key already exists if an earlier request with an unknown outcome was executed.
-            let otherwise =
-                [claim_keys.front(), get_key_only(&claim_keys.key)].map(Operation::RequestRange);
+            let otherwise = [claim_keys.front_request(), get_key_only(&claim_keys.key)]
+                .map(Operation::RequestRange);
             let outcome = self
                 .store
                 .transact(Retry::ByCaller, Some(condition), then, otherwise.into())
@@ -257,12 +259,12 @@ impl WaitQueues for Etcd {
                 let ahead =
                     self.blockers(&claim_keys, token.number(), true, Some(first_range)).await?;
                 let position = QueuePosition { token, ahead: ahead.ok_or_else(gone)? };
-                return self.leave_unless_waiting(claim, position).await;
+                return self.leave_if_refused(claim, position).await;
             }
             let front = claim_keys.parse_page(&first_range);
             if found.next().is_some_and(|own| !own.kvs.is_empty()) {
                 let position = self.position(&claim_keys, &front).await?.ok_or_else(gone)?;
-                return self.leave_unless_waiting(claim, position).await;
+                return self.leave_if_refused(claim, position).await;
             }
             if !self.would_be_admitted(&claim_keys, &front, outcome.revision).await? {
                 return Ok(None);
@@ -274,8 +276,8 @@ impl WaitQueues for Etcd {
     /// Uses a possibly stale read. Members ahead of the claim can only leave, so at worst the
     /// result names too many, and the wait for those returns immediately.
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let claim_keys = self.locate(claim);
-        let front = self.store.range_local(claim_keys.front()).await?;
+        let claim_keys = self.claim_keys(claim);
+        let front = self.store.range_local(claim_keys.front_request()).await?;
         self.position(&claim_keys, &claim_keys.parse_page(&front)).await
     }
 
@@ -290,10 +292,10 @@ impl WaitQueues for Etcd {
             max_create_revision: to_revision(last.number()),
             ..get_prefix(&queue.prefix)
         };
-        let known: Option<Vec<String>> = members.iter().map(|it| self.names.of(*it)).collect();
+        let known: Option<Vec<String>> = members.iter().map(|it| self.names.get(*it)).collect();
         let keys = match known {
             Some(keys) => keys,
-            None => self.keys_of(members, among.clone()).await?,
+            None => self.existing_member_keys(members, among.clone()).await?,
         };
         if keys.len() < members.len() {
             return Ok(());
@@ -305,18 +307,18 @@ impl WaitQueues for Etcd {
         });
         let subscription = self.store.watches.subscribe(&watched.collect::<Vec<_>>()).await?;
         let among = if let [only] = &keys[..] { get_key_only(only) } else { among };
-        if self.keys_of(members, among).await?.len() < members.len() {
+        if self.existing_member_keys(members, among).await?.len() < members.len() {
             return Ok(());
         }
         if !subscription.wait_for(|event| event.r#type == i32::from(EventType::Delete)).await {
             // The server may be partitioned, and would serve stale data to the next read.
-            self.store.catch_up(&queue.prefix).await?;
+            self.store.refresh_latest_revision(&queue.prefix).await?;
         }
         Ok(())
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
-        self.store.delete(&self.locate(claim).key).await
+        self.store.delete(&self.claim_keys(claim).key).await
     }
 
     /// A deleted key stays in etcd's index until compaction, which may never run. Each read of a
@@ -331,14 +333,14 @@ impl WaitQueues for Etcd {
 
     /// Updates the payload with compare-and-swap, so that a delayed earlier update has no effect.
     async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        let (key, lease) = (self.locate(claim).key, lease_id(&claim.lease)?);
+        let (key, lease) = (self.claim_keys(claim).key, lease_id(&claim.lease)?);
         loop {
             let range = self.store.range(get_key(&key)).await?;
             let Some(current) = range.kvs.first() else { return Ok(false) };
             if *current.value == *payload {
                 return Ok(true);
             }
-            let same = Some(modified_at(&key, current.mod_revision));
+            let same = Some(mod_revision_is(&key, current.mod_revision));
             let write = vec![put(&key, payload, lease)];
             if self.store.transact(Retry::Safe, same, write, Vec::new()).await?.succeeded {
                 return Ok(true);
@@ -353,7 +355,7 @@ impl WaitQueues for Etcd {
             .range(sort_by_creation(SortOrder::Ascend, get_prefix(&queue.prefix)))
             .await?;
         let members = range.kvs.iter().filter_map(|pair| {
-            let MemberKey { token, is_shared } = queue.member(pair)?;
+            let MemberMetadata { token, is_shared } = queue.parse_member(pair)?;
             Some(Member { token, is_shared, payload: pair.value.to_vec(), age: None })
         });
         Ok(members.collect())
@@ -380,7 +382,7 @@ impl WaitQueues for Etcd {
     }
 
     async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        let mut resources = match if_permitted(self.resources_from_leases().await)? {
+        let mut resources = match none_if_denied(self.resources_from_leases().await)? {
             Some(resources) => resources,
             None => self.resources_from_scan().await?,
         };
@@ -395,7 +397,7 @@ impl Etcd {
     /// neither an index nor a scan of a store that may have millions of other keys.
     async fn resources_from_leases(&self) -> Result<Vec<Resource>, Error> {
         // A server lists leases from its local state. A linearizable read brings that up to date.
-        self.store.catch_up(&self.prefix).await?;
+        self.store.refresh_latest_revision(&self.prefix).await?;
         let list =
             async |channel| LeaseClient::new(channel).lease_leases(LeaseLeasesRequest {}).await;
         let leases = self.store.connection.call(Retry::Safe, list).await?.leases;
@@ -429,7 +431,11 @@ impl Etcd {
 
     /// Returns the keys of `members` that exist in the range `among`. The read may be stale: a
     /// watch that started earlier reports later deletions.
-    async fn keys_of(&self, members: &[Token], among: RangeRequest) -> Result<Vec<String>, Error> {
+    async fn existing_member_keys(
+        &self,
+        members: &[Token],
+        among: RangeRequest,
+    ) -> Result<Vec<String>, Error> {
         let is_one = |pair: &&KeyValue| {
             members.iter().any(|member| to_revision(member.number()) == pair.create_revision)
         };
@@ -439,9 +445,9 @@ impl Etcd {
     }
 
     /// Caches the keys of the blocking members, which a wait for their deletion needs.
-    fn cache_keys(&self, ahead: &[Token], seen: &[(MemberKey, String)]) {
+    fn cache_keys(&self, ahead: &[Token], seen: &[(MemberMetadata, String)]) {
         for (member, key) in seen.iter().filter(|(member, _)| ahead.contains(&member.token)) {
-            self.names.note(member.token, key);
+            self.names.insert(member.token, key);
         }
     }
 }

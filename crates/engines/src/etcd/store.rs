@@ -61,7 +61,7 @@ impl Store {
     pub(super) async fn range(&self, range: RangeRequest) -> Result<RangeResponse, Error> {
         let send = |channel| {
             let range = range.clone();
-            async move { stub(channel).range(range).await }
+            async move { kv_client(channel).range(range).await }
         };
         let response = self.connection.call(Retry::Safe, send).await?;
         self.latest.observe(response.header.as_ref());
@@ -81,7 +81,7 @@ impl Store {
 
     /// Raises the latest seen revision to the cluster's with a linearizable read. The user must be
     /// permitted to read under `prefix`.
-    pub(super) async fn catch_up(&self, prefix: &str) -> Result<(), Error> {
+    pub(super) async fn refresh_latest_revision(&self, prefix: &str) -> Result<(), Error> {
         self.range(get_key_only(&format!("{prefix}\0"))).await.map(|_| ())
     }
 
@@ -91,7 +91,7 @@ impl Store {
             DeleteRangeRequest { key: key.as_bytes().to_vec().into(), ..Default::default() };
         let send = |channel| {
             let request = request.clone();
-            async move { stub(channel).delete_range(request).await }
+            async move { kv_client(channel).delete_range(request).await }
         };
         Ok(self.connection.call(Retry::Never, send).await?.deleted > 0)
     }
@@ -114,7 +114,7 @@ impl Store {
         };
         let send = |channel| {
             let request = request.clone();
-            async move { stub(channel).txn(request).await }
+            async move { kv_client(channel).txn(request).await }
         };
         let response = self.connection.call(retry, send).await?;
         self.latest.observe(response.header.as_ref());
@@ -130,7 +130,7 @@ impl Store {
     }
 }
 
-fn stub(channel: Channel) -> KvClient<Channel> {
+fn kv_client(channel: Channel) -> KvClient<Channel> {
     KvClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
@@ -172,13 +172,13 @@ pub(super) fn delete(key: &str) -> Operation {
 }
 
 /// Returns the condition that a key has this create revision. Zero means that it is absent.
-pub(super) fn created_at(key: &str, revision: i64) -> Compare {
+pub(super) fn create_revision_is(key: &str, revision: i64) -> Compare {
     let target = TargetUnion::CreateRevision(revision);
     compare(CompareTarget::Create, CompareResult::Equal, key.as_bytes().to_vec(), target)
 }
 
 /// Returns the condition that a key has this mod revision.
-pub(super) fn modified_at(key: &str, revision: i64) -> Compare {
+pub(super) fn mod_revision_is(key: &str, revision: i64) -> Compare {
     let target = TargetUnion::ModRevision(revision);
     compare(CompareTarget::Mod, CompareResult::Equal, key.as_bytes().to_vec(), target)
 }

@@ -77,7 +77,7 @@ impl Memory {
     }
 
     /// Waits for a change, or until the next lease or entry can expire.
-    async fn wait(&self, changes: &mut watch::Receiver<()>) {
+    async fn wait_for_change_or_expiry(&self, changes: &mut watch::Receiver<()>) {
         let next_expiry = self.lock_state().await.next_expiry();
         tokio::select! {
             // An error means that the watched member was removed, which is a change too.
@@ -124,7 +124,7 @@ impl WaitQueues for Memory {
         let removals = removals.into_iter().map(|mut removal| {
             Box::pin(async move {
                 while removal.has_changed().is_ok() {
-                    self.wait(&mut removal).await;
+                    self.wait_for_change_or_expiry(&mut removal).await;
                 }
             })
         });
@@ -147,7 +147,7 @@ impl WaitQueues for Memory {
     async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
         let mut changes = self.lock_state().await.subscribe_to_resource(resource);
         while Member::are_as_known(&self.lock_state().await.places(resource), known) {
-            self.wait(&mut changes).await;
+            self.wait_for_change_or_expiry(&mut changes).await;
         }
         Ok(())
     }
@@ -174,7 +174,7 @@ impl Entries for Memory {
     async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
         let mut changes = self.lock_state().await.subscribe_to_entries();
         while self.lock_state().await.list(prefix) == known {
-            self.wait(&mut changes).await;
+            self.wait_for_change_or_expiry(&mut changes).await;
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 /// Returns a new token, revision or lease ID. One counter serves all stores, so numbers keep
 /// increasing after an empty queue or a closed store is dropped.
-fn next_number() -> u64 {
+fn next_global_id() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0);
     LAST.fetch_add(1, Ordering::Relaxed) + 1
 }
@@ -82,7 +82,7 @@ impl State {
     }
 
     pub(super) fn grant(&mut self, ttl: Duration) -> Lease {
-        let id: Arc<str> = next_number().to_string().into();
+        let id: Arc<str> = next_global_id().to_string().into();
         let end = self.schedule_expiry(ttl);
         self.leases.insert(id.clone(), end);
         Lease { id, ttl }
@@ -104,7 +104,7 @@ impl State {
         if let Some(position) = self.look(claim) {
             return Ok(Some(position));
         }
-        let token = Token::new(next_number()).expect("the counter stays below 2^63");
+        let token = Token::new(next_global_id()).expect("the counter stays below 2^63");
         let position = self.position(claim, token);
         if !claim.waits && !position.is_admitted(claim.access) {
             return Ok(None);
@@ -196,7 +196,7 @@ impl State {
         if !holds {
             return Written::Refused;
         }
-        let revision = next_number();
+        let revision = next_global_id();
         match &write.value {
             None => drop(self.entries.remove(&write.key)),
             Some(value) => {

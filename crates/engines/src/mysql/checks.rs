@@ -12,17 +12,17 @@ use crate::sql::{LEASE_RANGE, Pool, Row};
 
 const SCHEMA: &str = include_str!("schema.sql");
 
-const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN (
+const SETTINGS_QUERY: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN (
   'version', 'read_only', 'innodb_flush_log_at_trx_commit', 'log_bin', 'sync_binlog',
   'binlog_format', 'wsrep_on')";
 
 /// Semi-synchronous replication falls back to asynchronous after a timeout. Only the status shows
 /// that; the setting stays on.
-const SEMI_SYNC: &str = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_%'";
+const SEMI_SYNC_STATUS_QUERY: &str = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_%'";
 
 /// Reads the server's settings and derives its guarantees. Fails on an unusable server.
 pub(super) async fn check_server(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, Error> {
-    let settings = variables(pool, SETTINGS).await?;
+    let settings = query_variables(pool, SETTINGS_QUERY).await?;
     let is = |name: &str, value: &str| settings.get(name).is_some_and(|found| found == value);
     let version = settings.get("version").map_or("", String::as_str);
     let is_mariadb = version.contains("MariaDB");
@@ -47,7 +47,7 @@ pub(super) async fn check_server(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, 
         return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
     let is_synchronous = is("wsrep_on", "ON") || is_semi_synchronous(pool).await?;
-    let replicas = if is_synchronous { 0 } else { replicas(pool).await? };
+    let replicas = if is_synchronous { 0 } else { count_replicas(pool).await? };
     // MariaDB's value 3 syncs at prepare and at commit.
     let flushes = ["1", "3"].iter().any(|value| is("innodb_flush_log_at_trx_commit", value));
     let is_unsynced = !flushes || is("log_bin", "ON") && !is("sync_binlog", "1");
@@ -65,12 +65,15 @@ pub(super) async fn check_server(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, 
     })
 }
 
-async fn variables(pool: &Arc<Pool<MySql>>, show: &str) -> Result<BTreeMap<String, String>, Error> {
+async fn query_variables(
+    pool: &Arc<Pool<MySql>>,
+    show: &str,
+) -> Result<BTreeMap<String, String>, Error> {
     pool.run(show).await?.iter().map(|row| Ok((row.text(0)?, row.text(1)?))).collect()
 }
 
 async fn is_semi_synchronous(pool: &Arc<Pool<MySql>>) -> Result<bool, Error> {
-    let status = variables(pool, SEMI_SYNC).await?;
+    let status = query_variables(pool, SEMI_SYNC_STATUS_QUERY).await?;
     Ok(["master", "source"].iter().any(|role| {
         let value = |name| status.get(&format!("Rpl_semi_sync_{role}_{name}")).map(String::as_str);
         value("status") == Some("ON") && value("clients") != Some("0")
@@ -78,7 +81,7 @@ async fn is_semi_synchronous(pool: &Arc<Pool<MySql>>) -> Result<bool, Error> {
 }
 
 /// Counts the readers of the binary log. A user without the PROCESS privilege sees none.
-async fn replicas(pool: &Arc<Pool<MySql>>) -> Result<usize, Error> {
+async fn count_replicas(pool: &Arc<Pool<MySql>>) -> Result<usize, Error> {
     const COMMAND: usize = 4;
     let is_replica = |row: &&Row| row.text(COMMAND).is_ok_and(|it| it.starts_with("Binlog Dump"));
     Ok(pool.run("SHOW PROCESSLIST").await?.iter().filter(is_replica).count())
@@ -119,7 +122,7 @@ pub(super) async fn install(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<(),
     let schema = SCHEMA.replace("{prefix}", prefix);
     let statements = schema.split("$$").map(str::trim).filter(|statement| !statement.is_empty());
     for statement in statements {
-        if let Some(procedure) = procedure(statement).filter(|_| is_older) {
+        if let Some(procedure) = created_procedure_name(statement).filter(|_| is_older) {
             pool.run(format!("DROP PROCEDURE IF EXISTS {procedure}")).await?;
         }
         let Err(error) = pool.run(statement).await else { continue };
@@ -152,7 +155,7 @@ async fn has_schema(pool: &Arc<Pool<MySql>>, prefix: &str, version: u32) -> Resu
 }
 
 /// Returns the name of the procedure that a statement creates.
-fn procedure(statement: &str) -> Option<&str> {
+fn created_procedure_name(statement: &str) -> Option<&str> {
     let (_, rest) = statement.split_once("CREATE PROCEDURE ")?;
     rest.split('(').next()
 }

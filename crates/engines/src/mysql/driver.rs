@@ -32,7 +32,7 @@ impl MySql {
                 Error::new(ErrorKind::Input, message).with_hint("for example `mysql://host/app`")
             );
         }
-        let (tls, socket) = (Tls::read(url)?, url.take("socket"));
+        let (tls, socket) = (Tls::from_url(url)?, url.take("socket"));
         url.finish()?;
         let password =
             url.password().map(str::to_owned).or_else(|| std::env::var("MYSQL_PWD").ok());
@@ -63,7 +63,7 @@ impl MySql {
     }
 
     /// Drops the session setup statements, so that connections use the server's defaults.
-    pub(crate) fn plain(mut self) -> Self {
+    pub(crate) fn without_session_setup(mut self) -> Self {
         for server in &mut self.servers {
             let options = OptsBuilder::from_opts(server.clone());
             *server = options.init(Vec::<String>::new()).into();
@@ -77,7 +77,7 @@ impl MySql {
     }
 
     /// Connects to one server. Returns `None` if it is read-only and the URL names several servers.
-    async fn connect_to(&self, server: &Opts) -> Result<Option<Conn>, mysql_async::Error> {
+    async fn connect_if_usable(&self, server: &Opts) -> Result<Option<Conn>, mysql_async::Error> {
         let mut connection = self.tls.connect(server).await?;
         // On Galera, reads must see the writes of other nodes. Other servers reject the setting and
         // do not need it.
@@ -91,7 +91,7 @@ impl MySql {
 impl Driver for MySql {
     type Connection = Conn;
 
-    fn server(&self) -> String {
+    fn server_description(&self) -> String {
         format!("the database at {}", self.name)
     }
 
@@ -108,7 +108,7 @@ impl Driver for MySql {
                 Ok(1) => Duration::MAX,
                 left => rest / left.unwrap_or(u32::MAX),
             };
-            match timeout(share, self.connect_to(server)).await {
+            match timeout(share, self.connect_if_usable(server)).await {
                 Ok(Ok(Some(connection))) => return Ok(connection),
                 Ok(Ok(None)) => {}
                 Ok(Err(error)) => failed = Some(error),
@@ -117,7 +117,7 @@ impl Driver for MySql {
         }
         let no_usable_server = || {
             let why = if has_timed_out { "does not respond" } else { "is read-only" };
-            Error::new(ErrorKind::Unreachable, format!("{} {why}", self.server()))
+            Error::new(ErrorKind::Unreachable, format!("{} {why}", self.server_description()))
         };
         Err(failed.map_or_else(no_usable_server, |error| failure::from_connect(error, &self.name)))
     }
@@ -138,10 +138,10 @@ impl Driver for MySql {
             // Not every statement can be prepared. The text protocol returns all columns as text.
             connection.query(query).await
         } else {
-            let arguments = Params::Positional(arguments.iter().map(argument).collect());
+            let arguments = Params::Positional(arguments.iter().map(to_parameter).collect());
             connection.exec(query, arguments).await
         };
-        Ok(rows.map_err(failure::from_query)?.into_iter().map(row).collect())
+        Ok(rows.map_err(failure::from_query)?.into_iter().map(convert_row).collect())
     }
 
     fn is_conflict(error: &Error) -> bool {
@@ -160,7 +160,7 @@ pub(super) fn is_read_only(setting: &str) -> bool {
     !matches!(setting, "0" | "OFF")
 }
 
-fn argument(value: &Value) -> mysql_async::Value {
+fn to_parameter(value: &Value) -> mysql_async::Value {
     match value {
         Value::Null => mysql_async::Value::NULL,
         Value::Flag(flag) => (*flag).into(),
@@ -170,7 +170,7 @@ fn argument(value: &Value) -> mysql_async::Value {
     }
 }
 
-fn row(row: mysql_async::Row) -> Row {
+fn convert_row(row: mysql_async::Row) -> Row {
     let value = |value| match value {
         mysql_async::Value::Bytes(bytes) => Value::Bytes(bytes),
         mysql_async::Value::Int(number) => Value::Number(number),

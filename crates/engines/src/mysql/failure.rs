@@ -4,7 +4,7 @@ use std::error::Error as StdError;
 
 use althing_engine_api::{Error, ErrorKind};
 
-use crate::sql::lease_expired;
+use crate::sql::lease_expired_error;
 
 /// The error code of a transaction that was rolled back because of a deadlock.
 pub(super) const DEADLOCK: u16 = 1213;
@@ -51,7 +51,7 @@ pub(super) fn from_query(error: mysql_async::Error) -> Error {
             Error::new(ErrorKind::Unreachable, message)
         }
         // The only foreign key is that from a member to its lease.
-        1452 => return lease_expired(),
+        1452 => return lease_expired_error(),
         1053 | 1927 => Error::new(ErrorKind::Unknown, message),
         1044 | 1142 | 1227 | 1370 => Error::new(ErrorKind::Denied, message)
             .with_hint("grant the user all privileges on Althing's tables and procedures"),

@@ -30,7 +30,7 @@ use futures_util::future::BoxFuture;
 use mysql_async::Conn;
 
 use super::sql::{
-    Backoff, Database, Pool, Row, Server, Subscription, Subscriptions, Topic, Value, prefix,
+    Backoff, Database, Pool, Row, Server, Subscription, Subscriptions, Topic, Value, take_prefix,
 };
 use crate::sql::Driver as _;
 use driver::MySql;
@@ -49,7 +49,7 @@ struct Procedures {
 
 /// Connects to the database and installs the schema if necessary.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
-    let prefix = prefix(url)?;
+    let prefix = take_prefix(url)?;
     let pool = Pool::new(MySql::new(url)?);
     let guarantees = checks::check_server(&pool).await?;
     checks::install(&pool, &prefix).await?;
@@ -62,7 +62,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
 pub fn connector(
     url: &mut EngineUrl,
 ) -> Result<impl Fn() -> BoxFuture<'static, Result<Conn, Error>> + use<>, Error> {
-    let server = Arc::new(MySql::new(url)?.plain());
+    let server = Arc::new(MySql::new(url)?.without_session_setup());
     Ok(move || {
         let server = server.clone();
         async move { server.connect().await }.boxed()

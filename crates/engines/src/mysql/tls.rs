@@ -16,12 +16,13 @@ pub(super) enum Tls {
 
 impl Tls {
     /// Removes and parses the URL's TLS options.
-    pub(super) fn read(url: &mut EngineUrl) -> Result<Self, Error> {
+    pub(super) fn from_url(url: &mut EngineUrl) -> Result<Self, Error> {
         let file = url.take("ssl-ca");
         let default = if file.is_some() { "VERIFY_CA" } else { "PREFERRED" };
         let mode = url.take("ssl-mode").unwrap_or_else(|| default.to_owned());
         let unverified = SslOpts::default().with_danger_accept_invalid_certs(true);
-        let verified = || file.as_deref().map_or_else(|| Ok(SslOpts::default()), trusting_only);
+        let verified =
+            || file.as_deref().map_or_else(|| Ok(SslOpts::default()), ssl_options_with_root_ca);
         Ok(match &*mode.trim().to_ascii_uppercase() {
             "DISABLED" => Self::Disabled,
             "PREFERRED" => Self::Preferred(unverified),
@@ -63,7 +64,7 @@ impl Tls {
     }
 }
 
-fn trusting_only(file: &str) -> Result<SslOpts, Error> {
+fn ssl_options_with_root_ca(file: &str) -> Result<SslOpts, Error> {
     // The driver also reads one certificate in DER, which starts with a long sequence.
     let roots = match std::fs::read(file) {
         Ok(der) if der.starts_with(&[0x30, 0x82]) => der,

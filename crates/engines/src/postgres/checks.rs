@@ -81,7 +81,7 @@ pub(super) async fn check_server(
         let hint = "raise the CONNECTION LIMIT of the role or the database, or omit the option";
         return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
-    let can_listen = is_direct && !pool.driver().is_pooled();
+    let can_listen = is_direct && !pool.driver().is_behind_pooler();
     Ok(Guarantees {
         engine: name,
         reach: Reach::Network,

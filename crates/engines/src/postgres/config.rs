@@ -14,7 +14,7 @@ use crate::sql::REQUEST_TIMEOUT;
 const DEFAULT_PORT: u16 = 5432;
 
 /// The parameters that the driver parses. As in libpq, they override the other parts of the URL.
-const PARAMETERS: [&str; 18] = [
+const DRIVER_PARAMETERS: [&str; 18] = [
     "application_name",
     "channel_binding",
     "connect_timeout",
@@ -46,11 +46,11 @@ const DEFAULTS: [(&str, &str); 5] = [
 type Settings = BTreeMap<&'static str, String>;
 
 /// Removes the connection parameters from a URL, except the TLS options, and parses them.
-pub(super) fn read(url: &mut EngineUrl) -> Result<Config, Error> {
+pub(super) fn from_url(url: &mut EngineUrl) -> Result<Config, Error> {
     let mut settings = Settings::from(DEFAULTS.map(|(name, value)| (name, value.to_owned())));
     settings.extend(url_settings(url));
     settings.extend(url.take("keepalives_count").map(|count| ("keepalives_retries", count)));
-    settings.extend(PARAMETERS.into_iter().filter_map(|name| Some((name, url.take(name)?))));
+    settings.extend(DRIVER_PARAMETERS.into_iter().filter_map(|name| Some((name, url.take(name)?))));
     let local = settings.get("hostaddr").map_or("localhost", String::as_str).to_owned();
     let hosts = settings.entry("host").or_insert(local).split(',').count();
     if hosts > 1 {
@@ -88,7 +88,7 @@ fn url_settings(url: &EngineUrl) -> Settings {
 }
 
 /// Formats the configured hosts and ports for error messages.
-pub(super) fn servers(config: &Config) -> String {
+pub(super) fn format_hosts(config: &Config) -> String {
     let mut ports = config.get_ports().iter().copied().cycle();
     let servers = config.get_hosts().iter().map(|host| {
         let name = match host {

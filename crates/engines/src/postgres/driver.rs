@@ -24,7 +24,7 @@ pub(super) struct Postgres {
     config: Config,
     tls: Tls,
     server: String,
-    is_pooled: AtomicBool,
+    is_behind_pooler: AtomicBool,
 }
 
 /// A client and the task that drives its socket.
@@ -36,13 +36,13 @@ pub(super) struct PoolConnection {
 impl Postgres {
     pub(super) fn new(config: Config, tls: Tls, address: &str) -> Self {
         let server = format!("PostgreSQL at {address}");
-        Self { config, tls, server, is_pooled: AtomicBool::new(false) }
+        Self { config, tls, server, is_behind_pooler: AtomicBool::new(false) }
     }
 
     /// Returns whether a connection pooler has rejected the startup options. Some poolers drop
     /// options silently; only a query to the server detects those.
-    pub(super) fn is_pooled(&self) -> bool {
-        self.is_pooled.load(Ordering::Relaxed)
+    pub(super) fn is_behind_pooler(&self) -> bool {
+        self.is_behind_pooler.load(Ordering::Relaxed)
     }
 
     /// Opens a connection outside the pool. The caller must drive it.
@@ -57,7 +57,7 @@ impl Postgres {
         &self,
         options: &str,
     ) -> Result<(Client, Connection<Socket, Stream>), Error> {
-        if !self.is_pooled() {
+        if !self.is_behind_pooler() {
             let mut config = self.config.clone();
             // The last value of a setting applies, so these override the URL's.
             config.options(
@@ -66,7 +66,7 @@ impl Postgres {
             match self.tls.connect(config).await {
                 // A pooler rejects options that would leak to the next user of the connection.
                 Err(error) if error.code().is_some_and(|code| POOLER_REJECTIONS.contains(code)) => {
-                    self.is_pooled.store(true, Ordering::Relaxed);
+                    self.is_behind_pooler.store(true, Ordering::Relaxed);
                 }
                 connected => return connected.map_err(|error| self.connect_error(error)),
             }
@@ -105,7 +105,7 @@ impl Drop for PoolConnection {
 impl Driver for Postgres {
     type Connection = PoolConnection;
 
-    fn server(&self) -> String {
+    fn server_description(&self) -> String {
         self.server.clone()
     }
 
@@ -134,9 +134,9 @@ impl Driver for Postgres {
             let done = connected.client.batch_execute(query).await;
             return done.map(|()| Vec::new()).map_err(errors::query_error);
         }
-        let arguments: Vec<_> = arguments.iter().map(argument).collect();
+        let arguments: Vec<_> = arguments.iter().map(to_parameter).collect();
         let rows = connected.client.query_typed(query, &arguments).await;
-        rows.map_err(errors::query_error)?.iter().map(row).collect()
+        rows.map_err(errors::query_error)?.iter().map(convert_row).collect()
     }
 
     fn is_conflict(error: &Error) -> bool {
@@ -144,7 +144,7 @@ impl Driver for Postgres {
     }
 }
 
-fn argument(value: &Value) -> (&(dyn ToSql + Sync), Type) {
+fn to_parameter(value: &Value) -> (&(dyn ToSql + Sync), Type) {
     match value {
         // The server infers the type.
         Value::Null => (&None::<String>, Type::UNKNOWN),
@@ -155,7 +155,7 @@ fn argument(value: &Value) -> (&(dyn ToSql + Sync), Type) {
     }
 }
 
-fn row(row: &tokio_postgres::Row) -> Result<Row, Error> {
+fn convert_row(row: &tokio_postgres::Row) -> Result<Row, Error> {
     let value = |(index, column): (usize, &tokio_postgres::Column)| {
         let value = match *column.type_() {
             Type::BOOL => row.try_get::<_, Option<bool>>(index).map(|found| found.map(Value::Flag)),

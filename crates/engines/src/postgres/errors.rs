@@ -5,7 +5,7 @@ use std::error::Error as StdError;
 use althing_engine_api::{Error, ErrorKind};
 use tokio_postgres::error::SqlState;
 
-use crate::sql::lease_expired;
+use crate::sql::lease_expired_error;
 
 /// Converts an error from connecting. No statement was executed.
 pub(super) fn connect_error(error: tokio_postgres::Error, server: &str) -> Error {
@@ -71,7 +71,7 @@ pub(super) fn query_error(error: tokio_postgres::Error) -> Error {
             Error::new(ErrorKind::Unreachable, message)
         }
         // The only foreign key is from a queue member to its lease.
-        "23503" => return lease_expired(),
+        "23503" => return lease_expired_error(),
         // The server terminated the session.
         "25P04" | "57P01" | "57P02" | "57P05" => Error::new(ErrorKind::Unknown, message),
         "42501" => Error::new(ErrorKind::Denied, message)

@@ -87,7 +87,7 @@ async fn receive_notifications(
                 }
                 Some(Ok(_)) => {}
                 Some(Err(error)) => return Err(errors::query_error(error)),
-                None => return Err(pool.unreachable()),
+                None => return Err(pool.unreachable_error()),
             },
             result = &mut listening, if !is_listening => {
                 result.map_err(errors::query_error)?;

@@ -34,7 +34,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio_postgres::Client;
 
-use super::sql::{Database, Pool, Row, Server, Subscription, Topic, Value, prefix};
+use super::sql::{Database, Pool, Row, Server, Subscription, Topic, Value, take_prefix};
 use advisory::Advisory;
 use listener::Listener;
 use release_batch::ReleaseBatch;
@@ -52,9 +52,9 @@ struct StoredFunctions {
 
 /// Connects to the database of a URL and creates missing tables and functions.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
-    let prefix = prefix(url)?;
-    let is_advisory = is_advisory(url)?;
-    let (server, address) = server(url)?;
+    let prefix = take_prefix(url)?;
+    let is_advisory = take_advisory_mode(url)?;
+    let (server, address) = driver_from_url(url)?;
     let pool = Pool::new(server);
     let guarantees = checks::check_server(&pool, &address, is_advisory).await?;
     let schema = Arc::new(Schema::open(pool.clone(), prefix).await?);
@@ -72,7 +72,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
 pub fn connector(
     url: &mut EngineUrl,
 ) -> Result<impl Fn() -> BoxFuture<'static, Result<Client, Error>> + use<>, Error> {
-    let server = Arc::new(server(url)?.0);
+    let server = Arc::new(driver_from_url(url)?.0);
     Ok(move || {
         let server = server.clone();
         async move { server.connect_for_transactions().await }.boxed()
@@ -80,16 +80,16 @@ pub fn connector(
 }
 
 /// Parses a URL into a connection factory and its address for messages. Does not connect.
-fn server(url: &mut EngineUrl) -> Result<(driver::Postgres, String), Error> {
-    let config = config::read(url)?;
-    let tls = tls::Tls::read(url, &config)?;
+fn driver_from_url(url: &mut EngineUrl) -> Result<(driver::Postgres, String), Error> {
+    let config = config::from_url(url)?;
+    let tls = tls::Tls::from_url(url, &config)?;
     url.finish()?;
-    let address = config::servers(&config);
+    let address = config::format_hosts(&config);
     Ok((driver::Postgres::new(config, tls, &address), address))
 }
 
 /// Returns whether the URL has `mode=advisory`.
-fn is_advisory(url: &mut EngineUrl) -> Result<bool, Error> {
+fn take_advisory_mode(url: &mut EngineUrl) -> Result<bool, Error> {
     match url.take("mode").as_deref() {
         None => Ok(false),
         Some("advisory") => Ok(true),

@@ -19,11 +19,11 @@ const FLUSH_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(super) struct ReleaseBatch {
     schema: Arc<Schema>,
-    pending: Arc<Mutex<Pending>>,
+    pending: Arc<Mutex<PendingReleases>>,
 }
 
 #[derive(Debug, Default)]
-struct Pending {
+struct PendingReleases {
     claims: Vec<String>,
     /// The flush task. It stops early if its runtime shuts down.
     flusher: Option<AbortHandle>,
@@ -46,12 +46,12 @@ impl ReleaseBatch {
     }
 }
 
-fn lock(pending: &Mutex<Pending>) -> MutexGuard<'_, Pending> {
+fn lock(pending: &Mutex<PendingReleases>) -> MutexGuard<'_, PendingReleases> {
     pending.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Flushes pending releases periodically until none are left.
-async fn flush_until_empty(schema: Arc<Schema>, pending: Arc<Mutex<Pending>>) {
+async fn flush_until_empty(schema: Arc<Schema>, pending: Arc<Mutex<PendingReleases>>) {
     loop {
         tokio::time::sleep(FLUSH_INTERVAL).await;
         let claims = {

@@ -11,7 +11,7 @@ use super::driver::Postgres;
 use super::errors;
 use crate::sql::{Pool, Row, Value};
 
-const DEFINITIONS: &str = include_str!("schema.sql");
+const SCHEMA_SQL: &str = include_str!("schema.sql");
 
 /// The tables and functions of one prefix.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(super) struct Schema {
 }
 
 /// A schema that holds the lease table.
-struct Location {
+struct FoundSchema {
     name: String,
     is_complete: bool,
 }
@@ -31,12 +31,12 @@ struct Location {
 impl Schema {
     /// Finds the tables. If there are none, creates them in the role's current schema.
     pub(super) async fn open(pool: Arc<Pool<Postgres>>, prefix: String) -> Result<Self, Error> {
-        if let Some(Location { name, is_complete: true }) = locate(&pool, &prefix).await? {
+        if let Some(FoundSchema { name, is_complete: true }) = locate(&pool, &prefix).await? {
             return Ok(Self { pool, prefix, name });
         }
         let installed = install(&pool, &prefix).await;
         // The installation fails harmlessly if another role has just created the tables.
-        if let Some(Location { name, is_complete: true }) = locate(&pool, &prefix).await? {
+        if let Some(FoundSchema { name, is_complete: true }) = locate(&pool, &prefix).await? {
             return Ok(Self { pool, prefix, name });
         }
         installed?;
@@ -66,7 +66,7 @@ impl Schema {
         );
         // An older client can create a second set at any time. No lease is valid after that.
         if matches!(routine, "grant" | "renew") {
-            query += &format!(" AND (SELECT count(*) FROM {}) <= 1", lease_tables(prefix));
+            query += &format!(" AND (SELECT count(*) FROM {}) <= 1", lease_tables_sql(prefix));
         }
         let arguments = [arguments, &[self.search_path().into()]].concat();
         let rows = pool.query(query, arguments, routine == "renew").await?;
@@ -80,7 +80,7 @@ impl Schema {
 /// Returns a SQL fragment that selects a prefix's lease tables in all schemas from the catalog,
 /// which every role may read. It skips copies and unrelated tables of the same name, because their
 /// schemas lack the functions.
-fn lease_tables(prefix: &str) -> String {
+fn lease_tables_sql(prefix: &str) -> String {
     format!(
         "pg_class leases
           WHERE relname = '{prefix}_leases' AND relkind = 'r' AND relpersistence <> 't'
@@ -91,7 +91,7 @@ fn lease_tables(prefix: &str) -> String {
 
 /// Finds the schema that holds the tables. Fails if there are several, or if the role may not use
 /// it.
-async fn locate(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<Option<Location>, Error> {
+async fn locate(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<Option<FoundSchema>, Error> {
     let query = format!(
         "SELECT relnamespace::regnamespace::text, has_schema_privilege(relnamespace, 'USAGE'),
                 (SELECT count(*) FROM pg_class WHERE relnamespace = leases.relnamespace
@@ -99,13 +99,13 @@ async fn locate(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<Option<Locat
                 AND EXISTS (SELECT FROM pg_proc WHERE pronamespace = leases.relnamespace
                                AND proname = '{prefix}_schema_5')
            FROM {} ORDER BY 1",
-        lease_tables(prefix)
+        lease_tables_sql(prefix)
     );
     let rows = pool.run(query).await?;
     let names = rows.iter().map(|row| row.text(0)).collect::<Result<Vec<_>, _>>()?.join(" and ");
     match &rows[..] {
         [] => Ok(None),
-        [row] if row.flag(1)? => Ok(Some(Location { name: names, is_complete: row.flag(2)? })),
+        [row] if row.flag(1)? => Ok(Some(FoundSchema { name: names, is_complete: row.flag(2)? })),
         [_] => {
             let message = format!(
                 "permission denied: the role may not use the schema {names}, which holds the locks"
@@ -127,13 +127,13 @@ async fn locate(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<Option<Locat
 
 /// Creates missing tables and functions, in the schema of the existing ones if there are any.
 async fn install(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<(), Error> {
-    let definitions = DEFINITIONS.replace("{prefix}", prefix);
+    let definitions = SCHEMA_SQL.replace("{prefix}", prefix);
     // The lock lets concurrent clients see the schema that the first one chose.
     let statements = format!(
         "SELECT pg_advisory_xact_lock(hashtextextended('{prefix} schema', 0));
          SELECT set_config('search_path', relnamespace::regnamespace::text, true) FROM {};
          {definitions}",
-        lease_tables(prefix)
+        lease_tables_sql(prefix)
     );
     pool.run(statements).await.map(|_| ()).map_err(|error| {
         if !matches!(errors::code(&error), Some("42501" | "3F000")) {

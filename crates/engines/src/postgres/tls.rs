@@ -51,7 +51,7 @@ enum Mode {
 impl Tls {
     /// Removes the TLS options from a URL and parses them. libpq's environment variables supply the
     /// defaults.
-    pub(super) fn read(url: &mut EngineUrl, config: &Config) -> Result<Self, Error> {
+    pub(super) fn from_url(url: &mut EngineUrl, config: &Config) -> Result<Self, Error> {
         let mut setting = |option, variable| {
             let value = url.take(option).or_else(|| std::env::var(variable).ok())?;
             Some(value.trim().to_owned()).filter(|value| !value.is_empty())
@@ -72,7 +72,7 @@ impl Tls {
         }
         let provider = ring::default_provider();
         let verifier = Verifier {
-            roots: root_file(mode, file)?.as_deref().map(Roots::read).transpose()?,
+            roots: root_certificate_file(mode, file)?.as_deref().map(Roots::read).transpose()?,
             checks_name: mode == Mode::VerifyFull,
             algorithms: provider.signature_verification_algorithms,
         };
@@ -105,7 +105,7 @@ impl Tls {
         // rustls rejects certificates that libpq accepts. Those must not cause a downgrade.
         let is_untrusted =
             errors::certificate_error(&error) == Some(&CertificateError::UnknownIssuer);
-        let Some(second) = second.filter(|_| is_rejected(&error) || is_untrusted) else {
+        let Some(second) = second.filter(|_| is_rejected_by_hba(&error) || is_untrusted) else {
             return Err(error);
         };
         if is_untrusted {
@@ -113,13 +113,14 @@ impl Tls {
         }
         let connected = config.ssl_mode(second).connect(self.connector.clone()).await;
         // If the server accepts the second transport, its error there is the cause.
-        connected
-            .map_err(|last| if last.code().is_none() || is_rejected(&last) { error } else { last })
+        connected.map_err(|last| {
+            if last.code().is_none() || is_rejected_by_hba(&last) { error } else { last }
+        })
     }
 }
 
 /// Returns whether `pg_hba.conf` rejected the connection.
-fn is_rejected(error: &tokio_postgres::Error) -> bool {
+fn is_rejected_by_hba(error: &tokio_postgres::Error) -> bool {
     error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
 }
 
@@ -143,7 +144,7 @@ impl Mode {
 
 /// Returns the root certificate file. If there is one, every mode that uses TLS verifies against
 /// it.
-fn root_file(mode: Mode, named: Option<String>) -> Result<Option<String>, Error> {
+fn root_certificate_file(mode: Mode, named: Option<String>) -> Result<Option<String>, Error> {
     let exists = |file: &String| Path::new(file).is_file();
     let personal = std::env::var("HOME").ok().map(|home| format!("{home}/.postgresql/root.crt"));
     let file = named.or_else(|| personal.filter(exists)).filter(|file| file != "system");

@@ -10,12 +10,12 @@ use super::queues::microseconds;
 #[async_trait]
 impl Entries for Redis {
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
-        let found: Vec<RawEntry> = self.server.run("read", key).await?;
+        let found: Vec<RawEntry> = self.server.run_script("read", key).await?;
         Ok(found.into_iter().next().map(entry))
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
-        let found: Vec<RawEntry> = self.server.run("list", prefix).await?;
+        let found: Vec<RawEntry> = self.server.run_script("list", prefix).await?;
         Ok(found.into_iter().map(entry).collect())
     }
 
@@ -27,7 +27,7 @@ impl Entries for Redis {
         };
         let length_us = write.ttl.map_or(0, |ttl| microseconds(ttl).max(1));
         let arguments = (&*write.key, expected, length_us, write.value.as_deref());
-        Ok(match self.server.run("write", arguments).await? {
+        Ok(match self.server.run_script("write", arguments).await? {
             0 => Written::Refused,
             revision => Written::Done(revision),
         })
@@ -37,10 +37,10 @@ impl Entries for Redis {
         let listener = self.server.listen(["entries".to_owned()], prefix);
         loop {
             self.server.subscribe(&listener).await?;
-            let found: Vec<RawEntry> = self.server.run("list", prefix).await?;
+            let found: Vec<RawEntry> = self.server.run_script("list", prefix).await?;
             let last_us = found.iter().filter_map(|found| u64::try_from(found.3).ok()).min();
             let is_as_known = found.into_iter().map(entry).eq(known.iter().cloned());
-            if !is_as_known || self.wait(&listener, last_us).await {
+            if !is_as_known || self.wait_for_wakeup(&listener, last_us).await {
                 return Ok(());
             }
         }

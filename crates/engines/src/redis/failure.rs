@@ -8,7 +8,7 @@ use super::server::Server;
 const NOT_RUNNING_HINT: &str = "is Redis running there? Check the host and the port";
 
 /// Returns the error for a connection attempt that timed out.
-pub(super) fn connect_timeout(server: &Server) -> Error {
+pub(super) fn connect_timeout_error(server: &Server) -> Error {
     let error =
         Error::new(ErrorKind::Unreachable, format!("{} cannot be reached", server.address()));
     match server.uses_tls() {
@@ -20,7 +20,7 @@ pub(super) fn connect_timeout(server: &Server) -> Error {
 }
 
 /// Returns the error for a request that timed out.
-pub(super) fn response_timeout(server: &Server) -> Error {
+pub(super) fn response_timeout_error(server: &Server) -> Error {
     Error::new(
         ErrorKind::Unknown,
         format!("timed out waiting for a response from {}", server.address()),

@@ -22,7 +22,7 @@ struct ServerInfo {
 ///
 /// # Errors
 /// The server is unreachable or cannot store locks at all.
-pub(super) async fn inspect(server: &Server) -> Result<Guarantees, Error> {
+pub(super) async fn check_server(server: &Server) -> Result<Guarantees, Error> {
     let info =
         |mut connection| async move { redis::cmd("INFO").query_async(&mut connection).await };
     let info: InfoDict = server.send(info).await?;

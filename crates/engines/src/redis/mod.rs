@@ -55,10 +55,10 @@ struct Redis {
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let server = Server::new(url)?;
     url.finish()?;
-    let guarantees = inspection::inspect(&server).await?;
+    let guarantees = inspection::check_server(&server).await?;
     // Detect missing permissions now instead of during the first wait.
     server.subscribe(&server.listen(["greeting".to_owned()], "")).await?;
-    server.run::<u64>("greet", None::<&str>).await?;
+    server.run_script::<u64>("greet", None::<&str>).await?;
     Ok(Arc::new(Redis { server, guarantees }))
 }
 
@@ -75,7 +75,7 @@ impl Engine for Redis {
 impl Redis {
     /// Waits for a wakeup and returns `true`. Returns `false` after `remaining_us` microseconds,
     /// when a lease or entry may have expired, or after 15 to 30 seconds.
-    async fn wait(&self, listener: &Listener, remaining_us: Option<u64>) -> bool {
+    async fn wait_for_wakeup(&self, listener: &Listener, remaining_us: Option<u64>) -> bool {
         /// Maximum jitter in microseconds, so that waiters do not all poll at the same moment.
         const JITTER_US: u64 = 20_000;
         let end = remaining_us

@@ -19,22 +19,22 @@ pub(super) const LEASE_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
 impl WaitQueues for Redis {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         let ttl = ttl.clamp(LEASE_MIN, LEASE_MAX);
-        let id: String = self.server.run("grant", microseconds(ttl)).await?;
+        let id: String = self.server.run_script("grant", microseconds(ttl)).await?;
         Ok(Lease { id: id.into(), ttl })
     }
 
     async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
-        self.server.run("renew", (&*lease.id, microseconds(lease.ttl))).await
+        self.server.run_script("renew", (&*lease.id, microseconds(lease.ttl))).await
     }
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
-        self.server.run("revoke", &*lease.id).await
+        self.server.run_script("revoke", &*lease.id).await
     }
 
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let who = (claim.id.to_string(), resource_key(&claim.line), role(claim), permits(claim));
         let how = (&*claim.lease.id, u8::from(claim.waits), &*claim.payload);
-        match &self.server.run::<Vec<u64>>("enter", (who, how)).await?[..] {
+        match &self.server.run_script::<Vec<u64>>("enter", (who, how)).await?[..] {
             [0] => Err(Error::new(ErrorKind::Lost, "the lease has expired")),
             numbers => parse_position(numbers),
         }
@@ -42,7 +42,7 @@ impl WaitQueues for Redis {
 
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let who = (claim.id.to_string(), resource_key(&claim.line), role(claim), permits(claim));
-        parse_position(&self.server.run::<Vec<u64>>("look", who).await?)
+        parse_position(&self.server.run_script::<Vec<u64>>("look", who).await?)
     }
 
     async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
@@ -54,19 +54,19 @@ impl WaitQueues for Redis {
         loop {
             self.server.subscribe(&listener).await?;
             let remaining_us: u64 =
-                self.server.run("stay", (resource_key(resource), &tokens)).await?;
-            if remaining_us == 0 || self.wait(&listener, Some(remaining_us)).await {
+                self.server.run_script("stay", (resource_key(resource), &tokens)).await?;
+            if remaining_us == 0 || self.wait_for_wakeup(&listener, Some(remaining_us)).await {
                 return Ok(());
             }
         }
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
-        self.server.run("leave", claim.id.to_string()).await
+        self.server.run_script("leave", claim.id.to_string()).await
     }
 
     async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        self.server.run("say", (claim.id.to_string(), payload)).await
+        self.server.run_script("say", (claim.id.to_string(), payload)).await
     }
 
     async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
@@ -78,14 +78,16 @@ impl WaitQueues for Redis {
         loop {
             self.server.subscribe(&listener).await?;
             let (members, remaining_us) = self.read_members(resource).await?;
-            if !Member::are_as_known(&members, known) || self.wait(&listener, remaining_us).await {
+            if !Member::are_as_known(&members, known)
+                || self.wait_for_wakeup(&listener, remaining_us).await
+            {
                 return Ok(());
             }
         }
     }
 
     async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        let keys: Vec<String> = self.server.run("lines", None::<&str>).await?;
+        let keys: Vec<String> = self.server.run_script("lines", None::<&str>).await?;
         // Skip resource kinds that only a later version knows.
         let mut resources: Vec<Resource> =
             keys.iter().filter_map(|resource_key| parse_resource_key(resource_key).ok()).collect();
@@ -98,7 +100,7 @@ impl Redis {
     /// Returns a resource's members, and the microseconds until the first of their leases expires.
     async fn read_members(&self, resource: &Resource) -> Result<(Vec<Member>, Option<u64>), Error> {
         let found: Vec<(u64, String, Vec<u8>, i64, i64)> =
-            self.server.run("places", resource_key(resource)).await?;
+            self.server.run_script("places", resource_key(resource)).await?;
         let remaining_us = found.iter().filter_map(|member| u64::try_from(member.4).ok()).min();
         let member = |(token, role, payload, age_us, _): (u64, String, Vec<u8>, i64, i64)| {
             Ok(Member {

@@ -44,7 +44,7 @@ pub(super) struct Server {
 /// Subscriptions use a separate connection, because the server disconnects a subscribed client
 /// whose pending output exceeds 32 MB.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+enum ConnectionPurpose {
     Commands,
     Subscriptions,
 }
@@ -79,7 +79,7 @@ impl Connection {
 
     /// Returns `true` once no response has arrived for `long`, counted from now. Returns `false` if
     /// `deadline` comes first.
-    async fn stalls(&self, long: Duration, deadline: Instant) -> bool {
+    async fn wait_for_stall(&self, long: Duration, deadline: Instant) -> bool {
         let mut since = Instant::now();
         while since + long < deadline {
             sleep_until(since + long).await;
@@ -109,7 +109,7 @@ impl Server {
             return Err(Error::new(ErrorKind::Input, message)
                 .with_hint("use a non-empty value without braces"));
         }
-        let (client, address) = client(url)?;
+        let (client, address) = client_from_url(url)?;
         Ok(Self {
             client,
             address,
@@ -138,7 +138,7 @@ impl Server {
     }
 
     /// Runs one operation of `state.lua`.
-    pub(super) async fn run<T: FromRedisValue>(
+    pub(super) async fn run_script<T: FromRedisValue>(
         &self,
         operation: &str,
         arguments: impl ToRedisArgs,
@@ -154,31 +154,31 @@ impl Server {
         &self,
         request: impl FnOnce(MultiplexedConnection) -> Response,
     ) -> Result<T, Error> {
-        self.send_on(Purpose::Commands, request).await
+        self.send_on(ConnectionPurpose::Commands, request).await
     }
 
     async fn send_on<T, Response: Future<Output = RedisResult<T>>>(
         &self,
-        purpose: Purpose,
+        purpose: ConnectionPurpose,
         request: impl FnOnce(MultiplexedConnection) -> Response,
     ) -> Result<T, Error> {
         let deadline = Instant::now() + Self::REQUEST_TIMEOUT;
-        let connected = timeout_at(deadline, self.connect(purpose)).await;
+        let connected = timeout_at(deadline, self.get_or_connect(purpose)).await;
         let connection = connected
-            .map_err(|_| failure::connect_timeout(self))?
+            .map_err(|_| failure::connect_timeout_error(self))?
             .map_err(|error| failure::from_redis(self, error, false))?;
         let mut response = pin!(request(connection.connection.clone()));
         let outcome = tokio::select! {
             biased;
             response = &mut response => Ok(response),
-            has_stalled = connection.stalls(Self::STALL_TIMEOUT, deadline) => {
+            has_stalled = connection.wait_for_stall(Self::STALL_TIMEOUT, deadline) => {
                 if has_stalled {
                     self.retire(&connection.is_retired);
                 }
                 timeout_at(deadline, response).await
             }
         };
-        let response = outcome.map_err(|_| failure::response_timeout(self))?;
+        let response = outcome.map_err(|_| failure::response_timeout_error(self))?;
         connection.record_response();
         response.map_err(|error| {
             if failure::is_connection_error(&error) {
@@ -216,14 +216,14 @@ impl Server {
                 try_join(leave, connection.subscribe(listener.channels())).await.map(|_| ())
             }
         };
-        self.send_on(Purpose::Subscriptions, subscribe).await
+        self.send_on(ConnectionPurpose::Subscriptions, subscribe).await
     }
 
     /// Returns the connection for `purpose`, opening one if there is no usable one.
-    async fn connect(&self, purpose: Purpose) -> RedisResult<Connection> {
+    async fn get_or_connect(&self, purpose: ConnectionPurpose) -> RedisResult<Connection> {
         let mut current = match purpose {
-            Purpose::Commands => self.commands.lock().await,
-            Purpose::Subscriptions => self.subscriptions.lock().await,
+            ConnectionPurpose::Commands => self.commands.lock().await,
+            ConnectionPurpose::Subscriptions => self.subscriptions.lock().await,
         };
         if let Some(open) = current.as_ref().filter(|open| open.is_usable(self.breaks())) {
             return Ok(open.clone());
@@ -243,7 +243,7 @@ impl Server {
             .set_push_sender(dispatch);
         let connection = self.client.get_multiplexed_async_connection_with_config(&config).await?;
         if current.is_some() {
-            if purpose == Purpose::Commands {
+            if purpose == ConnectionPurpose::Commands {
                 self.breaks.fetch_add(1, Ordering::Relaxed);
             }
             // The listeners must subscribe again.
@@ -272,7 +272,7 @@ impl fmt::Debug for Server {
 }
 
 /// Builds the Redis client from the URL. Also returns the server's address for messages.
-fn client(url: &mut EngineUrl) -> Result<(Client, String), Error> {
+fn client_from_url(url: &mut EngineUrl) -> Result<(Client, String), Error> {
     const PORT: u16 = 6379;
     let wrong = |message: String| Error::new(ErrorKind::Input, message);
     let host = match url.hosts() {

@@ -31,7 +31,7 @@ impl Backoff {
 }
 
 impl ChangeWaiter for Backoff {
-    async fn next(&mut self, at_most: Duration) {
+    async fn wait(&mut self, at_most: Duration) {
         tokio::time::sleep(self.next_interval().min(at_most)).await;
     }
 

@@ -33,7 +33,7 @@ use async_trait::async_trait;
 pub(super) use backoff::Backoff;
 pub(super) use pool::REQUEST_TIMEOUT;
 pub(crate) use pool::{Driver, Pool};
-pub(super) use prefix::prefix;
+pub(super) use prefix::take_prefix;
 pub(super) use subscriptions::{Subscription, Subscriptions};
 pub(super) use value::{Row, Value};
 
@@ -71,13 +71,13 @@ pub(super) enum Topic {
 /// Decides when a waiter queries the database again.
 pub(super) trait ChangeWaiter: Send {
     /// Waits for a notification or the polling interval, but no longer than `at_most`.
-    fn next(&mut self, at_most: Duration) -> impl Future<Output = ()> + Send;
+    fn wait(&mut self, at_most: Duration) -> impl Future<Output = ()> + Send;
 
     /// Passes on the number of members ahead of the waiter, if the server reports it.
     fn set_members_ahead(&mut self, _count: u32) {}
 
     /// Records that the awaited change has happened.
-    fn complete(&mut self) {}
+    fn mark_change_seen(&mut self) {}
 }
 
 /// Implements [`Engine`] with the routines of a [`Server`].
@@ -110,7 +110,7 @@ pub(super) fn permits(access: Access) -> i64 {
 }
 
 /// Returns the error for a claim whose lease no longer exists.
-pub(super) fn lease_expired() -> Error {
+pub(super) fn lease_expired_error() -> Error {
     Error::new(ErrorKind::Lost, "the lease has expired")
 }
 
@@ -153,12 +153,12 @@ impl<S: Server> Database<S> {
         let mut rest = Duration::MAX;
         let rows = self.call_on_resource("line", resource, []).await?;
         let member = |row: Row| {
-            rest = rest.min(row.time(4)?);
+            rest = rest.min(row.duration(4)?);
             Ok(Member {
                 token: row.token(0)?,
                 is_shared: row.number(1)? != 0,
                 payload: row.bytes(2)?,
-                age: Some(row.time(3)?),
+                age: Some(row.duration(3)?),
             })
         };
         let members = rows.into_iter().map(member).collect::<Result<_, Error>>()?;
@@ -166,7 +166,7 @@ impl<S: Server> Database<S> {
     }
 
     /// Returns the entries from `first` to `last` inclusive, and the time until the first expires.
-    async fn entries(
+    async fn read_entries(
         &self,
         first: &str,
         last: &str,
@@ -177,7 +177,7 @@ impl<S: Server> Database<S> {
         let rows = self.0.call("list", &arguments).await?;
         let entry = |row: Row| {
             if !row.is_null(2) {
-                rest = rest.min(row.time(2)?);
+                rest = rest.min(row.duration(2)?);
             }
             let value = if with_values { row.bytes(3)? } else { Vec::new() };
             Ok(Entry { key: row.text(0)?, value, revision: row.token(1)?.number() })
@@ -232,13 +232,13 @@ impl<S: Server> WaitQueues for Database<S> {
         ];
         let rows = self.call_on_resource("enter", &claim.line, more).await?;
         if matches!(&rows[..], [only] if only.number(0)? == 0) {
-            return Err(lease_expired());
+            return Err(lease_expired_error());
         }
         let parse_position = parse_position(&rows)?;
         // A claim that cannot be refused and is missing from the result was removed with its lease.
         let may_be_refused = !claim.waits && permits(claim.access) > 0;
         if parse_position.is_none() && !may_be_refused {
-            Err(lease_expired())
+            Err(lease_expired_error())
         } else {
             Ok(parse_position)
         }
@@ -264,9 +264,9 @@ impl<S: Server> WaitQueues for Database<S> {
             if rest.0.len() > 1 {
                 waiter.set_members_ahead(rest.number(1)?.try_into().unwrap_or(u32::MAX));
             }
-            waiter.next(rest.time(0)?).await;
+            waiter.wait(rest.duration(0)?).await;
         }
-        waiter.complete();
+        waiter.mark_change_seen();
         Ok(())
     }
 
@@ -292,7 +292,7 @@ impl<S: Server> WaitQueues for Database<S> {
             if !Member::are_as_known(&members, known) {
                 return Ok(());
             }
-            waiter.next(rest).await;
+            waiter.wait(rest).await;
         }
     }
 
@@ -308,11 +308,11 @@ impl<S: Server> WaitQueues for Database<S> {
 #[async_trait]
 impl<S: Server> Entries for Database<S> {
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
-        Ok(self.entries(key, key, true).await?.0.pop())
+        Ok(self.read_entries(key, key, true).await?.0.pop())
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
-        Ok(self.entries(prefix, &prefix_upper_bound(prefix), true).await?.0)
+        Ok(self.read_entries(prefix, &prefix_upper_bound(prefix), true).await?.0)
     }
 
     async fn write(&self, write: &Write) -> Result<Written, Error> {
@@ -329,7 +329,8 @@ impl<S: Server> Entries for Database<S> {
     async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
         let mut waiter = self.0.listen(Topic::Keys(prefix.to_owned()));
         loop {
-            let (entries, rest) = self.entries(prefix, &prefix_upper_bound(prefix), false).await?;
+            let (entries, rest) =
+                self.read_entries(prefix, &prefix_upper_bound(prefix), false).await?;
             // Every write of a key has a new revision, so values need no comparison.
             let is_same = |(now, then): (&Entry, &Entry)| {
                 now.key == then.key && now.revision == then.revision
@@ -337,7 +338,7 @@ impl<S: Server> Entries for Database<S> {
             if entries.len() != known.len() || !entries.iter().zip(known).all(is_same) {
                 return Ok(());
             }
-            waiter.next(rest).await;
+            waiter.wait(rest).await;
         }
     }
 }
@@ -383,7 +384,7 @@ mod tests {
     struct NotifiedWaiter(watch::Receiver<()>);
 
     impl ChangeWaiter for NotifiedWaiter {
-        async fn next(&mut self, _: Duration) {
+        async fn wait(&mut self, _: Duration) {
             self.0.changed().await.expect("the server is alive");
         }
     }

@@ -21,7 +21,7 @@ pub(crate) trait Driver: Send + Sync + 'static {
     type Connection: Send + 'static;
 
     /// Describes the server for messages, such as `PostgreSQL at localhost`.
-    fn server(&self) -> String;
+    fn server_description(&self) -> String;
 
     async fn connect(&self) -> Result<Self::Connection, Error>;
 
@@ -64,14 +64,14 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl<D: Driver> Pool<D> {
     /// Maximum number of concurrent queries, not counting urgent ones.
-    const SIZE: usize = 4;
+    const CONCURRENT_QUERIES_MAX: usize = 4;
     /// Maximum idle time after which a connection is reused.
     const IDLE_MAX: Duration = Duration::from_secs(60);
     /// Maximum number of attempts for a transaction that conflicts with others.
     const ATTEMPTS_MAX: u32 = 10;
 
     pub(crate) fn new(driver: D) -> Arc<Self> {
-        let (idle, slots) = (Mutex::default(), Semaphore::new(Self::SIZE));
+        let (idle, slots) = (Mutex::default(), Semaphore::new(Self::CONCURRENT_QUERIES_MAX));
         Arc::new(Self { driver, idle, slots, breaks: AtomicU64::new(0) })
     }
 
@@ -96,7 +96,7 @@ impl<D: Driver> Pool<D> {
                 None
             } else {
                 let slot = timeout(REQUEST_TIMEOUT, pool.slots.acquire()).await;
-                Some(slot.map_err(|_| pool.unreachable())?)
+                Some(slot.map_err(|_| pool.unreachable_error())?)
             };
             pool.query_on_connection(&query, &arguments).await
         });
@@ -120,12 +120,12 @@ impl<D: Driver> Pool<D> {
         arguments: &[Value],
     ) -> Result<Vec<Row>, Error> {
         let lent = timeout(REQUEST_TIMEOUT, self.connection()).await;
-        let mut open = lent.map_err(|_| self.unreachable())??;
+        let mut open = lent.map_err(|_| self.unreachable_error())??;
         // A connection that times out is dropped, which closes it.
         let response = self.query_with_timeout(&mut open.connection, query, arguments).await;
         // So is a connection whose server has become a standby or is shutting down.
         match &response {
-            Err(error) if error.is_transient() => self.count_break(),
+            Err(error) if error.is_transient() => self.count_broken_connection(),
             _ => self.idle().push((open, Instant::now())),
         }
         response
@@ -186,11 +186,11 @@ impl<D: Driver> Pool<D> {
                 Ok(false) => {}
                 Err(_) => self.idle().clear(),
             }
-            self.count_break();
+            self.count_broken_connection();
         }
     }
 
-    fn count_break(&self) {
+    fn count_broken_connection(&self) {
         self.breaks.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -204,20 +204,23 @@ impl<D: Driver> Pool<D> {
     }
 
     /// Returns the error for a timeout before the request was sent.
-    pub(crate) fn unreachable(&self) -> Error {
-        let message = format!("{} cannot be reached", self.driver.server());
+    pub(crate) fn unreachable_error(&self) -> Error {
+        let message = format!("{} cannot be reached", self.driver.server_description());
         Error::new(ErrorKind::Unreachable, message)
     }
 
     /// Returns the error for a timeout after the request was sent.
     pub(crate) fn timeout_error(&self) -> Error {
-        let message = format!("timed out waiting for a response from {}", self.driver.server());
+        let message =
+            format!("timed out waiting for a response from {}", self.driver.server_description());
         Error::new(ErrorKind::Unknown, message)
     }
 }
 
 impl<D: Driver> fmt::Debug for Pool<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Pool").field("server", &self.driver.server()).finish_non_exhaustive()
+        f.debug_struct("Pool")
+            .field("server", &self.driver.server_description())
+            .finish_non_exhaustive()
     }
 }

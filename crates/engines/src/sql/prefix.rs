@@ -4,7 +4,7 @@ use althing_engine_api::EngineUrl;
 use althing_engine_api::{Error, ErrorKind};
 
 /// Removes and validates the URL option `prefix`, with which all table and routine names start.
-pub(crate) fn prefix(url: &mut EngineUrl) -> Result<String, Error> {
+pub(crate) fn take_prefix(url: &mut EngineUrl) -> Result<String, Error> {
     const BYTES_MAX: usize = 32;
     let prefix = url.take("prefix").unwrap_or_else(|| "althing".to_owned());
     let is_word = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
@@ -24,13 +24,13 @@ mod tests {
     #[test]
     fn a_prefix_is_a_plain_word() {
         let read =
-            |text: &str| prefix(&mut format!("mysql://db?prefix={text}").parse().expect(text));
+            |text: &str| take_prefix(&mut format!("mysql://db?prefix={text}").parse().expect(text));
         assert_eq!(read("app_1").expect("a valid prefix"), "app_1");
         for bad in ["", "1a", "A", "a-b", "a%27", "a%20b", &"a".repeat(33)] {
             assert_eq!(read(bad).expect_err(bad).kind(), ErrorKind::Input);
         }
         assert_eq!(
-            prefix(&mut "mysql://db".parse().expect("a URL")).expect("the default prefix"),
+            take_prefix(&mut "mysql://db".parse().expect("a URL")).expect("the default prefix"),
             "althing"
         );
     }

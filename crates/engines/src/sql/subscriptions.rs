@@ -50,7 +50,7 @@ impl State {
     }
 
     /// Returns whether this waiter is woken without polling, by notifications or by another waiter.
-    fn is_notified(&self, number: u64) -> bool {
+    fn is_woken_without_polling(&self, number: u64) -> bool {
         let relies_on_another = || match self.waiting.get(&number) {
             Some((Topic::Removal(resource, members), _)) => {
                 self.poller_for(resource, members).is_some_and(|first| first != number)
@@ -106,10 +106,10 @@ impl Subscriptions {
 }
 
 impl ChangeWaiter for Subscription {
-    async fn next(&mut self, at_most: Duration) {
+    async fn wait(&mut self, at_most: Duration) {
         /// Maximum wait for a notification before polling anyway.
         const FALLBACK_POLL_INTERVAL: Duration = Duration::from_secs(5);
-        let is_notified = self.subscriptions.state().is_notified(self.number);
+        let is_notified = self.subscriptions.state().is_woken_without_polling(self.number);
         let interval = if is_notified {
             FALLBACK_POLL_INTERVAL.mul_f64(rand::random_range(0.5..1.0))
         } else {
@@ -123,7 +123,7 @@ impl ChangeWaiter for Subscription {
         self.backoff.set_members_ahead(count);
     }
 
-    fn complete(&mut self) {
+    fn mark_change_seen(&mut self) {
         self.is_complete = true;
     }
 }
@@ -131,7 +131,7 @@ impl ChangeWaiter for Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         let mut state = self.subscriptions.state();
-        let was_relied_on = !state.is_notified(self.number);
+        let was_relied_on = !state.is_woken_without_polling(self.number);
         let gone = state.waiting.remove(&self.number);
         let Some((Topic::Removal(resource, members), _)) = gone.filter(|_| was_relied_on) else {
             return;
@@ -176,10 +176,10 @@ mod tests {
             // The order of subscribing does not matter.
             let mut second = subscribe(&subscriptions, kind, behind);
             let mut first = subscribe(&subscriptions, kind, ahead);
-            let mut waiting = Box::pin(second.next(Duration::MAX));
+            let mut waiting = Box::pin(second.wait(Duration::MAX));
             let polling = async {
                 for _ in 0..20 {
-                    first.next(Duration::MAX).await;
+                    first.wait(Duration::MAX).await;
                 }
             };
             let was_first = tokio::select! {
@@ -204,7 +204,7 @@ mod tests {
         drop(gives_up);
         assert_eq!(woken(), [None, None], "only the next waiter is woken, to poll");
         assert_eq!(is_in.waiter.notified().now_or_never(), Some(()));
-        is_in.complete();
+        is_in.mark_change_seen();
         drop(is_in);
         assert_eq!(woken(), [Some(()), Some(())]);
     }

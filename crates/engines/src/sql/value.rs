@@ -52,24 +52,24 @@ impl Row {
     pub(crate) fn flag(&self, column: usize) -> Result<bool, Error> {
         match self.0.get(column) {
             Some(Value::Flag(flag)) => Ok(*flag),
-            _ => Err(self.unexpected(column)),
+            _ => Err(self.unexpected_value_error(column)),
         }
     }
 
     pub(crate) fn number(&self, column: usize) -> Result<i64, Error> {
         match self.0.get(column) {
             Some(Value::Number(number)) => Ok(*number),
-            _ => Err(self.unexpected(column)),
+            _ => Err(self.unexpected_value_error(column)),
         }
     }
 
     pub(crate) fn token(&self, column: usize) -> Result<Token, Error> {
         let number = u64::try_from(self.number(column)?).ok();
-        number.and_then(Token::new).ok_or_else(|| self.unexpected(column))
+        number.and_then(Token::new).ok_or_else(|| self.unexpected_value_error(column))
     }
 
     /// Reads a duration in microseconds. A negative value becomes zero.
-    pub(crate) fn time(&self, column: usize) -> Result<Duration, Error> {
+    pub(crate) fn duration(&self, column: usize) -> Result<Duration, Error> {
         self.number(column).map(|time| Duration::from_micros(time.try_into().unwrap_or(0)))
     }
 
@@ -78,20 +78,20 @@ impl Row {
         match self.0.get(column) {
             Some(Value::Text(text)) => Ok(text.clone()),
             Some(Value::Bytes(bytes)) => {
-                String::from_utf8(bytes.clone()).map_err(|_| self.unexpected(column))
+                String::from_utf8(bytes.clone()).map_err(|_| self.unexpected_value_error(column))
             }
-            _ => Err(self.unexpected(column)),
+            _ => Err(self.unexpected_value_error(column)),
         }
     }
 
     pub(crate) fn bytes(&self, column: usize) -> Result<Vec<u8>, Error> {
         match self.0.get(column) {
             Some(Value::Bytes(bytes)) => Ok(bytes.clone()),
-            _ => Err(self.unexpected(column)),
+            _ => Err(self.unexpected_value_error(column)),
         }
     }
 
-    fn unexpected(&self, column: usize) -> Error {
+    fn unexpected_value_error(&self, column: usize) -> Error {
         let found = self.0.get(column);
         let message =
             format!("the database returned the unexpected value {found:?} in column {column}");

@@ -25,12 +25,12 @@ pub(super) struct File {
     prefix: String,
     identity: FileIdentity,
     reader: Mutex<Connection>,
-    writer: mpsc::Sender<Call>,
+    writer: mpsc::Sender<QueuedCall>,
 }
 
 /// A routine call queued for the writer thread.
 #[derive(Debug)]
-struct Call {
+struct QueuedCall {
     routine: &'static str,
     arguments: Vec<Value>,
     response: oneshot::Sender<Response>,
@@ -70,7 +70,7 @@ impl File {
         routine: &'static str,
         arguments: &[Value],
     ) -> Result<Vec<Row>, Error> {
-        if let Err(error) = self.identity.check() {
+        if let Err(error) = self.identity.check_not_replaced() {
             // An empty result means that the lease or the claim no longer exists.
             let is_about_lease = ["renew", "revoke", "look", "leave", "say"].contains(&routine);
             return if is_about_lease { Ok(Vec::new()) } else { Err(error) };
@@ -78,19 +78,19 @@ impl File {
         let arguments = arguments.to_vec();
         if routines::is_read_only(routine) {
             let (file, arguments) = (self.clone(), arguments.clone());
-            let read = tokio::task::spawn_blocking(move || file.read(routine, &arguments));
-            if let Some(response) = read.await.map_err(|_| shutting_down())?? {
+            let read = tokio::task::spawn_blocking(move || file.run_read_only(routine, &arguments));
+            if let Some(response) = read.await.map_err(|_| shutting_down_error())?? {
                 return Ok(response);
             }
         }
         let (response, receiver) = oneshot::channel();
-        let call = Call { routine, arguments, response };
-        self.writer.send(call).await.map_err(|_| shutting_down())?;
-        receiver.await.map_err(|_| shutting_down())?
+        let call = QueuedCall { routine, arguments, response };
+        self.writer.send(call).await.map_err(|_| shutting_down_error())?;
+        receiver.await.map_err(|_| shutting_down_error())?
     }
 
     /// Runs a read-only routine. Returns `None` if expired rows must be deleted first.
-    pub(super) fn read(
+    pub(super) fn run_read_only(
         &self,
         routine: &'static str,
         arguments: &[Value],
@@ -105,7 +105,7 @@ impl File {
     }
 
     /// Returns SQLite's `data_version`, which changes when another connection commits.
-    pub(super) fn version(&self) -> Result<i64, Error> {
+    pub(super) fn data_version(&self) -> Result<i64, Error> {
         let version = self.reader().pragma_query_value(None, "data_version", |row| row.get(0));
         version.map_err(failure)
     }
@@ -130,12 +130,12 @@ fn spawn(run: impl FnOnce() + Send + 'static) -> Result<(), Error> {
 fn write_loop(
     mut connection: Connection,
     prefix: &str,
-    mut calls: mpsc::Receiver<Call>,
+    mut calls: mpsc::Receiver<QueuedCall>,
     sync_queue: &SyncSender<AwaitingSync>,
 ) {
     while let Some(first) = calls.blocking_recv() {
         let others = std::iter::from_fn(|| calls.try_recv().ok()).take(File::CALLS_MAX - 1);
-        let batch: Vec<Call> = std::iter::once(first).chain(others).collect();
+        let batch: Vec<QueuedCall> = std::iter::once(first).chain(others).collect();
         let responses = write_batch(&mut connection, prefix, &batch);
         for (position, call) in batch.into_iter().enumerate() {
             let response = match &responses {
@@ -180,7 +180,7 @@ fn sync_loop(log: &fs::File, awaiting_sync: &Receiver<AwaitingSync>) {
 fn write_batch(
     connection: &mut Connection,
     prefix: &str,
-    calls: &[Call],
+    calls: &[QueuedCall],
 ) -> Result<Vec<Response>, Error> {
     let behavior = TransactionBehavior::Immediate;
     let mut transaction = connection.transaction_with_behavior(behavior).map_err(failure)?;
@@ -210,7 +210,7 @@ fn write_batch(
 fn write_one(
     transaction: &mut Transaction<'_>,
     prefix: &str,
-    call: &Call,
+    call: &QueuedCall,
 ) -> rusqlite::Result<Vec<Row>> {
     let savepoint = transaction.savepoint()?;
     let response = routines::run(&savepoint, prefix, call.routine, &call.arguments)?;
@@ -294,12 +294,12 @@ fn map_error(error: rusqlite::Error, message: String) -> Error {
 }
 
 /// Returns the error for a call whose worker thread or runtime has stopped.
-pub(super) fn shutting_down() -> Error {
+pub(super) fn shutting_down_error() -> Error {
     Error::new(ErrorKind::Unknown, "the process is shutting down")
 }
 
 /// Returns whether the file is on a known network file system. Always `false` outside Linux.
-pub(super) fn is_on_network(path: &Path) -> bool {
+pub(super) fn is_on_network_fs(path: &Path) -> bool {
     /// Linux magic numbers of NFS, three SMB variants, 9P, AFS, Ceph, Lustre, GFS2, OCFS2, Coda and
     /// NCP. FUSE is missing because it also serves local file systems.
     const NETWORK_FILE_SYSTEMS: [u32; 12] = [
@@ -317,12 +317,12 @@ pub(super) fn is_on_network(path: &Path) -> bool {
         0x564c,
     ];
     #[cfg(target_os = "linux")]
-    let is_on_network = rustix::fs::statfs(path)
+    let is_on_network_fs = rustix::fs::statfs(path)
         .is_ok_and(|found| NETWORK_FILE_SYSTEMS.contains(&(found.f_type as u32)));
     #[cfg(not(target_os = "linux"))]
-    let is_on_network = {
+    let is_on_network_fs = {
         let _ = (path, NETWORK_FILE_SYSTEMS);
         false
     };
-    is_on_network
+    is_on_network_fs
 }

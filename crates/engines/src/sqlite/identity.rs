@@ -27,7 +27,7 @@ impl FileIdentity {
     }
 
     /// Fails if a path no longer leads to the file that was opened.
-    pub(super) fn check(&self) -> Result<(), Error> {
+    pub(super) fn check_not_replaced(&self) -> Result<(), Error> {
         let replaced = self.0.iter().find(|(path, opened)| match inode(path) {
             Ok(found) => found != *opened,
             Err(error) => matches!(error.kind(), NotFound | NotADirectory),

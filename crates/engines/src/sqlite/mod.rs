@@ -25,7 +25,7 @@ use althing_engine_api::engine::{Durability, Engine, Guarantees, Reach, Wakes, W
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 
-use super::sql::{Database, LEASE_RANGE, Row, Server, Subscription, Topic, Value, prefix};
+use super::sql::{Database, LEASE_RANGE, Row, Server, Subscription, Topic, Value, take_prefix};
 use file::File;
 use watcher::Watcher;
 
@@ -60,21 +60,21 @@ pub fn path_of(url: &EngineUrl) -> Result<String, Error> {
 
 /// Opens the database file, creating it if necessary.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
-    let prefix = prefix(url)?;
+    let prefix = take_prefix(url)?;
     url.finish()?;
     let path = path_of(url)?;
     let opened = tokio::task::spawn_blocking(move || {
         let file = File::open(Path::new(&path), &prefix)?;
-        let guarantees = guarantees(&path, file::is_on_network(Path::new(&path)));
+        let guarantees = guarantees(&path, file::is_on_network_fs(Path::new(&path)));
         Ok((Arc::new(file), guarantees))
     });
-    let (file, guarantees) = opened.await.map_err(|_| file::shutting_down())??;
+    let (file, guarantees) = opened.await.map_err(|_| file::shutting_down_error())??;
     let watcher = Watcher::new(file.clone());
     Ok(Arc::new(Database(Tables { file, watcher, guarantees })))
 }
 
-fn guarantees(path: &str, is_on_network: bool) -> Guarantees {
-    let on_network = is_on_network.then(|| Weakness {
+fn guarantees(path: &str, is_on_network_fs: bool) -> Guarantees {
+    let on_network = is_on_network_fs.then(|| Weakness {
         word: "network-file",
         found: "it is on a network file system with unreliable file locks, so two machines can \
              hold one lock and corrupt the file"

@@ -26,19 +26,22 @@ pub(super) fn needs_sync(routine: &str) -> bool {
 
 /// Returns whether any lease or entry has expired. A concurrent write can cause a false positive.
 pub(super) fn has_expired_rows(connection: &Connection, prefix: &str) -> rusqlite::Result<bool> {
-    let call = Call { connection, prefix, arguments: &[] };
+    let call = RoutineContext { connection, prefix, arguments: &[] };
     let leases = "SELECT 1 FROM {prefix}_leases WHERE ends <= ?1 OR begins > ?1 LIMIT 1";
     let entries = "SELECT 1 FROM {prefix}_entries WHERE ends <= ?1 LIMIT 1";
-    Ok(!call.query_at(now(), leases)?.is_empty()
-        || !call.query_at(unix_time(), entries)?.is_empty())
+    Ok(!call.query_at(lease_clock_micros(), leases)?.is_empty()
+        || !call.query_at(unix_micros(), entries)?.is_empty())
 }
 
 /// Deletes expired leases and entries, and leases whose start time shows that they predate a
 /// reboot.
 pub(super) fn delete_expired_rows(connection: &Connection, prefix: &str) -> rusqlite::Result<()> {
-    let call = Call { connection, prefix, arguments: &[] };
-    call.query_at(now(), "DELETE FROM {prefix}_leases WHERE ends <= ?1 OR begins > ?1")?;
-    call.query_at(unix_time(), "DELETE FROM {prefix}_entries WHERE ends <= ?1").map(|_| ())
+    let call = RoutineContext { connection, prefix, arguments: &[] };
+    call.query_at(
+        lease_clock_micros(),
+        "DELETE FROM {prefix}_leases WHERE ends <= ?1 OR begins > ?1",
+    )?;
+    call.query_at(unix_micros(), "DELETE FROM {prefix}_entries WHERE ends <= ?1").map(|_| ())
 }
 
 /// Runs a routine. Expired rows must already be deleted.
@@ -48,11 +51,11 @@ pub(super) fn run(
     routine: &str,
     arguments: &[Value],
 ) -> rusqlite::Result<Vec<Row>> {
-    let call = Call { connection, prefix, arguments };
+    let call = RoutineContext { connection, prefix, arguments };
     let statement = match routine {
         "enter" => return enter(&call),
         "look" => return look(&call),
-        "list" => return call.query_at(unix_time(), SELECT_ENTRIES),
+        "list" => return call.query_at(unix_micros(), SELECT_ENTRIES),
         "write" => return write(&call),
         "grant" => "INSERT INTO {prefix}_leases VALUES (?2, ?1, ?1 + ?3)",
         "renew" => {
@@ -73,7 +76,7 @@ pub(super) fn run(
         "tokens" => "SELECT token FROM {prefix}_places",
         other => unreachable!("there is no routine `{other}`"),
     };
-    call.query_at(now(), statement)
+    call.query_at(lease_clock_micros(), statement)
 }
 
 const SELECT_REMAINING_TIME: &str = "
@@ -92,7 +95,7 @@ const SELECT_ENTRIES: &str = "
 
 /// Appends a claim to its queue. Returns its token and its blockers, no rows if it is refused, or 0
 /// if its lease is gone.
-fn enter(call: &Call<'_>) -> rusqlite::Result<Vec<Row>> {
+fn enter(call: &RoutineContext<'_>) -> rusqlite::Result<Vec<Row>> {
     let [kind, name, claim, lease, shares, permits, waits, payload] = call.arguments else {
         unreachable!("`enter` takes eight arguments")
     };
@@ -100,7 +103,7 @@ fn enter(call: &Call<'_>) -> rusqlite::Result<Vec<Row>> {
         return Ok(vec![Row(vec![Value::Number(0)])]);
     }
     let key = [kind, name, claim, shares, permits].map(Clone::clone);
-    let there = look(&Call { arguments: &key, ..*call })?;
+    let there = look(&RoutineContext { arguments: &key, ..*call })?;
     if !there.is_empty() {
         return Ok(there);
     }
@@ -123,7 +126,7 @@ fn enter(call: &Call<'_>) -> rusqlite::Result<Vec<Row>> {
 const NEXT_NUMBER: &str = "UPDATE {prefix}_numbers SET last = last + 1 RETURNING last";
 
 /// Returns a claim's token and its blockers, or no rows if it is not in the queue.
-fn look(call: &Call<'_>) -> rusqlite::Result<Vec<Row>> {
+fn look(call: &RoutineContext<'_>) -> rusqlite::Result<Vec<Row>> {
     let [kind, name, claim, shares, permits] = call.arguments else {
         unreachable!("`look` takes five arguments")
     };
@@ -138,7 +141,7 @@ fn look(call: &Call<'_>) -> rusqlite::Result<Vec<Row>> {
 }
 
 /// Applies a conditional write. Returns the new revision, or no rows if the condition fails.
-fn write(call: &Call<'_>) -> rusqlite::Result<Vec<Row>> {
+fn write(call: &RoutineContext<'_>) -> rusqlite::Result<Vec<Row>> {
     let [key, expected, value, ttl] = call.arguments else {
         unreachable!("`write` takes four arguments")
     };
@@ -152,25 +155,25 @@ fn write(call: &Call<'_>) -> rusqlite::Result<Vec<Row>> {
         call.query_with(&[key], "DELETE FROM {prefix}_entries WHERE key = ?2")?;
     } else {
         let arguments = [key, value, &next[0].0[0], ttl].map(Clone::clone);
-        let call = Call { arguments: &arguments, ..*call };
-        call.query_at(unix_time(), "REPLACE INTO {prefix}_entries VALUES (?2, ?3, ?4, ?1 + ?5)")?;
+        let call = RoutineContext { arguments: &arguments, ..*call };
+        call.query_at(unix_micros(), "REPLACE INTO {prefix}_entries VALUES (?2, ?3, ?4, ?1 + ?5)")?;
     }
     Ok(next)
 }
 
 /// The connection, table prefix and arguments of one routine call.
 #[derive(Clone, Copy)]
-struct Call<'a> {
+struct RoutineContext<'a> {
     connection: &'a Connection,
     prefix: &'a str,
     arguments: &'a [Value],
 }
 
-impl Call<'_> {
+impl RoutineContext<'_> {
     /// Runs a statement with the lease clock's time and these arguments.
     fn query_with(&self, arguments: &[&Value], statement: &str) -> rusqlite::Result<Vec<Row>> {
         let arguments: Vec<Value> = arguments.iter().map(|value| (*value).clone()).collect();
-        Call { arguments: &arguments, ..*self }.query_at(now(), statement)
+        RoutineContext { arguments: &arguments, ..*self }.query_at(lease_clock_micros(), statement)
     }
 
     /// Runs a statement with `time` and all of the call's arguments.
@@ -192,14 +195,14 @@ impl Call<'_> {
         let mut rows = statement.raw_query();
         let mut found = Vec::new();
         while let Some(row) = rows.next()? {
-            let value = |column| row.get_ref(column).map(read);
+            let value = |column| row.get_ref(column).map(to_value);
             found.push(Row((0..columns).map(value).collect::<Result<_, _>>()?));
         }
         Ok(found)
     }
 }
 
-fn read(value: ValueRef<'_>) -> Value {
+fn to_value(value: ValueRef<'_>) -> Value {
     match value {
         // No statement returns a floating-point number.
         ValueRef::Null | ValueRef::Real(_) => Value::Null,
@@ -211,11 +214,11 @@ fn read(value: ValueRef<'_>) -> Value {
 
 /// Returns the lease clock, in microseconds since boot. A writer reads it under the write lock, so
 /// no lease of this boot starts later.
-fn now() -> i64 {
+fn lease_clock_micros() -> i64 {
     microseconds(clock::now())
 }
 
 /// Returns the Unix time in microseconds. Entries use it because they survive reboots.
-fn unix_time() -> i64 {
+fn unix_micros() -> i64 {
     microseconds(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }

@@ -56,7 +56,7 @@ fn watch(file: &File, subscriptions: &Subscriptions) {
     subscriptions.set_push_enabled(true);
     while idle < IDLE_POLLS_MAX {
         idle = if subscriptions.is_empty() { idle + 1 } else { 0 };
-        match file.version() {
+        match file.data_version() {
             Ok(found) if version == Some(found) => park_timeout(backoff.next_interval()),
             found => {
                 version = found.ok();
@@ -70,7 +70,7 @@ fn watch(file: &File, subscriptions: &Subscriptions) {
 
 /// Wakes the waiters whose blocker was removed, and all watchers of resources and keys.
 fn wake_waiters(file: &File, subscriptions: &Subscriptions) {
-    let Ok(Some(rows)) = file.read("tokens", &[]) else {
+    let Ok(Some(rows)) = file.run_read_only("tokens", &[]) else {
         // A row has expired or the read failed. Each waiter finds out with its next query.
         subscriptions.wake(|_| true);
         return park_timeout(POLL_INTERVAL.1);

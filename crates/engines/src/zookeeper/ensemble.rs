@@ -15,13 +15,13 @@ use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error as ZkError
 use crate::runtime_probe::RuntimeProbe;
 
 /// Maximum duration of one call.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before retrying a failed request.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Maximum time without a response before a session switches to another server.
 const CONNECTION_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 /// A session timeout above any server's limit, so that the server grants its maximum.
-const LONGEST_SESSION: Duration = Duration::from_secs(24 * 60 * 60);
+const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The default client port.
 const PORT: u16 = 2181;
 /// An error code that the client library does not define.
@@ -61,7 +61,7 @@ impl Ensemble {
 
     /// Returns the options for new nodes. Only the authenticated user has access, or anyone if
     /// there is no user.
-    pub(super) fn mode(&self, mode: CreateMode) -> CreateOptions<'static> {
+    pub(super) fn create_options(&self, mode: CreateMode) -> CreateOptions<'static> {
         let acls = if self.user.is_some() { Acls::creator_all() } else { Acls::anyone_all() };
         mode.with_acls(acls)
     }
@@ -77,7 +77,8 @@ impl Ensemble {
         // The old session stays open until the new one exists, unless the servers refuse a second
         // connection: clients that hold one and wait for another would starve each other.
         if self.unleased.try_lock().is_ok_and(|session| session.is_some()) {
-            match timeout(TIMEOUT / 5, self.connect(length, connection_timeout, true)).await {
+            match timeout(REQUEST_TIMEOUT / 5, self.connect(length, connection_timeout, true)).await
+            {
                 Ok(Ok(client)) => return Ok(client),
                 _ => self.close_unleased(),
             }
@@ -119,7 +120,7 @@ impl Ensemble {
         connection_timeout: Option<Duration>,
         is_eager: bool,
     ) -> Result<Client, ZkError> {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
         let addresses = self.addresses.join(",");
         loop {
             let mut connector = Client::connector().with_session_timeout(length);
@@ -143,7 +144,7 @@ impl Ensemble {
     }
 
     /// Returns the session for requests that need no lease, opening one if necessary.
-    pub(super) async fn shared(&self, deadline: Instant) -> Result<Client, ZkError> {
+    pub(super) async fn shared_session(&self, deadline: Instant) -> Result<Client, ZkError> {
         // Without a deadline, callers would queue for the mutex and each wait a full timeout.
         timeout_at(deadline, self.connect_shared()).await.unwrap_or(Err(ZkError::NoHosts))
     }
@@ -159,7 +160,7 @@ impl Ensemble {
         {
             return Ok(client.clone());
         }
-        let client = self.connect(LONGEST_SESSION, Some(CONNECTION_TIMEOUT_MAX), true).await?;
+        let client = self.connect(SESSION_TIMEOUT_MAX, Some(CONNECTION_TIMEOUT_MAX), true).await?;
         // A lease may have been granted in the meantime.
         *shared = self.lease_session().is_none().then(|| (client.clone(), RuntimeProbe::here()));
         Ok(client)
@@ -170,9 +171,9 @@ impl Ensemble {
     where
         F: Future<Output = Result<T, ZkError>>,
     {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
-            let client = self.shared(deadline).await?;
+            let client = self.shared_session(deadline).await?;
             match timeout_at(deadline, request(client)).await {
                 Ok(Err(zk_error)) if is_transient(&zk_error) && Instant::now() < deadline => {}
                 Ok(response) => return response,
@@ -190,15 +191,15 @@ impl fmt::Debug for Ensemble {
     }
 }
 
-/// Awaits a response for at most [`TIMEOUT`].
+/// Awaits a response for at most [`REQUEST_TIMEOUT`].
 pub(super) async fn with_timeout<T>(
     response: impl Future<Output = Result<T, ZkError>>,
 ) -> Result<T, ZkError> {
-    timeout(TIMEOUT, response).await.unwrap_or(Err(ZkError::Timeout))
+    timeout(REQUEST_TIMEOUT, response).await.unwrap_or(Err(ZkError::Timeout))
 }
 
 /// Limits the reads in flight. A session responds in order, so a renewal waits behind all of them.
-pub(super) fn in_batches<F: Future>(
+pub(super) fn with_bounded_concurrency<F: Future>(
     reads: impl Iterator<Item = F>,
 ) -> impl Future<Output = Vec<F::Output>> {
     const IN_FLIGHT_MAX: usize = 64;
@@ -282,6 +283,6 @@ mod tests {
         let start = Instant::now();
         let requests = (0..8).map(|_| ensemble.read(async |client| client.get_data("/").await));
         let refused = join_all(requests).await.into_iter().all(|response| response.is_err());
-        assert!(refused && start.elapsed() < 5 * TIMEOUT, "{:?}", start.elapsed());
+        assert!(refused && start.elapsed() < 5 * REQUEST_TIMEOUT, "{:?}", start.elapsed());
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use zookeeper_client::{Client, CreateMode, Error as ZkError, MultiWriteResult, Stat};
 
 use super::ZooKeeper;
-use super::ensemble::{TIMEOUT, in_batches, to_error, with_timeout};
+use super::ensemble::{REQUEST_TIMEOUT, to_error, with_bounded_concurrency, with_timeout};
 use super::nodes::decode;
 use super::queues::wait_for_any;
 
@@ -55,7 +55,7 @@ impl Entries for ZooKeeper {
                     async move { (key, client.get_data(&path).await) }
                 });
                 let mut entries = Vec::new();
-                for (key, read) in in_batches(read).await {
+                for (key, read) in with_bounded_concurrency(read).await {
                     match read {
                         Ok((value, stat)) => entries.push(entry(key, value, &stat)),
                         Err(ZkError::NoNode) => {}
@@ -70,7 +70,11 @@ impl Entries for ZooKeeper {
     }
 
     async fn write(&self, write: &Write) -> Result<Written, Error> {
-        let client = self.ensemble.shared(Instant::now() + TIMEOUT).await.map_err(to_error)?;
+        let client = self
+            .ensemble
+            .shared_session(Instant::now() + REQUEST_TIMEOUT)
+            .await
+            .map_err(to_error)?;
         let written = with_timeout(self.write_with_retry(&client, write)).await;
         written.map_err(|zk_error| match zk_error {
             // The session ended, and it is unknown whether the write was applied first.
@@ -106,7 +110,7 @@ impl ZooKeeper {
             let (synced, deletion_counter, found) = join3(synced, deletion_counter, found).await;
             synced?;
             let (found, Some(deletion_counter)) = (found?, deletion_counter?) else {
-                self.create_parents(client).await?;
+                self.create_parent_and_counters(client).await?;
                 continue;
             };
             let revision = found.as_ref().map(revision);
@@ -148,7 +152,11 @@ impl ZooKeeper {
         match (&write.value, found) {
             (Some(value), Some(_)) => writer.add_set_data(&path, value, version)?,
             (Some(value), None) => {
-                writer.add_create(&path, value, &self.ensemble.mode(CreateMode::Persistent))?;
+                writer.add_create(
+                    &path,
+                    value,
+                    &self.ensemble.create_options(CreateMode::Persistent),
+                )?;
             }
             (None, _) => {
                 writer.add_delete(&path, version)?;
@@ -163,9 +171,9 @@ impl ZooKeeper {
     }
 
     /// Creates the parent node of the entries and the two counter nodes.
-    async fn create_parents(&self, client: &Client) -> Result<(), ZkError> {
+    async fn create_parent_and_counters(&self, client: &Client) -> Result<(), ZkError> {
         for path in [self.paths.entries(), self.paths.changes(), self.paths.deletions()] {
-            client.mkdir(&path, &self.ensemble.mode(CreateMode::Persistent)).await?;
+            client.mkdir(&path, &self.ensemble.create_options(CreateMode::Persistent)).await?;
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ use althing_engine_api::engine::{Claim, ClaimId, Lease, Token};
 use althing_engine_api::{Error, ErrorKind};
 use zookeeper_client::{Client, Error as ZkError, StateWatcher};
 
-use super::ensemble::{Ensemble, TIMEOUT, to_error, with_timeout};
+use super::ensemble::{Ensemble, REQUEST_TIMEOUT, to_error, with_timeout};
 use super::nodes::MemberNode;
 use crate::runtime_probe::RuntimeProbe;
 
@@ -60,7 +60,7 @@ impl Leases {
     }
 
     /// Returns the longest lease that a session with this timeout guarantees.
-    pub(super) fn lease_for_session(&self, session: Duration) -> Duration {
+    pub(super) fn lease_ttl_for_session_timeout(&self, session: Duration) -> Duration {
         (session * 4 / 5).saturating_sub(self.shortest / 4)
     }
 
@@ -76,7 +76,7 @@ impl Leases {
         let session = client.session_timeout();
         let lease = Lease {
             id: client.session_id().to_string().into(),
-            ttl: self.lease_for_session(session),
+            ttl: self.lease_ttl_for_session_timeout(session),
         };
         let handle = Arc::new(SessionHandle {
             client,
@@ -92,7 +92,7 @@ impl Leases {
 
     /// Confirms with the leader that the session is alive, and extends the lease.
     pub(super) async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
-        let Ok(handle) = self.of(lease) else { return Ok(false) };
+        let Ok(handle) = self.session_of(lease) else { return Ok(false) };
         let sent = clock::now();
         match with_timeout(handle.client.sync("/")).await {
             Ok(()) => {
@@ -124,11 +124,11 @@ impl Leases {
         let ended = async {
             while !state.peek_state().is_terminated() && !state.changed().await.is_terminated() {}
         };
-        tokio::time::timeout(TIMEOUT, ended).await.map_err(|_| to_error(ZkError::Timeout))
+        tokio::time::timeout(REQUEST_TIMEOUT, ended).await.map_err(|_| to_error(ZkError::Timeout))
     }
 
     /// Returns the session of a lease, or [`ErrorKind::Lost`].
-    pub(super) fn of(&self, lease: &Lease) -> Result<Arc<SessionHandle>, Error> {
+    pub(super) fn session_of(&self, lease: &Lease) -> Result<Arc<SessionHandle>, Error> {
         let ended = || Error::new(ErrorKind::Lost, "the lease has expired");
         self.handles().get(&lease.id).cloned().ok_or_else(ended)
     }

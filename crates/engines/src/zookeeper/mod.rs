@@ -29,7 +29,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use super::names::MemberNames;
-use ensemble::{Ensemble, TIMEOUT, to_error, with_timeout};
+use ensemble::{Ensemble, REQUEST_TIMEOUT, to_error, with_timeout};
 use leases::Leases;
 use nodes::{Paths, encode};
 
@@ -63,7 +63,7 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let parts: Vec<String> = path.split('/').filter(|part| !part.is_empty()).map(encode).collect();
     let root = if parts.is_empty() { "althing".to_owned() } else { parts.join("/") };
     let ensemble = Ensemble::of(url);
-    let version = version(ensemble.addresses()).await;
+    let version = query_version(ensemble.addresses()).await;
     let addresses = ensemble.addresses().join(", ");
     let shown = version.as_ref().map_or_else(String::new, |(shown, _)| format!(" {shown}"));
     let engine = format!("ZooKeeper{shown} at {addresses}");
@@ -73,7 +73,8 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
             Error::new(ErrorKind::Unsupported, message).with_hint("upgrade to 3.5.3 or newer")
         );
     }
-    let shared = ensemble.shared(Instant::now() + TIMEOUT).await.map_err(to_error)?;
+    let shared =
+        ensemble.shared_session(Instant::now() + REQUEST_TIMEOUT).await.map_err(to_error)?;
     let (longest, config) = (shared.session_timeout(), with_timeout(shared.get_config()).await);
     // At the connection limit, the next session has to replace this one.
     drop(shared);
@@ -89,7 +90,10 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
         durability: if voters >= 3 { Durability::Minority } else { Durability::Restart },
         is_fair: true,
         wakes: Wakes::Told,
-        lease: (leases.lease_for_session(shortest), leases.lease_for_session(longest)),
+        lease: (
+            leases.lease_ttl_for_session_timeout(shortest),
+            leases.lease_ttl_for_session_timeout(longest),
+        ),
         has_expiring_entries: false,
         ends_with_connection: false,
         refused: Vec::new(),
@@ -101,23 +105,23 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
 
 /// Returns the first version that a server reports to `srvr`, as text and as numbers. Servers that
 /// disable the command are assumed to be recent.
-async fn version(addresses: &[String]) -> Option<(String, [u32; 3])> {
+async fn query_version(addresses: &[String]) -> Option<(String, [u32; 3])> {
     for address in addresses {
         let requests = async {
             let mut stream = TcpStream::connect(address).await.ok()?;
             stream.write_all(b"srvr").await.ok()?;
             let mut response = String::new();
             stream.take(4096).read_to_string(&mut response).await.ok()?;
-            read_version(&response)
+            parse_version(&response)
         };
-        if let Ok(Some(version)) = timeout(TIMEOUT / 5, requests).await {
+        if let Ok(Some(version)) = timeout(REQUEST_TIMEOUT / 5, requests).await {
             return Some(version);
         }
     }
     None
 }
 
-fn read_version(response: &str) -> Option<(String, [u32; 3])> {
+fn parse_version(response: &str) -> Option<(String, [u32; 3])> {
     let shown = response.strip_prefix("Zookeeper version: ")?.split(['-', ',']).next()?;
     let mut numbers = shown.split('.').map(str::parse);
     let mut next = || numbers.next()?.ok();
@@ -131,7 +135,7 @@ mod tests {
     #[test]
     fn the_version_is_parsed_from_srvr() {
         let response = "Zookeeper version: 3.8.0-${mvngit.commit.id}, built on 2024-06-16\nLatency";
-        assert_eq!(read_version(response), Some(("3.8.0".to_owned(), [3, 8, 0])));
-        assert_eq!(read_version("srvr is not executed because it is not in the whitelist."), None);
+        assert_eq!(parse_version(response), Some(("3.8.0".to_owned(), [3, 8, 0])));
+        assert_eq!(parse_version("srvr is not executed because it is not in the whitelist."), None);
     }
 }

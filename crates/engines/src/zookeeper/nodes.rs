@@ -11,7 +11,7 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_enco
 
 /// Characters that are invalid or special in a node name. Non-ASCII characters are always encoded,
 /// because servers reject some of them.
-const ENCODED: &AsciiSet = &CONTROLS.add(b'/').add(b'%').add(b'.');
+const ESCAPED_CHARACTERS: &AsciiSet = &CONTROLS.add(b'/').add(b'%').add(b'.');
 
 /// Builds the node paths under one root.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ impl Paths {
 }
 
 pub(super) fn encode(name: &str) -> String {
-    utf8_percent_encode(name, ENCODED).to_string()
+    utf8_percent_encode(name, ESCAPED_CHARACTERS).to_string()
 }
 
 pub(super) fn decode(name: &str) -> Option<String> {
@@ -76,7 +76,7 @@ impl MemberNode {
     }
 
     /// Parses a node name. Returns `None` if the node is not a member.
-    pub(super) fn read(name: String) -> Option<Self> {
+    pub(super) fn parse(name: String) -> Option<Self> {
         let mut parts = name.splitn(3, '-');
         let claim = u128::from_str_radix(parts.next()?, 16).ok().map(ClaimId::new)?;
         let is_shared = match parts.next()? {
@@ -95,7 +95,7 @@ impl MemberNode {
 
     /// Returns the distance behind `other`, negative if this node is ahead. Sequence numbers wrap
     /// around at 2^31, so only their difference gives the order.
-    pub(super) fn behind(&self, other: &Self) -> i32 {
+    pub(super) fn distance_behind(&self, other: &Self) -> i32 {
         self.sequence.wrapping_sub(other.sequence)
     }
 }
@@ -105,7 +105,8 @@ mod tests {
     use super::*;
 
     fn node(sequence: &str) -> MemberNode {
-        MemberNode::read(format!("{}-x-{sequence}", ClaimId::new(7))).expect("a member's node name")
+        MemberNode::parse(format!("{}-x-{sequence}", ClaimId::new(7)))
+            .expect("a member's node name")
     }
 
     #[test]
@@ -120,15 +121,15 @@ mod tests {
     #[test]
     fn the_order_survives_sequence_wraparound() {
         let [last, next] = ["2147483647", "-2147483648"].map(node);
-        assert_eq!(next.behind(&last), 1);
-        assert!(last.behind(&next) < 0);
-        assert!(node("0000000009").behind(&node("0000000010")) < 0);
+        assert_eq!(next.distance_behind(&last), 1);
+        assert!(last.distance_behind(&next) < 0);
+        assert!(node("0000000009").distance_behind(&node("0000000010")) < 0);
     }
 
     #[test]
     fn foreign_nodes_are_not_members() {
         for name in ["lock-0000000001", "7-x", "7-y-0000000001", "7-x-one"] {
-            assert_eq!(MemberNode::read(name.to_owned()), None, "{name}");
+            assert_eq!(MemberNode::parse(name.to_owned()), None, "{name}");
         }
     }
 }

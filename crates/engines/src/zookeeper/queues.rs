@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 use zookeeper_client::{Client, CreateMode, Error as ZkError, OneshotWatcher, Stat};
 
 use super::ZooKeeper;
-use super::ensemble::{TIMEOUT, in_batches, to_error, with_timeout};
+use super::ensemble::{REQUEST_TIMEOUT, to_error, with_bounded_concurrency, with_timeout};
 use super::leases::{ClaimState, SessionHandle};
 use super::nodes::{MemberNode, decode};
 
@@ -36,7 +36,7 @@ impl WaitQueues for ZooKeeper {
     }
 
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let handle = self.leases.of(&claim.lease)?;
+        let handle = self.leases.session_of(&claim.lease)?;
         // If an earlier create request had no response, find its node instead of creating another.
         if handle.claim_state(claim).is_some()
             && let Some(position) = self.look(claim).await?
@@ -53,8 +53,9 @@ impl WaitQueues for ZooKeeper {
             }
         }
         handle.set_claim_state(claim, ClaimState::default());
-        let (own, nodes) =
-            with_timeout(self.create_node(&handle, claim, &resource)).await.map_err(to_error)?;
+        let (own, nodes) = with_timeout(self.create_node_and_list(&handle, claim, &resource))
+            .await
+            .map_err(to_error)?;
         handle.set_claim_state(
             claim,
             ClaimState { node: Some(own.clone()), delete_may_have_run: false },
@@ -67,7 +68,7 @@ impl WaitQueues for ZooKeeper {
     }
 
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        none_if_lost(self.read_position(claim).await)
+        default_if_lost(self.read_position(claim).await)
     }
 
     async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
@@ -75,14 +76,14 @@ impl WaitQueues for ZooKeeper {
             return Ok(());
         }
         let dir = self.paths.resource(resource);
-        let known = members.iter().map(|token| self.names.of(*token)).collect();
+        let known = members.iter().map(|token| self.names.get(*token)).collect();
         let names: Vec<String> = match known {
             Some(names) => names,
             None => {
                 // Collect the names here, because the cache may evict them again.
                 let mut seen = BTreeMap::new();
                 for (node, stat, _) in self.read_members(&dir).await? {
-                    self.names.note(token(&stat)?, &node.name);
+                    self.names.insert(token(&stat)?, &node.name);
                     seen.insert(token(&stat)?, node.name);
                 }
                 let found = members.iter().map(|token| seen.remove(token)).collect();
@@ -110,11 +111,11 @@ impl WaitQueues for ZooKeeper {
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
-        none_if_lost(self.delete_node(claim).await)
+        default_if_lost(self.delete_node(claim).await)
     }
 
     async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        none_if_lost(self.write_payload(claim, payload).await)
+        default_if_lost(self.write_payload(claim, payload).await)
     }
 
     async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
@@ -194,13 +195,13 @@ impl ZooKeeper {
     }
 
     async fn read_position(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let Ok(handle) = self.leases.of(&claim.lease) else { return Ok(None) };
+        let Ok(handle) = self.leases.session_of(&claim.lease) else { return Ok(None) };
         let Some(claim_state) = handle.claim_state(claim) else { return Ok(None) };
         let resource = self.paths.resource(&claim.line);
         let nodes = with_timeout(list_nodes(&handle.client, &resource)).await.map_err(to_error)?;
         let own = match claim_state.node {
             Some(own) => own,
-            None => match self.find(&handle.client, &handle, claim, &nodes).await? {
+            None => match self.recover_own_node(&handle.client, &handle, claim, &nodes).await? {
                 Some(own) => own,
                 None => return Ok(None),
             },
@@ -209,19 +210,23 @@ impl ZooKeeper {
     }
 
     async fn delete_node(&self, claim: &Claim) -> Result<bool, Error> {
-        let Ok(handle) = self.leases.of(&claim.lease) else { return Ok(false) };
+        let Ok(handle) = self.leases.session_of(&claim.lease) else { return Ok(false) };
         let Some(claim_state) = handle.claim_state(claim) else { return Ok(false) };
         let resource = self.paths.resource(&claim.line);
         // A session outlives the runtime of its client, and another session can delete its nodes.
         let client = match handle.runtime_probe.is_gone() {
-            true => self.ensemble.shared(Instant::now() + TIMEOUT).await.map_err(to_error)?,
+            true => self
+                .ensemble
+                .shared_session(Instant::now() + REQUEST_TIMEOUT)
+                .await
+                .map_err(to_error)?,
             false => Client::clone(&handle.client),
         };
         let own = match &claim_state.node {
             Some(own) => Some(own.clone()),
             None => {
                 let nodes = with_timeout(list_nodes(&client, &resource)).await.map_err(to_error)?;
-                self.find(&client, &handle, claim, &nodes).await?
+                self.recover_own_node(&client, &handle, claim, &nodes).await?
             }
         };
         let Some((node, _)) = &own else {
@@ -245,7 +250,7 @@ impl ZooKeeper {
 
     /// Sets the claim's payload. Also writes the queue's parent node, to wake its watchers.
     async fn write_payload(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        let Ok(handle) = self.leases.of(&claim.lease) else { return Ok(false) };
+        let Ok(handle) = self.leases.session_of(&claim.lease) else { return Ok(false) };
         let Some((node, _)) = handle.claim_state(claim).and_then(|claim_state| claim_state.node)
         else {
             return Ok(false);
@@ -265,7 +270,7 @@ impl ZooKeeper {
     }
 
     /// Creates the claim's node and lists the queue, with both requests pipelined.
-    async fn create_node(
+    async fn create_node_and_list(
         &self,
         handle: &SessionHandle,
         claim: &Claim,
@@ -273,18 +278,20 @@ impl ZooKeeper {
     ) -> Result<((MemberNode, Token), Vec<MemberNode>), ZkError> {
         let (client, name_prefix) = (&handle.client, MemberNode::name_prefix(claim));
         let path = format!("{resource}/{name_prefix}");
-        let ephemeral = self.ensemble.mode(CreateMode::EphemeralSequential);
+        let ephemeral = self.ensemble.create_options(CreateMode::EphemeralSequential);
         loop {
             let created = client.create(&path, &claim.payload, &ephemeral);
             let (created, nodes) = join(created, list_nodes(client, resource)).await;
             match created {
                 // The servers delete empty container nodes.
                 Err(ZkError::NoNode) => {
-                    client.mkdir(resource, &self.ensemble.mode(CreateMode::Container)).await?;
+                    client
+                        .mkdir(resource, &self.ensemble.create_options(CreateMode::Container))
+                        .await?;
                 }
                 Err(zk_error) => return Err(zk_error),
                 Ok((stat, sequence)) => {
-                    let read = MemberNode::read(format!("{name_prefix}{sequence}"))
+                    let read = MemberNode::parse(format!("{name_prefix}{sequence}"))
                         .zip(creation_token(&stat));
                     let own = read.ok_or_else(|| {
                         ZkError::UnexpectedError(
@@ -299,7 +306,7 @@ impl ZooKeeper {
 
     /// Finds the node of a claim whose create request had no response. Ignores nodes of other
     /// sessions.
-    async fn find(
+    async fn recover_own_node(
         &self,
         client: &Client,
         handle: &SessionHandle,
@@ -329,15 +336,15 @@ impl ZooKeeper {
         (own, own_token): (MemberNode, Token),
         mut all: Vec<MemberNode>,
     ) -> Result<Option<QueuePosition>, Error> {
-        self.names.note(own_token, &own.name);
+        self.names.insert(own_token, &own.name);
         let resource = self.paths.resource(&claim.line);
         loop {
             if !all.contains(&own) {
                 return Ok(None);
             }
             let mut before: Vec<&MemberNode> =
-                all.iter().filter(|node| node.behind(&own) < 0).collect();
-            before.sort_by_key(|node| -node.behind(&own));
+                all.iter().filter(|node| node.distance_behind(&own) < 0).collect();
+            before.sort_by_key(|node| -node.distance_behind(&own));
             let ahead = blocker_indexes(claim.access, before.iter().map(|node| node.is_shared));
             let stats = ahead.iter().map(|index| {
                 let path = format!("{resource}/{}", before[*index].name);
@@ -348,7 +355,7 @@ impl ZooKeeper {
             for (index, stat) in ahead.iter().zip(&stats) {
                 let Some(stat) = stat else { break };
                 let token = token(stat)?;
-                self.names.note(token, &before[*index].name);
+                self.names.insert(token, &before[*index].name);
                 tokens.push(token);
             }
             if tokens.len() == ahead.len() {
@@ -373,7 +380,7 @@ impl ZooKeeper {
                     let client = &client;
                     async move { client.get_data(&path).await }
                 });
-                let read = in_batches(read).await;
+                let read = with_bounded_concurrency(read).await;
                 let mut members = Vec::new();
                 for (node, read) in nodes.into_iter().zip(read) {
                     match read {
@@ -391,7 +398,7 @@ impl ZooKeeper {
 }
 
 /// Maps an ended session to `None` or `false`, because its nodes no longer exist.
-fn none_if_lost<T: Default>(response: Result<T, Error>) -> Result<T, Error> {
+fn default_if_lost<T: Default>(response: Result<T, Error>) -> Result<T, Error> {
     match response {
         Err(error) if error.is_lost() => Ok(T::default()),
         response => response,
@@ -403,7 +410,7 @@ async fn list_nodes(client: &Client, resource: &str) -> Result<Vec<MemberNode>, 
     let (synced, names) = join(client.sync("/"), client.list_children(resource)).await;
     synced?;
     let names = names.or_else(empty_if_missing)?;
-    Ok(names.into_iter().filter_map(MemberNode::read).collect())
+    Ok(names.into_iter().filter_map(MemberNode::parse).collect())
 }
 
 fn empty_if_missing(zk_error: ZkError) -> Result<Vec<String>, ZkError> {

@@ -79,8 +79,8 @@ impl FileLog {
         let thread = std::thread::Builder::new()
             .name("althing-decisions".to_owned())
             .spawn(move || {
-                log_writer.serve(&requests);
-                abort_remaining(&requests);
+                log_writer.write_loop(&requests);
+                reject_remaining_commits(&requests);
             })
             .map_err(|error| {
                 Error::new(ErrorKind::Server, "cannot start the writer thread of the decision log")
@@ -91,7 +91,7 @@ impl FileLog {
     }
 
     /// Queues a request for the writer. Waits without a time limit while the queue is full.
-    async fn request(&self, mut request: Request) -> Result<(), Error> {
+    async fn enqueue(&self, mut request: Request) -> Result<(), Error> {
         let Some(requests) = &self.requests else { return Err(log_failed_error()) };
         loop {
             match requests.try_send(request) {
@@ -184,7 +184,7 @@ struct LogWriter {
 }
 
 impl LogWriter {
-    fn serve(mut self, requests: &Receiver<Request>) {
+    fn write_loop(mut self, requests: &Receiver<Request>) {
         /// Idle time after which buffered end records are written. Without its end record, recovery
         /// looks for a transaction's commit markers, and those expire.
         const IDLE_FLUSH_INTERVAL: Duration = Duration::from_secs(60);
@@ -281,7 +281,7 @@ impl LogWriter {
 }
 
 /// Rejects requests that arrive after a disk failure. These commits were never written.
-fn abort_remaining(requests: &Receiver<Request>) {
+fn reject_remaining_commits(requests: &Receiver<Request>) {
     for request in requests {
         if let Request::Commit((_, _, response)) = request {
             let _ = response.send(Err(log_failed_error().with_kind(ErrorKind::Aborted)));
@@ -318,7 +318,7 @@ impl DecisionLog for FileLog {
         let (response, written) = oneshot::channel();
         // The request was not queued, so the transaction is certainly not committed.
         let aborted = |error: Error| error.with_kind(ErrorKind::Aborted);
-        self.request(Request::Commit((id, databases, response))).await.map_err(aborted)?;
+        self.enqueue(Request::Commit((id, databases, response))).await.map_err(aborted)?;
         written.await.unwrap_or_else(|_| Err(log_failed_error().with_kind(ErrorKind::Unknown)))
     }
 
@@ -333,7 +333,7 @@ impl DecisionLog for FileLog {
     async fn unfinished(&self) -> Result<BTreeMap<TransactionId, BranchDatabases>, Error> {
         let (response, written) = oneshot::channel();
         let flushed = async {
-            self.request(Request::Flush(response)).await?;
+            self.enqueue(Request::Flush(response)).await?;
             written.await.map_err(|_| log_failed_error())
         };
         await_flush(flushed).await?;

@@ -46,23 +46,23 @@ impl KeyspaceLog {
         })?;
         let fenced_range = Arc::new(fenced_range);
         let (requests, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
-        tokio::spawn(serve(fenced_range.clone(), receiver));
+        tokio::spawn(write_loop(fenced_range.clone(), receiver));
         Ok(Self { log_id, fenced_range, requests })
     }
 }
 
-fn shutting_down() -> Error {
+fn shutting_down_error() -> Error {
     Error::new(ErrorKind::Unknown, "the program is shutting down")
 }
 
-fn taken_over() -> Error {
+fn taken_over_error() -> Error {
     let message = "another coordinator has taken over the decision log";
     Error::new(ErrorKind::Aborted, message)
         .with_hint("retry the transaction on the new coordinator")
 }
 
 /// Writes queued requests in batches, one batch at a time.
-async fn serve(fenced_range: Arc<FencedRange>, mut requests: mpsc::Receiver<Request>) {
+async fn write_loop(fenced_range: Arc<FencedRange>, mut requests: mpsc::Receiver<Request>) {
     let mut batch = Vec::new();
     while requests.recv_many(&mut batch, WRITES_MAX).await > 0 {
         let (mut entries, mut responses, mut ended) = (Vec::new(), Vec::new(), Vec::new());
@@ -78,7 +78,7 @@ async fn serve(fenced_range: Arc<FencedRange>, mut requests: mpsc::Receiver<Requ
             }
         }
         if !entries.is_empty() {
-            let written = write(&fenced_range, &entries).await;
+            let written = write_with_retries(&fenced_range, &entries).await;
             for response in responses {
                 // The caller may have stopped waiting. The decision stands regardless.
                 let _ = response.send(written.clone());
@@ -97,7 +97,10 @@ async fn serve(fenced_range: Arc<FencedRange>, mut requests: mpsc::Receiver<Requ
 
 /// Retries until the write succeeds or the log is taken over. A write that may still arrive must
 /// not be reported as failed.
-async fn write(fenced_range: &FencedRange, entries: &[(String, String)]) -> Result<(), Error> {
+async fn write_with_retries(
+    fenced_range: &FencedRange,
+    entries: &[(String, String)],
+) -> Result<(), Error> {
     let mut is_in_doubt = false;
     loop {
         match fenced_range.write(entries).await {
@@ -105,10 +108,10 @@ async fn write(fenced_range: &FencedRange, entries: &[(String, String)]) -> Resu
             // An earlier attempt may have succeeded before the takeover, and the new coordinator
             // may have finished the transaction since.
             Ok(false) if is_in_doubt => {
-                let error = taken_over();
+                let error = taken_over_error();
                 return Err(Error::new(ErrorKind::Unknown, error.message().to_owned()));
             }
-            Ok(false) => return Err(taken_over()),
+            Ok(false) => return Err(taken_over_error()),
             Err(error) => {
                 is_in_doubt |= error.kind() != ErrorKind::Unreachable;
                 tracing::warn!(%error, "cannot write the decision log; retrying");
@@ -144,8 +147,8 @@ impl DecisionLog for KeyspaceLog {
         self.requests
             .send(Request::Commit(id, databases, response))
             .await
-            .map_err(|_| shutting_down())?;
-        written.await.unwrap_or_else(|_| Err(shutting_down()))
+            .map_err(|_| shutting_down_error())?;
+        written.await.unwrap_or_else(|_| Err(shutting_down_error()))
     }
 
     fn end(&self, id: TransactionId) {
@@ -156,13 +159,16 @@ impl DecisionLog for KeyspaceLog {
     async fn unfinished(&self) -> Result<BTreeMap<TransactionId, BranchDatabases>, Error> {
         // The new coordinator deletes finished records, so a missing record proves nothing.
         let fenced = || {
-            let error = Error::new(ErrorKind::Unreachable, taken_over().message());
+            let error = Error::new(ErrorKind::Unreachable, taken_over_error().message());
             error.with_hint("query the outcome on the new coordinator")
         };
         let (response, written) = oneshot::channel();
         let flushed = async {
-            self.requests.send(Request::Flush(response)).await.map_err(|_| shutting_down())?;
-            written.await.map_err(|_| shutting_down())
+            self.requests
+                .send(Request::Flush(response))
+                .await
+                .map_err(|_| shutting_down_error())?;
+            written.await.map_err(|_| shutting_down_error())
         };
         await_flush(flushed).await?;
         let entries = self.fenced_range.read().await?.ok_or_else(fenced)?;

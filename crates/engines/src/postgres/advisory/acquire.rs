@@ -13,7 +13,7 @@ use super::claim::LockClaim;
 use super::queue::QueuePermit;
 use super::session::{LockMode, SessionPool};
 use super::state::{AcquireAction, Cancelled, LockResponse};
-use crate::sql::lease_expired;
+use crate::sql::lease_expired_error;
 
 /// Requests the lock from the server. Returns `None` if [`LockMode::Try`] finds it taken.
 ///
@@ -27,7 +27,7 @@ pub(super) async fn request_lock(
     loop {
         let session = sessions.get(ttl).await?;
         let sent = clock::now();
-        claim.state().begin_request(session.clone(), sent).map_err(cancelled)?;
+        claim.state().begin_request(session.clone(), sent).map_err(cancelled_error)?;
         let result = session.lock(claim.request(), mode).await;
         let response = match result {
             Ok(Some(token)) => LockResponse::Granted(token),
@@ -48,19 +48,19 @@ pub(super) async fn request_lock(
                 return Ok(None);
             }
             AcquireAction::Discard(session) => {
-                let should_retry = sessions.discard(&session);
+                let should_retry = sessions.discard_and_clear_idle(&session);
                 if !should_retry {
                     return result;
                 }
             }
-            AcquireAction::Stop => return Err(result.err().unwrap_or_else(lease_expired)),
+            AcquireAction::Stop => return Err(result.err().unwrap_or_else(lease_expired_error)),
         }
     }
 }
 
 /// Converts a cancellation to an error. A caller sees it if its lease is revoked while it waits.
-fn cancelled(_: Cancelled) -> Error {
-    lease_expired()
+fn cancelled_error(_: Cancelled) -> Error {
+    lease_expired_error()
 }
 
 /// Waits for a lock. Completes when the acquisition ends or the claim gets a waiter ID.
@@ -131,7 +131,7 @@ async fn acquire(claim: Arc<LockClaim>, permit: Option<QueuePermit>, sessions: A
     let permit = if needs_permit { wait_for_permit(&claim).await.map(Some) } else { Ok(permit) };
     guard.error = match permit {
         Ok(_permit) => request_lock(&claim, &sessions, LockMode::Wait).await.err(),
-        Err(error) => Some(cancelled(error)),
+        Err(error) => Some(cancelled_error(error)),
     };
 }
 

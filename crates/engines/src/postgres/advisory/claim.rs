@@ -65,7 +65,7 @@ impl LockClaim {
     }
 
     /// Applies a transition that may set the waiter ID, and also wakes the caller of `enter`.
-    pub(super) fn update_waiter(&self, transition: impl FnOnce(&mut State)) {
+    pub(super) fn update_and_wake_caller(&self, transition: impl FnOnce(&mut State)) {
         self.update(transition);
         self.caller.wake();
     }
@@ -91,7 +91,7 @@ impl LockClaim {
     }
 
     /// Returns the creation time and the member, if the claim has an ID in the local queue.
-    pub(super) fn local_member(&self) -> Option<(Duration, Member)> {
+    pub(super) fn local_queue_member(&self) -> Option<(Duration, Member)> {
         let state = self.state();
         let token = *state.waiter_id().filter(|_| state.is_in_local_queue())?.as_ref().ok()?;
         let (payload, age) = (self.request.payload.to_vec(), Some(self.age()));
@@ -129,7 +129,7 @@ impl LockClaim {
 
     /// Waits until `id` leaves the queue. A fencing token leaves on release or loss, and a waiter
     /// ID when the acquisition ends.
-    pub(super) async fn gone(&self, id: Token) {
+    pub(super) async fn wait_until_gone(&self, id: Token) {
         let is_token = self.state().token() == Some(id);
         match self.session().filter(|_| is_token) {
             Some(session) => self.released_or_closed(&session).await,
@@ -205,11 +205,13 @@ mod tests {
     async fn a_waiter_id_is_gone_when_the_lock_is_granted() {
         let claim = claim();
         claim.state().enter_local_queue().expect("the claim is not cancelled");
-        claim.update_waiter(|state| state.set_waiter_id(Ok(claim.queue().next_waiter_id())));
+        claim.update_and_wake_caller(|state| {
+            state.set_waiter_id(Ok(claim.queue().next_waiter_id()))
+        });
         let position = claim.position().await.expect("no error").expect("a waiter");
         assert_eq!(position.ahead, [position.token]);
         let waiting = async {
-            claim.gone(position.token).await;
+            claim.wait_until_gone(position.token).await;
             claim.position().await
         };
         let grant = async { claim.update(|state| state.on_response(granted(), clock::now())) };

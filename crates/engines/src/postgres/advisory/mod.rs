@@ -81,7 +81,9 @@ use futures_util::future::{FutureExt as _, join, join_all, select_all};
 use super::StoredFunctions;
 use super::driver::Postgres;
 use super::listener::POLL_INTERVALS;
-use crate::sql::{Backoff, ChangeWaiter as _, Database, Pool, Row, Server as _, lease_expired};
+use crate::sql::{
+    Backoff, ChangeWaiter as _, Database, Pool, Row, Server as _, lease_expired_error,
+};
 use acquire::{LockWait, request_lock};
 use claim::LockClaim;
 use key::Key;
@@ -142,7 +144,7 @@ impl Advisory {
     }
 
     /// Starts waiting for the lock. Returns when the acquisition ends or has a waiter ID.
-    async fn wait(&self, claim: &Arc<LockClaim>, permit: Option<QueuePermit>) {
+    async fn start_waiting(&self, claim: &Arc<LockClaim>, permit: Option<QueuePermit>) {
         self.claims.ensure_poller(|| {
             let (pool, claims) = (self.pool.clone(), Arc::downgrade(&self.claims));
             tokio::spawn(poller::run(pool, self.rows.0.schema.clone(), claims)).abort_handle()
@@ -152,7 +154,10 @@ impl Advisory {
 
     /// Returns the queue position of a claim. An error aborts the claim, so that a retry starts
     /// from the beginning.
-    async fn position(&self, claim: &Arc<LockClaim>) -> Result<Option<QueuePosition>, Error> {
+    async fn position_or_abort(
+        &self,
+        claim: &Arc<LockClaim>,
+    ) -> Result<Option<QueuePosition>, Error> {
         claim.position().await.inspect_err(|_| self.abort(claim))
     }
 
@@ -166,7 +171,7 @@ impl Advisory {
             Ok(Member { token: row.token(0)?, is_shared: row.flag(1)?, payload, age: None })
         };
         let mut places = rows.iter().map(member).collect::<Result<Vec<_>, Error>>()?;
-        places.extend(self.claims.local_members(resource));
+        places.extend(self.claims.local_queue_members(resource));
         Ok(places)
     }
 }
@@ -222,7 +227,7 @@ impl WaitQueues for Advisory {
         let sent = clock::now();
         self.sessions.prune();
         self.claims.prune();
-        let claims = self.claims.with_lease(lease);
+        let claims = self.claims.claims_with_lease(lease);
         let held: Vec<_> =
             claims.iter().filter_map(|lock_claim| lock_claim.holding_session()).collect();
         let pings = join_all(held.iter().map(|session| session.ping()));
@@ -237,7 +242,7 @@ impl WaitQueues for Advisory {
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
         self.leases().remove(&lease.id);
-        let claims = self.claims.with_lease(lease);
+        let claims = self.claims.claims_with_lease(lease);
         // Errors are ignored, because a failed release closes the session.
         join_all(claims.iter().map(|lock_claim| self.release(lock_claim))).await;
         self.rows.revoke(lease).await
@@ -249,12 +254,12 @@ impl WaitQueues for Advisory {
         }
         let (lock_claim, registration) = self.claims.register(claim);
         if registration == Registration::Existing {
-            return self.position(&lock_claim).await;
+            return self.position_or_abort(&lock_claim).await;
         }
         // Checked after registering, so that a concurrent `revoke` finds the claim.
         if !self.is_lease_valid(&claim.lease) {
             self.finish_release(&lock_claim);
-            return Err(lease_expired());
+            return Err(lease_expired_error());
         }
         let mut permit = None;
         if registration == Registration::Uncontended || !claim.waits {
@@ -270,8 +275,8 @@ impl WaitQueues for Advisory {
             }
             self.claims.record_contention(&claim.line);
         }
-        self.wait(&lock_claim, permit).await;
-        self.position(&lock_claim).await
+        self.start_waiting(&lock_claim, permit).await;
+        self.position_or_abort(&lock_claim).await
     }
 
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
@@ -282,7 +287,7 @@ impl WaitQueues for Advisory {
         let Some(lock_claim) = lock_claim.filter(|_| self.is_lease_valid(&claim.lease)) else {
             return Ok(None);
         };
-        self.position(&lock_claim).await
+        self.position_or_abort(&lock_claim).await
     }
 
     async fn gone(&self, resource: &Resource, places: &[Token]) -> Result<(), Error> {
@@ -295,8 +300,9 @@ impl WaitQueues for Advisory {
         match own {
             Some(own) if own.is_empty() => {}
             Some(own) => {
-                let gone =
-                    own.iter().map(|(lock_claim, member)| Box::pin(lock_claim.gone(*member)));
+                let gone = own
+                    .iter()
+                    .map(|(lock_claim, member)| Box::pin(lock_claim.wait_until_gone(*member)));
                 select_all(gone).await;
             }
             None => {
@@ -306,7 +312,7 @@ impl WaitQueues for Advisory {
                     if !places.iter().all(|member| members.iter().any(|it| it.token == *member)) {
                         break;
                     }
-                    backoff.next(Duration::MAX).await;
+                    backoff.wait(Duration::MAX).await;
                 }
             }
         }
@@ -360,7 +366,7 @@ impl WaitQueues for Advisory {
         }
         let mut backoff = Backoff::new(POLL_INTERVALS.0, POLL_INTERVALS.1);
         while Member::are_as_known(&self.members(resource).await?, known) {
-            backoff.next(Duration::MAX).await;
+            backoff.wait(Duration::MAX).await;
         }
         Ok(())
     }

@@ -53,13 +53,13 @@ pub(super) async fn run(
             if !registry.has_unconfirmed_request(group[0].resource(), INTERVAL_MIN + latency) {
                 for claim in group.iter().filter(|claim| claim.state().is_in_local_queue()) {
                     let id = claim.queue().next_waiter_id();
-                    claim.update_waiter(|state| state.set_waiter_id(Ok(id)));
+                    claim.update_and_wake_caller(|state| state.set_waiter_id(Ok(id)));
                 }
             }
         }
         claims.retain(|it| it.age() > REQUEST_TIMEOUT && it.state().waiter_id().is_none());
         for claim in claims {
-            claim.update_waiter(|state| state.set_waiter_id(Err(pool.timeout_error())));
+            claim.update_and_wake_caller(|state| state.set_waiter_id(Err(pool.timeout_error())));
         }
     }
 }
@@ -75,7 +75,9 @@ async fn confirm_waiters(schema: &Schema, claims: &[Arc<LockClaim>]) -> Result<(
     for row in schema.call("waits", &[pids.join(",").into()]).await? {
         if let Some((session, claim)) = by_pid.get(&row.number(0)?) {
             let id = row.token(1)?;
-            claim.update_waiter(|state| state.confirm_waiting(|it| Arc::ptr_eq(it, session), id));
+            claim.update_and_wake_caller(|state| {
+                state.confirm_waiting(|it| Arc::ptr_eq(it, session), id)
+            });
         }
     }
     Ok(())

@@ -53,7 +53,7 @@ impl LockEntry {
     }
 
     /// Expires an old contention record, and then returns [`Self::is_needed`].
-    fn expire_and_check_needed(&mut self) -> bool {
+    fn expire_contention_and_is_needed(&mut self) -> bool {
         self.last_contended.take_if(|since| clock::since(*since) >= CONTENTION_WINDOW);
         self.is_needed()
     }
@@ -92,7 +92,7 @@ impl ClaimRegistry {
     }
 
     /// Returns the claims attached to a lease.
-    pub(super) fn with_lease(&self, lease: &Lease) -> Vec<Arc<LockClaim>> {
+    pub(super) fn claims_with_lease(&self, lease: &Lease) -> Vec<Arc<LockClaim>> {
         all_claims(&self.lock())
             .filter(|lock_claim| lock_claim.request().lease.id == lease.id)
             .cloned()
@@ -103,7 +103,7 @@ impl ClaimRegistry {
     pub(super) fn prune(&self) {
         self.lock().retain(|_, entry| {
             entry.claims.retain(|_, lock_claim| !lock_claim.is_lost());
-            entry.expire_and_check_needed()
+            entry.expire_contention_and_is_needed()
         });
     }
 
@@ -120,7 +120,7 @@ impl ClaimRegistry {
     /// poller must then exit.
     pub(super) fn claims_to_poll(&self) -> Option<Vec<Arc<LockClaim>>> {
         let mut entry = self.lock();
-        entry.retain(|_, entry| entry.expire_and_check_needed());
+        entry.retain(|_, entry| entry.expire_contention_and_is_needed());
         let to_poll: Vec<_> =
             all_claims(&entry).filter(|lock_claim| lock_claim.needs_polling()).cloned().collect();
         if to_poll.is_empty()
@@ -139,9 +139,9 @@ impl ClaimRegistry {
     }
 
     /// Returns the members in the local queue, oldest first.
-    pub(super) fn local_members(&self, resource: &Resource) -> Vec<Member> {
+    pub(super) fn local_queue_members(&self, resource: &Resource) -> Vec<Member> {
         let mut members: Vec<_> = claims_of(&self.lock(), resource)
-            .filter_map(|lock_claim| lock_claim.local_member())
+            .filter_map(|lock_claim| lock_claim.local_queue_member())
             .collect();
         members.sort_by_key(|(since, _)| *since);
         members.into_iter().map(|(_, member)| member).collect()

@@ -54,13 +54,13 @@ pub(super) struct Session {
     alive: watch::Receiver<()>,
     /// Whether the session has been idle in the pool, where it may have closed unnoticed.
     is_reused: AtomicBool,
-    last_request: Mutex<LastRequest>,
+    last_request: Mutex<LastNonBlockingRequest>,
     connection: ConnectionTask,
 }
 
 /// The session's most recent non-blocking request.
 #[derive(Clone, Copy)]
-struct LastRequest {
+struct LastNonBlockingRequest {
     since: Duration,
     has_response: bool,
 }
@@ -105,7 +105,10 @@ impl Session {
             closing: SetOnce::new(),
             alive,
             is_reused: AtomicBool::new(false),
-            last_request: Mutex::new(LastRequest { since: clock::now(), has_response: true }),
+            last_request: Mutex::new(LastNonBlockingRequest {
+                since: clock::now(),
+                has_response: true,
+            }),
             connection,
         })
     }
@@ -124,7 +127,7 @@ impl Session {
         !self.is_closed() && clock::since(self.last_request().since) < self.ttl / 2
     }
 
-    fn last_request(&self) -> MutexGuard<'_, LastRequest> {
+    fn last_request(&self) -> MutexGuard<'_, LastNonBlockingRequest> {
         self.last_request.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -283,7 +286,8 @@ struct CloseOnDrop<'a>(Option<&'a Session>);
 
 impl<'a> CloseOnDrop<'a> {
     fn new(session: &'a Session) -> Self {
-        *session.last_request() = LastRequest { since: clock::now(), has_response: false };
+        *session.last_request() =
+            LastNonBlockingRequest { since: clock::now(), has_response: false };
         Self(Some(session))
     }
 
@@ -346,19 +350,19 @@ impl SessionPool {
         // with the runtime that created them.
         let sessions = self.clone();
         let opened = tokio::spawn(async move { sessions.open(ttl).await }).await;
-        opened.unwrap_or_else(|_| Err(self.pool.unreachable()))
+        opened.unwrap_or_else(|_| Err(self.pool.unreachable_error()))
     }
 
     async fn open(&self, ttl: Duration) -> Result<Arc<Session>, Error> {
         let Ok(_slot) = timeout(REQUEST_TIMEOUT, self.open_permits.acquire()).await else {
-            return Err(self.pool.unreachable());
+            return Err(self.pool.unreachable_error());
         };
         // A session may have become idle during the wait.
         if let Some(session) = self.take_idle(ttl) {
             return Ok(session);
         }
         let opened = timeout(REQUEST_TIMEOUT, Session::open(&self.pool, &self.schema, ttl)).await;
-        let session = Arc::new(opened.unwrap_or_else(|_| Err(self.pool.unreachable()))?);
+        let session = Arc::new(opened.unwrap_or_else(|_| Err(self.pool.unreachable_error()))?);
         tokio::spawn(watchdog(Arc::downgrade(&session)));
         Ok(session)
     }
@@ -384,7 +388,7 @@ impl SessionPool {
 
     /// Closes a failed session and all idle ones, which may be dead too. Returns whether a retry is
     /// worthwhile, which it is if the session came from the pool.
-    pub(super) fn discard(&self, session: &Session) -> bool {
+    pub(super) fn discard_and_clear_idle(&self, session: &Session) -> bool {
         session.close();
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
         session.is_reused.load(Ordering::Relaxed)
