@@ -17,7 +17,7 @@ pub(crate) struct MemoryFile(Bytes);
 
 impl MemoryDisk {
     /// Returns an independent copy.
-    pub(crate) fn copied(&self) -> Self {
+    pub(crate) fn deep_copy(&self) -> Self {
         let copy = |bytes: &Bytes| Rc::new(RefCell::new(bytes.borrow().clone()));
         let files = self.0.borrow();
         let files = files.iter().map(|(name, bytes)| (name.clone(), copy(bytes)));
@@ -32,7 +32,7 @@ impl MemoryDisk {
         }
     }
 
-    fn missing(operation: &'static str, name: &str) -> DiskError {
+    fn not_found_error(operation: &'static str, name: &str) -> DiskError {
         DiskError { operation, file: name.to_owned(), kind: DiskErrorKind::NotFound }
     }
 }
@@ -53,19 +53,19 @@ impl Disk for MemoryDisk {
 
     fn open(&self, name: &str) -> Result<MemoryFile, DiskError> {
         let files = self.0.borrow();
-        files.get(name).cloned().map(MemoryFile).ok_or_else(|| Self::missing("open", name))
+        files.get(name).cloned().map(MemoryFile).ok_or_else(|| Self::not_found_error("open", name))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         let mut files = self.0.borrow_mut();
-        let bytes = files.remove(from).ok_or_else(|| Self::missing("rename", from))?;
+        let bytes = files.remove(from).ok_or_else(|| Self::not_found_error("rename", from))?;
         files.insert(to.to_owned(), bytes);
         Ok(())
     }
 
     fn remove(&self, name: &str) -> Result<(), DiskError> {
         let removed = self.0.borrow_mut().remove(name);
-        removed.map(drop).ok_or_else(|| Self::missing("remove", name))
+        removed.map(drop).ok_or_else(|| Self::not_found_error("remove", name))
     }
 
     fn sync_directory(&self) -> Result<(), DiskError> {

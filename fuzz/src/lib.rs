@@ -93,7 +93,7 @@ pub fn state(bytes: &[u8]) {
         let _ = keyspace.apply(index, command);
         rest = after;
     }
-    check_restore(&bytes::of_snapshot(&keyspace)).expect("it was just written");
+    check_snapshot_round_trip(&bytes::snapshot_bytes(&keyspace)).expect("it was just written");
 }
 
 /// Fuzzes snapshot restore. The first byte selects the size of the chunks that are fed.
@@ -109,15 +109,15 @@ pub fn snapshot(bytes: &[u8]) {
         }
     }
     let Ok(keyspace) = restore.finish() else { return };
-    check_restore(&bytes::of_snapshot(&keyspace)).expect("it was just written");
+    check_snapshot_round_trip(&bytes::snapshot_bytes(&keyspace)).expect("it was just written");
 }
 
 /// Checks that restoring a snapshot and writing it again gives the same bytes.
-fn check_restore(snapshot: &[u8]) -> Result<(), RestoreError> {
+fn check_snapshot_round_trip(snapshot: &[u8]) -> Result<(), RestoreError> {
     let mut restore = Restore::new();
     restore.feed(snapshot)?;
     let restored = restore.finish()?;
-    assert!(bytes::of_snapshot(&restored) == snapshot, "the snapshot does not round-trip");
+    assert!(bytes::snapshot_bytes(&restored) == snapshot, "the snapshot does not round-trip");
     Ok(())
 }
 

@@ -20,8 +20,8 @@ const COMMITS: u64 = 24;
 /// # Panics
 /// Recovery returned corrupt data, or discarded valid data as a torn write.
 pub fn log(bytes: &[u8]) {
-    let (disk, written) = written();
-    let disk = disk.copied();
+    let (disk, written) = cached_sample_log();
+    let disk = disk.deep_copy();
     let damages = bytes.chunks_exact(5);
     let is_one_byte = damages.len() == 1 && bytes[4].is_multiple_of(2) && bytes[4] != 254;
     for damage in damages {
@@ -36,7 +36,7 @@ pub fn log(bytes: &[u8]) {
             }
         });
     }
-    let Ok(opened) = open(disk) else { return };
+    let Ok(opened) = open_store(disk) else { return };
     let read = opened.recovered.entries;
     let begin = read.first().map_or(0, |entry| entry.id.index.0 - 1) as usize;
     assert!(begin + read.len() <= written.len(), "more was read than was written");
@@ -49,17 +49,17 @@ pub fn log(bytes: &[u8]) {
 const ENTRIES_PER_COMMIT: u64 = 2;
 
 /// Returns a disk with several log segments and a snapshot, and the entries in the log.
-fn written() -> (MemoryDisk, Vec<Entry>) {
+fn cached_sample_log() -> (MemoryDisk, Vec<Entry>) {
     thread_local! {
-        static WRITTEN: (MemoryDisk, Vec<Entry>) = write();
+        static WRITTEN: (MemoryDisk, Vec<Entry>) = write_sample_log();
     }
     WRITTEN.with(Clone::clone)
 }
 
-fn write() -> (MemoryDisk, Vec<Entry>) {
+fn write_sample_log() -> (MemoryDisk, Vec<Entry>) {
     let node = NodeId::new(1).expect("not zero");
     let disk = MemoryDisk::default();
-    let mut opened = open(disk.clone()).expect("the disk is empty");
+    let mut opened = open_store(disk.clone()).expect("the disk is empty");
     let mut entries = Vec::new();
     for commit in 0..COMMITS {
         let ballot = Ballot::new(1 + commit / 8, node);
@@ -84,7 +84,7 @@ fn write() -> (MemoryDisk, Vec<Entry>) {
     (disk, entries)
 }
 
-fn open(disk: MemoryDisk) -> Result<OpenedStore<MemoryDisk>, OpenError> {
+fn open_store(disk: MemoryDisk) -> Result<OpenedStore<MemoryDisk>, OpenError> {
     let node = NodeId::new(1).expect("not zero");
     let cluster = ClusterId(7);
     let identity = Identity { cluster, node, protocol: "raft".to_owned() };

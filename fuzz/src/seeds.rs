@@ -13,7 +13,7 @@ use althing_keyspace::{
     Command, Compare, CompareResult, CompareTarget, DeleteRange, Keyspace, Operation, Put, Txn,
 };
 
-use crate::bytes::of_snapshot;
+use crate::bytes::snapshot_bytes;
 
 /// Returns the seed inputs of a target.
 ///
@@ -24,9 +24,11 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "raft_message" => {
             let vote = raft::ElectionMessage::Vote { last: id(4), is_transfer: true };
             let asks = [raft::ElectionMessage::PreVote { last: id(4) }, vote];
-            messages::<raft::RaftRules>(Ballot::unvoted(7), asks)
+            encoded_messages::<raft::RaftRules>(Ballot::unvoted(7), asks)
         }
-        "paxos_message" => messages::<paxos::PaxosRules>(ballot(), paxos_asks()),
+        "paxos_message" => {
+            encoded_messages::<paxos::PaxosRules>(ballot(), paxos_election_messages())
+        }
         "record" => {
             let records = [
                 Record::Promise(ballot()),
@@ -34,15 +36,15 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
                 Record::Begin(id(5)),
                 Record::Accept(acceptance()),
             ];
-            records.iter().map(|record| written(|writer| record.encode(writer))).collect()
+            records.iter().map(|record| encode_to_vec(|writer| record.encode(writer))).collect()
         }
         "configuration" => {
             let all = configurations();
-            all.iter().map(|members| written(|writer| members.encode(writer))).collect()
+            all.iter().map(|members| encode_to_vec(|writer| members.encode(writer))).collect()
         }
-        "command" => commands().iter().map(encoded).collect(),
+        "command" => commands().iter().map(encode_command).collect(),
         "state" => {
-            let all = commands().iter().map(encoded).collect::<Vec<_>>();
+            let all = commands().iter().map(encode_command).collect::<Vec<_>>();
             let length = |bytes: &Vec<u8>| u8::try_from(bytes.len()).expect("they are short");
             vec![
                 all.iter()
@@ -50,7 +52,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
                     .collect(),
             ]
         }
-        "snapshot" => vec![[vec![100], of_snapshot(&keyspace())].concat()],
+        "snapshot" => vec![[vec![100], snapshot_bytes(&keyspace())].concat()],
         // Corrupt the first byte of the second file, one byte in its middle, or eight bytes, or
         // truncate.
         "log" => vec![
@@ -92,7 +94,7 @@ fn configurations() -> [Configuration; 3] {
     [initial, joint.clone(), joint.leave_joint()]
 }
 
-fn paxos_asks() -> [paxos::ElectionMessage; 5] {
+fn paxos_election_messages() -> [paxos::ElectionMessage; 5] {
     let summary = || paxos::LogSummary { begin: id(1), runs: vec![id(3), id(5)] };
     let promise = paxos::Promise {
         previous: Index(1),
@@ -118,25 +120,25 @@ fn entries() -> Vec<Entry> {
     let members = Configuration::of([node(3)]);
     vec![
         Entry { id: id(5), payload: Payload::Noop },
-        Entry { id: id(6), payload: Payload::Command(encoded(&commands()[0]).into()) },
+        Entry { id: id(6), payload: Payload::Command(encode_command(&commands()[0]).into()) },
         Entry { id: id(7), payload: Payload::Configuration(members.into()) },
     ]
 }
 
-fn written(encode: impl Fn(&mut Writer<'_>)) -> Vec<u8> {
+fn encode_to_vec(encode: impl Fn(&mut Writer<'_>)) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode(&mut Writer(&mut bytes));
     bytes
 }
 
-fn messages<P: Protocol>(
+fn encoded_messages<P: Protocol>(
     epoch: Ballot,
     asks: impl IntoIterator<Item = P::ElectionMessage>,
 ) -> Vec<Vec<u8>> {
     let accepted = AppendOutcome::Accepted { matched: Index(6) };
     let rejected = AppendOutcome::Rejected { previous: Index(9), hint: id(6) };
     let chunk = Chunk { snapshot: id(9), offset: 4, data: b"bytes"[..].into(), last: true };
-    let proposal = Proposal { id: ProposalId(1), command: encoded(&commands()[0]).into() };
+    let proposal = Proposal { id: ProposalId(1), command: encode_command(&commands()[0]).into() };
     let bodies = [
         Body::PreVoteReply { granted: true },
         Body::Append { previous: id(4), entries: entries(), commit: Index(3), round: 8 },
@@ -154,10 +156,10 @@ fn messages<P: Protocol>(
     ];
     let bodies = bodies.into_iter().chain(asks.into_iter().map(Body::<P>::ElectionMessage));
     let message = |body| Message { epoch, body };
-    bodies.map(|body| written(|writer| message(body.clone()).encode(writer))).collect()
+    bodies.map(|body| encode_to_vec(|writer| message(body.clone()).encode(writer))).collect()
 }
 
-fn encoded(command: &Command) -> Vec<u8> {
+fn encode_command(command: &Command) -> Vec<u8> {
     let mut bytes = Vec::new();
     command.encode(&mut bytes);
     bytes
@@ -193,7 +195,7 @@ fn commands() -> Vec<Command> {
 fn keyspace() -> Keyspace {
     let mut keyspace = Keyspace::new();
     for (command, index) in commands().iter().take(6).zip(1..) {
-        keyspace.apply(Index(index), &encoded(command)).expect("the command is valid");
+        keyspace.apply(Index(index), &encode_command(command)).expect("the command is valid");
     }
     keyspace
 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use anyhow::Result;
 
-use crate::command::{cargo, find, succeeds};
+use crate::command::{cargo, find_in_path, succeeds};
 use crate::{layering, tidy};
 
 /// Runs every check, cheapest first, and continues after a failure. Returns whether all passed.
@@ -13,10 +13,10 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
     let steps: [(&str, Step); 6] = [
         ("layering", layering::check),
         ("tidiness", tidy::check),
-        ("dependency policy", dependency_policy),
-        ("format", format),
-        ("clippy", clippy),
-        ("documentation", documentation),
+        ("dependency policy", check_dependency_policy),
+        ("format", check_format),
+        ("clippy", check_clippy),
+        ("documentation", check_documentation),
     ];
     run_steps(root, &steps)
 }
@@ -48,28 +48,28 @@ fn run_steps(root: &Path, steps: &[(&str, Step)]) -> Result<bool> {
     Ok(failed.is_empty())
 }
 
-fn format(root: &Path) -> Result<bool> {
+fn check_format(root: &Path) -> Result<bool> {
     succeeds(&mut cargo(root, &["fmt", "--all", "--check"]))
 }
 
-fn clippy(root: &Path) -> Result<bool> {
+fn check_clippy(root: &Path) -> Result<bool> {
     let arguments =
         ["clippy", "--quiet", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"];
     succeeds(&mut cargo(root, &arguments))
 }
 
-fn documentation(root: &Path) -> Result<bool> {
+fn check_documentation(root: &Path) -> Result<bool> {
     let arguments =
         ["doc", "--quiet", "--workspace", "--no-deps", "--document-private-items", "--locked"];
     succeeds(cargo(root, &arguments).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
-fn dependency_policy(root: &Path) -> Result<bool> {
+fn check_dependency_policy(root: &Path) -> Result<bool> {
     if !root.join("deny.toml").is_file() {
         println!("deny.toml is missing: it lists the allowed licences and sources");
         return Ok(false);
     }
-    if find("cargo-deny").is_none() {
+    if find_in_path("cargo-deny").is_none() {
         println!("skipped: cargo-deny is not installed (cargo install --locked cargo-deny)");
         return Ok(true);
     }

@@ -6,12 +6,12 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result};
 
-use crate::command::{succeeds, target};
+use crate::command::{succeeds, target_dir};
 
 /// Packages from PyPI.
-const PYTHON: [&str; 2] = ["etcd3gw==2.7.0", "aetcd==1.0.0"];
+const PYTHON_PACKAGES: [&str; 2] = ["etcd3gw==2.7.0", "aetcd==1.0.0"];
 /// Package from npm.
-const NODE: &str = "etcd3@1.1.2";
+const NPM_PACKAGE: &str = "etcd3@1.1.2";
 
 /// The skip reason of tests that need these clients. It is allowed even with `--no-skip`, because
 /// no code change can fix an unreachable registry.
@@ -19,9 +19,9 @@ pub(crate) const SKIP_REASON: &str = "the clients are not installed";
 
 /// Installs the clients if they are missing. Prints a message if the installation fails.
 pub(crate) fn install(root: &Path) -> Result<()> {
-    let folder = target(root).join("clients");
+    let folder = target_dir(root).join("clients");
     let complete = folder.join("complete");
-    let wanted = format!("{} {NODE}\n", PYTHON.join(" "));
+    let wanted = format!("{} {NPM_PACKAGE}\n", PYTHON_PACKAGES.join(" "));
     if fs::read_to_string(&complete).is_ok_and(|present| present == wanted) {
         return Ok(());
     }
@@ -29,7 +29,7 @@ pub(crate) fn install(root: &Path) -> Result<()> {
         fs::remove_dir_all(&folder).context("cannot remove the outdated clients")?;
     }
     fs::create_dir_all(&folder).context("cannot create the clients' folder")?;
-    println!("installing {}, {NODE}", PYTHON.join(", "));
+    println!("installing {}, {NPM_PACKAGE}", PYTHON_PACKAGES.join(", "));
     if install_python(&folder) && install_node(&folder) {
         fs::write(complete, wanted).context("cannot write to the clients' folder")?;
     } else {
@@ -42,24 +42,27 @@ fn install_python(folder: &Path) -> bool {
     let folder = folder.join("python");
     let makes = |python: &str| {
         let mut command = Command::new(python);
-        runs(command.args(["-m", "venv"]).arg(&folder))
+        succeeds_quietly(command.args(["-m", "venv"]).arg(&folder))
     };
     // Debian ships `venv` as a separate package.
     let mut apt = Command::new("apt-get");
     apt.args(["install", "--yes", "--quiet", "python3-venv"]);
-    let is_made =
-        makes("python3") || (runs(&mut apt) && (makes("python3") || makes("/usr/bin/python3")));
+    let is_made = makes("python3")
+        || (succeeds_quietly(&mut apt) && (makes("python3") || makes("/usr/bin/python3")));
     let mut pip = Command::new(folder.join("bin/pip"));
-    is_made && runs(pip.args(["install", "--quiet", "--disable-pip-version-check"]).args(PYTHON))
+    is_made
+        && succeeds_quietly(
+            pip.args(["install", "--quiet", "--disable-pip-version-check"]).args(PYTHON_PACKAGES),
+        )
 }
 
 fn install_node(folder: &Path) -> bool {
     let folder = folder.join("node");
     let mut npm = Command::new("npm");
-    npm.args(["install", "--no-audit", "--no-fund", "--silent", NODE]).current_dir(&folder);
-    fs::create_dir_all(&folder).is_ok() && runs(&mut npm)
+    npm.args(["install", "--no-audit", "--no-fund", "--silent", NPM_PACKAGE]).current_dir(&folder);
+    fs::create_dir_all(&folder).is_ok() && succeeds_quietly(&mut npm)
 }
 
-fn runs(command: &mut Command) -> bool {
+fn succeeds_quietly(command: &mut Command) -> bool {
     succeeds(command.stdin(Stdio::null()).stdout(Stdio::null())).unwrap_or(false)
 }

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::command::{cargo, succeeds, target};
+use crate::command::{cargo, succeeds, target_dir};
 
 /// The package version, equal to the workspace version.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -42,23 +42,23 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
     if !succeeds(&mut build)? {
         return Ok(false);
     }
-    let dist = target(root).join("packages");
-    for made in pack(root, &target(root).join("dist/althing"), &dist)? {
+    let dist = target_dir(root).join("packages");
+    for made in build_packages(root, &target_dir(root).join("dist/althing"), &dist)? {
         println!("{}", made.display());
     }
     Ok(true)
 }
 
 /// Packs `program` into an archive, and into a Debian package if `dpkg-deb` is installed.
-fn pack(root: &Path, program: &Path, dist: &Path) -> Result<Vec<PathBuf>> {
+fn build_packages(root: &Path, program: &Path, dist: &Path) -> Result<Vec<PathBuf>> {
     if dist.exists() {
         fs::remove_dir_all(dist).context("cannot remove the previous packages")?;
     }
     let tree = dist.join("tree");
-    lay_out(root, program, &tree)?;
-    let mut made = vec![archive(&tree, dist)?];
-    if crate::command::find("dpkg-deb").is_some() {
-        made.push(package(&tree, dist)?);
+    stage_files(root, program, &tree)?;
+    let mut made = vec![build_tarball(&tree, dist)?];
+    if crate::command::find_in_path("dpkg-deb").is_some() {
+        made.push(build_deb(&tree, dist)?);
     } else {
         println!("no Debian package: dpkg-deb is not installed");
     }
@@ -67,7 +67,7 @@ fn pack(root: &Path, program: &Path, dist: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// Copies every file to its install path under `tree`.
-fn lay_out(root: &Path, program: &Path, tree: &Path) -> Result<()> {
+fn stage_files(root: &Path, program: &Path, tree: &Path) -> Result<()> {
     copy(program, &tree.join("usr/bin/althing"), 0o755)?;
     let ops = root.join("ops");
     for (from, to) in [
@@ -109,7 +109,7 @@ fn lay_out(root: &Path, program: &Path, tree: &Path) -> Result<()> {
     Ok(())
 }
 
-fn archive(tree: &Path, dist: &Path) -> Result<PathBuf> {
+fn build_tarball(tree: &Path, dist: &Path) -> Result<PathBuf> {
     let file = dist.join(format!("althing-{VERSION}-{}.tar.gz", std::env::consts::ARCH));
     let mut tar = Command::new("tar");
     tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--sort=name", "--file"]);
@@ -117,7 +117,7 @@ fn archive(tree: &Path, dist: &Path) -> Result<PathBuf> {
     Ok(file)
 }
 
-fn package(tree: &Path, dist: &Path) -> Result<PathBuf> {
+fn build_deb(tree: &Path, dist: &Path) -> Result<PathBuf> {
     let output = Command::new("dpkg").arg("--print-architecture").output()?;
     let architecture = String::from_utf8(output.stdout)?.trim().to_owned();
     let control = format!(
@@ -173,7 +173,7 @@ mod tests {
         let folder = std::env::temp_dir().join(name);
         let program = folder.join("althing");
         write(&program, PROGRAM.as_bytes(), 0o755).expect("writable");
-        let made = pack(root, &program, &folder.join("dist")).expect("packing succeeds");
+        let made = build_packages(root, &program, &folder.join("dist")).expect("packing succeeds");
         let list = |file: &Path| {
             let mut command = match file.extension().and_then(|it| it.to_str()) {
                 Some("deb") => Command::new("dpkg-deb"),

@@ -1,4 +1,4 @@
-//! Checks that dependencies between workspace crates follow the layers in [`ORDER`]. Normal, build
+//! Checks that dependencies between workspace crates follow the layers in [`LAYER_ORDER`]. Normal, build
 //! and dev dependencies all count.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use crate::command::cargo;
 
 /// Rows of `(lower, upper)`. Each upper crate may depend on each lower crate, and transitively on
 /// their lower crates. A row allows no dependency between crates on the same side.
-const ORDER: &[(&[&str], &[&str])] = &[
+const LAYER_ORDER: &[(&[&str], &[&str])] = &[
     (
         &["althing-core"],
         &[
@@ -42,7 +42,7 @@ const ORDER: &[(&[&str], &[&str])] = &[
 ];
 
 /// Tool crates. They may depend on any other crate, and no crate may depend on them.
-const TOOLS: &[&str] = &["althing-bench", "althing-fuzz", "xtask"];
+const TOOL_CRATES: &[&str] = &["althing-bench", "althing-fuzz", "xtask"];
 
 /// Prints the dependencies that violate the layering. Returns whether there are none.
 pub(crate) fn check(root: &Path) -> Result<bool> {
@@ -77,13 +77,16 @@ fn dependency_graph(metadata: &Value) -> Result<BTreeMap<String, BTreeSet<String
 fn violations(dependency_graph: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     let mut violations = Vec::new();
     for (from, targets) in dependency_graph {
-        if !is_known(from) {
-            violations.push(format!("{from}: is in no layer; add it to ORDER in {}", file!()));
+        if !is_in_a_layer(from) {
+            violations
+                .push(format!("{from}: is in no layer; add it to LAYER_ORDER in {}", file!()));
             continue;
         }
         for to in targets {
             // A crate may be its own dev-dependency, to enable its features in tests.
-            if to == from || TOOLS.contains(&from.as_str()) && !TOOLS.contains(&to.as_str()) {
+            if to == from
+                || TOOL_CRATES.contains(&from.as_str()) && !TOOL_CRATES.contains(&to.as_str())
+            {
                 continue;
             }
             if !allowed_dependencies(from).contains(to.as_str()) {
@@ -97,15 +100,15 @@ fn violations(dependency_graph: &BTreeMap<String, BTreeSet<String>>) -> Vec<Stri
     violations
 }
 
-fn is_known(name: &str) -> bool {
-    TOOLS.contains(&name)
-        || ORDER.iter().any(|(lower, upper)| lower.contains(&name) || upper.contains(&name))
+fn is_in_a_layer(name: &str) -> bool {
+    TOOL_CRATES.contains(&name)
+        || LAYER_ORDER.iter().any(|(lower, upper)| lower.contains(&name) || upper.contains(&name))
 }
 
 /// Returns every crate that `name` may depend on, directly or transitively.
 fn allowed_dependencies(name: &str) -> BTreeSet<&'static str> {
     let mut found = BTreeSet::new();
-    for (lower, upper) in ORDER {
+    for (lower, upper) in LAYER_ORDER {
         if upper.contains(&name) {
             for crate_below in *lower {
                 found.insert(*crate_below);

@@ -13,7 +13,7 @@ use tempfile::NamedTempFile;
 use crate::command::{cargo, nice};
 
 /// The name and value of an environment variable.
-pub(crate) type Variable<'a> = (&'a str, &'a OsStr);
+pub(crate) type EnvVar<'a> = (&'a str, &'a OsStr);
 
 /// CPU priority of a child process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(crate) enum Priority {
 }
 
 impl Priority {
-    fn of(self, command: Command) -> Command {
+    fn apply_to(self, command: Command) -> Command {
         if self == Self::Lowest { nice(&command) } else { command }
     }
 }
@@ -34,7 +34,7 @@ pub(crate) struct RunOptions<'a> {
     /// Number of tests that a program runs in parallel.
     pub(crate) threads: usize,
     pub(crate) priority: Priority,
-    pub(crate) variables: &'a [Variable<'a>],
+    pub(crate) variables: &'a [EnvVar<'a>],
     /// Suffix for the program's name in the output, such as " on Multi-Paxos".
     pub(crate) note: &'a str,
 }
@@ -59,15 +59,18 @@ impl Program {
     ) -> Result<Option<Vec<Self>>> {
         let mut command = cargo(root, &["test", "--locked", "--no-run"]);
         command.arg("--message-format=json-render-diagnostics").args(arguments);
-        let output = priority.of(command).stderr(Stdio::inherit()).output();
+        let output = priority.apply_to(command).stderr(Stdio::inherit()).output();
         let output = output.context("cannot start cargo")?;
         let messages = String::from_utf8_lossy(&output.stdout);
-        let programs = messages.lines().filter_map(|message| Self::read(message, root)).collect();
+        let programs = messages
+            .lines()
+            .filter_map(|message| Self::from_cargo_message(message, root))
+            .collect();
         Ok(output.status.success().then_some(programs))
     }
 
     /// Parses one JSON message from cargo. Returns `None` unless it describes a test executable.
-    fn read(message: &str, root: &Path) -> Option<Self> {
+    fn from_cargo_message(message: &str, root: &Path) -> Option<Self> {
         let message: Value = serde_json::from_str(message).ok()?;
         let path = |value: &Value| value.as_str().map(PathBuf::from);
         if message["profile"]["test"] != true {
@@ -82,7 +85,7 @@ impl Program {
     }
 
     /// Returns whether the source is one of `sources` or is inside one of them.
-    pub(crate) fn is_among(&self, sources: &[&str]) -> bool {
+    pub(crate) fn has_source_in(&self, sources: &[&str]) -> bool {
         sources.iter().any(|source| Path::new(&self.source).starts_with(source))
     }
 
@@ -93,7 +96,7 @@ impl Program {
         let printed = NamedTempFile::new().context("cannot create the test output file")?;
         let output = printed.reopen().context("cannot open the test output file")?;
         let errors = output.try_clone().context("cannot open the test output file")?;
-        let mut command = options.priority.of(Command::new(&self.file));
+        let mut command = options.priority.apply_to(Command::new(&self.file));
         let status = command
             .current_dir(&self.folder)
             .env("CARGO_MANIFEST_DIR", &self.folder)
@@ -113,11 +116,11 @@ impl Program {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::command::find;
+    use crate::command::find_in_path;
 
     /// Returns a standard system program as a test program.
     pub(crate) fn system_program(name: &str) -> Program {
-        let file = find(name).expect("the program is installed");
+        let file = find_in_path(name).expect("the program is installed");
         Program { source: name.to_owned(), file, folder: "/".into() }
     }
 
@@ -133,11 +136,13 @@ pub(crate) mod tests {
             })
             .to_string()
         };
-        let read = |message: &str| Program::read(message, Path::new("/here"));
+        let read = |message: &str| Program::from_cargo_message(message, Path::new("/here"));
         let seeds = read(&message(true)).expect("it is a test");
         assert_eq!(seeds.source, "crates/sim/tests/seeds.rs");
         assert_eq!(seeds.folder, Path::new("/here/crates/sim"));
-        assert!(seeds.is_among(&["fuzz", "crates/sim"]) && !seeds.is_among(&["crates/si"]));
+        assert!(
+            seeds.has_source_in(&["fuzz", "crates/sim"]) && !seeds.has_source_in(&["crates/si"])
+        );
         assert_eq!(read(&message(false)), None);
         assert_eq!(read("no message"), None);
     }

@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 
 use crate::command::{cargo, nice};
-use crate::program::{Priority, Program, RunOptions, Variable};
+use crate::program::{EnvVar, Priority, Program, RunOptions};
 use crate::tally::Tally;
 
 /// CPU-bound tests that do not depend on real time. They run in the background at the lowest
 /// priority.
-const CPU_BOUND: [&str; 6] = [
+const CPU_BOUND_TESTS: [&str; 6] = [
     "crates/atomic-commit/tests/model.rs",
     "crates/consensus/tests/golden.rs",
     "crates/consensus/tests/synod_model.rs",
@@ -27,12 +27,12 @@ const CPU_BOUND: [&str; 6] = [
 ];
 
 /// Programs whose tests share a few servers. They run one at a time, each with several threads.
-const SHARED_SERVERS: [&str; 1] = ["crates/conformance"];
+const SHARED_SERVER_TESTS: [&str; 1] = ["crates/conformance"];
 
 /// Cargo arguments for the planted-bug tests, which need a separate build with the `planted-bugs`
 /// feature. `--workspace` keeps the features of shared dependencies unchanged, so these are not
 /// rebuilt.
-const PLANTED: [&str; 13] = [
+const PLANTED_BUG_CARGO_ARGS: [&str; 13] = [
     "--workspace",
     "--features",
     "althing-consensus/planted-bugs,althing-sim/planted-bugs",
@@ -50,7 +50,7 @@ const PLANTED: [&str; 13] = [
 
 /// Server tests whose result may depend on the consensus protocol. They run on Raft, then again
 /// with `ALTHING_CONSENSUS=paxos`.
-const ON_PAXOS: [&str; 16] = [
+const TESTS_REPEATED_ON_PAXOS: [&str; 16] = [
     "crates/cli/tests/bootstrap.rs",
     "crates/cli/tests/catch_up.rs",
     "crates/cli/tests/coordination.rs",
@@ -73,15 +73,16 @@ const ON_PAXOS: [&str; 16] = [
 /// bugs) get the environment `short` instead. Returns whether all passed, and the counts.
 pub(crate) fn run_all(
     root: &Path,
-    variables: &[Variable<'_>],
-    short: &[Variable<'_>],
+    variables: &[EnvVar<'_>],
+    short: &[EnvVar<'_>],
 ) -> Result<(bool, Tally)> {
     let Some(programs) = Program::build(root, &["--workspace"], Priority::Normal)? else {
         return Ok((false, Tally::default()));
     };
-    let again: Vec<_> = programs.iter().filter(|it| it.is_among(&ON_PAXOS)).cloned().collect();
-    let (cpu_bound, others) = partition(programs, &CPU_BOUND);
-    let (shared_servers, others) = partition(others, &SHARED_SERVERS);
+    let again: Vec<_> =
+        programs.iter().filter(|it| it.has_source_in(&TESTS_REPEATED_ON_PAXOS)).cloned().collect();
+    let (cpu_bound, others) = partition(programs, &CPU_BOUND_TESTS);
+    let (shared_servers, others) = partition(others, &SHARED_SERVER_TESTS);
 
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
     let parallel = RunOptions { threads: cores, priority: Priority::Normal, variables, note: "" };
@@ -94,26 +95,29 @@ pub(crate) fn run_all(
     let results = Results::default();
     let ran = thread::scope(|scope| {
         let background_lane = scope.spawn(|| {
-            results.run(with(&background, cpu_bound), 1)?;
+            results.run(pair_with_options(&background, cpu_bound), 1)?;
             results.run_doctests(root, variables)?;
-            match Program::build(root, &PLANTED, Priority::Lowest)? {
-                Some(programs) => results.run(with(&planted, programs), 1),
+            match Program::build(root, &PLANTED_BUG_CARGO_ARGS, Priority::Lowest)? {
+                Some(programs) => results.run(pair_with_options(&planted, programs), 1),
                 None => bail!("cannot build the planted-bug tests"),
             }
         });
-        let ran = results
-            .run(with(&parallel, shared_servers), 1)
-            .and_then(|()| results.run(with(&serial, others).chain(with(&on_paxos, again)), cores));
+        let ran = results.run(pair_with_options(&parallel, shared_servers), 1).and_then(|()| {
+            results.run(
+                pair_with_options(&serial, others).chain(pair_with_options(&on_paxos, again)),
+                cores,
+            )
+        });
         background_lane.join().expect("a lane does not panic").and(ran)
     });
     // Failed programs are listed even if another program could not be started.
-    let ended = results.end();
+    let ended = results.print_failures_and_finish();
     ran.map(|()| ended)
 }
 
 /// Splits `programs` into those among `sources` and the rest.
 fn partition(programs: Vec<Program>, sources: &[&str]) -> (Vec<Program>, Vec<Program>) {
-    programs.into_iter().partition(|program| program.is_among(sources))
+    programs.into_iter().partition(|program| program.has_source_in(sources))
 }
 
 /// Pairs each program with its run options.
@@ -142,7 +146,7 @@ impl Results {
                 let name = format!("{}{}", program.source, options.note);
                 println!("{name} begins");
                 let (status, output, elapsed) = program.run(options)?;
-                self.note(&name, status, &output, elapsed);
+                self.print_and_record(&name, status, &output, elapsed);
             }
             Ok(())
         };
@@ -153,29 +157,29 @@ impl Results {
     }
 
     /// Runs the doctests through cargo, because they have no separate executables.
-    fn run_doctests(&self, root: &Path, variables: &[Variable<'_>]) -> Result<()> {
+    fn run_doctests(&self, root: &Path, variables: &[EnvVar<'_>]) -> Result<()> {
         let began = Instant::now();
         let arguments = ["test", "--locked", "--no-fail-fast", "--workspace", "--doc"];
         let mut command = nice(&cargo(root, &arguments));
         let output = command.envs(variables.iter().copied()).stderr(Stdio::inherit()).output();
         let output = output.context("cannot start cargo")?;
         let printed = String::from_utf8_lossy(&output.stdout);
-        self.note("doctests", output.status, &printed, began.elapsed());
+        self.print_and_record("doctests", output.status, &printed, began.elapsed());
         Ok(())
     }
 
-    fn note(&self, name: &str, status: ExitStatus, output: &str, elapsed: Duration) {
+    fn print_and_record(&self, name: &str, status: ExitStatus, output: &str, elapsed: Duration) {
         // Printing under the lock keeps the outputs from interleaving.
         let mut results = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         println!("{name}: {:.1} s\n{output}\n", elapsed.as_secs_f64());
-        output.lines().for_each(|line| results.1.read(line));
+        output.lines().for_each(|line| results.1.add_line(line));
         if !status.success() {
             results.0.push(format!("FAILED: {name}: {status}"));
         }
     }
 
     /// Prints the failed programs. Returns whether all passed, and the counts.
-    fn end(self) -> (bool, Tally) {
+    fn print_failures_and_finish(self) -> (bool, Tally) {
         let (failed, tally) = self.0.into_inner().unwrap_or_else(PoisonError::into_inner);
         failed.iter().for_each(|program| println!("{program}"));
         (failed.is_empty(), tally)
@@ -193,9 +197,9 @@ mod tests {
         let passes = |names: [&str; 3], priority| {
             let (results, options) = (Results::default(), options(priority));
             results
-                .run(with(&options, names.map(system_program).into()), 2)
+                .run(pair_with_options(&options, names.map(system_program).into()), 2)
                 .expect("they can be started");
-            results.end().0
+            results.print_failures_and_finish().0
         };
         for priority in [Priority::Normal, Priority::Lowest] {
             assert!(passes(["true", "true", "true"], priority));
@@ -206,7 +210,9 @@ mod tests {
     #[test]
     fn every_source_that_is_named_is_there() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("it is in the workspace");
-        for source in CPU_BOUND.iter().chain(&SHARED_SERVERS).chain(&ON_PAXOS) {
+        for source in
+            CPU_BOUND_TESTS.iter().chain(&SHARED_SERVER_TESTS).chain(&TESTS_REPEATED_ON_PAXOS)
+        {
             assert!(root.join(source).exists(), "{source}");
         }
     }

@@ -10,10 +10,10 @@ pub(crate) struct Tally {
 
 impl Tally {
     /// Adds the results in one line of test output.
-    pub(crate) fn read(&mut self, line: &str) {
+    pub(crate) fn add_line(&mut self, line: &str) {
         if let Some(counts) = line.strip_prefix("test result: ") {
-            self.passed += count(counts, " passed");
-            self.failed += count(counts, " failed");
+            self.passed += parse_count(counts, " passed");
+            self.failed += parse_count(counts, " failed");
         } else if let Some(test) = line.strip_prefix("test ") {
             // The format is `test name ... ignored, reason`. A doctest's name includes its file and
             // line.
@@ -23,7 +23,7 @@ impl Tally {
     }
 }
 
-fn count(counts: &str, what: &str) -> usize {
+fn parse_count(counts: &str, what: &str) -> usize {
     let before = counts.split(what).next().unwrap_or_default();
     before.rsplit(' ').next().and_then(|number| number.parse().ok()).unwrap_or(0)
 }
@@ -42,7 +42,7 @@ mod tests {
             "test result: ok. 4 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out",
             "test result: FAILED. 12 passed; 3 failed; 0 ignored; 0 measured; 0 filtered out",
         ] {
-            tally.read(line);
+            tally.add_line(line);
         }
         assert_eq!(tally, Tally { passed: 16, failed: 3, ignored: vec!["a::c".to_owned()] });
     }

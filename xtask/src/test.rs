@@ -10,8 +10,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, Result};
 use tempfile::NamedTempFile;
 
-use crate::command::{cargo, find, succeeds};
-use crate::program::Variable;
+use crate::command::{cargo, find_in_path, succeeds};
+use crate::program::EnvVar;
 use crate::tally::Tally;
 use crate::{clients, schedule};
 
@@ -25,7 +25,7 @@ const TOOLS: [(&str, &str, &str); 13] = [
     ("systemd-analyze", "systemd", "the test of the unit that systemd starts"),
     ("nginx", "nginx-light", "the tests that compare owners of keys with those of nginx"),
     ("memcached", "memcached", "the test that kills one of several memcached servers"),
-    (ZOOKEEPER, "zookeeper", "the suite of all engines on ZooKeeper"),
+    (ZOOKEEPER_JAR, "zookeeper", "the suite of all engines on ZooKeeper"),
     ("redis-server", "redis-server", "the suite of all engines on Redis"),
     ("mariadbd", "mariadb-server", "the suite of all engines on MariaDB"),
     ("pgbouncer", "pgbouncer", "the test of PostgreSQL behind a pooler"),
@@ -33,10 +33,10 @@ const TOOLS: [(&str, &str, &str); 13] = [
 ];
 
 /// ZooKeeper has no executable in `PATH`, so its jar is looked up instead.
-const ZOOKEEPER: &str = "/usr/share/java/zookeeper.jar";
+const ZOOKEEPER_JAR: &str = "/usr/share/java/zookeeper.jar";
 
 /// The environment variable that enables long soak tests.
-const SOAK: &str = "ALTHING_SOAK";
+const SOAK_ENV_VAR: &str = "ALTHING_SOAK";
 
 /// Command-line options of `cargo xtask test`.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub(crate) struct Options {
 impl Options {
     /// Parses the arguments after `test`. The error names an unknown option.
     pub(crate) fn parse(arguments: &[String]) -> Result<Self, String> {
-        let mut options = Self { no_skip: is_set("CI"), ..Self::default() };
+        let mut options = Self { no_skip: is_env_flag_set("CI"), ..Self::default() };
         for (position, argument) in arguments.iter().enumerate() {
             match argument.as_str() {
                 "--no-skip" => options.no_skip = true,
@@ -65,19 +65,19 @@ impl Options {
     }
 }
 
-fn is_set(variable: &str) -> bool {
+fn is_env_flag_set(variable: &str) -> bool {
     std::env::var(variable).is_ok_and(|value| !matches!(&*value, "" | "0" | "false"))
 }
 
 /// Runs the tests. Returns `false` if one failed, or was skipped under `--no-skip`.
 pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
-    let mut skipped = find_tools();
+    let mut skipped = install_tools_and_list_missing();
     clients::install(root)?;
     let file = NamedTempFile::new().context("cannot create the list of skipped tests")?;
     let short = [("ALTHING_SKIPPED", file.path().as_os_str())];
     let mut variables = short.to_vec();
     if options.soak {
-        variables.push((SOAK, "1".as_ref()));
+        variables.push((SOAK_ENV_VAR, "1".as_ref()));
     }
     let (passed, tally) = if options.cargo_arguments.is_empty() {
         schedule::run_all(root, &variables, &short)?
@@ -107,10 +107,10 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
 
 /// Installs missing tools if possible. Returns a `SKIPPED` line for each tool that is still
 /// missing.
-fn find_tools() -> Vec<String> {
+fn install_tools_and_list_missing() -> Vec<String> {
     let missing = || TOOLS.iter().filter(|(program, ..)| find_tool(program).is_none());
     let packages: Vec<&str> = missing().map(|(_, package, _)| *package).collect();
-    if !packages.is_empty() && can_install() {
+    if !packages.is_empty() && can_apt_install() {
         install(&packages);
     }
     let name = |(program, package, purpose): &(&str, &str, &str)| {
@@ -124,11 +124,12 @@ fn find_tools() -> Vec<String> {
 
 /// Also searches `/usr/sbin`, which holds some Debian servers and is not in every `PATH`.
 fn find_tool(program: &str) -> Option<PathBuf> {
-    find(program).or_else(|| Some(Path::new("/usr/sbin").join(program)).filter(|p| p.is_file()))
+    find_in_path(program)
+        .or_else(|| Some(Path::new("/usr/sbin").join(program)).filter(|p| p.is_file()))
 }
 
 /// Returns whether this process runs as root on Debian or a derivative.
-fn can_install() -> bool {
+fn can_apt_install() -> bool {
     let release = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
     let is_debian = release
         .lines()
@@ -136,7 +137,7 @@ fn can_install() -> bool {
         .any(|value| value.trim_matches('"').split(' ').any(|id| id == "debian"));
     let user = Command::new("id").arg("-u").output();
     let is_root = user.is_ok_and(|output| output.stdout.trim_ascii() == b"0");
-    is_debian && is_root && find("apt-get").is_some()
+    is_debian && is_root && find_in_path("apt-get").is_some()
 }
 
 /// Installs `packages` with apt. A failure is printed and later reported as a missing tool.
@@ -161,7 +162,7 @@ fn install(packages: &[&str]) {
 fn run_by_cargo(
     root: &Path,
     arguments: &[&str],
-    variables: &[Variable<'_>],
+    variables: &[EnvVar<'_>],
 ) -> Result<(bool, Tally)> {
     let mut command = cargo(root, &["test", "--locked", "--no-fail-fast"]);
     if !arguments.iter().any(|argument| matches!(*argument, "-p" | "--package")) {
@@ -175,7 +176,7 @@ fn run_by_cargo(
         let line = line.context("cannot read the test output")?;
         let line = String::from_utf8_lossy(&line);
         println!("{line}");
-        tally.read(&line);
+        tally.add_line(&line);
     }
     Ok((child.wait()?.success(), tally))
 }

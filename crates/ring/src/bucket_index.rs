@@ -36,26 +36,26 @@ pub(crate) struct BucketIndex {
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(align(32))]
 struct Bucket {
-    /// Offset of each point within the bucket's range, or [`END`] for points past the range. All
-    /// are [`UNUSABLE`] if a slot does not fit in 16 bits.
+    /// Offset of each point within the bucket's range, or [`OFFSET_PAST_RANGE`] for points past the range. All
+    /// are [`OFFSET_UNUSABLE`] if a slot does not fit in 16 bits.
     offsets: [u16; BUCKET_CAPACITY],
     slots: [u16; BUCKET_CAPACITY],
 }
 
 /// The largest 15-bit offset, which also marks points past the bucket's range.
-const END: u16 = u16::MAX >> 1;
+const OFFSET_PAST_RANGE: u16 = u16::MAX >> 1;
 /// Offset that marks a bucket as unusable. [`Bucket::count_before`] treats it as less than every
 /// offset.
-const UNUSABLE: u16 = u16::MAX;
-/// `END_MASKS[n]` sets all offsets after the first `n` to [`END`]. The number of points in a range
+const OFFSET_UNUSABLE: u16 = u16::MAX;
+/// `PAST_RANGE_MASKS[n]` sets all offsets after the first `n` to [`OFFSET_PAST_RANGE`]. The number of points in a range
 /// is unpredictable, and a table lookup avoids a branch.
-const END_MASKS: [[u16; BUCKET_CAPACITY]; BUCKET_CAPACITY + 1] = {
+const PAST_RANGE_MASKS: [[u16; BUCKET_CAPACITY]; BUCKET_CAPACITY + 1] = {
     let mut ends = [[0; BUCKET_CAPACITY]; BUCKET_CAPACITY + 1];
     let mut in_range = 0;
     while in_range <= BUCKET_CAPACITY {
         let mut index = in_range;
         while index < BUCKET_CAPACITY {
-            ends[in_range][index] = END;
+            ends[in_range][index] = OFFSET_PAST_RANGE;
             index += 1;
         }
         in_range += 1;
@@ -65,7 +65,7 @@ const END_MASKS: [[u16; BUCKET_CAPACITY]; BUCKET_CAPACITY + 1] = {
 
 impl BucketIndex {
     /// Stable-sorts `entries` by position and builds their index.
-    pub(crate) fn sort(entries: &mut [u64]) -> Self {
+    pub(crate) fn sort_and_build(entries: &mut [u64]) -> Self {
         let count = bucket_count(entries.len());
         let starts = sort(entries, count);
         Self::from_starts(starts, entries)
@@ -78,8 +78,10 @@ impl BucketIndex {
 
     fn from_starts(starts: Vec<u32>, entries: &[u64]) -> Self {
         let count = starts.len() - 1;
-        let (offsets, slots) =
-            (map_padded(entries, |entry| offset_of(entry, count)), map_padded(entries, slot));
+        let (offsets, slots) = (
+            map_padded(entries, |entry| offset_of(entry, count)),
+            map_padded(entries, slot_as_u16),
+        );
         let is_sparse = is_sparse(entries, count);
         let bucket = |bounds: &[u32]| {
             let (start, in_range) = (bounds[0] as usize, bounds[1] - bounds[0]);
@@ -147,10 +149,10 @@ impl BucketIndex {
             done = number + 1;
             for bucket in first..done.min(count) {
                 let (start, end) = (self.starts[bucket], self.starts[bucket + 1]);
-                let next = entries_from(entries, start as usize);
+                let next = bucket_entries_from(entries, start as usize);
                 let offsets = next.map(|entry| offset_of(entry, count));
                 self.buckets[bucket] =
-                    Bucket::new(end - start, &offsets, &next.map(slot), is_sparse);
+                    Bucket::new(end - start, &offsets, &next.map(slot_as_u16), is_sparse);
             }
         }
     }
@@ -167,9 +169,10 @@ impl Bucket {
         let offsets: &[u16; BUCKET_CAPACITY] = offsets.first_chunk().expect("the input is padded");
         let slots = slots.first_chunk().expect("the input is padded");
         let in_range = BUCKET_CAPACITY.min(in_range as usize);
-        let is_usable = offsets.iter().fold(0, |bits, &offset| bits | offset) <= END;
-        let unusable = if is_usable { 0 } else { UNUSABLE };
-        let offsets = from_fn(|index| offsets[index] | END_MASKS[in_range][index] | unusable);
+        let is_usable = offsets.iter().fold(0, |bits, &offset| bits | offset) <= OFFSET_PAST_RANGE;
+        let unusable = if is_usable { 0 } else { OFFSET_UNUSABLE };
+        let offsets =
+            from_fn(|index| offsets[index] | PAST_RANGE_MASKS[in_range][index] | unusable);
         let mut bucket = Self { offsets, slots: *slots };
         if is_sparse {
             bucket.remove_repeated_slots(in_range);
@@ -220,19 +223,19 @@ fn is_sparse(entries: &[u64], count: usize) -> bool {
 
 /// Returns one bucket's worth of entries from `start`, wrapping around at the end.
 #[inline]
-fn entries_from(entries: &[u64], start: usize) -> [u64; BUCKET_CAPACITY] {
+fn bucket_entries_from(entries: &[u64], start: usize) -> [u64; BUCKET_CAPACITY] {
     match entries[start..].first_chunk() {
         Some(next) => *next,
         None => from_fn(|index| entries[(start + index) % entries.len()]),
     }
 }
 
-/// Returns the offset of an entry in its bucket, or [`UNUSABLE`] if its slot exceeds 16 bits.
+/// Returns the offset of an entry in its bucket, or [`OFFSET_UNUSABLE`] if its slot exceeds 16 bits.
 fn offset_of(entry: u64, count: usize) -> u16 {
-    if slot_of(entry) > u16::MAX.into() { UNUSABLE } else { locate_bucket(entry, count).1 }
+    if slot_of(entry) > u16::MAX.into() { OFFSET_UNUSABLE } else { locate_bucket(entry, count).1 }
 }
 
-fn slot(entry: u64) -> u16 {
+fn slot_as_u16(entry: u64) -> u16 {
     slot_of(entry) as u16
 }
 

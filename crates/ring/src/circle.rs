@@ -106,7 +106,7 @@ impl Circle {
     /// Creates a circle from unsorted entries. Entries with equal positions keep their order.
     pub(crate) fn from_entries(mut entries: Vec<u64>) -> Self {
         entries.shrink_to(Self::initial_capacity(entries.len()));
-        let bucket_index = BucketIndex::sort(&mut entries);
+        let bucket_index = BucketIndex::sort_and_build(&mut entries);
         let mut direct_table = DirectTable::default();
         direct_table.rebuild(&entries);
         Self { entries, bucket_index, direct_table }

@@ -52,7 +52,7 @@ impl DirectTable {
         });
         let mut start = 0;
         for (index, &entry) in entries.iter().enumerate() {
-            let (cell, offset) = locate(entry);
+            let (cell, offset) = locate_cell(entry);
             if cell < start {
                 cells[cell].owners = [NEEDS_SEARCH; 2];
                 continue;
@@ -65,7 +65,7 @@ impl DirectTable {
                 }
             }
             let next = *entries.get(index + 1).unwrap_or(&first);
-            cells[cell] = Cell { offset, owners: [entry, next].map(owner) };
+            cells[cell] = Cell { offset, owners: [entry, next].map(slot_as_u8) };
             start = cell + 1;
         }
         // Hashes after the last point wrap around to the first point.
@@ -81,7 +81,7 @@ impl DirectTable {
     /// upper 32 bits of `hash`.
     #[inline]
     pub(crate) fn owner(&self, hash: u64) -> Option<u32> {
-        let (cell, offset) = locate(hash);
+        let (cell, offset) = locate_cell(hash);
         let cell = &self.0.as_ref()?[cell];
         let owner = cell.owners[usize::from(offset > cell.offset)];
         (offset != cell.offset && owner != NEEDS_SEARCH).then(|| owner.into())
@@ -95,18 +95,18 @@ impl DirectTable {
 impl Cell {
     /// Returns a cell without a point, whose hashes all belong to the node of `entry`.
     fn without_point(entry: u64) -> Self {
-        Self { offset: 0, owners: [owner(entry); 2] }
+        Self { offset: 0, owners: [slot_as_u8(entry); 2] }
     }
 }
 
 /// Returns the cell index of a hash or entry, and its offset within that cell.
 #[inline]
-fn locate(hash: u64) -> (usize, u16) {
+fn locate_cell(hash: u64) -> (usize, u16) {
     ((hash >> 48) as usize, (hash >> 32) as u16)
 }
 
 /// Returns the slot of an entry as a byte. The caller has checked that it fits.
-fn owner(entry: u64) -> u8 {
+fn slot_as_u8(entry: u64) -> u8 {
     slot_of(entry) as u8
 }
 

@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 /// The zones and racks of the nodes that have points.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Domains {
-    zones: Groups<Option<String>>,
-    racks: Groups<(Option<String>, Option<String>)>,
+    zones: DomainNumbering<Option<String>>,
+    racks: DomainNumbering<(Option<String>, Option<String>)>,
 }
 
 impl Domains {
@@ -26,14 +26,14 @@ impl Domains {
 
     /// Returns the number of domains and the domain number of each slot, first for zones, then for
     /// racks.
-    pub(crate) fn levels(&self) -> [(usize, &[u32]); 2] {
+    pub(crate) fn zones_and_racks(&self) -> [(usize, &[u32]); 2] {
         [(self.zones.len(), &self.zones.of_slot), (self.racks.len(), &self.racks.of_slot)]
     }
 
     /// Returns `true` if all nodes share one zone and rack, so replica selection can ignore
     /// domains.
     #[inline]
-    pub(crate) fn is_flat(&self) -> bool {
+    pub(crate) fn is_single_domain(&self) -> bool {
         self.racks.len() <= 1
     }
 }
@@ -41,7 +41,7 @@ impl Domains {
 /// Assigns a small number to each domain name and counts its members. Reuses the numbers of empty
 /// domains.
 #[derive(Clone, Debug)]
-struct Groups<Name> {
+struct DomainNumbering<Name> {
     numbers: BTreeMap<Name, Group>,
     free: Vec<u32>,
     of_slot: Vec<u32>,
@@ -53,13 +53,13 @@ struct Group {
     members: u32,
 }
 
-impl<Name> Default for Groups<Name> {
+impl<Name> Default for DomainNumbering<Name> {
     fn default() -> Self {
         Self { numbers: BTreeMap::new(), free: Vec::new(), of_slot: Vec::new() }
     }
 }
 
-impl<Name: Ord> Groups<Name> {
+impl<Name: Ord> DomainNumbering<Name> {
     #[inline]
     fn len(&self) -> usize {
         self.numbers.len()
@@ -101,14 +101,14 @@ mod tests {
         let (zone, other, rack) = ("z".to_string(), "y".to_string(), "r".to_string());
         domains.join(0, Some(&zone), Some(&rack));
         domains.join(1, Some(&other), Some(&rack));
-        let [(zones, _), (racks, of_slot)] = domains.levels();
+        let [(zones, _), (racks, of_slot)] = domains.zones_and_racks();
         assert_eq!((zones, racks), (2, 2));
         assert_ne!(of_slot[0], of_slot[1]);
     }
 
     #[test]
     fn the_number_of_an_empty_domain_is_used_again() {
-        let mut groups = Groups::default();
+        let mut groups = DomainNumbering::default();
         groups.join(0, "a");
         groups.join(1, "b");
         groups.leave(&"a");

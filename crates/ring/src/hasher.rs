@@ -81,7 +81,7 @@ pub struct Md5;
 impl KeyHasher for Md5 {
     fn hash_bytes(&self, bytes: &[u8]) -> u64 {
         use md5::Digest as _;
-        first_eight(&md5::Md5::digest(bytes))
+        digest_prefix_u64(&md5::Md5::digest(bytes))
     }
 }
 
@@ -100,11 +100,11 @@ pub struct Sha1;
 impl KeyHasher for Sha1 {
     fn hash_bytes(&self, bytes: &[u8]) -> u64 {
         use sha1::Digest as _;
-        first_eight(&sha1::Sha1::digest(bytes))
+        digest_prefix_u64(&sha1::Sha1::digest(bytes))
     }
 }
 
 #[cfg(any(feature = "md5", feature = "sha1"))]
-fn first_eight(digest: &[u8]) -> u64 {
+fn digest_prefix_u64(digest: &[u8]) -> u64 {
     digest[..8].iter().fold(0, |hash, &byte| hash << 8 | u64::from(byte))
 }

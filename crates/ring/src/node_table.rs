@@ -34,7 +34,7 @@ impl<Id> NodeTable<Id> {
 
     /// Returns the id in `slot`, or `None` if the slot is out of range.
     #[inline]
-    pub(crate) fn get(&self, slot: u32) -> Option<&Id> {
+    pub(crate) fn try_id(&self, slot: u32) -> Option<&Id> {
         self.ids.get(slot as usize)
     }
 
@@ -66,7 +66,7 @@ impl<Id: Ord> NodeTable<Id> {
     }
 
     /// Returns the number of slots, including free ones.
-    pub(crate) fn slots(&self) -> usize {
+    pub(crate) fn slot_count(&self) -> usize {
         self.nodes.len()
     }
 
@@ -84,7 +84,7 @@ impl<Id: Ord> NodeTable<Id> {
     }
 
     /// Compares two occupied slots by node id, which breaks ties between colliding points.
-    pub(crate) fn compare(&self, one: u32, other: u32) -> Ordering {
+    pub(crate) fn compare_ids(&self, one: u32, other: u32) -> Ordering {
         self.id(one).cmp(self.id(other))
     }
 

@@ -106,8 +106,8 @@ impl<Id: Ord, H> Ring<Id, H> {
             if from != to {
                 push_move(&mut moves, Move { range: first..=last, from, to });
             }
-            skip_arcs(&mut old, last);
-            skip_arcs(&mut new, last);
+            skip_arcs_ending_at(&mut old, last);
+            skip_arcs_ending_at(&mut new, last);
             first = last.wrapping_add(1);
         }
         moves
@@ -124,7 +124,7 @@ impl<Id: Ord, H> Ring<Id, H> {
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     pub fn shares(&self) -> impl ExactSizeIterator<Item = (&Id, f64)> + '_ {
-        let mut owned = alloc::vec![0_u128; self.node_table.slots()];
+        let mut owned = alloc::vec![0_u128; self.node_table.slot_count()];
         let mut first = 0;
         for (last, slot) in self.slot_arcs() {
             if let Some(slot) = slot {
@@ -171,6 +171,6 @@ fn push_move<'a, Id: Eq>(moves: &mut Vec<Move<'a, Id>>, next: Move<'a, Id>) {
 }
 
 /// Skips the arcs that end at `last`. Two arcs end at `u64::MAX` if a point lies there.
-fn skip_arcs<T>(arcs: &mut Peekable<impl Iterator<Item = (u64, T)>>, last: u64) {
+fn skip_arcs_ending_at<T>(arcs: &mut Peekable<impl Iterator<Item = (u64, T)>>, last: u64) {
     while arcs.next_if(|&(end, _)| end == last).is_some() {}
 }

@@ -14,7 +14,7 @@ impl<Id, H> Placement<Id> for Ring<Id, H> {
     #[inline(always)]
     fn owner_of(&self, hash: u64) -> Option<&Id> {
         match self.circle.owner_fast(hash) {
-            Some(slot) => self.node_table.get(slot),
+            Some(slot) => self.node_table.try_id(slot),
             None => self.owner_slow(hash),
         }
     }
@@ -33,7 +33,7 @@ impl<Id, H> Placement<Id> for Ring<Id, H> {
             &mut many[..]
         };
         let hash = hash & self.mask;
-        if wanted <= LINEAR_SCAN_MAX && self.domains.is_flat() {
+        if wanted <= LINEAR_SCAN_MAX && self.domains.is_single_domain() {
             self.next_distinct(hash, slots);
         } else {
             self.spread_over_domains(hash, slots);
@@ -62,7 +62,7 @@ impl<Id, H> Ring<Id, H> {
     pub(crate) fn replicas_fast<const COUNT: usize>(&self, hash: u64) -> Option<[u32; COUNT]> {
         let slots = self.circle.next_slots::<COUNT>(hash)?;
         let is_new = |index: usize| !slots[..index].contains(&slots[index]);
-        (self.domains.is_flat() && (1..COUNT).all(is_new)).then_some(slots)
+        (self.domains.is_single_domain() && (1..COUNT).all(is_new)).then_some(slots)
     }
 
     /// Slow path of the replica lookup, kept out of line.
@@ -136,7 +136,7 @@ impl<Id, H> Ring<Id, H> {
     #[inline(never)]
     fn spread_over_domains(&self, hash: u64, slots: &mut [u32]) {
         let mut count = 0;
-        for (groups, group_of) in self.domains.levels() {
+        for (groups, group_of) in self.domains.zones_and_racks() {
             if groups > 1 {
                 let group_of = |slot: u32| group_of[slot as usize];
                 self.choose_per_group(hash, slots, &mut count, groups, group_of);

@@ -137,7 +137,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         }
         self.check_point_limit(needed)?;
         let mut entries = Vec::with_capacity(Circle::initial_capacity(needed as usize));
-        for slot in 0..self.node_table.slots() as u32 {
+        for slot in 0..self.node_table.slot_count() as u32 {
             let points = self.point_count(self.node_table.node(slot));
             self.append_entries(slot, 0..points, &mut entries);
             if points > 0 {

@@ -163,7 +163,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         let mut entries = Vec::new();
         self.append_entries(slot, points, &mut entries);
         entries.sort_unstable();
-        self.circle.insert(&entries, |one, other| self.node_table.compare(one, other));
+        self.circle.insert(&entries, |one, other| self.node_table.compare_ids(one, other));
     }
 
     /// Removes a range of a node's points from the circle.
@@ -171,7 +171,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         let mut entries = Vec::new();
         self.append_entries(slot, points, &mut entries);
         entries.sort_unstable();
-        self.circle.remove(&entries, |one, other| self.node_table.compare(one, other));
+        self.circle.remove(&entries, |one, other| self.node_table.compare_ids(one, other));
     }
 
     /// Adds a node that has points to the live count, total weight and failure domains.

@@ -48,7 +48,7 @@ pub enum ServerBug {
 }
 
 impl Bug {
-    pub(crate) const fn in_consensus(self) -> Option<replication::Bug> {
+    pub(crate) const fn as_consensus_bug(self) -> Option<replication::Bug> {
         match self {
             Self::Consensus(bug) => Some(bug),
             Self::Storage(_) | Self::Keyspace(_) | Self::Server(_) => None,

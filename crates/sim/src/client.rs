@@ -91,7 +91,7 @@ impl Client {
                 ClientRequest {
                     key,
                     action: Some(Action::Swap { expected, value: fresh }),
-                    kind: RequestKind::Write(Command::Txn(swap(
+                    kind: RequestKind::Write(Command::Txn(compare_and_swap_txn(
                         &name,
                         expected,
                         put,
@@ -103,14 +103,14 @@ impl Client {
     }
 
     /// Remembers the value that a response showed for a key.
-    pub(crate) fn learn(&mut self, key: u32, value: Option<u64>) {
+    pub(crate) fn remember_value(&mut self, key: u32, value: Option<u64>) {
         self.seen[key as usize] = value;
     }
 }
 
 /// Builds a compare-and-swap: puts if the key has the expected value or absence, and reads it
 /// otherwise.
-fn swap(key: &str, expected: Option<u64>, put: Put, bytes: usize) -> Txn {
+fn compare_and_swap_txn(key: &str, expected: Option<u64>, put: Put, bytes: usize) -> Txn {
     let target = match expected {
         Some(value) => CompareTarget::Value(value_text(value, bytes).as_str().into()),
         None => CompareTarget::CreateRevision(0),

@@ -23,7 +23,7 @@ pub(crate) fn value_text(value: u64, bytes: usize) -> String {
 }
 
 /// Converts a revision to the unsigned type that histories use.
-pub(crate) fn revision(revision: i64) -> u64 {
+pub(crate) fn unsigned_revision(revision: i64) -> u64 {
     u64::try_from(revision).expect("revisions are positive")
 }
 
@@ -31,26 +31,28 @@ pub(crate) fn revision(revision: i64) -> u64 {
 pub(crate) fn key_version(found: &KeyValue) -> KeyVersion {
     let text = std::str::from_utf8(found.value.as_bytes()).unwrap_or_default();
     let number = text.split(' ').next().and_then(|number| number.parse().ok());
-    KeyVersion { value: number.unwrap_or(u64::MAX), written: revision(found.mod_revision) }
+    KeyVersion { value: number.unwrap_or(u64::MAX), written: unsigned_revision(found.mod_revision) }
 }
 
 /// Converts a keyspace reply into the response that a client records.
-pub(crate) fn observed(reply: KeyspaceReply) -> Reply {
+pub(crate) fn to_client_reply(reply: KeyspaceReply) -> Reply {
     match reply {
-        KeyspaceReply::Put(put) => Reply::Done(Observed::Put { revision: revision(put.revision) }),
+        KeyspaceReply::Put(put) => {
+            Reply::Done(Observed::Put { revision: unsigned_revision(put.revision) })
+        }
         KeyspaceReply::DeleteRange(delete) => Reply::Done(Observed::Delete {
-            revision: revision(delete.revision),
+            revision: unsigned_revision(delete.revision),
             deleted: delete.deleted > 0,
         }),
         KeyspaceReply::Txn(txn) if txn.succeeded => {
-            Reply::Done(Observed::Swapped { revision: revision(txn.revision) })
+            Reply::Done(Observed::Swapped { revision: unsigned_revision(txn.revision) })
         }
         KeyspaceReply::Txn(txn) => {
             let found = match txn.replies.first() {
                 Some(OperationReply::Range(range)) => range.kvs.first().map(key_version),
                 _ => None,
             };
-            Reply::Done(Observed::SwapFailed { revision: revision(txn.revision), found })
+            Reply::Done(Observed::SwapFailed { revision: unsigned_revision(txn.revision), found })
         }
         KeyspaceReply::Compact { .. }
         | KeyspaceReply::PublishMember

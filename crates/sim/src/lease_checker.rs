@@ -37,7 +37,7 @@ impl LeaseChecker {
     }
 
     /// Records an acknowledged grant or renewal with its request time. Returns a violation, if any.
-    pub(crate) fn acknowledged(
+    pub(crate) fn record_grant_or_renewal(
         &mut self,
         id: i64,
         ttl: Duration,
@@ -51,20 +51,20 @@ impl LeaseChecker {
         {
             return Some(format!("lease {id} expired at {ended} but was renewed at {requested}"));
         }
-        self.check_expiry(id)
+        self.check_early_expiry(id)
     }
 
     /// Records that a node applied the expiry of a lease. Returns a violation, if any.
-    pub(crate) fn ended(&mut self, id: i64, now: Time) -> Option<String> {
+    pub(crate) fn record_expiry(&mut self, id: i64, now: Time) -> Option<String> {
         let lease = self.leases.entry(id).or_default();
         if lease.ended.is_some() {
             return None;
         }
         lease.ended = Some(now);
-        self.check_expiry(id)
+        self.check_early_expiry(id)
     }
 
-    fn check_expiry(&self, id: i64) -> Option<String> {
+    fn check_early_expiry(&self, id: i64) -> Option<String> {
         let Lease { ttl, requested, ended } = *self.leases.get(&id)?;
         let (requested, ended) = (requested?, ended?);
         // On a fast clock, the TTL passes in less simulated time.
@@ -89,27 +89,30 @@ mod tests {
     #[test]
     fn only_an_early_expiry_is_reported() {
         let mut leases = LeaseChecker::new(0);
-        assert_eq!(leases.acknowledged(1, TTL, at(100)), None);
-        assert_eq!(leases.acknowledged(1, TTL, at(900)), None);
-        assert!(leases.ended(1, at(2_899)).is_some(), "it was renewed");
-        assert_eq!(leases.ended(1, at(3_000)), None, "a violation is reported once");
-        assert_eq!(leases.acknowledged(2, TTL, at(100)), None);
-        assert_eq!(leases.ended(2, at(2_100)), None);
+        assert_eq!(leases.record_grant_or_renewal(1, TTL, at(100)), None);
+        assert_eq!(leases.record_grant_or_renewal(1, TTL, at(900)), None);
+        assert!(leases.record_expiry(1, at(2_899)).is_some(), "it was renewed");
+        assert_eq!(leases.record_expiry(1, at(3_000)), None, "a violation is reported once");
+        assert_eq!(leases.record_grant_or_renewal(2, TTL, at(100)), None);
+        assert_eq!(leases.record_expiry(2, at(2_100)), None);
     }
 
     #[test]
     fn a_renewal_after_expiry_is_reported() {
         let mut leases = LeaseChecker::new(0);
-        assert_eq!(leases.acknowledged(1, TTL, at(0)), None);
-        assert_eq!(leases.ended(1, at(2_000)), None);
-        assert!(leases.acknowledged(1, TTL, at(2_001)).is_some());
+        assert_eq!(leases.record_grant_or_renewal(1, TTL, at(0)), None);
+        assert_eq!(leases.record_expiry(1, at(2_000)), None);
+        assert!(leases.record_grant_or_renewal(1, TTL, at(2_001)).is_some());
     }
 
     #[test]
     fn late_acknowledgements_are_checked_and_drift_is_tolerated() {
         let mut leases = LeaseChecker::new(100_000);
-        assert_eq!(leases.acknowledged(1, TTL, at(0)), None);
-        assert_eq!(leases.ended(1, at(1_900)), None);
-        assert!(leases.acknowledged(1, TTL, at(1_000)).is_some(), "it had 900 ms of 2 s");
+        assert_eq!(leases.record_grant_or_renewal(1, TTL, at(0)), None);
+        assert_eq!(leases.record_expiry(1, at(1_900)), None);
+        assert!(
+            leases.record_grant_or_renewal(1, TTL, at(1_000)).is_some(),
+            "it had 900 ms of 2 s"
+        );
     }
 }

@@ -78,8 +78,8 @@ use world::World;
 /// is caught and reported as [`Invariant::Assertion`]. The panic hook still runs.
 pub fn run(seed: u64, options: &Options) -> Outcome {
     match options.consensus {
-        Consensus::Raft => run_with(seed, options, RaftProtocol::draw),
-        Consensus::Paxos => run_with(seed, options, PaxosProtocol::draw),
+        Consensus::Raft => run_with(seed, options, RaftProtocol::new),
+        Consensus::Paxos => run_with(seed, options, PaxosProtocol::new),
     }
 }
 
@@ -163,13 +163,13 @@ fn run_once<P: Protocol>(
     world.enable_lease_toggling(Random::new(seed ^ LEASE_TOGGLE_SALT));
     world.enable_degradations(Random::new(seed ^ DEGRADATION_SALT).fork());
     if options.faults.contains(Fault::OldCopy) {
-        world.enable_rollbacks(Random::new(seed ^ ROLLBACK_SALT));
+        world.maybe_enable_rollbacks(Random::new(seed ^ ROLLBACK_SALT));
     }
     if options.faults.contains(Fault::MixedVersions) {
-        world.enable_upgrades(Random::new(seed ^ UPGRADE_SALT));
+        world.maybe_enable_upgrades(Random::new(seed ^ UPGRADE_SALT));
     }
     if options.leases {
-        world.enable_lease_holders(Random::new(seed ^ LEASE_HOLDER_SALT));
+        world.maybe_enable_lease_holders(Random::new(seed ^ LEASE_HOLDER_SALT));
     }
     let result = catch_unwind(AssertUnwindSafe(|| world.run()));
     bug::plant(None);

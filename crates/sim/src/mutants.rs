@@ -117,30 +117,34 @@ pub fn catalogue() -> Vec<Mutant> {
 
 /// Consensus bugs that are tested under Raft.
 const RAFT: [Mutant; 21] = [
-    consensus(C::ForgetsVote, &[Durability, ElectionSafety], 5).effect(ElectionSafety, 3_000),
-    consensus(C::CommitsOldTerms, &[LeaderCompleteness], 300).effect(LeaderCompleteness, 8_000),
-    consensus(C::ReadsUnconfirmed, &[Linearizability], 100).effect(Linearizability, 100),
-    consensus(C::AcknowledgesEarly, &[Durability, Quorum], 10).effect(Durability, 10),
+    consensus(C::ForgetsVote, &[Durability, ElectionSafety], 5)
+        .with_visible_effect(ElectionSafety, 3_000),
+    consensus(C::CommitsOldTerms, &[LeaderCompleteness], 300)
+        .with_visible_effect(LeaderCompleteness, 8_000),
+    consensus(C::ReadsUnconfirmed, &[Linearizability], 100)
+        .with_visible_effect(Linearizability, 100),
+    consensus(C::AcknowledgesEarly, &[Durability, Quorum], 10).with_visible_effect(Durability, 10),
     consensus(
         C::KeepsConflicts,
         &[LogMatching, StateMachineSafety, ProposalOutcome, Durability],
         50,
     )
-    .effect(LogMatching, 100),
-    consensus(C::SkipsJoint, &[Membership], 20).effect(Membership, 20),
-    consensus(C::LeavesJointEarly, &[Membership], 10).effect(Membership, 10),
-    consensus(C::ChangesEarly, &[Membership], 50).effect(Membership, 50),
+    .with_visible_effect(LogMatching, 100),
+    consensus(C::SkipsJoint, &[Membership], 20).with_visible_effect(Membership, 20),
+    consensus(C::LeavesJointEarly, &[Membership], 10).with_visible_effect(Membership, 10),
+    consensus(C::ChangesEarly, &[Membership], 50).with_visible_effect(Membership, 50),
     consensus(C::AsksNewVotersOnly, &[Quorum, Durability, LeaderCompleteness], 20)
-        .effect(Durability, 300),
-    consensus(C::CountsLearners, &[Quorum, Durability], 100).effect(Durability, 100),
-    consensus(C::CountsItself, &[Quorum, Durability], 100).effect(Durability, 100),
-    consensus(C::KeepsConfiguration, &[Membership], 100).effect(Membership, 100),
-    consensus(C::ForgetsConfiguration, &[Membership], 10).effect(Membership, 10),
-    consensus(C::InstallsOldConfiguration, &[Membership], 100).effect(Membership, 100),
-    consensus(C::StaysWhenRemoved, &[Membership], 100).effect(Membership, 100),
-    consensus(C::LeavesSilently, &[Liveness], 8_000).effect(Liveness, 8_000),
-    consensus(C::LearnersStand, &[Membership], 200).effect(Membership, 200),
-    consensus(C::HandsOverBlindly, &[LeaderCompleteness], 1_000).effect(LeaderCompleteness, 1_000),
+        .with_visible_effect(Durability, 300),
+    consensus(C::CountsLearners, &[Quorum, Durability], 100).with_visible_effect(Durability, 100),
+    consensus(C::CountsItself, &[Quorum, Durability], 100).with_visible_effect(Durability, 100),
+    consensus(C::KeepsConfiguration, &[Membership], 100).with_visible_effect(Membership, 100),
+    consensus(C::ForgetsConfiguration, &[Membership], 10).with_visible_effect(Membership, 10),
+    consensus(C::InstallsOldConfiguration, &[Membership], 100).with_visible_effect(Membership, 100),
+    consensus(C::StaysWhenRemoved, &[Membership], 100).with_visible_effect(Membership, 100),
+    consensus(C::LeavesSilently, &[Liveness], 8_000).with_visible_effect(Liveness, 8_000),
+    consensus(C::LearnersStand, &[Membership], 200).with_visible_effect(Membership, 200),
+    consensus(C::HandsOverBlindly, &[LeaderCompleteness], 1_000)
+        .with_visible_effect(LeaderCompleteness, 1_000),
     consensus(C::VotesBlindly, &[LeaderCompleteness, Durability], 50),
     consensus(C::VotesTwice, &[Quorum, ElectionSafety], 20),
     consensus(C::WitnessVotesBlindly, &[LeaderCompleteness, Durability], 500),
@@ -148,38 +152,41 @@ const RAFT: [Mutant; 21] = [
 
 /// Consensus bugs that are tested under Multi-Paxos.
 const PAXOS: [Mutant; 27] = [
-    consensus(C::ForgetsPromise, &[Durability], 5).effect(Recovery, 5),
-    consensus(C::ReusesBallot, &[Durability], 5).effect(Recovery, 10),
-    consensus(C::TellsNothing, &[LeaderCompleteness], 100).effect(LeaderCompleteness, 100),
+    consensus(C::ForgetsPromise, &[Durability], 5).with_visible_effect(Recovery, 5),
+    consensus(C::ReusesBallot, &[Durability], 5).with_visible_effect(Recovery, 10),
+    consensus(C::TellsNothing, &[LeaderCompleteness], 100)
+        .with_visible_effect(LeaderCompleteness, 100),
     consensus(C::LowestBallotWins, &[LeaderCompleteness, Durability], 300)
-        .effect(LeaderCompleteness, 3_000),
-    consensus(C::KeepsOldBallots, &[Durability], 5).effect(Durability, 3_000),
-    consensus(C::ForgetsAcceptances, &[Durability], 3_000).effect(Durability, 3_000),
+        .with_visible_effect(LeaderCompleteness, 3_000),
+    consensus(C::KeepsOldBallots, &[Durability], 5).with_visible_effect(Durability, 3_000),
+    consensus(C::ForgetsAcceptances, &[Durability], 3_000).with_visible_effect(Durability, 3_000),
     consensus(C::IgnoresLearnedMembers, &[Quorum, LeaderCompleteness], 300)
-        .effect(LeaderCompleteness, 3_000),
-    consensus(C::NeedsOnePromise, &[Quorum, LeaderCompleteness], 5).effect(LeaderCompleteness, 30),
-    consensus(C::DropsBehindSnapshot, &[Durability, Liveness], 2_000).effect(Liveness, 2_000),
-    consensus(C::ReadsUnconfirmed, &[Linearizability], 50).effect(Linearizability, 50),
-    consensus(C::AcknowledgesEarly, &[Durability, Quorum], 10).effect(Durability, 10),
+        .with_visible_effect(LeaderCompleteness, 3_000),
+    consensus(C::NeedsOnePromise, &[Quorum, LeaderCompleteness], 5)
+        .with_visible_effect(LeaderCompleteness, 30),
+    consensus(C::DropsBehindSnapshot, &[Durability, Liveness], 2_000)
+        .with_visible_effect(Liveness, 2_000),
+    consensus(C::ReadsUnconfirmed, &[Linearizability], 50).with_visible_effect(Linearizability, 50),
+    consensus(C::AcknowledgesEarly, &[Durability, Quorum], 10).with_visible_effect(Durability, 10),
     consensus(
         C::KeepsConflicts,
         &[LogMatching, StateMachineSafety, ProposalOutcome, Durability],
         50,
     )
-    .effect(StateMachineSafety, 50),
-    consensus(C::SkipsJoint, &[Membership], 20).effect(Membership, 20),
-    consensus(C::LeavesJointEarly, &[Membership], 10).effect(Membership, 10),
-    consensus(C::ChangesEarly, &[Membership], 50).effect(Membership, 50),
+    .with_visible_effect(StateMachineSafety, 50),
+    consensus(C::SkipsJoint, &[Membership], 20).with_visible_effect(Membership, 20),
+    consensus(C::LeavesJointEarly, &[Membership], 10).with_visible_effect(Membership, 10),
+    consensus(C::ChangesEarly, &[Membership], 50).with_visible_effect(Membership, 50),
     consensus(C::AsksNewVotersOnly, &[Durability, StateMachineSafety], 100)
-        .effect(Durability, 1_000),
-    consensus(C::CountsLearners, &[Durability], 50).effect(Durability, 50),
-    consensus(C::CountsItself, &[Durability], 100).effect(Durability, 100),
-    consensus(C::KeepsConfiguration, &[Membership], 100).effect(Membership, 100),
-    consensus(C::ForgetsConfiguration, &[Membership], 10).effect(Membership, 10),
-    consensus(C::InstallsOldConfiguration, &[Membership], 50).effect(Membership, 50),
-    consensus(C::StaysWhenRemoved, &[Membership], 100).effect(Membership, 100),
-    consensus(C::LeavesSilently, &[Liveness], 3_000).effect(Liveness, 3_000),
-    consensus(C::LearnersStand, &[Membership], 100).effect(Membership, 100),
+        .with_visible_effect(Durability, 1_000),
+    consensus(C::CountsLearners, &[Durability], 50).with_visible_effect(Durability, 50),
+    consensus(C::CountsItself, &[Durability], 100).with_visible_effect(Durability, 100),
+    consensus(C::KeepsConfiguration, &[Membership], 100).with_visible_effect(Membership, 100),
+    consensus(C::ForgetsConfiguration, &[Membership], 10).with_visible_effect(Membership, 10),
+    consensus(C::InstallsOldConfiguration, &[Membership], 50).with_visible_effect(Membership, 50),
+    consensus(C::StaysWhenRemoved, &[Membership], 100).with_visible_effect(Membership, 100),
+    consensus(C::LeavesSilently, &[Liveness], 3_000).with_visible_effect(Liveness, 3_000),
+    consensus(C::LearnersStand, &[Membership], 100).with_visible_effect(Membership, 100),
     consensus(C::AnswersUnpromised, &[Durability], 20),
     consensus(C::FillsWithheld, &[LogMatching], 5_000),
     consensus(C::LeadsWithholding, &[Assertion], 5_000),
@@ -187,7 +194,7 @@ const PAXOS: [Mutant; 27] = [
 
 /// Bugs in the shared replication code, tested under both protocols.
 const REPLICATION: [Mutant; 17] = [
-    consensus(C::LosesReads, &[Liveness], 10).effect(Liveness, 10),
+    consensus(C::LosesReads, &[Liveness], 10).with_visible_effect(Liveness, 10),
     consensus(
         C::CommitsUnmatched,
         &[ProposalOutcome, StateMachineSafety, Durability, LeaderCompleteness],
@@ -201,7 +208,7 @@ const REPLICATION: [Mutant; 17] = [
     consensus(C::ObeysOldEpochs, &[Assertion, Quorum, Monotonic], 20),
     consensus(C::TakesRepeats, &[ProposalOutcome], 20),
     consensus(C::ElectsByMajority, &[Quorum, LeaderCompleteness, Durability], 1_000)
-        .effect(LeaderCompleteness, 5_000),
+        .with_visible_effect(LeaderCompleteness, 5_000),
     consensus(C::LeaseFromAnswer, &[ReadLease, Linearizability], 1_500),
     consensus(C::LeaseIgnoresDrift, &[ReadLease, Linearizability], 3_000),
     consensus(C::LeaseDuringHandover, &[ReadLease, Linearizability], 4_000),
@@ -213,19 +220,19 @@ const REPLICATION: [Mutant; 17] = [
 
 /// Bugs in the log and the snapshot store, tested under both protocols.
 const STORAGE: [Mutant; 13] = [
-    log(S::SkipsSync, &[Recovery], 10),
-    log(S::IgnoresFailedSync, &[Recovery], 8_000),
-    log(S::CutsDamage, &[Recovery], 200),
-    log(S::TakesTorn, &[Recovery], 100),
-    log(S::SkipsSettling, &[Recovery], 300),
-    log(S::ForgetsPromise, &[Recovery], 10),
-    log(S::PurgesTooMuch, &[Recovery], 50),
-    log(S::KeepsOverwritten, &[Recovery, Assertion], 20),
-    log(S::SkipsSnapshotSync, &[Recovery], 50),
-    log(S::SkipsNameSync, &[Recovery], 50),
-    log(S::SkipsReceivedNameSync, &[Recovery], 100),
-    log(S::SkipsReconciling, &[Assertion, Recovery], 500),
-    log(S::AcceptsAnySnapshot, &[Recovery], 3_000),
+    storage_mutant(S::SkipsSync, &[Recovery], 10),
+    storage_mutant(S::IgnoresFailedSync, &[Recovery], 8_000),
+    storage_mutant(S::CutsDamage, &[Recovery], 200),
+    storage_mutant(S::TakesTorn, &[Recovery], 100),
+    storage_mutant(S::SkipsSettling, &[Recovery], 300),
+    storage_mutant(S::ForgetsPromise, &[Recovery], 10),
+    storage_mutant(S::PurgesTooMuch, &[Recovery], 50),
+    storage_mutant(S::KeepsOverwritten, &[Recovery, Assertion], 20),
+    storage_mutant(S::SkipsSnapshotSync, &[Recovery], 50),
+    storage_mutant(S::SkipsNameSync, &[Recovery], 50),
+    storage_mutant(S::SkipsReceivedNameSync, &[Recovery], 100),
+    storage_mutant(S::SkipsReconciling, &[Assertion, Recovery], 500),
+    storage_mutant(S::AcceptsAnySnapshot, &[Recovery], 3_000),
 ];
 
 /// Bugs in the state machine, tested under both protocols.
@@ -262,7 +269,7 @@ const fn consensus(bug: C, violates: &'static [Invariant], seeds_max: u64) -> Mu
     mutant(Bug::Consensus(bug), violates, seeds_max)
 }
 
-const fn log(bug: S, violates: &'static [Invariant], seeds_max: u64) -> Mutant {
+const fn storage_mutant(bug: S, violates: &'static [Invariant], seeds_max: u64) -> Mutant {
     mutant(Bug::Storage(bug), violates, seeds_max)
 }
 
@@ -291,7 +298,7 @@ impl Mutant {
         self
     }
 
-    const fn effect(mut self, invariant: Invariant, seeds_max: u64) -> Self {
+    const fn with_visible_effect(mut self, invariant: Invariant, seeds_max: u64) -> Self {
         self.effect = Some((invariant, seeds_max));
         self
     }

@@ -38,7 +38,7 @@ impl NetworkConditions {
     };
 
     /// Draws the delay of one message.
-    fn delay(
+    fn draw_delay(
         &self,
         random: &mut Random,
         should_inject: &mut impl FnMut(Fault) -> bool,
@@ -103,13 +103,13 @@ impl Network {
         if random.chance(conditions.loss) && should_inject(Fault::Loss) {
             return Delivery::Lost;
         }
-        let mut first = now + conditions.delay(random, &mut should_inject);
+        let mut first = now + conditions.draw_delay(random, &mut should_inject);
         if conditions.is_ordered {
             first = first.max(latest[from][to]);
             latest[from][to] = first;
         }
         if random.chance(conditions.duplication) && should_inject(Fault::Duplication) {
-            return Delivery::Twice(first, now + conditions.delay(random, &mut should_inject));
+            return Delivery::Twice(first, now + conditions.draw_delay(random, &mut should_inject));
         }
         Delivery::Once(first)
     }
@@ -143,22 +143,22 @@ impl Network {
 impl Cut {
     /// Cuts all links between the two sides, in both directions.
     pub(crate) fn between(side: &[bool]) -> Self {
-        Self::links(side.len(), |from, to| side[from] != side[to])
+        Self::from_predicate(side.len(), |from, to| side[from] != side[to])
     }
 
     /// Cuts all links from this node.
     pub(crate) fn outbound(nodes: usize, node: usize) -> Self {
-        Self::links(nodes, |from, _| from == node)
+        Self::from_predicate(nodes, |from, _| from == node)
     }
 
     /// Cuts all links to this node.
     pub(crate) fn inbound(nodes: usize, node: usize) -> Self {
-        Self::links(nodes, |_, to| to == node)
+        Self::from_predicate(nodes, |_, to| to == node)
     }
 
     /// Cuts each directed link with a probability of 0.4.
-    pub(crate) fn any(nodes: usize, random: &mut Random) -> Self {
-        Self::links(nodes, |_, _| random.chance(0.4))
+    pub(crate) fn random_links(nodes: usize, random: &mut Random) -> Self {
+        Self::from_predicate(nodes, |_, _| random.chance(0.4))
     }
 
     /// Returns whether every cut link is cut in both directions.
@@ -166,7 +166,7 @@ impl Cut {
         self.0.iter().all(|(from, to)| self.0.contains(&(*to, *from)))
     }
 
-    fn links(nodes: usize, mut is_cut: impl FnMut(usize, usize) -> bool) -> Self {
+    fn from_predicate(nodes: usize, mut is_cut: impl FnMut(usize, usize) -> bool) -> Self {
         let mut links = Vec::new();
         for from in 0..nodes {
             for to in 0..nodes {

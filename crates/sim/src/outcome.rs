@@ -44,8 +44,8 @@ pub struct Outcome {
 impl Outcome {
     pub(crate) fn of<P: Protocol>(seed: u64, nodes: usize, world: World<P>) -> Self {
         let (shared, requests) = world.into_shared();
-        let elections = shared.checker.elections();
-        let commits = shared.checker.committed().0;
+        let elections = shared.checker.election_count();
+        let commits = shared.checker.commit_index().0;
         Self {
             seed,
             nodes,

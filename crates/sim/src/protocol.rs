@@ -101,12 +101,12 @@ pub struct RaftProtocol(replication::Options);
 
 impl RaftProtocol {
     /// Creates the factory with these settings and the planted bug of `options`, if any.
-    pub fn draw(settings: &Settings, options: &Options) -> Self {
-        Self(drawn(settings, options))
+    pub fn new(settings: &Settings, options: &Options) -> Self {
+        Self(replication_options(settings, options))
     }
 }
 
-fn drawn(settings: &Settings, options: &Options) -> replication::Options {
+fn replication_options(settings: &Settings, options: &Options) -> replication::Options {
     replication::Options {
         election_timeout: settings.election_timeout,
         heartbeat_interval: settings.heartbeat_interval,
@@ -116,7 +116,7 @@ fn drawn(settings: &Settings, options: &Options) -> replication::Options {
         keep_bytes: settings.keep_bytes,
         transfer_keep_bytes: settings.keep_bytes * 10,
         lease_drift: settings.lease_drift,
-        bug: options.bug.and_then(Bug::in_consensus),
+        bug: options.bug.and_then(Bug::as_consensus_bug),
         ..replication::Options::default()
     }
 }
@@ -155,8 +155,8 @@ pub struct PaxosProtocol(replication::Options);
 
 impl PaxosProtocol {
     /// Creates the factory with these settings and the planted bug of `options`, if any.
-    pub fn draw(settings: &Settings, options: &Options) -> Self {
-        Self(drawn(settings, options))
+    pub fn new(settings: &Settings, options: &Options) -> Self {
+        Self(replication_options(settings, options))
     }
 }
 

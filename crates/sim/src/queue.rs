@@ -9,7 +9,7 @@ use althing_core::Time;
 /// concurrency, which makes a run deterministic.
 #[derive(Debug)]
 pub(crate) struct Queue<E> {
-    heap: BinaryHeap<Reverse<Due>>,
+    heap: BinaryHeap<Reverse<HeapEntry>>,
     /// The events, in reusable slots, so that the heap moves only small keys.
     slots: Vec<Option<E>>,
     free: Vec<usize>,
@@ -17,7 +17,7 @@ pub(crate) struct Queue<E> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Due {
+struct HeapEntry {
     at: Time,
     sequence: u64,
     slot: usize,
@@ -37,11 +37,11 @@ impl<E> Queue<E> {
             self.slots.len() - 1
         };
         self.pushed += 1;
-        self.heap.push(Reverse(Due { at, sequence: self.pushed, slot }));
+        self.heap.push(Reverse(HeapEntry { at, sequence: self.pushed, slot }));
     }
 
     pub(crate) fn pop(&mut self) -> Option<(Time, E)> {
-        let Reverse(Due { at, slot, .. }) = self.heap.pop()?;
+        let Reverse(HeapEntry { at, slot, .. }) = self.heap.pop()?;
         self.free.push(slot);
         let event = self.slots[slot].take().expect("a slot is filled while it is in the heap");
         Some((at, event))

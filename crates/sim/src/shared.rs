@@ -149,12 +149,12 @@ pub(crate) struct Shared {
     pub(crate) is_corrupted: Vec<bool>,
     bug: Option<Bug>,
     /// Message sequence numbers, by sender and receiver.
-    links: Vec<Vec<Link>>,
+    links: Vec<Vec<LinkCounters>>,
     buffer: Vec<u8>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Link {
+struct LinkCounters {
     sent: u64,
     arrived: u64,
 }
@@ -194,7 +194,7 @@ impl Shared {
             undecided: false,
             is_corrupted: vec![false; count],
             bug: options.bug,
-            links: vec![vec![Link::default(); count]; count],
+            links: vec![vec![LinkCounters::default(); count]; count],
             buffer: Vec::new(),
         }
     }
@@ -204,7 +204,7 @@ impl Shared {
     }
 
     /// Returns whether this bug is planted.
-    pub(crate) fn planted(&self, bug: ServerBug) -> bool {
+    pub(crate) fn is_planted(&self, bug: ServerBug) -> bool {
         cfg!(feature = "planted-bugs") && self.bug == Some(Bug::Server(bug))
     }
 
@@ -222,7 +222,7 @@ impl Shared {
 
     /// Draws whether a starting node enables lease reads. It always does on its first start and
     /// after a start without them, if the run uses lease reads.
-    pub(crate) fn uses_lease_reads(&mut self, node: usize) -> bool {
+    pub(crate) fn draw_uses_lease_reads(&mut self, node: usize) -> bool {
         let is_off = !self.had_lease_reads_off[node]
             && self.lease_toggle_random.chance(self.profile.lease_toggle_rate);
         self.had_lease_reads_off[node] = is_off;
@@ -240,14 +240,16 @@ impl Shared {
     }
 
     /// Records the coverage marks for the outcome of a membership change.
-    pub(crate) fn mark_change(
+    pub(crate) fn mark_reconfiguration(
         &mut self,
         before: &Configuration,
         changes: &[Change],
         outcome: Result<LogId, ReconfigureError>,
     ) {
         match outcome {
-            Ok(_) => changes.iter().for_each(|change| self.mark_step(before, change, changes)),
+            Ok(_) => {
+                changes.iter().for_each(|change| self.mark_accepted_change(before, change, changes))
+            }
             Err(ReconfigureError::NotLeader(_)) => self.mark(Mark::ChangeNotHere),
             Err(ReconfigureError::NotYet) => self.mark(Mark::ChangeTooEarly),
             Err(ReconfigureError::UnderWay(_) | ReconfigureError::Transferring) => {
@@ -261,7 +263,12 @@ impl Shared {
         }
     }
 
-    fn mark_step(&mut self, before: &Configuration, change: &Change, changes: &[Change]) {
+    fn mark_accepted_change(
+        &mut self,
+        before: &Configuration,
+        change: &Change,
+        changes: &[Change],
+    ) {
         let adds = |change: &Change| matches!(change, Change::AddVoter { .. });
         self.mark(match change {
             Change::AddLearner { .. } => Mark::LearnerAdded,
@@ -275,13 +282,13 @@ impl Shared {
     }
 
     /// Adds a line about a node to the timeline.
-    pub(crate) fn note(&mut self, node: usize, what: impl FnOnce() -> String) {
+    pub(crate) fn log_to_timeline(&mut self, node: usize, what: impl FnOnce() -> String) {
         let id = self.ids[node];
-        self.timeline.note(self.now, || NodeLine(id, what()).to_string());
+        self.timeline.push_line(self.now, || NodeLine(id, what()).to_string());
     }
 
     /// Draws the latency of one disk job.
-    pub(crate) fn latency(&mut self, node: usize, lane: Lane) -> Duration {
+    pub(crate) fn draw_disk_latency(&mut self, node: usize, lane: Lane) -> Duration {
         let (least, most) = self.profile.timing.write;
         let usual = self.random.duration(least, most);
         if self.is_slow[node][lane as usize] { usual * 20 } else { usual }
@@ -296,7 +303,9 @@ impl Shared {
         };
         let delivery = self.network.route(now, from, to, should_inject);
         self.messages += 1;
-        self.note(from, || format!("→ n{} {message} {}", to + 1, ShowDelivery(delivery)));
+        self.log_to_timeline(from, || {
+            format!("→ n{} {message} {}", to + 1, ShowDelivery(delivery))
+        });
         let (first, second) = match delivery {
             Delivery::Cut => return self.mark(Mark::MessageCut),
             Delivery::Lost => return self.mark(Mark::MessageLost),
@@ -320,14 +329,14 @@ impl Shared {
     }
 
     /// Records the arrival of a message for coverage and the trace hash.
-    pub(crate) fn arrived(&mut self, from: usize, to: usize, number: u64, bytes: &[u8]) {
+    pub(crate) fn record_arrival(&mut self, from: usize, to: usize, number: u64, bytes: &[u8]) {
         let link = &mut self.links[from][to];
         if number < link.arrived {
             self.mark(Mark::MessageReordered);
         } else {
             link.arrived = number;
         }
-        self.trace.bytes(bytes);
+        self.trace.write_bytes(bytes);
     }
 }
 

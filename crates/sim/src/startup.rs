@@ -29,7 +29,7 @@ pub(crate) struct Startup {
 
 impl Startup {
     /// Returns the index of the last log entry.
-    pub(crate) fn last(&self) -> Index {
+    pub(crate) fn last_index(&self) -> Index {
         self.restart.entries.last().map_or(self.restart.begin, |entry| entry.id).index
     }
 
@@ -64,7 +64,7 @@ impl Startup {
         };
         let (keyspace, configuration) = match opened.snapshot {
             None => (Keyspace::new(), shared.initial_configuration_of(node)),
-            Some(id) => match restore(&opened.snapshots, id) {
+            Some(id) => match read_snapshot(&opened.snapshots, id) {
                 Ok(restored) => restored,
                 Err(why) => return Err(fatal(shared, why)),
             },
@@ -80,8 +80,8 @@ impl Startup {
         let promise = opened.recovered.promise;
         let mut acceptances = opened.recovered.acceptances.clone();
         acceptances.compact_to(begin.index);
-        let uses_lease_reads = shared.uses_lease_reads(node);
-        let no_vote_for = match lease_promise(shared, disk, uses_lease_reads) {
+        let uses_lease_reads = shared.draw_uses_lease_reads(node);
+        let no_vote_for = match recover_and_extend_lease_promise(shared, disk, uses_lease_reads) {
             Ok(no_vote_for) => no_vote_for,
             Err(OpenError::Disk(error)) if !is_corrupted => return Err(error.into()),
             Err(error) => return Err(fatal(shared, error.to_string())),
@@ -98,7 +98,7 @@ impl Startup {
 
 /// Returns the duration of the lease promise that the node may have made before the restart. Like
 /// the real node, stores the new duration before making any new promise.
-fn lease_promise(
+fn recover_and_extend_lease_promise(
     shared: &mut Shared,
     disk: &SimDisk,
     uses_lease_reads: bool,
@@ -114,7 +114,7 @@ fn lease_promise(
     if !uses_lease_reads && earlier > Duration::ZERO {
         shared.mark(Mark::LoyaltyOutgrown);
     }
-    if shared.planted(ServerBug::ForgetsLoyalty) {
+    if shared.is_planted(ServerBug::ForgetsLoyalty) {
         return Ok(Duration::ZERO);
     }
     Ok(earlier)
@@ -131,7 +131,7 @@ fn mark_start(shared: &mut Shared, opened: &OpenedStore<SimDisk>) {
 }
 
 /// Reads the keyspace and the configuration from a snapshot.
-pub(crate) fn restore(
+pub(crate) fn read_snapshot(
     snapshots: &SnapshotStore<SimDisk>,
     id: LogId,
 ) -> Result<(Keyspace, Configuration), String> {

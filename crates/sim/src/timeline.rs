@@ -22,7 +22,7 @@ impl Timeline {
         self.lines_max > 0
     }
 
-    pub(crate) fn note(&mut self, at: Time, line: impl FnOnce() -> String) {
+    pub(crate) fn push_line(&mut self, at: Time, line: impl FnOnce() -> String) {
         if self.lines_max == 0 {
             return;
         }

@@ -54,7 +54,7 @@ impl WatchChecker {
     }
 
     /// Records the expected events of the revisions that this node is the first to apply.
-    pub(crate) fn applied(&mut self, keyspace: &Keyspace) {
+    pub(crate) fn record_expected_events(&mut self, keyspace: &Keyspace) {
         let from = FIRST_REVISION + self.expected.len() as i64;
         for revision in from..=keyspace.revision() {
             let events = keyspace.events_since(revision).into_iter().flatten();
@@ -76,7 +76,11 @@ impl WatchChecker {
     }
 
     /// Polls the watches of a node. An error describes a violation.
-    pub(crate) fn read(&mut self, node: usize, keyspace: &Keyspace) -> Result<WatchPoll, String> {
+    pub(crate) fn poll_node_watches(
+        &mut self,
+        node: usize,
+        keyspace: &Keyspace,
+    ) -> Result<WatchPoll, String> {
         let mut poll = WatchPoll::Current;
         for at in 0..WATCH_COUNT {
             let watch = &mut self.watches[at];
@@ -84,7 +88,7 @@ impl WatchChecker {
                 continue;
             }
             watch.steps += 1;
-            if watch.steps.is_multiple_of(watch.period) && self.read_at(at, keyspace)? {
+            if watch.steps.is_multiple_of(watch.period) && self.poll_watch(at, keyspace)? {
                 poll = WatchPoll::Compacted;
             }
         }
@@ -92,7 +96,7 @@ impl WatchChecker {
     }
 
     /// Polls one watch. Returns whether it hit a compaction.
-    fn read_at(&mut self, at: usize, keyspace: &Keyspace) -> Result<bool, String> {
+    fn poll_watch(&mut self, at: usize, keyspace: &Keyspace) -> Result<bool, String> {
         let watch = &mut self.watches[at];
         let compacted = keyspace.compacted_revision();
         let events = match keyspace.events_since(watch.next) {
@@ -139,11 +143,11 @@ impl WatchChecker {
 
 fn hash_event(hasher: &mut Hash64, event: Option<&Event>) {
     let Some(Event { is_delete, kv, .. }) = event else { return };
-    hasher.word(u64::from(*is_delete));
-    hasher.bytes(kv.key.as_bytes());
-    hasher.bytes(kv.value.as_bytes());
+    hasher.write_u64(u64::from(*is_delete));
+    hasher.write_bytes(kv.key.as_bytes());
+    hasher.write_bytes(kv.value.as_bytes());
     for number in [kv.create_revision, kv.mod_revision, kv.version, kv.lease] {
-        hasher.word(number.cast_unsigned());
+        hasher.write_u64(number.cast_unsigned());
     }
 }
 
@@ -167,7 +171,7 @@ mod tests {
         for key in keys {
             put(&mut one, key);
             put(&mut other, key);
-            watches.applied(&one);
+            watches.record_expected_events(&one);
         }
         (watches, one, other)
     }
@@ -175,10 +179,14 @@ mod tests {
     #[test]
     fn a_watch_resumes_on_another_node_and_waits_on_a_lagging_one() {
         let (mut watches, one, other) = two(&["a", "b"]);
-        assert_eq!(watches.read(0, &one), Ok(WatchPoll::Current));
+        assert_eq!(watches.poll_node_watches(0, &one), Ok(WatchPoll::Current));
         assert_eq!(watches.on_crash(0), 2);
-        assert_eq!(watches.read(1, &other), Ok(WatchPoll::Current));
-        assert_eq!(watches.read(1, &Keyspace::new()), Ok(WatchPoll::Current), "the node is behind");
+        assert_eq!(watches.poll_node_watches(1, &other), Ok(WatchPoll::Current));
+        assert_eq!(
+            watches.poll_node_watches(1, &Keyspace::new()),
+            Ok(WatchPoll::Current),
+            "the node is behind"
+        );
     }
 
     #[test]
@@ -187,7 +195,7 @@ mod tests {
         let mut diverged = Keyspace::new();
         put(&mut diverged, "a");
         put(&mut diverged, "c");
-        assert!(watches.read(0, &diverged).is_err());
+        assert!(watches.poll_node_watches(0, &diverged).is_err());
     }
 
     #[test]
@@ -195,7 +203,7 @@ mod tests {
         let (mut watches, mut one, _) = two(&["a", "a", "a", "a"]);
         let compact = Command::Compact { revision: 4 };
         one.apply_command(Index(9), compact).expect("the revision exists");
-        assert_eq!(watches.read(0, &one), Ok(WatchPoll::Compacted));
-        assert_eq!(watches.read(0, &one), Ok(WatchPoll::Current));
+        assert_eq!(watches.poll_node_watches(0, &one), Ok(WatchPoll::Compacted));
+        assert_eq!(watches.poll_node_watches(0, &one), Ok(WatchPoll::Current));
     }
 }

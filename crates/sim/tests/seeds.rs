@@ -298,7 +298,7 @@ fn first_violation(panics: bool) -> Option<Invariant> {
     let outcome = run_with(1, &options, |settings, options| {
         let settings =
             Settings { election_timeout: Duration::from_secs(3_600), ..settings.clone() };
-        BrokenRaft { raft: RaftProtocol::draw(&settings, options), panics }
+        BrokenRaft { raft: RaftProtocol::new(&settings, options), panics }
     });
     outcome.violations.first().map(|violation| violation.invariant)
 }

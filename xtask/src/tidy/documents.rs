@@ -7,17 +7,17 @@ use super::{File, Finding};
 const ARCHITECTURE_LINES_MAX: usize = 150;
 const ARCHITECTURE: &str = "ARCHITECTURE.md";
 /// File name suffix of a Chinese translation.
-const TRANSLATED: &str = ".zh-CN.md";
+const TRANSLATION_SUFFIX: &str = ".zh-CN.md";
 
 /// Checks all documents.
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    findings.extend(architecture(files));
-    findings.extend(required(files));
-    for translation in files.iter().filter(|file| file.path.ends_with(TRANSLATED)) {
-        let original = translation.path.replace(TRANSLATED, ".md");
+    findings.extend(check_architecture(files));
+    findings.extend(check_required_documents(files));
+    for translation in files.iter().filter(|file| file.path.ends_with(TRANSLATION_SUFFIX)) {
+        let original = translation.path.replace(TRANSLATION_SUFFIX, ".md");
         match find(files, &original) {
-            Some(original) => findings.extend(same_shape(original, translation)),
+            Some(original) => findings.extend(check_translation_structure(original, translation)),
             None => {
                 let message = format!("the original {original} is missing");
                 findings.push(Finding::new(&translation.path, 0, message));
@@ -31,14 +31,14 @@ fn find<'a>(files: &'a [File], path: &str) -> Option<&'a File> {
     files.iter().find(|file| file.path == path)
 }
 
-fn required(files: &[File]) -> Vec<Finding> {
+fn check_required_documents(files: &[File]) -> Vec<Finding> {
     const REQUIRED: [&str; 5] =
         ["README.md", "README.zh-CN.md", ARCHITECTURE, "CONTRIBUTING.md", "CHANGELOG.md"];
     let missing = REQUIRED.into_iter().filter(|path| find(files, path).is_none());
     missing.map(|path| Finding::new(path, 0, "is missing; write it")).collect()
 }
 
-fn architecture(files: &[File]) -> Vec<Finding> {
+fn check_architecture(files: &[File]) -> Vec<Finding> {
     let Some(map) = find(files, ARCHITECTURE) else { return Vec::new() };
     let mut findings = Vec::new();
     let lines = map.text.lines().count();
@@ -56,8 +56,9 @@ fn architecture(files: &[File]) -> Vec<Finding> {
 }
 
 /// Checks that a translation has the same heading levels and code blocks as its original.
-fn same_shape(original: &File, translation: &File) -> Vec<Finding> {
-    let (one, other) = (Shape::of(&original.text), Shape::of(&translation.text));
+fn check_translation_structure(original: &File, translation: &File) -> Vec<Finding> {
+    let (one, other) =
+        (DocumentStructure::of(&original.text), DocumentStructure::of(&translation.text));
     let mut findings = Vec::new();
     if one.headings != other.headings {
         let message = format!(
@@ -89,14 +90,14 @@ fn same_shape(original: &File, translation: &File) -> Vec<Finding> {
 }
 
 #[derive(Default)]
-struct Shape {
+struct DocumentStructure {
     /// The level of each heading.
     headings: Vec<usize>,
     /// Each code block, with the 1-based line number of its opening fence.
     code: Vec<(usize, String)>,
 }
 
-impl Shape {
+impl DocumentStructure {
     fn of(text: &str) -> Self {
         let mut shape = Self::default();
         let mut open: Option<(usize, String)> = None;
@@ -128,7 +129,8 @@ mod tests {
     const README: &str = "# A\n\n```sh\nrun # comment\n```\n\n## B\n";
 
     fn translated(text: &str) -> usize {
-        same_shape(&file("README.md", README), &file("README.zh-CN.md", text)).len()
+        check_translation_structure(&file("README.md", README), &file("README.zh-CN.md", text))
+            .len()
     }
 
     #[test]
@@ -158,11 +160,15 @@ mod tests {
     fn the_map_names_every_crate_and_stays_short() {
         let manifest = file("crates/a/Cargo.toml", "");
         let found = |text: &str| {
-            architecture(&[file(ARCHITECTURE, text), file("crates/a/Cargo.toml", "")]).len()
+            check_architecture(&[file(ARCHITECTURE, text), file("crates/a/Cargo.toml", "")]).len()
         };
         assert_eq!(found("`crates/a` is it.\n"), 0);
         assert_eq!(found("`crates/ab` is it.\n"), 1);
         assert_eq!(found(&"`crates/a`\n".repeat(ARCHITECTURE_LINES_MAX + 1)), 1);
-        assert!(required(&[manifest]).iter().any(|finding| finding.path == ARCHITECTURE));
+        assert!(
+            check_required_documents(&[manifest])
+                .iter()
+                .any(|finding| finding.path == ARCHITECTURE)
+        );
     }
 }

@@ -4,7 +4,7 @@
 /// line numbers are unchanged.
 ///
 /// Literals become dots because their lines count as code.
-pub(crate) fn blank_out(source: &str) -> String {
+pub(crate) fn blank_comments_and_literals(source: &str) -> String {
     let mut lexer = Lexer { rest: source, out: String::with_capacity(source.len()) };
     while !lexer.rest.is_empty() {
         lexer.step();
@@ -24,16 +24,18 @@ impl Lexer<'_> {
             let length = self.rest.find('\n').unwrap_or(self.rest.len());
             self.replace(length, ' ');
         } else if self.rest.starts_with("/*") {
-            let length = block_comment(self.rest);
+            let length = block_comment_length(self.rest);
             self.replace(length, ' ');
-        } else if let Some((open, hashes)) = raw_string(self.rest).filter(|_| !is_after_word) {
+        } else if let Some((open, hashes)) =
+            raw_string_opening(self.rest).filter(|_| !is_after_word)
+        {
             let close = format!("\"{}", "#".repeat(hashes));
             let inside = self.rest[open..].find(&close).unwrap_or(self.rest.len() - open);
             self.replace((open + inside + close.len()).min(self.rest.len()), '.');
         } else if self.rest.starts_with('"') {
-            let length = quoted(self.rest);
+            let length = string_literal_length(self.rest);
             self.replace(length, '.');
-        } else if let Some(length) = character(self.rest) {
+        } else if let Some(length) = char_literal_length(self.rest) {
             self.replace(length, '.');
         } else {
             let first = self.rest.chars().next().expect("the rest is not empty");
@@ -49,7 +51,7 @@ impl Lexer<'_> {
     }
 }
 
-fn block_comment(text: &str) -> usize {
+fn block_comment_length(text: &str) -> usize {
     let mut depth = 0_usize;
     let mut at = 0;
     while at < text.len() {
@@ -71,14 +73,14 @@ fn block_comment(text: &str) -> usize {
 
 /// Returns the length of the opening `r##"` and its number of hashes, if `text` starts with a raw
 /// string.
-fn raw_string(text: &str) -> Option<(usize, usize)> {
+fn raw_string_opening(text: &str) -> Option<(usize, usize)> {
     let prefix = ["br", "cr", "r"].into_iter().find(|prefix| text.starts_with(prefix))?;
     let after = &text[prefix.len()..];
     let hashes = after.len() - after.trim_start_matches('#').len();
     after[hashes..].starts_with('"').then_some((prefix.len() + hashes + 1, hashes))
 }
 
-fn quoted(text: &str) -> usize {
+fn string_literal_length(text: &str) -> usize {
     let mut is_escaped = false;
     for (at, c) in text.char_indices().skip(1) {
         match c {
@@ -92,7 +94,7 @@ fn quoted(text: &str) -> usize {
 }
 
 /// Returns the length of the character literal at the start of `text`, or `None` for a lifetime.
-fn character(text: &str) -> Option<usize> {
+fn char_literal_length(text: &str) -> Option<usize> {
     let inside = text.strip_prefix('\'')?;
     if let Some(escape) = inside.strip_prefix('\\') {
         let first = escape.chars().next()?.len_utf8();
@@ -102,8 +104,8 @@ fn character(text: &str) -> Option<usize> {
     inside[first..].starts_with('\'').then_some(first + 2)
 }
 
-/// Removes inline `#[cfg(test)]` modules from the output of [`blank_out`]. Line breaks stay.
-pub(crate) fn cut_tests(blanked: &str) -> String {
+/// Removes inline `#[cfg(test)]` modules from the output of [`blank_comments_and_literals`]. Line breaks stay.
+pub(crate) fn strip_test_modules(blanked: &str) -> String {
     const MARK: &str = "#[cfg(test)]";
     let mut out = String::with_capacity(blanked.len());
     let mut rest = blanked;
@@ -116,7 +118,7 @@ pub(crate) fn cut_tests(blanked: &str) -> String {
             rest = after;
             continue;
         };
-        let end = open + matching_brace(&after[open..]);
+        let end = open + end_of_braced_block(&after[open..]);
         out.push_str(&rest[..mark]);
         out.extend(after[..end].chars().filter(|c| *c == '\n'));
         rest = &after[end..];
@@ -126,7 +128,7 @@ pub(crate) fn cut_tests(blanked: &str) -> String {
 }
 
 /// Returns the offset just after the brace that closes the one at the start of `text`.
-fn matching_brace(text: &str) -> usize {
+fn end_of_braced_block(text: &str) -> usize {
     let mut depth = 0_usize;
     for (at, c) in text.char_indices() {
         match c {
@@ -149,7 +151,7 @@ pub(crate) struct Function {
     pub(crate) lines: usize,
 }
 
-/// Returns the functions in the output of [`blank_out`], in source order.
+/// Returns the functions in the output of [`blank_comments_and_literals`], in source order.
 pub(crate) fn functions(blanked: &str) -> Vec<Function> {
     let mut functions = Vec::new();
     for (at, _) in blanked.match_indices("fn ") {
@@ -159,8 +161,8 @@ pub(crate) fn functions(blanked: &str) -> Vec<Function> {
         }
         let after = &blanked[at + 3..];
         let name: String = after.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-        let Some(open) = body(after).filter(|_| !name.is_empty()) else { continue };
-        let end = open + matching_brace(&after[open..]);
+        let Some(open) = body_offset(after).filter(|_| !name.is_empty()) else { continue };
+        let end = open + end_of_braced_block(&after[open..]);
         let count = |text: &str| text.matches('\n').count();
         functions.push(Function {
             name,
@@ -172,7 +174,7 @@ pub(crate) fn functions(blanked: &str) -> Vec<Function> {
 }
 
 /// Returns the offset of the body's opening brace, or `None` for a declaration without a body.
-fn body(after: &str) -> Option<usize> {
+fn body_offset(after: &str) -> Option<usize> {
     let mut depth = 0_i32;
     for (at, c) in after.char_indices() {
         match c {
@@ -202,18 +204,18 @@ mod tests {
             ("\"a\nb\"", "..\n.."),
             ("number\"x\"", "number..."),
         ] {
-            assert_eq!(blank_out(source), expected, "{source}");
+            assert_eq!(blank_comments_and_literals(source), expected, "{source}");
         }
     }
 
     #[test]
     fn only_inline_test_modules_are_cut() {
         let inline = "fn a() {}\n#[cfg(test)]\nmod tests {\n    fn b() { {} }\n}\nfn c() {}\n";
-        assert_eq!(cut_tests(inline), "fn a() {}\n\n\n\n\nfn c() {}\n");
+        assert_eq!(strip_test_modules(inline), "fn a() {}\n\n\n\n\nfn c() {}\n");
         let beside = "#[cfg(test)]\nmod tests;\nfn c() {}\n";
-        assert_eq!(cut_tests(beside), beside);
+        assert_eq!(strip_test_modules(beside), beside);
         let import = "#[cfg(test)]\nextern crate std;\nfn c() {}\n";
-        assert_eq!(cut_tests(import), import);
+        assert_eq!(strip_test_modules(import), import);
     }
 
     #[test]

@@ -55,7 +55,7 @@ impl fmt::Display for Finding {
 /// Checks the checkout and prints every finding. Returns whether all findings are warnings.
 pub(crate) fn check(root: &Path) -> Result<bool> {
     let mut files = Vec::new();
-    collect(root, root, &mut files)?;
+    collect_files(root, root, &mut files)?;
     files.sort_by(|one, other| one.path.cmp(&other.path));
     let findings = apply_rules(&files);
     for finding in &findings {
@@ -82,7 +82,7 @@ fn apply_rules(files: &[File]) -> Vec<Finding> {
 /// test.
 const EXTENSIONS: [&str; 9] = ["rs", "toml", "md", "sh", "yml", "yaml", "js", "html", "css"];
 
-fn collect(root: &Path, folder: &Path, files: &mut Vec<File>) -> Result<()> {
+fn collect_files(root: &Path, folder: &Path, files: &mut Vec<File>) -> Result<()> {
     for entry in folder.read_dir().with_context(|| format!("cannot read {}", folder.display()))? {
         let entry = entry?;
         let path = entry.path();
@@ -91,7 +91,7 @@ fn collect(root: &Path, folder: &Path, files: &mut Vec<File>) -> Result<()> {
         if kind.is_dir() {
             let is_hidden = name.starts_with('.') && !matches!(&*name, ".ci" | ".cargo");
             if !is_hidden && name != "target" {
-                collect(root, &path, files)?;
+                collect_files(root, &path, files)?;
             }
         } else if kind.is_file() && is_checked(&path) {
             let relative = path.strip_prefix(root).expect("found below the root");

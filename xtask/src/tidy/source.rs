@@ -1,6 +1,6 @@
 //! The rules for Rust files.
 
-use super::lexer::{Function, blank_out, cut_tests, functions};
+use super::lexer::{Function, blank_comments_and_literals, functions, strip_test_modules};
 use super::{File, Finding};
 
 /// A file with more code lines than this gets a warning.
@@ -13,7 +13,7 @@ const FUNCTION_LINES_MAX: usize = 70;
 const COLUMNS_MAX: usize = 100;
 
 /// Macros that mark unfinished code, each with advice.
-const UNFINISHED: [(&str, &str); 3] = [
+const FORBIDDEN_MACROS: [(&str, &str); 3] = [
     (concat!("to", "do!"), "finish it, or refuse the input with an error that says so"),
     (concat!("unim", "plemented!"), "finish it, or refuse the input with an error that says so"),
     (concat!("db", "g!"), "remove it, or return what you wanted to see"),
@@ -21,13 +21,13 @@ const UNFINISHED: [(&str, &str); 3] = [
 
 /// Checks one Rust file.
 pub(crate) fn check(file: &File) -> Vec<Finding> {
-    let blanked = blank_out(&file.text);
+    let blanked = blank_comments_and_literals(&file.text);
     let mut findings = Vec::new();
-    let code = cut_tests(&blanked);
-    findings.extend(size(file, &code));
-    findings.extend(long_functions(file, &code));
-    findings.extend(unfinished(file, &blanked));
-    findings.extend(header(file));
+    let code = strip_test_modules(&blanked);
+    findings.extend(check_file_length(file, &code));
+    findings.extend(check_function_lengths(file, &code));
+    findings.extend(check_unfinished_macros(file, &blanked));
+    findings.extend(check_module_header(file));
     for (number, line) in (1..).zip(file.text.lines()) {
         if line.chars().count() > COLUMNS_MAX {
             let message = format!("longer than {COLUMNS_MAX} columns; break the line");
@@ -37,7 +37,7 @@ pub(crate) fn check(file: &File) -> Vec<Finding> {
     findings
 }
 
-fn size(file: &File, code: &str) -> Option<Finding> {
+fn check_file_length(file: &File, code: &str) -> Option<Finding> {
     let lines = code.lines().filter(|line| !line.trim().is_empty()).count();
     let advice = "split it into one file per responsibility";
     if lines > FILE_LINES_MAX {
@@ -51,10 +51,10 @@ fn size(file: &File, code: &str) -> Option<Finding> {
     }
 }
 
-fn unfinished(file: &File, blanked: &str) -> Vec<Finding> {
+fn check_unfinished_macros(file: &File, blanked: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (number, line) in (1..).zip(blanked.lines()) {
-        for (word, instead) in UNFINISHED {
+        for (word, instead) in FORBIDDEN_MACROS {
             if line.contains(word) {
                 let message = format!("`{word}`: {instead}");
                 findings.push(Finding::new(&file.path, number, message));
@@ -65,7 +65,7 @@ fn unfinished(file: &File, blanked: &str) -> Vec<Finding> {
 }
 
 /// Checks that a source file starts with a `//!` header. Test files are exempt.
-fn header(file: &File) -> Option<Finding> {
+fn check_module_header(file: &File) -> Option<Finding> {
     let is_source = file.path.contains("/src/") && !is_test(&file.path);
     let has_header = file.text.trim_start().starts_with("//!");
     (is_source && !has_header).then(|| {
@@ -78,7 +78,7 @@ fn header(file: &File) -> Option<Finding> {
 }
 
 /// Checks that no function outside tests is longer than [`FUNCTION_LINES_MAX`].
-fn long_functions(file: &File, code: &str) -> Vec<Finding> {
+fn check_function_lengths(file: &File, code: &str) -> Vec<Finding> {
     if is_test(&file.path) {
         return Vec::new();
     }
@@ -119,14 +119,17 @@ mod tests {
         {
             let code = "a();\n// Not code.\n\n".repeat(lines);
             let tests = format!("#[cfg(test)]\nmod tests {{\n{}}}\n", "b();\n".repeat(2000));
-            let found = size(&file("a.rs", ""), &cut_tests(&blank_out(&(code + &tests))));
+            let found = check_file_length(
+                &file("a.rs", ""),
+                &strip_test_modules(&blank_comments_and_literals(&(code + &tests))),
+            );
             assert_eq!(found.map(|finding| finding.is_warning), expected, "{lines} lines");
         }
     }
 
     #[test]
     fn unfinished_work_is_found_in_code_only() {
-        for (word, _) in UNFINISHED {
+        for (word, _) in FORBIDDEN_MACROS {
             assert_eq!(messages(&file("a.rs", &format!("fn a() {{\n    {word}()\n}}\n"))).len(), 1);
             assert!(
                 messages(&file("a.rs", &format!("// {word}\nconst A: &str = \"{word}\";\n")))

@@ -4,7 +4,7 @@ use super::{File, Finding};
 
 /// Forbidden strings, each with advice. They are split in two so that this table does not match
 /// itself.
-const WORDS: [(&str, &str); 6] = [
+const FORBIDDEN_STRINGS: [(&str, &str); 6] = [
     (concat!("TO", "DO"), "do it, or say in one sentence to the user what is left out"),
     (concat!("FIX", "ME"), "fix it, or say in one sentence to the user what does not work"),
     (concat!("/wo", "rk/"), "name a path inside the checkout, or a temporary folder"),
@@ -26,7 +26,7 @@ pub(crate) fn check(file: &File) -> Vec<Finding> {
         if line.ends_with([' ', '\r']) {
             find("trailing whitespace; remove it".to_owned());
         }
-        for (word, instead) in WORDS {
+        for (word, instead) in FORBIDDEN_STRINGS {
             if line.contains(word) {
                 find(format!("`{word}`: {instead}"));
             }
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn each_forbidden_word_fails_and_names_what_to_do() {
-        for (word, instead) in WORDS {
+        for (word, instead) in FORBIDDEN_STRINGS {
             let findings = check(&file("a.toml", &format!("# x {word} y\n")));
             assert_eq!(findings.len(), 1, "{word}");
             assert!(findings[0].message.ends_with(instead));

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::buckets::{BUCKETS_MAX, distinct_owners};
 use super::impl_key_lookups;
-use super::members::collect;
+use super::members::collect_nodes;
 use crate::error::RingError;
 use crate::hasher::KeyHasher;
 use crate::node::IntoNode;
@@ -102,7 +102,7 @@ impl<Id: crate::NodeName, H: KeyHasher> Jump<Id, H> {
         hasher: H,
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
-        let nodes = collect(nodes)?;
+        let nodes = collect_nodes(nodes)?;
         let mut ids: Vec<&Id> = nodes.iter().map(|node| &node.id).collect();
         ids.sort_unstable();
         if ids.windows(2).any(|pair| pair[0] == pair[1]) {

@@ -103,8 +103,11 @@ impl<Id: crate::NodeName, H: KeyHasher> Maglev<Id, H> {
         if needed > BUCKETS_MAX as u64 {
             return Err(RingError::TooManyPoints { needed, max: BUCKETS_MAX });
         }
-        let table =
-            if members.is_empty() { Vec::new() } else { fill(&members, next_prime(needed)) };
+        let table = if members.is_empty() {
+            Vec::new()
+        } else {
+            populate_table(&members, next_prime(needed))
+        };
         Ok(Self { members, table, hasher })
     }
 }
@@ -161,7 +164,7 @@ struct Permutation {
 
 /// Fills the table by letting nodes claim entries in rounds. The heaviest node has a turn in every
 /// round, and the others in proportion to their weight. Every node has a turn in the first round.
-fn fill<Id>(members: &[Member<Id>], size: u64) -> Vec<u32> {
+fn populate_table<Id>(members: &[Member<Id>], size: u64) -> Vec<u32> {
     let heaviest = members.iter().map(|member| u64::from(member.weight)).max().unwrap_or(1);
     let mut permutations: Vec<Permutation> = members
         .iter()

@@ -26,7 +26,7 @@ pub(super) fn sorted_members<N: IntoNode>(
     hasher: &impl KeyHasher,
     nodes: impl IntoIterator<Item = N>,
 ) -> Result<Vec<Member<N::Id>>, RingError> {
-    let mut nodes = collect(nodes)?;
+    let mut nodes = collect_nodes(nodes)?;
     nodes.sort_by(|one, other| one.id.cmp(&other.id));
     if nodes.windows(2).any(|pair| pair[0].id == pair[1].id) {
         return Err(RingError::DuplicateNode);
@@ -44,7 +44,7 @@ pub(super) fn sorted_members<N: IntoNode>(
 }
 
 /// Collects the nodes, failing if there are more than [`MEMBERS_MAX`].
-pub(super) fn collect<N: IntoNode>(
+pub(super) fn collect_nodes<N: IntoNode>(
     nodes: impl IntoIterator<Item = N>,
 ) -> Result<Vec<Node<N::Id>>, RingError> {
     let nodes = nodes.into_iter().take(MEMBERS_MAX + 1).map(IntoNode::into_node);

@@ -7,7 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::buckets::{BUCKETS_MAX, distinct_owners};
-use super::members::collect;
+use super::members::collect_nodes;
 use super::{impl_key_lookups, jump, rehash};
 use crate::error::RingError;
 use crate::hasher::KeyHasher;
@@ -45,7 +45,7 @@ pub struct Memento<Id, H = ImplicitHasher> {
     free: Vec<u32>,
     nodes: BTreeMap<Id, NodeBuckets>,
     live: usize,
-    removed: BTreeMap<u32, Removed>,
+    removed: BTreeMap<u32, RemovedBucket>,
     /// The most recently removed bucket, which is reused first.
     last_removed: u32,
     hasher: H,
@@ -60,7 +60,7 @@ struct NodeBuckets {
 
 /// A removed bucket: the paper's entry `<b, c, p>`.
 #[derive(Clone, Copy, Debug)]
-struct Removed {
+struct RemovedBucket {
     /// Number of working buckets after the removal, which is also the replacing bucket.
     working: u32,
     /// The previously removed bucket.
@@ -104,7 +104,7 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
         hasher: H,
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
-        let mut nodes = collect(nodes)?;
+        let mut nodes = collect_nodes(nodes)?;
         nodes.sort_by(|one, other| one.id.cmp(&other.id));
         let mut all = Self {
             owners: Vec::new(),
@@ -138,7 +138,7 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
         if self.nodes.contains_key(&id) {
             return Err(RingError::DuplicateNode);
         }
-        let needed = self.working() as u64 + u64::from(weight);
+        let needed = self.working_bucket_count() as u64 + u64::from(weight);
         if needed > BUCKETS_MAX as u64 {
             return Err(RingError::TooManyPoints { needed, max: BUCKETS_MAX });
         }
@@ -176,7 +176,7 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
 
     /// Restores the most recently removed bucket, or appends a new one (algorithm 3 of the paper).
     fn add_bucket(&mut self, index: u32) -> u32 {
-        let Some(Removed { previous, .. }) = self.removed.remove(&self.last_removed) else {
+        let Some(RemovedBucket { previous, .. }) = self.removed.remove(&self.last_removed) else {
             self.owners.push(index);
             return self.owners.len() as u32 - 1;
         };
@@ -193,10 +193,10 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
             self.owners.pop();
             return;
         }
-        let working = self.working() as u32 - 1;
+        let working = self.working_bucket_count() as u32 - 1;
         // The first removed bucket has no predecessor and points to itself.
         let previous = if self.removed.is_empty() { bucket } else { self.last_removed };
-        self.removed.insert(bucket, Removed { working, previous });
+        self.removed.insert(bucket, RemovedBucket { working, previous });
         self.last_removed = bucket;
     }
 }
@@ -205,14 +205,14 @@ impl_key_lookups!(Memento);
 
 impl<Id, H> Memento<Id, H> {
     /// Returns the number of buckets that are not removed.
-    fn working(&self) -> usize {
+    fn working_bucket_count(&self) -> usize {
         self.owners.len() - self.removed.len()
     }
 
     /// Returns the owner's index in `ids` (algorithm 4 of the paper). A hash that hits a removed
     /// bucket is rehashed among the buckets that remained after that removal.
     fn owner_index(&self, hash: u64) -> Option<u32> {
-        if self.working() == 0 {
+        if self.working_bucket_count() == 0 {
             return None;
         }
         let mut bucket = jump(hash, self.owners.len() as u32)?;

@@ -82,7 +82,7 @@ impl Continuum {
     /// ```
     pub fn new(format: Format, servers: Vec<Server>) -> Result<Self, ContinuumError> {
         validate(&servers)?;
-        let names = hashed_names(format, &servers)?;
+        let names = distinct_hash_inputs(format, &servers)?;
         let mut points = match format {
             Format::Nginx => nginx_points(&servers, &names)?,
             Format::Libmemcached if servers.iter().all(|server| server.weight() == 1) => {
@@ -212,7 +212,7 @@ fn validate(servers: &[Server]) -> Result<(), ContinuumError> {
         if server.weight() == 0 {
             return Err(ContinuumError::ZeroWeight(label()));
         }
-        if server.is_ambiguous() {
+        if server.is_unbracketed_ipv6() {
             return Err(ContinuumError::Ambiguous(label()));
         }
     }
@@ -231,7 +231,7 @@ fn check_point_limit(points: u64) -> Result<(), ContinuumError> {
 }
 
 /// Returns the hash input of each server. Rejects duplicates, which would get identical points.
-fn hashed_names(format: Format, servers: &[Server]) -> Result<Vec<String>, ContinuumError> {
+fn distinct_hash_inputs(format: Format, servers: &[Server]) -> Result<Vec<String>, ContinuumError> {
     let mut names = Vec::with_capacity(servers.len());
     for server in servers {
         let name = match format {
@@ -253,12 +253,12 @@ fn nginx_points(servers: &[Server], names: &[String]) -> Result<Points, Continuu
     let weights = servers.iter().map(|server| u64::from(server.weight()));
     check_point_limit(weights.map(|weight| weight * nginx::POINTS_PER_WEIGHT).sum())?;
     let points = |position: usize| nginx::points(&names[position], servers[position].weight());
-    Ok(collect(names.len(), points))
+    Ok(collect_points(names.len(), points))
 }
 
 fn unweighted_points(names: &[String]) -> Result<Points, ContinuumError> {
     check_point_limit(libmemcached::POINTS_UNWEIGHTED * names.len() as u64)?;
-    Ok(collect(names.len(), |position| libmemcached::points_unweighted(&names[position])))
+    Ok(collect_points(names.len(), |position| libmemcached::points_unweighted(&names[position])))
 }
 
 fn ketama_points(servers: &[Server], names: &[String]) -> Result<Points, ContinuumError> {
@@ -269,7 +269,9 @@ fn ketama_points(servers: &[Server], names: &[String]) -> Result<Points, Continu
     check_point_limit(
         (0..names.len()).map(|at| ketama::POINTS_PER_DIGEST * u64::from(digest_count(at))).sum(),
     )?;
-    Ok(collect(names.len(), |position| ketama::points(&names[position], digest_count(position))))
+    Ok(collect_points(names.len(), |position| {
+        ketama::points(&names[position], digest_count(position))
+    }))
 }
 
 fn twemproxy_points(servers: &[Server], names: &[String]) -> Result<Points, ContinuumError> {
@@ -297,7 +299,7 @@ fn twemproxy_points(servers: &[Server], names: &[String]) -> Result<Points, Cont
 }
 
 /// Collects the points of `count` servers, each paired with its server index.
-fn collect<I: Iterator<Item = u32>>(count: usize, points: impl Fn(usize) -> I) -> Points {
+fn collect_points<I: Iterator<Item = u32>>(count: usize, points: impl Fn(usize) -> I) -> Points {
     let of = |position| points(position).map(move |point| (point, position as u32));
     (0..count).flat_map(of).collect()
 }

@@ -28,17 +28,17 @@ pub(super) fn digest_count(weight: u32, weight_total: u64, servers: u32) -> u32 
 pub(super) fn points(name: &str, digest_count: u32) -> impl Iterator<Item = u32> {
     (0..digest_count).flat_map(move |number| {
         let digest: [u8; 16] = Md5::digest(format!("{name}-{number}").as_bytes()).into();
-        [0, 1, 2, 3].map(|part| word(&digest, part))
+        [0, 1, 2, 3].map(|part| digest_word(&digest, part))
     })
 }
 
 /// Returns the MD5-based 32-bit hash of a key.
 pub(super) fn hash(key: &[u8]) -> u32 {
-    word(&Md5::digest(key).into(), 0)
+    digest_word(&Md5::digest(key).into(), 0)
 }
 
 /// Returns one of the four little-endian words of a digest.
-fn word(digest: &[u8; 16], part: usize) -> u32 {
+fn digest_word(digest: &[u8; 16], part: usize) -> u32 {
     let (words, _) = digest.as_chunks::<4>();
     u32::from_le_bytes(words[part])
 }
@@ -71,6 +71,6 @@ mod tests {
     fn words_are_little_endian() {
         // MD5 of the empty string: d41d8cd98f00b204e9800998ecf8427e (RFC 1321, appendix A.5).
         assert_eq!(hash(b""), 0xd98c_1dd4);
-        assert_eq!(word(&Md5::digest(b"").into(), 3), 0x7e42_f8ec);
+        assert_eq!(digest_word(&Md5::digest(b"").into(), 3), 0x7e42_f8ec);
     }
 }

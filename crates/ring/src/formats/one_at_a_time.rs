@@ -4,7 +4,7 @@
 pub(super) fn hash(bytes: &[u8]) -> u32 {
     let mut state = 0_u32;
     for byte in bytes {
-        state = state.wrapping_add(signed(*byte));
+        state = state.wrapping_add(sign_extend(*byte));
         state = state.wrapping_add(state << 10);
         state ^= state >> 6;
     }
@@ -14,7 +14,7 @@ pub(super) fn hash(bytes: &[u8]) -> u32 {
 }
 
 /// Sign-extends a byte, as C does with a `char` on x86.
-pub(super) fn signed(byte: u8) -> u32 {
+pub(super) fn sign_extend(byte: u8) -> u32 {
     i32::from(byte.cast_signed()).cast_unsigned()
 }
 
@@ -32,7 +32,7 @@ mod tests {
 
     #[test]
     fn a_high_byte_is_negative() {
-        assert_eq!(signed(0x7f), 0x7f);
-        assert_eq!(signed(0x80), 0xffff_ff80);
+        assert_eq!(sign_extend(0x7f), 0x7f);
+        assert_eq!(sign_extend(0x80), 0xffff_ff80);
     }
 }

@@ -152,7 +152,7 @@ impl Server {
     }
 
     /// Returns `true` for an IPv6 address without brackets, whose port is ambiguous.
-    pub(super) fn is_ambiguous(&self) -> bool {
+    pub(super) fn is_unbracketed_ipv6(&self) -> bool {
         self.unix_path().is_none()
             && !self.address.starts_with('[')
             && self.address.bytes().filter(|byte| *byte == b':').count() > 1
@@ -275,9 +275,10 @@ mod tests {
         assert_eq!(Server::new("UNIX:/a").unix_path(), Some("/a"));
         assert_eq!(Server::new("/a:1").unix_path(), Some("/a:1"));
         assert_eq!(Server::new("héé").unix_path(), None, "must not split a UTF-8 character");
-        assert!(Server::new("::1:80").is_ambiguous());
+        assert!(Server::new("::1:80").is_unbracketed_ipv6());
         assert!(
-            !Server::new("[::1]:80").is_ambiguous() && !Server::new("unix:/:a:1").is_ambiguous()
+            !Server::new("[::1]:80").is_unbracketed_ipv6()
+                && !Server::new("unix:/:a:1").is_unbracketed_ipv6()
         );
     }
 }

@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::String;
 
 use super::Server;
-use super::one_at_a_time::signed;
+use super::one_at_a_time::sign_extend;
 use super::server::without_brackets;
 
 /// The default memcached port, which is omitted from the hash input.
@@ -43,7 +43,8 @@ pub(super) fn fnv1a_64(key: &[u8]) -> u32 {
     if key.is_empty() {
         return 0;
     }
-    key.iter().fold(OFFSET as u32, |state, byte| (state ^ signed(*byte)).wrapping_mul(PRIME as u32))
+    key.iter()
+        .fold(OFFSET as u32, |state, byte| (state ^ sign_extend(*byte)).wrapping_mul(PRIME as u32))
 }
 
 #[cfg(test)]

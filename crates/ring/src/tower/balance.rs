@@ -64,13 +64,13 @@ pub struct Balance<Id, S, K, H = crate::ring::ImplicitHasher> {
 /// A node's service, with its readiness and number of requests in flight.
 struct Endpoint<S> {
     service: S,
-    state: State,
+    state: Readiness,
     load: Arc<AtomicU64>,
 }
 
 /// The result of the last `poll_ready` on a node's service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum Readiness {
     /// Readiness is unknown: the service is new, or it gave up its reservation.
     Unpolled,
     Waiting,
@@ -254,16 +254,17 @@ impl<Id: Ord + fmt::Debug, S, K, H> fmt::Debug for Balance<Id, S, K, H> {
 
 impl<S> Endpoint<S> {
     fn new(service: S) -> Self {
-        Self { service, state: State::Unpolled, load: Arc::default() }
+        Self { service, state: Readiness::Unpolled, load: Arc::default() }
     }
 }
 
 impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
     /// Returns the weight of a node, or 0 if it cannot receive requests.
-    fn weight(&self, id: &Id, endpoint: &Endpoint<S>) -> u32 {
+    fn usable_weight(&self, id: &Id, endpoint: &Endpoint<S>) -> u32 {
         let node = self.ring.node(id).filter(|node| {
             // No key maps to a node without points.
-            endpoint.state != State::Failed && node.points.as_ref().is_none_or(|it| !it.is_empty())
+            endpoint.state != Readiness::Failed
+                && node.points.as_ref().is_none_or(|it| !it.is_empty())
         });
         node.map_or(0, |node| node.weight)
     }
@@ -272,16 +273,16 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
     /// are still connecting may never become ready, so the others absorb their share.
     fn working_weight(&self) -> u64 {
         let works = |endpoint: &Endpoint<S>| {
-            endpoint.state == State::Ready || endpoint.load.load(Ordering::Acquire) > 0
+            endpoint.state == Readiness::Ready || endpoint.load.load(Ordering::Acquire) > 0
         };
         let working = self.nodes.iter().filter(|(_, endpoint)| works(endpoint));
-        working.map(|(id, endpoint)| u64::from(self.weight(id, endpoint))).sum()
+        working.map(|(id, endpoint)| u64::from(self.usable_weight(id, endpoint))).sum()
     }
 
     /// Returns `true` if a node is below its load bound, given the total `working_weight`. Loads
     /// can decrease concurrently.
     fn has_capacity(&self, id: &Id, endpoint: &Endpoint<S>, working_weight: u64) -> bool {
-        let weight = self.weight(id, endpoint);
+        let weight = self.usable_weight(id, endpoint);
         // At most 2^17 * 2^64 * 2^32, which fits in a `u128`.
         let percent = u128::from(self.slack_percent) + 100;
         let share = percent * (u128::from(self.in_flight.total()) + 1) * u128::from(weight);
@@ -292,7 +293,8 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
     /// Returns the first node from `hash` that is ready and below its load bound.
     fn choose(&self, hash: u64) -> Option<&Id> {
         let working_weight = self.working_weight();
-        let ready = |id: &Id| self.nodes.get(id).filter(|endpoint| endpoint.state == State::Ready);
+        let ready =
+            |id: &Id| self.nodes.get(id).filter(|endpoint| endpoint.state == Readiness::Ready);
         let has_capacity = |id: &Id| {
             ready(id).is_some_and(|endpoint| self.has_capacity(id, endpoint, working_weight))
         };
@@ -303,20 +305,22 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
 
     /// Returns the nodes that can retry a request that fails on `first`, in replica order: one
     /// available node per remaining attempt, plus the busy nodes between them.
-    fn retries<R>(&self, hash: u64, first: &Id) -> Vec<RetryTarget<S>>
+    fn retry_targets<R>(&self, hash: u64, first: &Id) -> Vec<RetryTarget<S>>
     where
         S: Service<R> + Clone,
     {
         let mut retries = Vec::new();
         if self.attempts > 1 {
             // A node that was not ready may never become ready, so it does not count as available.
-            let is_available =
-                |endpoint: &&Endpoint<S>| matches!(endpoint.state, State::Ready | State::Unpolled);
+            let is_available = |endpoint: &&Endpoint<S>| {
+                matches!(endpoint.state, Readiness::Ready | Readiness::Unpolled)
+            };
             let available = self.nodes.values().filter(is_available).count();
             let others = self.ring.len().saturating_sub(available);
             let mut wanted = self.attempts - 1;
             for id in self.ring.replicas_of(hash, self.attempts.saturating_add(others)) {
-                let working = self.nodes.get(id).filter(|endpoint| endpoint.state != State::Failed);
+                let working =
+                    self.nodes.get(id).filter(|endpoint| endpoint.state != Readiness::Failed);
                 let Some(endpoint) = working.filter(|_| id != first) else { continue };
                 let (service, load) = (endpoint.service.clone(), Arc::clone(&endpoint.load));
                 retries.push(RetryTarget { service, load });
@@ -347,14 +351,14 @@ where
         // Register the waker before reading loads, so that no completion is missed.
         self.in_flight.wake_on_completion(context.waker());
         let (mut error, mut any_became_ready) = (None, false);
-        for state in [State::Waiting, State::Unpolled] {
+        for state in [Readiness::Waiting, Readiness::Unpolled] {
             for endpoint in self.nodes.values_mut().filter(|endpoint| endpoint.state == state) {
                 match endpoint.service.poll_ready(context) {
                     Poll::Ready(Ok(())) => {
-                        (endpoint.state, any_became_ready) = (State::Ready, true)
+                        (endpoint.state, any_became_ready) = (Readiness::Ready, true)
                     }
                     Poll::Ready(Err(reason)) => {
-                        endpoint.state = State::Failed;
+                        endpoint.state = Readiness::Failed;
                         error = Some(reason);
                     }
                     Poll::Pending => {}
@@ -362,25 +366,26 @@ where
             }
         }
         let is_any = |state| self.nodes.values().any(|endpoint| endpoint.state == state);
-        if is_any(State::Unpolled) {
+        if is_any(Readiness::Unpolled) {
             // The remaining nodes may be ready too: the runtime's cooperative budget makes services
             // return `Pending` once it is used up.
             if any_became_ready {
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            if is_any(State::Ready) {
-                let unpolled = self.nodes.values_mut().filter(|it| it.state == State::Unpolled);
-                unpolled.for_each(|endpoint| endpoint.state = State::Waiting);
+            if is_any(Readiness::Ready) {
+                let unpolled = self.nodes.values_mut().filter(|it| it.state == Readiness::Unpolled);
+                unpolled.for_each(|endpoint| endpoint.state = Readiness::Waiting);
             }
         }
         let working_weight = self.working_weight();
         for (id, endpoint) in &self.nodes {
-            if endpoint.state == State::Ready && self.has_capacity(id, endpoint, working_weight) {
+            if endpoint.state == Readiness::Ready && self.has_capacity(id, endpoint, working_weight)
+            {
                 return Poll::Ready(Ok(()));
             }
         }
-        if self.nodes.iter().any(|(id, endpoint)| self.weight(id, endpoint) > 0) {
+        if self.nodes.iter().any(|(id, endpoint)| self.usable_weight(id, endpoint) > 0) {
             return Poll::Pending;
         }
         Poll::Ready(Err(error.map_or(BalanceError::NoNodes, BalanceError::Node)))
@@ -394,9 +399,9 @@ where
             .choose(hash)
             .expect("`poll_ready` must return `Ready(Ok(()))` before `call`")
             .clone();
-        let retries = self.retries::<R>(hash, &id);
+        let retries = self.retry_targets::<R>(hash, &id);
         let endpoint = self.nodes.get_mut(&id).expect("`choose` returns a node with a service");
-        endpoint.state = State::Waiting;
+        endpoint.state = Readiness::Waiting;
         let retry_request = (!retries.is_empty()).then(|| request.clone());
         let guard = InFlightGuard::new(&self.in_flight, &endpoint.load);
         let response = endpoint.service.call(request);
@@ -404,14 +409,14 @@ where
             // A ready service may hold a permit, and a busy one may be queued for one. Either would
             // block a retry, so replace each with a fresh clone to release it.
             let may_hold_permit = |endpoint: &&mut Endpoint<S>| match endpoint.state {
-                State::Ready => true,
-                State::Waiting => endpoint.load.load(Ordering::Acquire) > 0,
-                State::Unpolled | State::Failed => false,
+                Readiness::Ready => true,
+                Readiness::Waiting => endpoint.load.load(Ordering::Acquire) > 0,
+                Readiness::Unpolled | Readiness::Failed => false,
             };
             for endpoint in self.nodes.values_mut().filter(may_hold_permit) {
                 endpoint.service = endpoint.service.clone();
-                if endpoint.state == State::Ready {
-                    endpoint.state = State::Unpolled;
+                if endpoint.state == Readiness::Ready {
+                    endpoint.state = Readiness::Unpolled;
                 }
             }
         }

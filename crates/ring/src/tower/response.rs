@@ -35,7 +35,7 @@ use super::in_flight::{InFlight, InFlightGuard};
 /// # }
 /// ```
 pub struct Response<S: Service<R>, R> {
-    step: Step<S::Future, S::Error>,
+    step: AttemptState<S::Future, S::Error>,
     next: RetryState<S, R>,
     in_flight: Arc<InFlight>,
 }
@@ -56,7 +56,7 @@ pub(super) struct RetryTarget<S> {
     pub(super) load: Arc<AtomicU64>,
 }
 
-enum Step<F, E> {
+enum AttemptState<F, E> {
     /// The request is in flight on a node.
     Sent(Pin<Box<F>>, InFlightGuard),
     /// The last attempt failed, and no retry candidate is ready yet.
@@ -72,7 +72,7 @@ impl<S: Service<R>, R> Response<S, R> {
         next: RetryState<S, R>,
         in_flight: Arc<InFlight>,
     ) -> Self {
-        Self { step: Step::Sent(Box::pin(response), guard), next, in_flight }
+        Self { step: AttemptState::Sent(Box::pin(response), guard), next, in_flight }
     }
 }
 
@@ -83,7 +83,7 @@ impl<S: Service<R> + Clone, R: Clone> Response<S, R> {
         &mut self,
         context: &mut Context<'_>,
         mut reason: S::Error,
-    ) -> Step<S::Future, S::Error> {
+    ) -> AttemptState<S::Future, S::Error> {
         let RetryState { retry_request, retries, attempts } = &mut self.next;
         let mut next = 0;
         while next < retries.len() {
@@ -110,11 +110,11 @@ impl<S: Service<R> + Clone, R: Clone> Response<S, R> {
                     for other in retries {
                         other.service = other.service.clone();
                     }
-                    return Step::Sent(Box::pin(retry.service.call(request)), guard);
+                    return AttemptState::Sent(Box::pin(retry.service.call(request)), guard);
                 }
             }
         }
-        Step::Failed(reason)
+        AttemptState::Failed(reason)
     }
 }
 
@@ -127,29 +127,30 @@ impl<S: Service<R> + Clone, R: Clone> Future for Response<S, R> {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
         loop {
-            match std::mem::replace(&mut this.step, Step::Done) {
-                Step::Sent(mut response, guard) => match response.as_mut().poll(context) {
+            match std::mem::replace(&mut this.step, AttemptState::Done) {
+                AttemptState::Sent(mut response, guard) => match response.as_mut().poll(context) {
                     Poll::Pending => {
-                        this.step = Step::Sent(response, guard);
+                        this.step = AttemptState::Sent(response, guard);
                         return Poll::Pending;
                     }
                     Poll::Ready(Ok(response)) => return Poll::Ready(Ok(response)),
-                    Poll::Ready(Err(error)) => this.step = Step::Failed(error),
+                    Poll::Ready(Err(error)) => this.step = AttemptState::Failed(error),
                 },
-                Step::Failed(error) => {
+                AttemptState::Failed(error) => {
                     this.step = this.retry(context, error);
-                    if let Step::Failed(_) = this.step {
+                    if let AttemptState::Failed(_) = this.step {
                         if !this.next.retries.is_empty() {
                             return Poll::Pending;
                         }
-                        let Step::Failed(error) = std::mem::replace(&mut this.step, Step::Done)
+                        let AttemptState::Failed(error) =
+                            std::mem::replace(&mut this.step, AttemptState::Done)
                         else {
                             unreachable!("the step was just matched");
                         };
                         return Poll::Ready(Err(BalanceError::Node(error)));
                     }
                 }
-                Step::Done => panic!("future polled after completion"),
+                AttemptState::Done => panic!("future polled after completion"),
             }
         }
     }
@@ -158,9 +159,9 @@ impl<S: Service<R> + Clone, R: Clone> Future for Response<S, R> {
 impl<S: Service<R>, R> fmt::Debug for Response<S, R> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let step = match self.step {
-            Step::Sent(..) => "sent",
-            Step::Failed(_) => "failed",
-            Step::Done => "done",
+            AttemptState::Sent(..) => "sent",
+            AttemptState::Failed(_) => "failed",
+            AttemptState::Done => "done",
         };
         let left = self.next.attempts.min(self.next.retries.len());
         formatter.debug_struct("Response").field("step", &step).field("retries", &left).finish()

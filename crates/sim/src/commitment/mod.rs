@@ -71,7 +71,7 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
     let votes_yes: Vec<bool> = participants.iter().map(|_| random.chance(0.93)).collect();
     let votes = || participants.iter().copied().zip(votes_yes.iter().copied());
     let all_vote_yes = votes_yes.iter().all(|votes_yes| *votes_yes);
-    let coordinator = node(COORDINATOR);
+    let coordinator = node(COORDINATOR_ID);
     match options.protocol {
         Protocol::TwoPhase => {
             let mut vote = |(node, votes_yes)| {
@@ -97,8 +97,9 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
             World::new(seed, options, parties, first, all_vote_yes, random).run()
         }
         Protocol::PaxosCommit => {
-            let leaders = [COORDINATOR, COORDINATOR + 1].map(node);
-            let acceptors = [ACCEPTOR, ACCEPTOR + 1, ACCEPTOR + 2].map(node);
+            let leaders = [COORDINATOR_ID, COORDINATOR_ID + 1].map(node);
+            let acceptors =
+                [FIRST_ACCEPTOR_ID, FIRST_ACCEPTOR_ID + 1, FIRST_ACCEPTOR_ID + 2].map(node);
             let votes: Vec<(NodeId, bool)> = votes().collect();
             let parties = paxos_commit::Role::all_parties(&leaders, &acceptors, &votes);
             World::new(seed, options, parties, coordinator, all_vote_yes, random).run()
@@ -107,9 +108,9 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
 }
 
 /// The node ID of the coordinator, in protocols where it is not a participant.
-const COORDINATOR: u64 = 11;
+const COORDINATOR_ID: u64 = 11;
 /// The node ID of the first acceptor.
-const ACCEPTOR: u64 = 21;
+const FIRST_ACCEPTOR_ID: u64 = 21;
 
 fn node(number: u64) -> NodeId {
     NodeId::new(number).expect("node IDs are not zero")

@@ -107,7 +107,7 @@ where
     pub(super) fn run(mut self) -> Outcome {
         self.schedule_faults();
         for node in self.members.keys().copied().collect::<Vec<_>>() {
-            self.step(node, P::begin);
+            self.step_party(node, P::begin);
             self.reset_timer(node);
         }
         while let Some((at, event)) = self.queue.pop() {
@@ -168,19 +168,19 @@ where
         match event {
             Event::Deliver { from, to, message } => {
                 if self.members.get(&to).is_some_and(|member| member.is_up) {
-                    self.step(to, |party| party.receive(from, message));
+                    self.step_party(to, |party| party.receive(from, message));
                     self.reset_timer(to);
                 }
             }
             Event::Written { node, incarnation, step, decision } => {
                 if self.members[&node].incarnation == incarnation {
-                    self.written(node, step, decision);
+                    self.on_write_done(node, step, decision);
                 }
             }
             Event::Timeout { node, timer } => {
                 let member = &self.members[&node];
                 if member.timer == timer && member.is_up && member.party.is_waiting() {
-                    self.step(node, P::time_out);
+                    self.step_party(node, P::time_out);
                     self.reset_timer(node);
                 }
             }
@@ -191,7 +191,7 @@ where
                 member.is_up = true;
                 let decision = member.party.decision();
                 self.reset_timer(node);
-                self.record_decision(node, decision);
+                self.record_and_check_decision(node, decision);
             }
             Event::Partition => {
                 self.faults += 1;
@@ -222,7 +222,7 @@ where
 
     /// Runs one step of a party. Its messages are sent after its write and all earlier ones
     /// complete.
-    fn step(&mut self, node: NodeId, act: impl FnOnce(&mut P) -> Step<P>) {
+    fn step_party(&mut self, node: NodeId, act: impl FnOnce(&mut P) -> Step<P>) {
         let member = self.members.get_mut(&node).expect("the node is a party");
         let step = act(&mut member.party);
         if step.state().is_some() {
@@ -235,13 +235,13 @@ where
         self.queue.push(at, Event::Written { node, incarnation, step, decision });
     }
 
-    fn written(&mut self, node: NodeId, step: Step<P>, decision: Option<Decision>) {
+    fn on_write_done(&mut self, node: NodeId, step: Step<P>, decision: Option<Decision>) {
         let member = self.members.get_mut(&node).expect("the node is a party");
         member.pending_steps -= 1;
         if let Some(record) = step.state() {
             member.disk = Some(record.clone());
         }
-        self.record_decision(node, decision);
+        self.record_and_check_decision(node, decision);
         for (to, message) in step.written() {
             self.send(node, to, message);
         }
@@ -279,13 +279,13 @@ where
     }
 
     /// Records a party's durable decision and checks agreement and validity.
-    fn record_decision(&mut self, node: NodeId, decision: Option<Decision>) {
+    fn record_and_check_decision(&mut self, node: NodeId, decision: Option<Decision>) {
         let Some(decision) = decision.filter(|it| self.decided.insert((node, *it))) else { return };
         let others = self.decided.iter().any(|(_, other)| *other != decision);
         if others {
-            self.report(Property::Agreement);
+            self.report_violation(Property::Agreement);
         } else if decision == Decision::Commit && !self.all_vote_yes {
-            self.report(Property::Validity);
+            self.report_violation(Property::Validity);
         }
     }
 
@@ -308,13 +308,13 @@ where
         let is_commit = self.decided.iter().any(|(_, decision)| *decision == Decision::Commit);
         let is_fault_free = !self.options.has_faults && !self.options.loses_coordinator;
         if !self.is_finished() {
-            self.report(Property::Termination);
+            self.report_violation(Property::Termination);
         } else if is_fault_free && self.all_vote_yes != is_commit {
-            self.report(Property::NonTriviality);
+            self.report_violation(Property::NonTriviality);
         }
     }
 
-    fn report(&mut self, property: Property) {
+    fn report_violation(&mut self, property: Property) {
         let waiting = self.members.iter().filter(|(_, member)| member.party.is_waiting());
         let waiting = waiting.map(|(node, _)| *node).collect();
         let decisions = self.decided.iter().copied().collect();

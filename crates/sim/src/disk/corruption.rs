@@ -23,7 +23,7 @@ pub(crate) enum Corruption {
 
 /// The prefix of a file that may be corrupted.
 #[derive(Clone, Debug)]
-struct Region {
+struct CorruptibleRegion {
     name: String,
     file: FileId,
     length: usize,
@@ -40,7 +40,7 @@ impl SimDisk {
             Corruption::BitFlips => self.flip_bits(random),
             Corruption::MisdirectedWrite => self.misdirect(random),
             Corruption::ZeroedBlock => self.zero_block(random),
-            Corruption::LostFile => self.lose_file(random),
+            Corruption::LostFile => self.truncate_or_delete_file(random),
         }
     }
 
@@ -54,9 +54,9 @@ impl SimDisk {
     }
 
     /// Returns the durable file contents that may be corrupted, excluding temporary files.
-    fn regions(&self) -> Vec<Region> {
+    fn corruptible_regions(&self) -> Vec<CorruptibleRegion> {
         let state = self.0.borrow();
-        let durable = || state.media.durable();
+        let durable = || state.media.durable_files();
         let is_log = |name: &str| name.starts_with("log-");
         let newest = durable().filter(|(name, ..)| is_log(name)).map(|(name, ..)| name).max();
         let matters = |name: &str| !name.starts_with("spare-") && !name.starts_with("partial-");
@@ -66,7 +66,7 @@ impl SimDisk {
             matters(name) && state.names.get(*name) == Some(file)
         };
         let regions = durable().filter(stays);
-        let regions = regions.map(|(name, file, length, last_synced)| Region {
+        let regions = regions.map(|(name, file, length, last_synced)| CorruptibleRegion {
             name: name.clone(),
             file,
             length: if Some(name) == newest { last_synced.min(length) } else { length },
@@ -75,17 +75,17 @@ impl SimDisk {
     }
 
     fn flip_bits(&self, random: &mut Random) -> Option<String> {
-        let mut regions = self.regions();
+        let mut regions = self.corruptible_regions();
         // Prefer snapshots, because they are sent to other nodes.
-        let is_snapshot = |region: &Region| region.name.starts_with("snapshot-");
+        let is_snapshot = |region: &CorruptibleRegion| region.name.starts_with("snapshot-");
         if random.chance(0.5) && regions.iter().any(is_snapshot) {
             regions.retain(is_snapshot);
         }
-        let Region { name, file, length } = one_of(random, &regions)?;
+        let CorruptibleRegion { name, file, length } = one_of(random, &regions)?;
         for _ in 0..=random.below(3) {
             let at = random.below(length as u64) as usize;
             let bit = 1 << random.below(8);
-            self.alter(file, |content| {
+            self.alter_content(file, |content| {
                 if let Some(byte) = content.get_mut(at) {
                     *byte ^= bit;
                 }
@@ -95,18 +95,18 @@ impl SimDisk {
     }
 
     fn misdirect(&self, random: &mut Random) -> Option<String> {
-        let regions = self.regions();
+        let regions = self.corruptible_regions();
         let (from, to) = (one_of(random, &regions)?, one_of(random, &regions)?);
-        let (source, target) = (block_of(&from, random), block_of(&to, random));
+        let (source, target) = (draw_block_offset(&from, random), draw_block_offset(&to, random));
         let mut block = Vec::new();
-        self.alter(from.file, |content| {
+        self.alter_content(from.file, |content| {
             let end = content.len().min(source + BLOCK).min(from.length);
             block = content.get(source..end).unwrap_or_default().to_vec();
             if let Some(place) = content.get_mut(source..end) {
                 place.fill(0);
             }
         });
-        self.alter(to.file, |content| {
+        self.alter_content(to.file, |content| {
             let end = content.len().min(target + block.len()).min(to.length);
             if let Some(place) = content.get_mut(target..end) {
                 let count = place.len();
@@ -117,9 +117,9 @@ impl SimDisk {
     }
 
     fn zero_block(&self, random: &mut Random) -> Option<String> {
-        let region = one_of(random, &self.regions())?;
-        let at = block_of(&region, random);
-        self.alter(region.file, |content| {
+        let region = one_of(random, &self.corruptible_regions())?;
+        let at = draw_block_offset(&region, random);
+        self.alter_content(region.file, |content| {
             let end = content.len().min(at + BLOCK).min(region.length);
             if let Some(place) = content.get_mut(at..end) {
                 place.fill(0);
@@ -128,38 +128,38 @@ impl SimDisk {
         Some(format!("the block at {at} of {} was zeroed", region.name))
     }
 
-    fn lose_file(&self, random: &mut Random) -> Option<String> {
-        let regions = self.regions();
+    fn truncate_or_delete_file(&self, random: &mut Random) -> Option<String> {
+        let regions = self.corruptible_regions();
         let newest = regions.iter().filter(|it| it.name.starts_with("log-")).map(|it| &it.name);
         let newest = newest.max().cloned();
-        let Region { name, file, length } = one_of(random, &regions)?;
+        let CorruptibleRegion { name, file, length } = one_of(random, &regions)?;
         if random.chance(0.5) && Some(&name) != newest.as_ref() {
             let state = &mut *self.0.borrow_mut();
             state.names.remove(&name);
-            state.media.forget(&name);
+            state.media.remove_durable_name(&name);
             return Some(format!("{name} was deleted"));
         }
         let left = random.below(length as u64) as usize;
-        self.alter(file, |content| content.truncate(left));
+        self.alter_content(file, |content| content.truncate(left));
         Some(format!("{name} was truncated to {left} bytes"))
     }
 
     /// Applies `change` to both the durable and the cached content of a file.
-    fn alter(&self, file: FileId, mut change: impl FnMut(&mut Vec<u8>)) {
+    fn alter_content(&self, file: FileId, mut change: impl FnMut(&mut Vec<u8>)) {
         let state = &mut *self.0.borrow_mut();
-        state.media.alter(file, &mut change);
+        state.media.alter_content(file, &mut change);
         if let Some(content) = state.files.get_mut(&file) {
             change(content);
         }
     }
 }
 
-fn one_of(random: &mut Random, regions: &[Region]) -> Option<Region> {
+fn one_of(random: &mut Random, regions: &[CorruptibleRegion]) -> Option<CorruptibleRegion> {
     let count = regions.len() as u64;
     (count > 0).then(|| regions[random.below(count) as usize].clone())
 }
 
 /// Draws the offset of one of the region's blocks.
-fn block_of(region: &Region, random: &mut Random) -> usize {
+fn draw_block_offset(region: &CorruptibleRegion, random: &mut Random) -> usize {
     random.below(region.length.div_ceil(BLOCK) as u64) as usize * BLOCK
 }

@@ -13,7 +13,7 @@ pub(super) struct FileId(pub(super) u64);
 
 /// One operation on the disk.
 #[derive(Clone, Debug)]
-pub(super) enum Step {
+pub(super) enum DiskOperation {
     Create {
         name: String,
         file: FileId,
@@ -46,7 +46,7 @@ pub(super) enum Step {
     },
 }
 
-impl Step {
+impl DiskOperation {
     /// Returns the file whose content this step changes or syncs.
     pub(super) const fn file(&self) -> Option<FileId> {
         match self {
@@ -103,37 +103,41 @@ impl Media {
     }
 
     /// Applies a step that was executed.
-    pub(super) fn take(&mut self, step: Step) {
+    pub(super) fn apply_step(&mut self, step: DiskOperation) {
         match step {
-            Step::Create { name, file, size } => {
+            DiskOperation::Create { name, file, size } => {
                 self.files.entry(file).or_default().unsynced.push(FileChange::Resize(size));
                 self.names_unsynced.push(DirectoryChange::Link { name, file });
             }
-            Step::Write { file, offset, bytes } => {
+            DiskOperation::Write { file, offset, bytes } => {
                 let content = self.files.entry(file).or_default();
                 content.unsynced.push(FileChange::Write { offset, bytes });
             }
-            Step::Sync { file } => self.files.entry(file).or_default().sync(),
-            Step::FailedSync { file, seed } => {
+            DiskOperation::Sync { file } => self.files.entry(file).or_default().sync(),
+            DiskOperation::FailedSync { file, seed } => {
                 let content = self.files.entry(file).or_default();
                 content.fail_to_sync(&mut Random::new(seed));
             }
-            Step::Rename { from, to } => {
+            DiskOperation::Rename { from, to } => {
                 self.names_unsynced.push(DirectoryChange::Rename { from, to })
             }
-            Step::Remove { name } => self.names_unsynced.push(DirectoryChange::Unlink { name }),
-            Step::SyncNames => {
-                for change in self.names_unsynced.drain(..) {
-                    rename(&mut self.names, change);
-                }
-                self.forget_unnamed();
+            DiskOperation::Remove { name } => {
+                self.names_unsynced.push(DirectoryChange::Unlink { name })
             }
-            Step::FailedSyncNames { seed } => self.lose_names(&mut Random::new(seed)),
+            DiskOperation::SyncNames => {
+                for change in self.names_unsynced.drain(..) {
+                    apply_directory_change(&mut self.names, change);
+                }
+                self.drop_unlinked_files();
+            }
+            DiskOperation::FailedSyncNames { seed } => {
+                self.drop_random_directory_changes(&mut Random::new(seed))
+            }
         }
     }
 
     /// Returns the name, ID, length and last synced write offset of each durable file.
-    pub(super) fn durable(&self) -> impl Iterator<Item = (&String, FileId, usize, usize)> {
+    pub(super) fn durable_files(&self) -> impl Iterator<Item = (&String, FileId, usize, usize)> {
         self.names.iter().filter_map(|(name, file)| {
             let content = self.files.get(file)?;
             Some((name, *file, content.durable.len(), content.last_synced))
@@ -141,7 +145,7 @@ impl Media {
     }
 
     /// Silently changes the durable content of a file.
-    pub(super) fn alter(&mut self, file: FileId, change: &mut impl FnMut(&mut Vec<u8>)) {
+    pub(super) fn alter_content(&mut self, file: FileId, change: &mut impl FnMut(&mut Vec<u8>)) {
         let Some(content) = self.files.get_mut(&file) else { return };
         change(&mut content.durable);
         if let Some(cached) = &mut content.cached {
@@ -150,12 +154,12 @@ impl Media {
     }
 
     /// Removes a durable name.
-    pub(super) fn forget(&mut self, name: &str) {
+    pub(super) fn remove_durable_name(&mut self, name: &str) {
         self.names.remove(name);
     }
 
     /// Returns a copy of the durable state, without unsynced changes.
-    pub(super) fn copy(&self) -> Self {
+    pub(super) fn durable_copy(&self) -> Self {
         let content = |content: &Content| Content {
             durable: content.durable.clone(),
             last_synced: content.last_synced,
@@ -180,8 +184,8 @@ impl Media {
         for content in self.files.values_mut() {
             torn |= content.lose_power(random, self.tears);
         }
-        self.lose_names(random);
-        self.forget_unnamed();
+        self.drop_random_directory_changes(random);
+        self.drop_unlinked_files();
         torn
     }
 
@@ -189,7 +193,7 @@ impl Media {
     pub(super) fn names(&self) -> BTreeMap<String, FileId> {
         let mut names = self.names.clone();
         for change in &self.names_unsynced {
-            rename(&mut names, change.clone());
+            apply_directory_change(&mut names, change.clone());
         }
         names
     }
@@ -212,19 +216,19 @@ impl Media {
 
     /// Keeps a random prefix of the unsynced directory changes or, in half of the cases, a random
     /// subset.
-    fn lose_names(&mut self, random: &mut Random) {
+    fn drop_random_directory_changes(&mut self, random: &mut Random) {
         let count = self.names_unsynced.len();
         let in_order = random.chance(0.5);
         let prefix = random.below(count as u64 + 1) as usize;
         for (position, change) in self.names_unsynced.drain(..).enumerate() {
             let survives = if in_order { position < prefix } else { random.chance(0.5) };
             if survives {
-                rename(&mut self.names, change);
+                apply_directory_change(&mut self.names, change);
             }
         }
     }
 
-    fn forget_unnamed(&mut self) {
+    fn drop_unlinked_files(&mut self) {
         if self.files.len() > self.names.len() + self.names_unsynced.len() {
             let named = |file: &FileId| {
                 let waits = |change: &DirectoryChange| match change {
@@ -277,7 +281,7 @@ impl Content {
             return false;
         }
         let survives = if tears { draw_survival_rate(random) } else { 0.0 };
-        let mut sectors = Sectors::default();
+        let mut sectors = SectorSurvival::default();
         for change in self.unsynced.drain(..) {
             sectors.add(change.apply_in_part(&mut self.durable, survives, random));
         }
@@ -291,12 +295,12 @@ fn draw_survival_rate(random: &mut Random) -> f64 {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Sectors {
+struct SectorSurvival {
     kept: u64,
     lost: u64,
 }
 
-impl Sectors {
+impl SectorSurvival {
     const fn add(&mut self, other: Self) {
         self.kept += other.kept;
         self.lost += other.lost;
@@ -314,11 +318,16 @@ impl FileChange {
         }
     }
 
-    fn apply_in_part(&self, content: &mut Vec<u8>, survives: f64, random: &mut Random) -> Sectors {
-        let mut sectors = Sectors::default();
+    fn apply_in_part(
+        &self,
+        content: &mut Vec<u8>,
+        survives: f64,
+        random: &mut Random,
+    ) -> SectorSurvival {
+        let mut sectors = SectorSurvival::default();
         let mut survives = || {
             let kept = random.chance(survives);
-            sectors.add(Sectors { kept: u64::from(kept), lost: u64::from(!kept) });
+            sectors.add(SectorSurvival { kept: u64::from(kept), lost: u64::from(!kept) });
             kept
         };
         match self {
@@ -352,7 +361,7 @@ pub(super) fn write(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     content[offset..end].copy_from_slice(bytes);
 }
 
-fn rename(names: &mut BTreeMap<String, FileId>, change: DirectoryChange) {
+fn apply_directory_change(names: &mut BTreeMap<String, FileId>, change: DirectoryChange) {
     match change {
         DirectoryChange::Link { name, file } => {
             names.insert(name, file);

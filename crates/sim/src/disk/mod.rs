@@ -10,7 +10,7 @@ use std::rc::Rc;
 use althing_core::{Disk, DiskError, DiskErrorKind, DiskFile, Random};
 
 pub(crate) use corruption::Corruption;
-use media::{FileId, Media, Step};
+use media::{DiskOperation, FileId, Media};
 
 /// The disk of one node. Clones refer to the same disk.
 ///
@@ -71,7 +71,7 @@ struct State {
     names: BTreeMap<String, FileId>,
     next_file: u64,
     /// The steps that a crash can still discard. The oldest has the number `first`.
-    steps: VecDeque<(Lane, Step)>,
+    steps: VecDeque<(Lane, DiskOperation)>,
     first: u64,
     lane: Lane,
     /// For each lane, the first step of its work in progress.
@@ -88,9 +88,9 @@ impl SimDisk {
     }
 
     /// Returns an independent disk with this disk's durable data.
-    pub(crate) fn copy(&self, random: Random) -> Self {
+    pub(crate) fn durable_copy(&self, random: Random) -> Self {
         let state = self.0.borrow();
-        let media = state.media.copy();
+        let media = state.media.durable_copy();
         let names = media.names();
         let files = names.values().map(|file| (*file, media.read(*file))).collect();
         let next_file = state.next_file;
@@ -98,8 +98,8 @@ impl SimDisk {
     }
 
     /// Attributes the following operations to work of this lane, which lasts until
-    /// [`Self::finish`].
-    pub(crate) fn start(&self, lane: Lane) {
+    /// [`Self::complete_io`].
+    pub(crate) fn begin_io(&self, lane: Lane) {
         let mut state = self.0.borrow_mut();
         let next = state.first + state.steps.len() as u64;
         let before = state.in_progress[lane as usize].replace(next);
@@ -108,10 +108,10 @@ impl SimDisk {
     }
 
     /// Completes the lane's work, so that a crash can no longer interrupt it.
-    pub(crate) fn finish(&self, lane: Lane) {
+    pub(crate) fn complete_io(&self, lane: Lane) {
         let mut state = self.0.borrow_mut();
         state.in_progress[lane as usize] = None;
-        state.settle();
+        state.move_completed_steps_to_media();
     }
 
     /// Injects a fault, or clears it with `None`.
@@ -124,9 +124,9 @@ impl SimDisk {
     pub(crate) fn crash(&self, crash_kind: CrashKind) -> bool {
         let state = &mut *self.0.borrow_mut();
         // Fully synced files keep their visible content, which avoids copying most files.
-        let is_open = |step: &(Lane, Step)| step.1.file();
+        let is_open = |step: &(Lane, DiskOperation)| step.1.file();
         let open: BTreeSet<FileId> = state.steps.iter().filter_map(is_open).collect();
-        state.interrupt();
+        state.interrupt_io();
         let State { media, random, files, names, .. } = state;
         files.retain(|file, _| !open.contains(file) && media.is_synced(*file));
         let torn = match crash_kind {
@@ -158,22 +158,22 @@ impl State {
     }
 
     /// Moves the steps that a crash can no longer discard to the media.
-    fn settle(&mut self) {
+    fn move_completed_steps_to_media(&mut self) {
         let next = self.first + self.steps.len() as u64;
         let until = self.in_progress.iter().flatten().copied().min().unwrap_or(next);
         for (_, step) in self.steps.drain(..usize::try_from(until - self.first).unwrap_or(0)) {
-            self.media.take(step);
+            self.media.apply_step(step);
         }
         self.first = until;
     }
 
     /// Interrupts each lane's work in progress after a random step.
-    fn interrupt(&mut self) {
+    fn interrupt_io(&mut self) {
         let mut kept = [0_u64; 2];
         for (lane, started) in self.in_progress.iter().enumerate() {
             let Some(started) = *started else { continue };
             let skip = usize::try_from(started - self.first).unwrap_or(usize::MAX);
-            let of_lane = |step: &&(Lane, Step)| step.0 as usize == lane;
+            let of_lane = |step: &&(Lane, DiskOperation)| step.0 as usize == lane;
             let count = self.steps.iter().skip(skip).filter(of_lane).count() as u64;
             kept[lane] = self.random.below(count + 1);
         }
@@ -185,15 +185,15 @@ impl State {
                 continue;
             }
             kept[lane] = kept[lane].saturating_sub(u64::from(is_open));
-            self.media.take(step);
+            self.media.apply_step(step);
         }
         self.in_progress = [None, None];
     }
 
-    fn take(&mut self, step: Step) {
+    fn record_step(&mut self, step: DiskOperation) {
         self.steps.push_back((self.lane, step));
         if self.in_progress == [None, None] {
-            self.settle();
+            self.move_completed_steps_to_media();
         }
     }
 
@@ -214,7 +214,11 @@ impl State {
     }
 
     /// Counts one operation, or fails if an I/O error is due.
-    fn count_operation(&mut self, operation: &'static str, file: &str) -> Result<(), DiskError> {
+    fn check_io_error_fault(
+        &mut self,
+        operation: &'static str,
+        file: &str,
+    ) -> Result<(), DiskError> {
         let Some(DiskFault::IoError { after }) = &mut self.fault else { return Ok(()) };
         let Some(left) = after.checked_sub(1) else {
             let kind = DiskErrorKind::Failed("input/output error".into());
@@ -243,7 +247,7 @@ impl Disk for SimDisk {
     fn create(&self, name: &str, length: u64) -> Result<SimFile, DiskError> {
         let state = &mut *self.0.borrow_mut();
         state.reserve("create", name, length)?;
-        state.count_operation("create", name)?;
+        state.check_io_error_fault("create", name)?;
         let file = state.names.get(name).copied().unwrap_or_else(|| {
             state.next_file += 1;
             FileId(state.next_file)
@@ -251,7 +255,7 @@ impl Disk for SimDisk {
         let size = usize::try_from(length).expect("simulated files are small");
         state.files.insert(file, vec![0; size]);
         state.names.insert(name.into(), file);
-        state.take(Step::Create { name: name.into(), file, size });
+        state.record_step(DiskOperation::Create { name: name.into(), file, size });
         Ok(SimFile { disk: self.clone(), file, name: name.into() })
     }
 
@@ -263,30 +267,30 @@ impl Disk for SimDisk {
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         let state = &mut *self.0.borrow_mut();
         let file = state.find("rename", from)?;
-        state.count_operation("rename", from)?;
+        state.check_io_error_fault("rename", from)?;
         state.names.remove(from);
         state.names.insert(to.into(), file);
-        state.take(Step::Rename { from: from.into(), to: to.into() });
+        state.record_step(DiskOperation::Rename { from: from.into(), to: to.into() });
         Ok(())
     }
 
     fn remove(&self, name: &str) -> Result<(), DiskError> {
         let state = &mut *self.0.borrow_mut();
         state.find("remove", name)?;
-        state.count_operation("remove", name)?;
+        state.check_io_error_fault("remove", name)?;
         state.names.remove(name);
-        state.take(Step::Remove { name: name.into() });
+        state.record_step(DiskOperation::Remove { name: name.into() });
         Ok(())
     }
 
     fn sync_directory(&self) -> Result<(), DiskError> {
         let state = &mut *self.0.borrow_mut();
-        if let Err(error) = state.count_operation("sync", ".") {
+        if let Err(error) = state.check_io_error_fault("sync", ".") {
             let seed = state.random.next_u64();
-            state.take(Step::FailedSyncNames { seed });
+            state.record_step(DiskOperation::FailedSyncNames { seed });
             return Err(error);
         }
-        state.take(Step::SyncNames);
+        state.record_step(DiskOperation::SyncNames);
         Ok(())
     }
 }
@@ -312,22 +316,22 @@ impl DiskFile for SimFile {
         let end = offset + bytes.len();
         let grows = end.saturating_sub(state.files.get(&self.file).map_or(0, Vec::len));
         state.reserve("write", &self.name, grows as u64)?;
-        state.count_operation("write", &self.name)?;
+        state.check_io_error_fault("write", &self.name)?;
         if let Some(content) = state.files.get_mut(&self.file) {
             media::write(content, offset, bytes);
         }
-        state.take(Step::Write { file: self.file, offset, bytes: bytes.into() });
+        state.record_step(DiskOperation::Write { file: self.file, offset, bytes: bytes.into() });
         Ok(())
     }
 
     fn sync(&mut self) -> Result<(), DiskError> {
         let state = &mut *self.disk.0.borrow_mut();
-        if let Err(error) = state.count_operation("sync", &self.name) {
+        if let Err(error) = state.check_io_error_fault("sync", &self.name) {
             let seed = state.random.next_u64();
-            state.take(Step::FailedSync { file: self.file, seed });
+            state.record_step(DiskOperation::FailedSync { file: self.file, seed });
             return Err(error);
         }
-        state.take(Step::Sync { file: self.file });
+        state.record_step(DiskOperation::Sync { file: self.file });
         Ok(())
     }
 }

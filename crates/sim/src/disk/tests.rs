@@ -56,10 +56,10 @@ fn a_process_crash_keeps_a_prefix_of_the_writes_in_progress() {
     let mut lengths = BTreeSet::new();
     for seed in 0..100 {
         let disk = disk(seed);
-        disk.start(Lane::Log);
+        disk.begin_io(Lane::Log);
         let mut file = disk.create("log", 0).expect("there is room");
-        disk.finish(Lane::Log);
-        disk.start(Lane::Log);
+        disk.complete_io(Lane::Log);
+        disk.begin_io(Lane::Log);
         for position in 0..3 {
             file.write_at(position, &[7]).expect("no fault is injected");
         }
@@ -73,15 +73,15 @@ fn a_process_crash_keeps_a_prefix_of_the_writes_in_progress() {
 fn a_crash_in_one_lane_keeps_the_finished_work_of_another() {
     for seed in 0..50 {
         let disk = disk(seed);
-        disk.start(Lane::Log);
+        disk.begin_io(Lane::Log);
         let mut log = disk.create("log", 0).expect("there is room");
         log.write_at(0, b"log").expect("no fault is injected");
-        disk.start(Lane::Snapshots);
+        disk.begin_io(Lane::Snapshots);
         let mut snapshot = disk.create("snapshot", 0).expect("there is room");
         snapshot.write_at(0, b"snapshot").expect("no fault is injected");
         snapshot.sync().expect("no fault is injected");
         disk.sync_directory().expect("no fault is injected");
-        disk.finish(Lane::Snapshots);
+        disk.complete_io(Lane::Snapshots);
         disk.crash(CrashKind::PowerLoss);
         assert_eq!(read(&disk, "snapshot").as_deref(), Some(&b"snapshot"[..]), "seed {seed}");
     }

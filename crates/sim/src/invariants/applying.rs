@@ -8,9 +8,9 @@ use super::{AppliedEntry, Checker, Invariant, ProposalRecord};
 
 impl Checker {
     /// Checks an entry that a node applied, and its state hash afterwards.
-    pub(crate) fn applied(&mut self, node: NodeId, entry: &Entry, state: u64) {
+    pub(crate) fn check_applied(&mut self, node: NodeId, entry: &Entry, state: u64) {
         let index = entry.id.index;
-        let before = std::mem::replace(&mut self.tracked(node).applied, index);
+        let before = std::mem::replace(&mut self.node_record_mut(node).applied, index);
         self.require(before.next() == index, Invariant::Monotonic, || {
             format!("{node} applied {index} after {before}")
         });
@@ -52,14 +52,14 @@ impl Checker {
     }
 
     /// Records that a proposal was reported as definitely not applied.
-    pub(crate) fn proposal_refused(&mut self, node: NodeId, id: ProposalId) {
+    pub(crate) fn record_refused_proposal(&mut self, node: NodeId, id: ProposalId) {
         let outcome = self.proposals.entry((node, id)).or_default();
         outcome.refused = true;
         self.require_one_outcome(node, id);
     }
 
     /// Records that some node applied a proposal of `node` at this index.
-    pub(crate) fn proposal_applied(&mut self, node: NodeId, id: ProposalId, index: Index) {
+    pub(crate) fn record_applied_proposal(&mut self, node: NodeId, id: ProposalId, index: Index) {
         let outcome = self.proposals.entry((node, id)).or_default();
         let first = *outcome.applied.get_or_insert(index);
         self.require(first == index, Invariant::ProposalOutcome, || {

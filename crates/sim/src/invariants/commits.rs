@@ -12,9 +12,9 @@ use crate::protocol::LeaderGuarantee;
 impl Checker {
     /// Checks a node's commit index and configuration after a step. Call this after reporting the
     /// step's writes.
-    pub(crate) fn check_progress(&mut self, node: NodeId, status: &Status) {
+    pub(crate) fn check_commit_and_configuration(&mut self, node: NodeId, status: &Status) {
         let is_strict = self.is_strict;
-        let tracked = self.tracked(node);
+        let tracked = self.node_record_mut(node);
         let commit = tracked.commit;
         tracked.commit = status.commit;
         // A snapshot can be durable before the promise of its term, and then implies that promise.
@@ -34,8 +34,8 @@ impl Checker {
             self.check_commit(node, status.commit, status.promise);
         }
         self.check_configuration(node, status);
-        for (before, id) in std::mem::take(&mut self.tracked(node).changed) {
-            let committed = self.committed();
+        for (before, id) in std::mem::take(&mut self.node_record_mut(node).changed) {
+            let committed = self.commit_index();
             self.require(before <= committed, Invariant::Membership, || {
                 format!("{node} appended {id} before the change at {before} was committed")
             });
@@ -46,7 +46,7 @@ impl Checker {
     fn check_configuration(&mut self, node: NodeId, status: &Status) {
         let (index, expected) = self.configuration_in_log(node, Index(u64::MAX));
         let is_initial_member = self.initial.contains(node);
-        let tracked = self.tracked(node);
+        let tracked = self.node_record_mut(node);
         let same = tracked.last_configuration.as_ref().is_some_and(|(at, configuration)| {
             *at == index && Arc::ptr_eq(configuration, &status.configuration)
         });
@@ -66,8 +66,8 @@ impl Checker {
     /// `to`.
     fn check_commit(&mut self, node: NodeId, to: Index, promise: Ballot) {
         let epoch = self.guarantee.epoch(promise);
-        let from = self.committed().next().0;
-        let written = &self.tracked(node).written;
+        let from = self.commit_index().next().0;
+        let written = &self.node_record_mut(node).written;
         let mut newly_committed = Vec::new();
         for index in from..=to.0 {
             let index = Index(index);
@@ -85,10 +85,11 @@ impl Checker {
             let detail = format!("{node} committed {id} after its removal at {removed}");
             self.report(Invariant::Membership, detail);
         }
-        newly_committed.iter().for_each(|id| self.members.commit(*id));
+        newly_committed.iter().for_each(|id| self.members.record_commit(*id));
         self.committed.extend(newly_committed.into_iter().map(|id| CommittedEntry { id, epoch }));
         let (_, configuration) = self.configuration_in_log(node, Index(u64::MAX));
-        let stores = |node| self.nodes.get(&node).is_some_and(|tracked| tracked.stores(last));
+        let stores =
+            |node| self.nodes.get(&node).is_some_and(|tracked| tracked.stores_durably(last));
         let durable = is_write_quorum(&configuration, stores);
         let holders: Vec<NodeId> =
             self.nodes.keys().copied().filter(|node| stores(*node)).collect();
@@ -104,7 +105,7 @@ impl Checker {
             match self.guarantee {
                 LeaderGuarantee::PerTerm => self.require_unelectable_without(node, last),
                 LeaderGuarantee::PerBallot => {
-                    self.require_accepted(node, last, promise, &configuration)
+                    self.require_accepted_by_quorum(node, last, promise, &configuration)
                 }
             }
         }
@@ -115,7 +116,7 @@ impl Checker {
             .filter(|(_, leads)| *leads > epoch)
             .collect();
         for (leader, epoch) in later {
-            self.require_complete(leader, epoch, last);
+            self.require_leader_has_entry(leader, epoch, last);
         }
     }
 
@@ -129,7 +130,7 @@ impl Checker {
             let (_, configuration) = named.unwrap_or_else(|| self.members.committed_at(begin));
             let waits = named.is_none() && !self.initial.contains(**other);
             let votes = |voter| self.nodes.get(&voter).is_some_and(|voter| last_of(voter) <= last);
-            !tracked.stores(id)
+            !tracked.stores_durably(id)
                 && !waits
                 && !self.members.is_witness(**other)
                 && configuration.is_voter(**other)
@@ -147,7 +148,7 @@ impl Checker {
     /// Checks that a quorum accepted a committed entry under the committing leader's ballot,
     /// regardless of which ballot first proposed it. Otherwise a later leader could find a
     /// different entry with a higher ballot at that index.
-    fn require_accepted(
+    fn require_accepted_by_quorum(
         &mut self,
         node: NodeId,
         id: LogId,

@@ -8,7 +8,7 @@ use super::{Checker, CommittedEntry, Invariant, NodeRecord};
 impl Checker {
     /// Checks a node's role and promise after a step. `lease_until` is the end of its read lease in
     /// simulated time. Call this before reporting the step's writes.
-    pub(crate) fn check_role(
+    pub(crate) fn check_role_and_promise(
         &mut self,
         node: NodeId,
         status: &Status,
@@ -16,7 +16,7 @@ impl Checker {
         lease_until: Time,
     ) {
         let epoch = self.guarantee.epoch(status.promise);
-        let tracked = self.tracked(node);
+        let tracked = self.node_record_mut(node);
         let promise = std::mem::replace(&mut tracked.promise, status.promise);
         let leads = (status.role == Role::Leader).then_some(epoch);
         let before = std::mem::replace(&mut tracked.leads, leads);
@@ -27,12 +27,12 @@ impl Checker {
             self.report(Invariant::Monotonic, detail);
         }
         if leads.is_some() && leads != before {
-            self.elected(node, epoch);
-            self.require_no_lease(node, epoch, now);
+            self.check_new_leader(node, epoch);
+            self.require_no_earlier_read_lease(node, epoch, now);
         }
     }
 
-    fn elected(&mut self, node: NodeId, epoch: Ballot) {
+    fn check_new_leader(&mut self, node: NodeId, epoch: Ballot) {
         let leader = *self.leaders.entry(epoch).or_insert(node);
         self.require(leader == node, Invariant::ElectionSafety, || {
             format!("{leader} and {node} are both leader of {epoch}")
@@ -48,18 +48,18 @@ impl Checker {
             format!("{node} is leader of {epoch} but the witness of {configuration}")
         });
         if self.is_strict {
-            let elected = self.members.elected(epoch, node, &configuration);
+            let elected = self.members.has_election_votes(epoch, node, &configuration);
             self.require(elected, Invariant::Quorum, || {
                 format!("{node} is leader of {epoch} without a quorum of {configuration}")
             });
         }
         let last = self.committed.iter().rev().find(|committed| committed.epoch < epoch);
         let Some(CommittedEntry { id, .. }) = last.copied() else { return };
-        self.require_complete(node, epoch, id);
+        self.require_leader_has_entry(node, epoch, id);
     }
 
     /// Checks that no earlier leader can still serve lease reads when `node` is elected.
-    fn require_no_lease(&mut self, node: NodeId, epoch: Ballot, now: Time) {
+    fn require_no_earlier_read_lease(&mut self, node: NodeId, epoch: Ballot, now: Time) {
         let reads = |tracked: &NodeRecord| tracked.leads < Some(epoch) && now < tracked.lease_until;
         let holder =
             self.nodes.iter().find(|(_, tracked)| tracked.leads.is_some() && reads(tracked));
@@ -72,8 +72,8 @@ impl Checker {
         }
     }
 
-    pub(super) fn require_complete(&mut self, leader: NodeId, epoch: Ballot, id: LogId) {
-        let written = &self.tracked(leader).written;
+    pub(super) fn require_leader_has_entry(&mut self, leader: NodeId, epoch: Ballot, id: LogId) {
+        let written = &self.node_record_mut(leader).written;
         let complete = written.begin.index >= id.index || written.holds(id);
         let last = written.last();
         self.require(complete, Invariant::LeaderCompleteness, || {

@@ -53,7 +53,7 @@ impl MembershipHistory {
     }
 
     /// Records a committed entry. Ignores entries that hold no configuration.
-    pub(super) fn commit(&mut self, id: LogId) {
+    pub(super) fn record_commit(&mut self, id: LogId) {
         let Some(configuration) = self.known.get(&id) else { return };
         for node in configuration.removed() {
             self.removed.entry(node).or_insert(id.index);
@@ -82,18 +82,18 @@ impl MembershipHistory {
 
     /// Returns whether the ballot `accepted` is older than the entry that made this node the
     /// witness.
-    pub(super) fn precedes_witness(&self, node: NodeId, accepted: Ballot) -> bool {
+    pub(super) fn predates_witness_role(&self, node: NodeId, accepted: Ballot) -> bool {
         self.witnesses.get(&node).is_some_and(|since| accepted < *since)
     }
 
     /// Records a durable vote.
-    pub(super) fn vote(&mut self, epoch: Ballot, voter: NodeId, candidate: NodeId) {
+    pub(super) fn record_vote(&mut self, epoch: Ballot, voter: NodeId, candidate: NodeId) {
         self.votes.entry(epoch).or_default().insert(voter, candidate);
     }
 
     /// Returns whether the durable votes or promises of an epoch elect the candidate under this
     /// configuration.
-    pub(super) fn elected(
+    pub(super) fn has_election_votes(
         &self,
         epoch: Ballot,
         candidate: NodeId,
@@ -105,7 +105,7 @@ impl MembershipHistory {
     }
 
     /// Returns why `next` is not a safe successor of `before`, if it is not.
-    pub(super) fn unsafe_transition(
+    pub(super) fn unsafe_transition_reason(
         before: &Configuration,
         next: &Configuration,
     ) -> Option<String> {
@@ -123,7 +123,7 @@ pub(super) fn is_write_quorum(
     configuration: &Configuration,
     holds: impl Fn(NodeId) -> bool,
 ) -> bool {
-    each_set(configuration, |voters| {
+    holds_in_each_voter_set(configuration, |voters| {
         let count = voters.iter().filter(|node| holds(**node)).count();
         count >= write_quorum_size(configuration, voters.len())
     })
@@ -135,14 +135,17 @@ pub(super) fn is_election_quorum(
     configuration: &Configuration,
     holds: impl Fn(NodeId) -> bool,
 ) -> bool {
-    each_set(configuration, |voters| {
+    holds_in_each_voter_set(configuration, |voters| {
         let count = voters.iter().filter(|node| holds(**node)).count();
         count * 2 > voters.len()
             && voters.len() - count < write_quorum_size(configuration, voters.len())
     })
 }
 
-fn each_set(configuration: &Configuration, is_enough: impl Fn(&[NodeId]) -> bool) -> bool {
+fn holds_in_each_voter_set(
+    configuration: &Configuration,
+    is_enough: impl Fn(&[NodeId]) -> bool,
+) -> bool {
     is_enough(&configuration.voters().nodes())
         && configuration.outgoing().is_none_or(|outgoing| is_enough(&outgoing.nodes()))
 }

@@ -75,7 +75,7 @@ struct NodeRecord {
     /// The simulated time until which the node may serve lease reads.
     lease_until: Time,
     is_alive: bool,
-    /// See [`Checker::snapshot_lost`].
+    /// See [`Checker::allow_snapshot_loss`].
     may_begin_earlier: bool,
     /// The configuration that the node last reported, with the index of the entry it was checked
     /// against.
@@ -107,7 +107,7 @@ struct AppliedEntry {
 
 impl NodeRecord {
     /// Returns whether this entry, or a snapshot that covers it, survives a power loss.
-    fn stores(&self, id: LogId) -> bool {
+    fn stores_durably(&self, id: LogId) -> bool {
         self.snapshot.index >= id.index
             || self.durable.begin.index >= id.index
             || self.durable.holds(id)
@@ -146,17 +146,17 @@ impl Checker {
     }
 
     /// Returns the number of elections won.
-    pub(crate) fn elections(&self) -> u64 {
+    pub(crate) fn election_count(&self) -> u64 {
         self.leaders.len() as u64
     }
 
     /// Returns the highest committed index.
-    pub(crate) fn committed(&self) -> Index {
+    pub(crate) fn commit_index(&self) -> Index {
         Index(self.committed.len() as u64)
     }
 
     /// Returns the latest committed configuration.
-    pub(crate) fn members(&self) -> &Configuration {
+    pub(crate) fn committed_configuration(&self) -> &Configuration {
         self.members.committed()
     }
 
@@ -189,13 +189,13 @@ impl Checker {
         }
     }
 
-    fn tracked(&mut self, node: NodeId) -> &mut NodeRecord {
+    fn node_record_mut(&mut self, node: NodeId) -> &mut NodeRecord {
         self.nodes.get_mut(&node).expect("every node is tracked")
     }
 
     /// Returns the last configuration before `index` in a node's log, with its index.
     fn configuration_in_log(&mut self, node: NodeId, index: Index) -> (Index, Arc<Configuration>) {
-        let written = &self.tracked(node).written;
+        let written = &self.node_record_mut(node).written;
         let begin = written.begin.index;
         match written.configuration_before(index) {
             Some(found) => found.clone(),

@@ -8,8 +8,8 @@ use super::{Checker, Invariant};
 
 impl Checker {
     /// Records that a node's snapshot at `id` is durable.
-    pub(crate) fn snapshotted(&mut self, node: NodeId, id: LogId) {
-        let tracked = self.tracked(node);
+    pub(crate) fn record_snapshot(&mut self, node: NodeId, id: LogId) {
+        let tracked = self.node_record_mut(node);
         if id.index > tracked.snapshot.index {
             tracked.snapshot = id;
         }
@@ -17,36 +17,37 @@ impl Checker {
 
     /// Records that a node starts on a corrupted disk. It may have lost snapshots, provided that
     /// its log still has the entries that they covered.
-    pub(crate) fn snapshot_lost(&mut self, node: NodeId) {
-        let tracked = self.tracked(node);
+    pub(crate) fn allow_snapshot_loss(&mut self, node: NodeId) {
+        let tracked = self.node_record_mut(node);
         tracked.snapshot = LogId::ZERO;
         tracked.may_begin_earlier = true;
     }
 
     /// Records that a node crashed.
-    pub(crate) fn crashed(&mut self, node: NodeId) {
-        let tracked = self.tracked(node);
+    pub(crate) fn record_crash(&mut self, node: NodeId) {
+        let tracked = self.node_record_mut(node);
         tracked.is_alive = false;
         tracked.leads = None;
     }
 
     /// Checks the state that a node recovered from its disk. `state` is the hash of its restored
     /// state machine.
-    pub(crate) fn recovered(&mut self, node: NodeId, recovered: &RecoveredState, state: u64) {
+    pub(crate) fn check_recovery(&mut self, node: NodeId, recovered: &RecoveredState, state: u64) {
         let RecoveredState { promise, begin, ref entries, ref acceptances, .. } = *recovered;
         let found = ShadowLog::new(promise, begin, entries, acceptances);
-        let tracked = self.tracked(node);
+        let tracked = self.node_record_mut(node);
         let may_begin_earlier = std::mem::take(&mut tracked.may_begin_earlier);
-        let matches_from = |expected: &ShadowLog| {
-            expected.matches_from(&found) || (may_begin_earlier && found.matches_from(expected))
+        let matches_after_compaction = |expected: &ShadowLog| {
+            expected.matches_after_compaction(&found)
+                || (may_begin_earlier && found.matches_after_compaction(expected))
         };
         let mut expected = tracked.durable.clone();
-        let mut fits = matches_from(&expected);
+        let mut fits = matches_after_compaction(&expected);
         for (_, records) in std::mem::take(&mut tracked.issued) {
             for record in &records {
-                expected.record(record);
+                expected.apply_record(record);
             }
-            fits = fits || matches_from(&expected);
+            fits = fits || matches_after_compaction(&expected);
         }
         let (durable, snapshot) = (tracked.durable.last(), tracked.snapshot);
         tracked.written = found.clone();
@@ -71,14 +72,14 @@ impl Checker {
             format!("{node} recovered at {begin}, but a snapshot at {snapshot} was durable")
         });
         if let Some(candidate) = promise.node {
-            self.members.vote(self.guarantee.epoch(promise), node, candidate);
+            self.members.record_vote(self.guarantee.epoch(promise), node, candidate);
         }
         self.check_restored_state(node, begin.index, state);
     }
 
     /// Checks the state hash of a node that installed a snapshot.
-    pub(crate) fn installed(&mut self, node: NodeId, id: LogId, state: u64) {
-        let tracked = self.tracked(node);
+    pub(crate) fn check_installed_snapshot(&mut self, node: NodeId, id: LogId, state: u64) {
+        let tracked = self.node_record_mut(node);
         tracked.commit = tracked.commit.max(id.index);
         tracked.applied = tracked.applied.max(id.index);
         self.check_restored_state(node, id.index, state);

@@ -110,7 +110,7 @@ impl ShadowLog {
         id == self.begin || self.at(id.index).is_some_and(|digest| digest.ballot == id.ballot)
     }
 
-    pub(super) fn record(&mut self, record: &Record) {
+    pub(super) fn apply_record(&mut self, record: &Record) {
         match record {
             Record::Promise(ballot) => self.promise = *ballot,
             Record::Append(entries) => {
@@ -118,7 +118,7 @@ impl ShadowLog {
                 self.truncate(first.id.index);
                 self.extend(entries);
             }
-            Record::Begin(id) => self.begin_at(*id),
+            Record::Begin(id) => self.compact_to(*id),
             Record::Accept(acceptance) => self.accept(*acceptance),
         }
     }
@@ -132,7 +132,7 @@ impl ShadowLog {
         self.configurations.retain(|(index, _)| *index < from);
     }
 
-    pub(super) fn begin_at(&mut self, id: LogId) {
+    pub(super) fn compact_to(&mut self, id: LogId) {
         if id.index <= self.begin.index {
             return;
         }
@@ -150,9 +150,9 @@ impl ShadowLog {
     }
 
     /// Returns whether `other` equals this log after compacting it to the start of `other`.
-    pub(super) fn matches_from(&self, other: &Self) -> bool {
+    pub(super) fn matches_after_compaction(&self, other: &Self) -> bool {
         let mut moved = self.clone();
-        moved.begin_at(other.begin);
+        moved.compact_to(other.begin);
         moved == *other
     }
 }

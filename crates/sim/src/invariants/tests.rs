@@ -48,7 +48,7 @@ fn checker() -> Checker {
     let initial = Configuration::of(nodes.iter().copied());
     let mut checker = Checker::new(&nodes, &initial, LeaderGuarantee::PerTerm, false);
     for node in nodes {
-        checker.recovered(node, &recovered(Ballot::ZERO, &[]), 0);
+        checker.check_recovery(node, &recovered(Ballot::ZERO, &[]), 0);
     }
     assert_eq!(checker.violations(), []);
     checker
@@ -56,8 +56,8 @@ fn checker() -> Checker {
 
 /// Reports an append as issued and durable.
 fn write(checker: &mut Checker, at: u64, op: u64, entries: &[Entry]) {
-    checker.issued(node(at), Op(op), &[Record::Append(entries.to_vec())]);
-    checker.persisted(node(at), Op(op));
+    checker.record_issued_write(node(at), Op(op), &[Record::Append(entries.to_vec())]);
+    checker.record_durable_writes(node(at), Op(op));
 }
 
 fn violated(checker: &Checker) -> Vec<Invariant> {
@@ -67,20 +67,20 @@ fn violated(checker: &Checker) -> Vec<Invariant> {
 #[test]
 fn two_leaders_of_one_term() {
     let mut checker = checker();
-    checker.check_role(
+    checker.check_role_and_promise(
         node(1),
         &status(Role::Leader, Ballot::new(1, node(1)), 0),
         Time::ZERO,
         Time::ZERO,
     );
-    checker.check_role(
+    checker.check_role_and_promise(
         node(2),
         &status(Role::Leader, Ballot::new(2, node(2)), 0),
         Time::ZERO,
         Time::ZERO,
     );
     assert_eq!(violated(&checker), []);
-    checker.check_role(
+    checker.check_role_and_promise(
         node(3),
         &status(Role::Leader, Ballot::new(2, node(3)), 0),
         Time::ZERO,
@@ -93,7 +93,7 @@ fn two_leaders_of_one_term() {
 fn a_leader_that_overwrites() {
     let mut checker = checker();
     write(&mut checker, 1, 1, &[entry(id(1, 2, 1), "a")]);
-    checker.check_role(
+    checker.check_role_and_promise(
         node(1),
         &status(Role::Leader, Ballot::new(3, node(1)), 0),
         Time::ZERO,
@@ -120,11 +120,12 @@ fn a_commit_that_is_not_durable_on_a_majority() {
     let mut checker = checker();
     let entries = [entry(id(1, 1, 1), "a")];
     write(&mut checker, 1, 1, &entries);
-    checker.issued(node(2), Op(1), &[Record::Append(entries.to_vec())]);
-    checker.check_progress(node(1), &status(Role::Leader, Ballot::new(1, node(1)), 1));
+    checker.record_issued_write(node(2), Op(1), &[Record::Append(entries.to_vec())]);
+    checker
+        .check_commit_and_configuration(node(1), &status(Role::Leader, Ballot::new(1, node(1)), 1));
     assert_eq!(violated(&checker), [Invariant::Durability]);
 
-    checker.persisted(node(2), Op(1));
+    checker.record_durable_writes(node(2), Op(1));
     write(&mut checker, 2, 2, &[entry(id(2, 3, 1), "b")]);
     assert_eq!(violated(&checker), [Invariant::Durability; 2]);
 }
@@ -136,7 +137,8 @@ fn a_copy_may_be_overwritten_as_long_as_others_are_enough() {
     for node in 1..=3 {
         write(&mut checker, node, 1, &entries);
     }
-    checker.check_progress(node(1), &status(Role::Leader, Ballot::new(1, node(1)), 1));
+    checker
+        .check_commit_and_configuration(node(1), &status(Role::Leader, Ballot::new(1, node(1)), 1));
     write(&mut checker, 2, 2, &[entry(id(2, 3, 1), "b")]);
     assert_eq!(violated(&checker), []);
     write(&mut checker, 3, 2, &[entry(id(2, 3, 1), "b")]);
@@ -149,15 +151,16 @@ fn a_leader_without_a_committed_entry() {
     for at in [1, 2] {
         write(&mut checker, at, 1, &[entry(id(1, 1, 1), "a")]);
     }
-    checker.check_progress(node(1), &status(Role::Leader, Ballot::new(1, node(1)), 1));
-    checker.check_role(
+    checker
+        .check_commit_and_configuration(node(1), &status(Role::Leader, Ballot::new(1, node(1)), 1));
+    checker.check_role_and_promise(
         node(2),
         &status(Role::Leader, Ballot::new(2, node(2)), 0),
         Time::ZERO,
         Time::ZERO,
     );
     assert_eq!(violated(&checker), []);
-    checker.check_role(
+    checker.check_role_and_promise(
         node(3),
         &status(Role::Leader, Ballot::new(3, node(3)), 0),
         Time::ZERO,
@@ -176,45 +179,45 @@ fn a_commit_that_an_electable_node_lacks() {
     }
     write(&mut checker, 3, 1, &[entry(id(3, 3, 1), "b")]);
     let promise = Ballot::new(4, node(1));
-    checker.issued(node(1), Op(2), &[Record::Promise(promise)]);
-    checker.check_progress(node(1), &status(Role::Leader, promise, 1));
+    checker.record_issued_write(node(1), Op(2), &[Record::Promise(promise)]);
+    checker.check_commit_and_configuration(node(1), &status(Role::Leader, promise, 1));
     assert_eq!(violated(&checker), [Invariant::LeaderCompleteness]);
 }
 
 #[test]
 fn different_commands_or_states_at_one_index() {
     let mut checker = checker();
-    checker.applied(node(1), &entry(id(1, 1, 1), "a"), 77);
-    checker.applied(node(2), &entry(id(1, 1, 1), "a"), 77);
+    checker.check_applied(node(1), &entry(id(1, 1, 1), "a"), 77);
+    checker.check_applied(node(2), &entry(id(1, 1, 1), "a"), 77);
     assert_eq!(violated(&checker), []);
-    checker.applied(node(3), &entry(id(1, 1, 1), "b"), 77);
-    checker.applied(node(1), &entry(id(1, 1, 2), "c"), 78);
-    checker.applied(node(2), &entry(id(1, 1, 2), "c"), 79);
+    checker.check_applied(node(3), &entry(id(1, 1, 1), "b"), 77);
+    checker.check_applied(node(1), &entry(id(1, 1, 2), "c"), 78);
+    checker.check_applied(node(2), &entry(id(1, 1, 2), "c"), 79);
     assert_eq!(violated(&checker), [Invariant::StateMachineSafety, Invariant::EqualState]);
-    checker.installed(node(3), id(1, 1, 2), 80);
+    checker.check_installed_snapshot(node(3), id(1, 1, 2), 80);
     assert_eq!(violated(&checker).last(), Some(&Invariant::EqualState));
 }
 
 #[test]
 fn a_promise_or_index_that_goes_back_or_skips() {
     let mut checker = checker();
-    checker.check_role(
+    checker.check_role_and_promise(
         node(1),
         &status(Role::Follower, Ballot::new(2, node(3)), 0),
         Time::ZERO,
         Time::ZERO,
     );
-    checker.check_role(
+    checker.check_role_and_promise(
         node(1),
         &status(Role::Follower, Ballot::new(2, node(2)), 0),
         Time::ZERO,
         Time::ZERO,
     );
     assert_eq!(violated(&checker), [Invariant::Monotonic]);
-    checker.check_progress(node(1), &status(Role::Follower, Ballot::ZERO, 2));
-    checker.check_progress(node(1), &status(Role::Follower, Ballot::ZERO, 1));
+    checker.check_commit_and_configuration(node(1), &status(Role::Follower, Ballot::ZERO, 2));
+    checker.check_commit_and_configuration(node(1), &status(Role::Follower, Ballot::ZERO, 1));
     assert_eq!(violated(&checker), [Invariant::Monotonic; 2]);
-    checker.applied(node(2), &entry(id(1, 1, 2), "a"), 1);
+    checker.check_applied(node(2), &entry(id(1, 1, 2), "a"), 1);
     assert!(violated(&checker)[2..].contains(&Invariant::Monotonic));
 }
 
@@ -225,9 +228,9 @@ fn recovery_must_yield_the_durable_writes_plus_a_prefix_of_the_rest() {
     let prepared = || {
         let mut checker = checker();
         write(&mut checker, 1, 1, std::slice::from_ref(&first));
-        checker.issued(node(1), Op(2), &[Record::Append(vec![second.clone()])]);
-        checker.issued(node(1), Op(3), &[Record::Promise(promise)]);
-        checker.crashed(node(1));
+        checker.record_issued_write(node(1), Op(2), &[Record::Append(vec![second.clone()])]);
+        checker.record_issued_write(node(1), Op(3), &[Record::Promise(promise)]);
+        checker.record_crash(node(1));
         checker
     };
     let both = [first.clone(), second.clone()];
@@ -241,7 +244,7 @@ fn recovery_must_yield_the_durable_writes_plus_a_prefix_of_the_rest() {
         ("something else", Ballot::ZERO, &other[..], false),
     ] {
         let mut checker = prepared();
-        checker.recovered(node(1), &recovered(promise, entries), 0);
+        checker.check_recovery(node(1), &recovered(promise, entries), 0);
         let expected: &[Invariant] = if fits { &[] } else { &[Invariant::Recovery] };
         assert_eq!(violated(&checker), expected, "{name}");
     }
@@ -250,21 +253,21 @@ fn recovery_must_yield_the_durable_writes_plus_a_prefix_of_the_rest() {
 #[test]
 fn a_durable_snapshot_that_is_not_recovered() {
     let mut checker = checker();
-    checker.snapshotted(node(1), id(1, 1, 5));
-    checker.crashed(node(1));
-    checker.recovered(node(1), &recovered(Ballot::ZERO, &[]), 0);
+    checker.record_snapshot(node(1), id(1, 1, 5));
+    checker.record_crash(node(1));
+    checker.check_recovery(node(1), &recovered(Ballot::ZERO, &[]), 0);
     assert_eq!(violated(&checker), [Invariant::Recovery]);
 }
 
 #[test]
 fn a_proposal_with_two_outcomes() {
     let mut checker = checker();
-    checker.proposal_applied(node(1), ProposalId(7), Index(3));
-    checker.proposal_applied(node(1), ProposalId(7), Index(3));
-    checker.proposal_refused(node(1), ProposalId(8));
+    checker.record_applied_proposal(node(1), ProposalId(7), Index(3));
+    checker.record_applied_proposal(node(1), ProposalId(7), Index(3));
+    checker.record_refused_proposal(node(1), ProposalId(8));
     assert_eq!(violated(&checker), []);
-    checker.proposal_applied(node(1), ProposalId(7), Index(4));
-    checker.proposal_applied(node(1), ProposalId(8), Index(5));
+    checker.record_applied_proposal(node(1), ProposalId(7), Index(4));
+    checker.record_applied_proposal(node(1), ProposalId(8), Index(5));
     assert_eq!(violated(&checker), [Invariant::ProposalOutcome; 2]);
 }
 
@@ -295,9 +298,9 @@ fn checker_of_five() -> Checker {
     let nodes: Vec<NodeId> = (1..=5).map(node).collect();
     let mut checker = Checker::new(&nodes, &members(1..=3, &[]), LeaderGuarantee::PerTerm, false);
     for node in nodes {
-        checker.recovered(node, &recovered(Ballot::ZERO, &[]), 0);
+        checker.check_recovery(node, &recovered(Ballot::ZERO, &[]), 0);
     }
-    checker.check_role(
+    checker.check_role_and_promise(
         node(1),
         &status(Role::Leader, Ballot::new(1, node(1)), 0),
         Time::ZERO,
@@ -326,11 +329,14 @@ fn a_change_before_the_last_one_is_committed() {
         for at in 1..=holders {
             write(&mut checker, at, 1, &[configuration_entry(id(1, 1, 1), &joint)]);
         }
-        checker.check_progress(node(1), &with_configuration(status(Role::Leader, lead, 0), &joint));
+        checker.check_commit_and_configuration(
+            node(1),
+            &with_configuration(status(Role::Leader, lead, 0), &joint),
+        );
         let settled = joint.leave_joint();
         write(&mut checker, 1, 2, &[configuration_entry(id(1, 1, 2), &settled)]);
         let commit = u64::from(holders == 2);
-        checker.check_progress(
+        checker.check_commit_and_configuration(
             node(1),
             &with_configuration(status(Role::Leader, lead, commit), &settled),
         );
@@ -351,7 +357,7 @@ fn a_commit_that_only_learners_or_one_set_of_voters_hold() {
             write(&mut checker, at, 1, &[configuration_entry(id(1, 1, 1), &next)]);
         }
         let status = status(Role::Leader, Ballot::new(1, node(1)), 1);
-        checker.check_progress(node(1), &with_configuration(status, &next));
+        checker.check_commit_and_configuration(node(1), &with_configuration(status, &next));
         assert_eq!(violated(&checker), [Invariant::Durability]);
     }
 }
@@ -361,10 +367,10 @@ fn a_node_whose_configuration_differs_from_its_log() {
     let mut checker = checker_of_five();
     let follows = status(Role::Follower, Ballot::ZERO, 0);
     let waits = with_configuration(follows.clone(), &Configuration::default());
-    checker.check_progress(node(2), &follows);
-    checker.check_progress(node(4), &waits);
+    checker.check_commit_and_configuration(node(2), &follows);
+    checker.check_commit_and_configuration(node(4), &waits);
     assert_eq!(violated(&checker), []);
-    checker.check_progress(node(2), &waits);
+    checker.check_commit_and_configuration(node(2), &waits);
     assert_eq!(violated(&checker), [Invariant::Membership]);
 }
 
@@ -374,15 +380,15 @@ fn a_leader_that_is_no_voter_or_was_not_voted_for() {
     checker.is_strict = true;
     let vote = [Record::Promise(Ballot::new(2, node(2)))];
     for at in [2, 4, 5] {
-        checker.issued(node(at), Op(1), &vote);
-        checker.persisted(node(at), Op(1));
+        checker.record_issued_write(node(at), Op(1), &vote);
+        checker.record_durable_writes(node(at), Op(1));
     }
     let leads = |leader| status(Role::Leader, Ballot::new(2, node(leader)), 0);
-    checker.check_role(node(2), &leads(2), Time::ZERO, Time::ZERO);
+    checker.check_role_and_promise(node(2), &leads(2), Time::ZERO, Time::ZERO);
     assert_eq!(violated(&checker), [Invariant::Quorum], "4 and 5 are not members");
 
     let mut checker = checker_of_five();
-    checker.check_role(node(4), &leads(4), Time::ZERO, Time::ZERO);
+    checker.check_role_and_promise(node(4), &leads(4), Time::ZERO, Time::ZERO);
     assert_eq!(violated(&checker), [Invariant::Membership]);
 }
 
@@ -398,7 +404,7 @@ fn a_removed_node_that_comes_back_or_commits_a_command() {
             write(&mut checker, at, index, std::slice::from_ref(&entry));
         }
         let status = with_configuration(status(Role::Leader, lead, index), configuration);
-        checker.check_progress(node(1), &status);
+        checker.check_commit_and_configuration(node(1), &status);
     }
     assert_eq!(violated(&checker), []);
     let opening = Entry { id: id(1, 1, 3), payload: Payload::Noop };
@@ -407,7 +413,7 @@ fn a_removed_node_that_comes_back_or_commits_a_command() {
         for at in 1..=3 {
             write(&mut checker, at, index, std::slice::from_ref(&entry));
         }
-        checker.check_progress(
+        checker.check_commit_and_configuration(
             node(1),
             &with_configuration(status(Role::Leader, lead, index), &settled),
         );
@@ -424,12 +430,12 @@ fn an_election_during_another_leaders_read_lease() {
     let mut checker = Checker { is_strict: true, ..checker() };
     let lease_until = Time::from_nanos(5);
     let leads = |number| status(Role::Leader, Ballot::new(number, node(number)), 0);
-    checker.check_role(node(1), &leads(1), Time::from_nanos(1), lease_until);
-    checker.check_role(node(2), &leads(2), Time::from_nanos(4), Time::ZERO);
+    checker.check_role_and_promise(node(1), &leads(1), Time::from_nanos(1), lease_until);
+    checker.check_role_and_promise(node(2), &leads(2), Time::from_nanos(4), Time::ZERO);
     assert!(violated(&checker).contains(&Invariant::ReadLease));
 
     let mut checker = Checker { is_strict: true, ..self::checker() };
-    checker.check_role(node(1), &leads(1), Time::from_nanos(1), lease_until);
-    checker.check_role(node(2), &leads(2), lease_until, Time::ZERO);
+    checker.check_role_and_promise(node(1), &leads(1), Time::from_nanos(1), lease_until);
+    checker.check_role_and_promise(node(2), &leads(2), lease_until, Time::ZERO);
     assert!(!violated(&checker).contains(&Invariant::ReadLease));
 }

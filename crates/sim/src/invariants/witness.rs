@@ -13,19 +13,20 @@ impl Checker {
     }
 
     /// Returns whether a commit needed the witness since the last call.
-    pub(crate) const fn witness_was_needed(&mut self) -> bool {
+    pub(crate) const fn take_witness_was_needed(&mut self) -> bool {
         std::mem::replace(&mut self.witness_was_needed, false)
     }
 
     /// Returns whether the cluster is blocked because no running full member has the witness's last
     /// committed entry.
-    pub(crate) fn is_blocked_on_disk(&self, is_up: impl Fn(NodeId) -> bool) -> bool {
+    pub(crate) fn is_blocked_on_missing_full_copy(&self, is_up: impl Fn(NodeId) -> bool) -> bool {
         let members = self.members.committed();
         let Some(witness) = members.witness().filter(|witness| is_up(*witness)) else {
             return false;
         };
         let last = self.nodes[&witness].durable.last();
-        let stores = |node| self.nodes.get(&node).is_some_and(|tracked| tracked.stores(last));
+        let stores =
+            |node| self.nodes.get(&node).is_some_and(|tracked| tracked.stores_durably(last));
         let is_full = |node| node != witness && is_up(node);
         let holds = |node| members.is_voter(node) && is_full(node) && stores(node);
         let is_held = self.nodes.keys().any(|node| holds(*node));
@@ -39,8 +40,8 @@ impl Checker {
     /// nodes may not know yet. That is safe: a candidate in the joint configuration also needs a
     /// quorum of the new voters, and finds the entry there.
     fn is_on_a_quorum(&self, id: LogId) -> bool {
-        let stores = |node| self.nodes.get(&node).is_some_and(|tracked| tracked.stores(id));
-        let holders = self.nodes.values().filter(|tracked| tracked.stores(id));
+        let stores = |node| self.nodes.get(&node).is_some_and(|tracked| tracked.stores_durably(id));
+        let holders = self.nodes.values().filter(|tracked| tracked.stores_durably(id));
         let mut known = holders.map(|tracked| {
             let committed = || self.members.committed_at(tracked.written.begin.index);
             tracked.written.configuration().unwrap_or_else(committed)
@@ -60,7 +61,7 @@ impl Checker {
             // became the witness are complete and can be learned from it.
             LeaderGuarantee::PerBallot => durable
                 .accepted_at(last.index)
-                .is_some_and(|accepted| self.members.precedes_witness(witness, accepted)),
+                .is_some_and(|accepted| self.members.predates_witness_role(witness, accepted)),
         };
         if is_harmless {
             return;

@@ -8,21 +8,21 @@ use super::{Checker, CommittedEntry, EntryLink, Invariant};
 
 impl Checker {
     /// Records a write that a node issued. Returns whether it overwrites entries.
-    pub(crate) fn issued(&mut self, node: NodeId, op: Op, records: &[Record]) -> bool {
+    pub(crate) fn record_issued_write(&mut self, node: NodeId, op: Op, records: &[Record]) -> bool {
         let mut replaces = false;
         for record in records {
             if let Record::Append(entries) = record {
-                replaces |= self.appended(node, entries);
+                replaces |= self.check_append(node, entries);
             }
-            self.tracked(node).written.record(record);
+            self.node_record_mut(node).written.apply_record(record);
         }
-        self.tracked(node).issued.push_back((op, records.to_vec()));
+        self.node_record_mut(node).issued.push_back((op, records.to_vec()));
         replaces
     }
 
-    fn appended(&mut self, node: NodeId, entries: &[Entry]) -> bool {
+    fn check_append(&mut self, node: NodeId, entries: &[Entry]) -> bool {
         let Some(first) = entries.first() else { return false };
-        let tracked = self.tracked(node);
+        let tracked = self.node_record_mut(node);
         let overwrites = first.id.index <= tracked.written.last().index;
         let leads = tracked.leads;
         let mut previous = match tracked.written.at(first.id.index.previous()) {
@@ -32,7 +32,7 @@ impl Checker {
         self.require(!(overwrites && leads.is_some()), Invariant::LeaderAppendOnly, || {
             format!("{node} overwrote {} as leader of {leads:?}", first.id)
         });
-        self.changed(node, entries);
+        self.check_new_configurations(node, entries);
         for entry in entries {
             let link = EntryLink { previous, hash: EntryDigest::of(entry).hash };
             previous = entry.id.ballot;
@@ -52,7 +52,7 @@ impl Checker {
     }
 
     /// Checks each new configuration against its predecessor in the log where it first appears.
-    fn changed(&mut self, node: NodeId, entries: &[Entry]) {
+    fn check_new_configurations(&mut self, node: NodeId, entries: &[Entry]) {
         for entry in entries {
             let Some((index, configuration)) = configuration_of(entry) else { continue };
             if !self.members.record(entry.id, &configuration) {
@@ -63,18 +63,20 @@ impl Checker {
                 Some(before) => before,
                 None => self.configuration_in_log(node, index),
             };
-            if let Some(why) = MembershipHistory::unsafe_transition(&before.1, &configuration) {
+            if let Some(why) =
+                MembershipHistory::unsafe_transition_reason(&before.1, &configuration)
+            {
                 let (before, id) = (&before.1, entry.id);
                 let detail =
                     format!("{node} changed from {before} to {configuration} at {id}: {why}");
                 self.report(Invariant::Membership, detail);
             }
-            self.tracked(node).changed.push((before.0, entry.id));
+            self.node_record_mut(node).changed.push((before.0, entry.id));
         }
     }
 
     /// Records that a node's writes up to `op` are durable.
-    pub(crate) fn persisted(&mut self, node: NodeId, op: Op) {
+    pub(crate) fn record_durable_writes(&mut self, node: NodeId, op: Op) {
         let guarantee = self.guarantee;
         let tracked = self.nodes.get_mut(&node).expect("every node is tracked");
         let committed = &self.committed;
@@ -82,13 +84,14 @@ impl Checker {
         while let Some((_, records)) = tracked.issued.pop_front_if(|(issued, _)| *issued <= op) {
             for record in &records {
                 if let Record::Append(entries) = record {
-                    lost = lost.or_else(|| overwritten(committed, &tracked.durable, entries));
+                    lost = lost
+                        .or_else(|| first_overwritten_commit(committed, &tracked.durable, entries));
                 }
-                tracked.durable.record(record);
+                tracked.durable.apply_record(record);
                 if let Record::Promise(promise) = record
                     && let Some(candidate) = promise.node
                 {
-                    self.members.vote(guarantee.epoch(*promise), node, candidate);
+                    self.members.record_vote(guarantee.epoch(*promise), node, candidate);
                 }
             }
         }
@@ -104,7 +107,7 @@ impl Checker {
     /// itself is legal: the node may follow a stale leader before it learns of the later one that
     /// committed the entry.
     fn require_still_on_quorum(&mut self, node: NodeId, id: LogId) {
-        let stores = |node| self.nodes.get(&node).is_some_and(|tracked| tracked.stores(id));
+        let stores = |node| self.nodes.get(&node).is_some_and(|tracked| tracked.stores_durably(id));
         let kept = is_write_quorum(self.members.committed(), stores);
         self.require(kept, Invariant::Durability, || {
             format!("{node} overwrote the committed entry {id}, and no quorum stores it")
@@ -113,7 +116,7 @@ impl Checker {
 }
 
 /// Returns the first committed entry in `durable` that `entries` would overwrite.
-fn overwritten(
+fn first_overwritten_commit(
     committed: &[CommittedEntry],
     durable: &ShadowLog,
     entries: &[Entry],

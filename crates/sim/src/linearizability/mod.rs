@@ -14,7 +14,7 @@ mod search;
 
 pub use operation::{Action, KeyVersion, Observed, Operation};
 pub use revisions::check_revisions;
-pub use search::{Search, search};
+pub use search::{SearchOutcome, search};
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -80,15 +80,15 @@ pub fn check(history: &[Operation]) -> Verdict {
     for (key, positions) in by_key {
         let operations: Vec<&Operation> = positions.iter().map(|at| &history[*at]).collect();
         match search(&operations) {
-            Search::Found => {}
-            Search::Impossible { stuck } => {
+            SearchOutcome::Found => {}
+            SearchOutcome::Impossible { stuck } => {
                 let operations: Vec<usize> = stuck.into_iter().map(|at| positions[at]).collect();
                 let shown: Vec<String> =
                     operations.iter().map(|at| history[*at].to_string()).collect();
                 let why = format!("no valid order for key {key} beyond: {}", shown.join("; "));
                 return Verdict::Violated(Anomaly { why, operations });
             }
-            Search::StepLimit => unknown = unknown.or(Some(key)),
+            SearchOutcome::StepLimit => unknown = unknown.or(Some(key)),
         }
     }
     unknown.map_or(Verdict::Linearizable, |key| Verdict::Unknown { key })

@@ -113,7 +113,7 @@ impl Observed {
 
     /// Returns the key's version if the response shows it. `Some(None)` means that the key did not
     /// exist.
-    pub const fn saw(&self) -> Option<Option<KeyVersion>> {
+    pub const fn seen_version(&self) -> Option<Option<KeyVersion>> {
         match self {
             Self::Get { found, .. } | Self::SwapFailed { found, .. } => Some(*found),
             Self::Delete { deleted: false, .. } => Some(None),

@@ -12,7 +12,7 @@ use super::{Action, Anomaly, KeyVersion, Observed, Operation, RevisionCheck};
 /// outcome is placed where a read saw its value, or at a free revision where the responses require
 /// such a write.
 pub fn check_revisions(history: &[Operation]) -> RevisionCheck {
-    match Order::build(history).and_then(|mut order| {
+    match RevisionOrder::build(history).and_then(|mut order| {
         order.check_real_time(history)?;
         order.replay(history)
     }) {
@@ -28,7 +28,7 @@ fn anomaly(history: &[Operation], what: &str, operations: &[usize]) -> Anomaly {
 }
 
 /// The known positions of the operations in revision order.
-struct Order {
+struct RevisionOrder {
     /// The position of each operation, or `None` for a write that no client observed.
     positions: Vec<Option<Position>>,
     /// The operation that created each revision.
@@ -42,7 +42,7 @@ struct Position {
     is_read: bool,
 }
 
-impl Order {
+impl RevisionOrder {
     fn build(history: &[Operation]) -> Result<Self, Anomaly> {
         let mut order = Self { positions: vec![None; history.len()], writers: BTreeMap::new() };
         let mut unknown = BTreeMap::new();
@@ -62,7 +62,9 @@ impl Order {
         for (at, operation) in history.iter().enumerate() {
             let Some(observed) = operation.observed else { continue };
             // A successful swap saw the value that it replaced, but not that value's revision.
-            let Some(Some(KeyVersion { value, written })) = observed.saw() else { continue };
+            let Some(Some(KeyVersion { value, written })) = observed.seen_version() else {
+                continue;
+            };
             if written > observed.revision() {
                 return Err(anomaly(history, "a read saw a future write", &[at]));
             }
@@ -140,7 +142,7 @@ impl Order {
             unobserved.sort_by_key(|at| history[*at].called);
             let is_certain = unobserved.is_empty();
             let writers = &mut self.writers;
-            let mut replay = Replay {
+            let mut replay = KeyReplay {
                 history,
                 revision_floors: &revision_floors,
                 writers,
@@ -188,7 +190,7 @@ impl RevisionFloors {
 }
 
 /// The state of replaying the operations of one key.
-struct Replay<'a> {
+struct KeyReplay<'a> {
     history: &'a [Operation],
     revision_floors: &'a RevisionFloors,
     writers: &'a mut BTreeMap<u64, usize>,
@@ -219,7 +221,7 @@ impl Precondition {
     }
 }
 
-impl Replay<'_> {
+impl KeyReplay<'_> {
     fn run(&mut self, operations: &[(u32, Position, usize)]) -> Result<(), Anomaly> {
         // The highest revision replayed so far.
         let mut since = 0;
@@ -305,7 +307,7 @@ fn preconditions(operation: &Operation) -> [Option<Precondition>; 2] {
             Action::Put { .. } | Action::Get | Action::Delete => [None, None],
         };
     };
-    let saw = observed.saw().map(Precondition::Exactly);
+    let saw = observed.seen_version().map(Precondition::Exactly);
     let condition = match (operation.action, observed) {
         (Action::Swap { expected, .. }, Observed::Swapped { .. }) => {
             Some(Precondition::Value(expected))

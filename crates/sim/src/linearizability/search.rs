@@ -9,7 +9,7 @@ const STEPS_MAX: u64 = 500_000;
 
 /// The result of a search for a linearization.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Search {
+pub enum SearchOutcome {
     /// A valid order exists.
     Found,
     /// No valid order exists. After the longest valid prefix, one of the concurrent operations in
@@ -28,8 +28,8 @@ pub enum Search {
 /// and backtrack if none fits. As in Lowe (2017), a state that was already reached with the same
 /// set of operations is skipped. An operation with unknown outcome never returns, so it may take
 /// effect at any later point or never.
-pub fn search(operations: &[&Operation]) -> Search {
-    let mut list = List::new(operations);
+pub fn search(operations: &[&Operation]) -> SearchOutcome {
+    let mut list = CallReturnList::new(operations);
     let mut done = OperationSet::new(operations.len());
     let mut seen: BTreeSet<(OperationSet, Option<u64>)> = BTreeSet::new();
     let mut path: Vec<(usize, Option<u64>)> = Vec::new();
@@ -39,12 +39,12 @@ pub fn search(operations: &[&Operation]) -> Search {
     for _ in 0..STEPS_MAX {
         let Some(node) = at else {
             // Only operations without a response remain.
-            return Search::Found;
+            return SearchOutcome::Found;
         };
         match list.nodes[node] {
             Node::Call(operation) => {
                 at = list.next[node];
-                let Some(after) = step(operations[operation], state) else { continue };
+                let Some(after) = apply_operation(operations[operation], state) else { continue };
                 done.set(operation, true);
                 if !seen.insert((done.clone(), after)) {
                     done.set(operation, false);
@@ -60,7 +60,7 @@ pub fn search(operations: &[&Operation]) -> Search {
                     longest = (path.len(), list.pending_calls());
                 }
                 let Some((operation, before)) = path.pop() else {
-                    return Search::Impossible { stuck: longest.1 };
+                    return SearchOutcome::Impossible { stuck: longest.1 };
                 };
                 state = before;
                 done.set(operation, false);
@@ -69,11 +69,11 @@ pub fn search(operations: &[&Operation]) -> Search {
             }
         }
     }
-    Search::StepLimit
+    SearchOutcome::StepLimit
 }
 
 /// Returns the value after the operation, or `None` if its response is impossible in `state`.
-fn step(operation: &Operation, state: Option<u64>) -> Option<Option<u64>> {
+fn apply_operation(operation: &Operation, state: Option<u64>) -> Option<Option<u64>> {
     let Some(observed) = operation.observed else {
         return Some(match operation.action {
             Action::Swap { expected, .. } if expected != state => state,
@@ -121,7 +121,7 @@ enum Node {
 }
 
 /// A linked list of calls and returns in time order. Operations can be removed and restored.
-struct List {
+struct CallReturnList {
     nodes: Vec<Node>,
     /// Has one more element than `nodes`: the last one is the list head.
     next: Vec<Option<usize>>,
@@ -130,7 +130,7 @@ struct List {
     returns: Vec<Option<usize>>,
 }
 
-impl List {
+impl CallReturnList {
     fn new(operations: &[&Operation]) -> Self {
         let mut moments: Vec<(u64, bool, usize)> = Vec::with_capacity(operations.len() * 2);
         for (position, operation) in operations.iter().enumerate() {

@@ -179,7 +179,7 @@ fn by_search(history: &[Operation]) -> bool {
     let keys: std::collections::BTreeSet<u32> = history.iter().map(|o| o.key).collect();
     keys.into_iter().all(|key| {
         let of_key: Vec<&Operation> = history.iter().filter(|o| o.key == key).collect();
-        search(&of_key) == Search::Found
+        search(&of_key) == SearchOutcome::Found
     })
 }
 
@@ -299,8 +299,8 @@ fn generated_histories_pass_and_fail_after_a_stale_read_is_added() {
                 && matches!(history[*at].observed, Some(Observed::Get { found: Some(_), .. }))
         });
         let Some(early) = early else { continue };
-        if history[early].observed.and_then(|o| o.saw())
-            == history[late].observed.and_then(|o| o.saw())
+        if history[early].observed.and_then(|o| o.seen_version())
+            == history[late].observed.and_then(|o| o.seen_version())
         {
             continue;
         }

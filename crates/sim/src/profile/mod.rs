@@ -162,7 +162,7 @@ enum Focus {
 }
 
 impl Focus {
-    const MIX: [Self; 8] = [
+    const WEIGHTED_CHOICES: [Self; 8] = [
         Self::Mixed,
         Self::Mixed,
         Self::Mixed,
@@ -191,14 +191,14 @@ impl Profile {
                 &[(micros(50), micros(400)), (micros(200), millis(4)), (millis(1), millis(25))],
             ),
         };
-        let (mut sizes, load) = (sizes(random), load(random, election_timeout));
+        let (mut sizes, load) = (draw_sizes(random), draw_load(random, election_timeout));
         if load.value_bytes > 0 {
             // With small chunks, sending a snapshot would take longer than the run.
             sizes.chunk_bytes *= 10;
         }
         let mut profile = Self {
-            network: network(random, election_timeout),
-            outages: outages(random, election_timeout),
+            network: draw_network(random, election_timeout),
+            outages: draw_outages(random, election_timeout),
             sizes,
             load,
             timing,
@@ -210,7 +210,7 @@ impl Profile {
             lease_toggle_rate: 0.0,
             degradations: None,
         };
-        match one_of(random, &Focus::MIX) {
+        match one_of(random, &Focus::WEIGHTED_CHOICES) {
             Focus::Mixed => {}
             Focus::Elections => profile.stress_elections(random),
             Focus::StaleLeaders => profile.stress_stale_leaders(random),
@@ -341,7 +341,12 @@ impl Profile {
         outages.restart = (micros(100), millis(2));
         outages.crash_at_promise = 0.3;
         outages.at_leader = 0.9;
-        outages.only(&[Outage::Isolation, Outage::Pause, Outage::OutboundCut, Outage::PowerLoss]);
+        outages.restrict_to(&[
+            Outage::Isolation,
+            Outage::Pause,
+            Outage::OutboundCut,
+            Outage::PowerLoss,
+        ]);
         self.sizes.snapshot_every = one_of(random, &[40, 100_000]);
         self.sizes.append_bytes_max = 1;
         self.sizes.window_messages = one_of(random, &[1, 4]);
@@ -362,7 +367,7 @@ impl Profile {
         outages.duration = (election_timeout, election_timeout * 2);
         outages.restart = (micros(100), millis(2));
         outages.at_leader = 0.1;
-        outages.only(&[
+        outages.restrict_to(&[
             Outage::SlowDisk,
             Outage::PowerLoss,
             Outage::PowerLossOfAll,
@@ -381,7 +386,12 @@ impl Profile {
         outages.mean_interval = election_timeout * one_of(random, &[4, 6]);
         outages.duration = (election_timeout * 2, election_timeout * 4);
         outages.at_leader = 1.0;
-        outages.only(&[Outage::Isolation, Outage::InboundCut, Outage::Pause, Outage::RandomSplit]);
+        outages.restrict_to(&[
+            Outage::Isolation,
+            Outage::InboundCut,
+            Outage::Pause,
+            Outage::RandomSplit,
+        ]);
         self.load.clients = 5;
         self.load.keys = 1;
         self.load.switch_node = 1.0;
@@ -392,14 +402,14 @@ impl Profile {
 }
 
 impl OutageProfile {
-    fn only(&mut self, kinds: &[Outage]) {
+    fn restrict_to(&mut self, kinds: &[Outage]) {
         for (kind, weight) in &mut self.weights {
             *weight = u32::from(kinds.contains(kind));
         }
     }
 }
 
-fn network(random: &mut Random, election_timeout: Duration) -> NetworkConditions {
+fn draw_network(random: &mut Random, election_timeout: Duration) -> NetworkConditions {
     let delay_max = one_of(random, &[micros(600), millis(2), millis(8)]);
     NetworkConditions {
         loss: one_of(random, &[0.0, 0.0, 0.01, 0.05, 0.2]),
@@ -412,7 +422,7 @@ fn network(random: &mut Random, election_timeout: Duration) -> NetworkConditions
     }
 }
 
-fn outages(random: &mut Random, election_timeout: Duration) -> OutageProfile {
+fn draw_outages(random: &mut Random, election_timeout: Duration) -> OutageProfile {
     let enabled = one_of(random, &[0.15, 0.4, 0.8]);
     let weights = Outage::ALL.map(|kind| {
         let usual = match kind {
@@ -442,7 +452,7 @@ fn outages(random: &mut Random, election_timeout: Duration) -> OutageProfile {
     }
 }
 
-fn sizes(random: &mut Random) -> Sizes {
+fn draw_sizes(random: &mut Random) -> Sizes {
     Sizes {
         snapshot_every: one_of(random, &[10, 40, 150, 100_000]),
         chunk_bytes: one_of(random, &[200, 1_000, 64_000]),
@@ -454,7 +464,7 @@ fn sizes(random: &mut Random) -> Sizes {
     }
 }
 
-fn load(random: &mut Random, election_timeout: Duration) -> Load {
+fn draw_load(random: &mut Random, election_timeout: Duration) -> Load {
     Load {
         clients: one_of(random, &[2, 3, 5]),
         keys: one_of(random, &[1, 2, 5]),

@@ -9,13 +9,13 @@ use althing_keyspace::{LeaseTimers, Range, Reply as KeyspaceReply};
 use super::snapshots::Job;
 use super::{FatalError, Server};
 use crate::ServerBug;
-use crate::convert::{key_name, key_version, observed, revision};
+use crate::convert::{key_name, key_version, to_client_reply, unsigned_revision};
 use crate::coverage::Mark;
 use crate::envelope::Envelope;
 use crate::invariants::Invariant;
 use crate::linearizability::Observed;
 use crate::shared::{Reply, Shared};
-use crate::startup::restore;
+use crate::startup::read_snapshot;
 use crate::watch_checker::WatchPoll;
 
 /// Maximum size in bytes of one batch of entries to apply.
@@ -24,7 +24,11 @@ const APPLY_BYTES_MAX: usize = 16 << 10;
 impl<R: Replica> Server<R> {
     /// Applies the entries up to `to`, then serves reads and watches and takes a snapshot if one is
     /// due.
-    pub(super) fn apply(&mut self, shared: &mut Shared, to: Index) -> Result<(), FatalError> {
+    pub(super) fn apply_and_serve(
+        &mut self,
+        shared: &mut Shared,
+        to: Index,
+    ) -> Result<(), FatalError> {
         while self.applied.index < to {
             let entries: Vec<Entry> =
                 self.replica.committed(self.applied.index, APPLY_BYTES_MAX).cloned().collect();
@@ -35,7 +39,7 @@ impl<R: Replica> Server<R> {
         }
         self.answer_reads(shared);
         let keeps_keys = !shared.checker.is_witness(self.id);
-        let read = keeps_keys.then(|| shared.watches.read(self.node, &self.keyspace));
+        let read = keeps_keys.then(|| shared.watches.poll_node_watches(self.node, &self.keyspace));
         match read.unwrap_or(Ok(WatchPoll::Current)) {
             Ok(WatchPoll::Current) => {}
             Ok(WatchPoll::Compacted) => shared.mark(Mark::WatchCompacted),
@@ -81,7 +85,7 @@ impl<R: Replica> Server<R> {
                 if let Ok(reply) = &reply {
                     self.update_lease_timers(shared, reply);
                 }
-                shared.checker.proposal_applied(origin, id, index);
+                shared.checker.record_applied_proposal(origin, id, index);
                 if origin == self.id
                     && let Some((request, _)) = self.proposals.remove(&id)
                 {
@@ -91,15 +95,15 @@ impl<R: Replica> Server<R> {
         }
         self.applied = entry.id;
         if !shared.checker.is_witness(self.id) {
-            shared.watches.applied(&self.keyspace);
+            shared.watches.record_expected_events(&self.keyspace);
         }
-        shared.checker.applied(self.id, entry, self.keyspace.applied_hash());
-        shared.note(self.node, || format!("applies {}", entry.id));
+        shared.checker.check_applied(self.id, entry, self.keyspace.applied_hash());
+        shared.log_to_timeline(self.node, || format!("applies {}", entry.id));
         if let Some((request, reply)) = answer {
             if matches!(reply, Ok(KeyspaceReply::Compact { .. })) {
                 shared.mark(Mark::Compacted);
             }
-            let reply = reply.map_or(Reply::DoneUnobserved, observed);
+            let reply = reply.map_or(Reply::DoneUnobserved, to_client_reply);
             shared.replies.push((request, reply));
         }
         if entry.payload == Payload::Noop {
@@ -117,7 +121,7 @@ impl<R: Replica> Server<R> {
                 .collect();
             for id in lost {
                 shared.mark(Mark::ProposalLost);
-                self.refuse(shared, id);
+                self.refuse_proposal(shared, id);
             }
         }
         Ok(())
@@ -125,7 +129,8 @@ impl<R: Replica> Server<R> {
 
     pub(super) fn answer_reads(&mut self, shared: &mut Shared) {
         let applied = self.applied.index;
-        let applied = if shared.planted(ServerBug::ReadsEarly) { Index(u64::MAX) } else { applied };
+        let applied =
+            if shared.is_planted(ServerBug::ReadsEarly) { Index(u64::MAX) } else { applied };
         if !self.ready.is_empty() && self.is_witness() {
             let refused = self.ready.drain(..).map(|(_, request, _)| (request, Reply::Refused));
             shared.replies.extend(refused);
@@ -138,7 +143,7 @@ impl<R: Replica> Server<R> {
             let found = keyspace
                 .range(&Range::key(key_name(*key).as_str()))
                 .expect("a read at the current revision is valid");
-            let revision = revision(found.revision);
+            let revision = unsigned_revision(found.revision);
             let found = found.kvs.first().map(key_version);
             shared.replies.push((*request, Reply::Done(Observed::Get { revision, found })));
             false
@@ -146,10 +151,14 @@ impl<R: Replica> Server<R> {
     }
 
     /// Replaces the keyspace with a received snapshot.
-    pub(super) fn install(&mut self, shared: &mut Shared, id: LogId) -> Result<(), FatalError> {
+    pub(super) fn install_snapshot(
+        &mut self,
+        shared: &mut Shared,
+        id: LogId,
+    ) -> Result<(), FatalError> {
         self.lease_timers = LeaseTimers::default();
-        match restore(&self.snapshots, id) {
-            Ok(_) if shared.planted(ServerBug::InstallsNothing) => {}
+        match read_snapshot(&self.snapshots, id) {
+            Ok(_) if shared.is_planted(ServerBug::InstallsNothing) => {}
             Ok((keyspace, _)) => self.keyspace = keyspace,
             Err(_) if shared.is_corrupted[self.node] => return Err(FatalError::Corruption),
             Err(why) => {
@@ -161,8 +170,8 @@ impl<R: Replica> Server<R> {
         let is_witness = shared.checker.is_witness(self.id);
         shared.mark(if is_witness { Mark::HeadInstalled } else { Mark::SnapshotInstalled });
         shared.snapshots_installed += 1;
-        shared.note(self.node, || format!("installs the snapshot at {id}"));
-        shared.checker.installed(self.id, id, self.keyspace.applied_hash());
+        shared.log_to_timeline(self.node, || format!("installs the snapshot at {id}"));
+        shared.checker.check_installed_snapshot(self.id, id, self.keyspace.applied_hash());
         self.applied = id;
         self.snapshotted = self.snapshotted.max(id.index);
         self.fail_pending_as_unknown(shared);
@@ -174,7 +183,8 @@ impl<R: Replica> Server<R> {
     fn fail_pending_as_unknown(&mut self, shared: &mut Shared) {
         let unknown = std::mem::take(&mut self.proposals);
         let reply = Reply::Unknown;
-        let reply = if shared.planted(ServerBug::RefusesUnknown) { Reply::Refused } else { reply };
+        let reply =
+            if shared.is_planted(ServerBug::RefusesUnknown) { Reply::Refused } else { reply };
         shared.replies.extend(unknown.into_values().map(|(request, _)| (request, reply)));
     }
 }

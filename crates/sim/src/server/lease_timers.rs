@@ -23,7 +23,7 @@ impl<R: Replica> Server<R> {
         while now >= self.lease_timers_paused_until
             && let Some(command) = self.lease_timers.due(now)
         {
-            let id = ProposalId(self.next_id(shared));
+            let id = ProposalId(self.next_request_id(shared));
             if self.replica.propose(now, id, Envelope::encode(self.id, id, &command)).is_err() {
                 self.lease_timers_paused_until = now + shared.profile.timing.heartbeat_interval;
                 return;
@@ -38,7 +38,7 @@ impl<R: Replica> Server<R> {
         self.lease_timers.applied(now, reply);
         match reply {
             KeyspaceReply::LeaseExpire { ids } => {
-                ids.iter().for_each(|id| self.lease_ended(shared, *id))
+                ids.iter().for_each(|id| self.check_expired_lease(shared, *id))
             }
             KeyspaceReply::LeaseCheckpoint { remaining } if !remaining.is_empty() => {
                 shared.mark(Mark::LeaseNoted)
@@ -47,9 +47,9 @@ impl<R: Replica> Server<R> {
         }
     }
 
-    fn lease_ended(&self, shared: &mut Shared, lease: i64) {
+    fn check_expired_lease(&self, shared: &mut Shared, lease: i64) {
         shared.mark(Mark::LeaseEnded);
-        if let Some(why) = shared.leases.ended(lease, shared.now) {
+        if let Some(why) = shared.leases.record_expiry(lease, shared.now) {
             shared.checker.report(Invariant::Lease, why);
         }
         let key = Range::key(lease_key(lease).as_str());
@@ -70,7 +70,7 @@ impl<R: Replica> Server<R> {
                 let remaining = vec![(lease, ttl)];
                 self.propose(shared, request, number, &Command::LeaseCheckpoint { remaining });
             }
-            Some(LeaseTtl { .. }) if shared.planted(ServerBug::RenewsUnconfirmed) => {
+            Some(LeaseTtl { .. }) if shared.is_planted(ServerBug::RenewsUnconfirmed) => {
                 shared.replies.push((request, Reply::DoneUnobserved));
             }
             Some(LeaseTtl { .. }) => {

@@ -20,18 +20,18 @@ pub(super) struct LogBatch {
 }
 
 impl<R: Replica> Server<R> {
-    pub(super) fn persist(&mut self, shared: &mut Shared, op: Op, records: Vec<Record>) {
-        if shared.checker.issued(self.id, op, &records) {
+    pub(super) fn queue_log_records(&mut self, shared: &mut Shared, op: Op, records: Vec<Record>) {
+        if shared.checker.record_issued_write(self.id, op, &records) {
             shared.mark(Mark::ConflictTruncated);
         }
-        if shared.planted(ServerBug::SendsEarly) {
+        if shared.is_planted(ServerBug::SendsEarly) {
             self.outbox.persisted(op);
         }
         self.log_queue.push((op, records));
     }
 
     /// Starts one write and sync of all queued records, if the log thread is idle.
-    pub(super) fn write_log(&mut self, shared: &mut Shared) -> Result<(), FatalError> {
+    pub(super) fn start_log_write(&mut self, shared: &mut Shared) -> Result<(), FatalError> {
         let Some((last, _)) = self.log_queue.last() else { return Ok(()) };
         if self.writing.is_some() {
             return Ok(());
@@ -44,17 +44,17 @@ impl<R: Replica> Server<R> {
             Record::Promise(_) | Record::Append(_) | Record::Accept(_) => None,
         });
         let promises = records.iter().any(|record| matches!(record, Record::Promise(_)));
-        self.disk.start(Lane::Log);
+        self.disk.begin_io(Lane::Log);
         self.wal.commit(&records).map_err(fatal_wal_error)?;
         if let Some(begin) = begins {
             self.wal.purge_before(begin).map_err(fatal_wal_error)?;
         }
         self.writing = Some(LogBatch { last, begins, promises });
-        if shared.planted(ServerBug::PersistsEarly) {
+        if shared.is_planted(ServerBug::PersistsEarly) {
             self.replica.persisted(self.clock.local_time(shared.now), last);
         }
         let (node, incarnation) = (self.node, self.incarnation);
-        let done = shared.now + shared.latency(node, Lane::Log);
+        let done = shared.now + shared.draw_disk_latency(node, Lane::Log);
         let during = || format!("{} during a write", self.id);
         if shared.random.chance(shared.profile.outages.crash_at_write)
             && shared.should_inject(Fault::CrashPoint, during)
@@ -71,11 +71,11 @@ impl<R: Replica> Server<R> {
 
     /// Handles the completion of a log write.
     pub(crate) fn on_log_written(&mut self, shared: &mut Shared) -> Result<(), FatalError> {
-        self.disk.finish(Lane::Log);
+        self.disk.complete_io(Lane::Log);
         let LogBatch { last, begins, promises } =
             self.writing.take().expect("a write is in progress");
-        shared.checker.persisted(self.id, last);
-        shared.note(self.node, || format!("{last} is durable"));
+        shared.checker.record_durable_writes(self.id, last);
+        shared.log_to_timeline(self.node, || format!("{last} is durable"));
         self.outbox.persisted(last);
         self.replica.persisted(self.clock.local_time(shared.now), last);
         if let Some(begin) = begins {

@@ -121,10 +121,10 @@ impl<R: Replica> Server<R> {
         let id = shared.ids[node];
         let RecoveredState { promise, begin, entries, .. } = &restart;
         if is_corrupted {
-            shared.checker.snapshot_lost(id);
+            shared.checker.allow_snapshot_loss(id);
         }
-        shared.checker.recovered(id, &restart, keyspace.applied_hash());
-        shared.note(node, || {
+        shared.checker.check_recovery(id, &restart, keyspace.applied_hash());
+        shared.log_to_timeline(node, || {
             format!("starts with {promise}, log from {begin}, {} entries", entries.len())
         });
         let applied = *begin;
@@ -187,7 +187,7 @@ impl<R: Replica> Server<R> {
 
     /// Clears the stored lease promise after it has expired.
     pub(crate) fn clear_lease_promise(&mut self, shared: &mut Shared) -> Result<(), FatalError> {
-        shared.note(self.node, || "clears its expired lease promise".into());
+        shared.log_to_timeline(self.node, || "clears its expired lease promise".into());
         // If this fails, the next start merely waits for the promise again.
         let _ = Store::save_lease_promise(&self.disk, Duration::ZERO);
         Ok(())
@@ -199,7 +199,7 @@ impl<R: Replica> Server<R> {
     }
 
     /// Returns whether no disk work is queued or in progress.
-    pub(crate) fn is_idle(&self) -> bool {
+    pub(crate) fn is_disk_idle(&self) -> bool {
         self.log_queue.is_empty()
             && self.writing.is_none()
             && self.jobs.is_empty()
@@ -242,14 +242,14 @@ impl<R: Replica> Server<R> {
         let message = R::Message::decode(&mut reader)
             .and_then(|message| reader.finish().map(|()| message))
             .expect("peers send valid messages");
-        shared.note(self.node, || format!("← n{} {message}", from + 1));
+        shared.log_to_timeline(self.node, || format!("← n{} {message}", from + 1));
         let from = shared.ids[from];
         self.replica.receive(self.clock.local_time(shared.now), from, message);
         self.process_outputs(shared)
     }
 
     /// Handles a timer tick.
-    pub(crate) fn wake(&mut self, shared: &mut Shared) -> Result<(), FatalError> {
+    pub(crate) fn on_tick(&mut self, shared: &mut Shared) -> Result<(), FatalError> {
         if shared.now >= self.next_tick {
             self.next_tick = Time::NEVER;
         }
@@ -270,7 +270,7 @@ impl<R: Replica> Server<R> {
             return Ok(());
         }
         let now = self.clock.local_time(shared.now);
-        let number = self.next_id(shared);
+        let number = self.next_request_id(shared);
         match kind {
             RequestKind::Read => {
                 if self.leader.is_some_and(|leader| leader != self.id) {
@@ -286,9 +286,9 @@ impl<R: Replica> Server<R> {
     }
 
     /// Returns a new proposal or read ID. IDs increase and are unique across restarts.
-    fn next_id(&mut self, shared: &Shared) -> u64 {
+    fn next_request_id(&mut self, shared: &Shared) -> u64 {
         self.last_id += 1;
-        if shared.planted(ServerBug::ReusesNumbers) {
+        if shared.is_planted(ServerBug::ReusesNumbers) {
             return self.last_id;
         }
         self.incarnation << 32 | self.last_id
@@ -331,7 +331,7 @@ impl<R: Replica> Server<R> {
             AdminCommand::Change(changes) => {
                 let before = self.configuration();
                 let outcome = self.replica.reconfigure(now, &changes);
-                shared.mark_change(&before, &changes, outcome);
+                shared.mark_reconfiguration(&before, &changes, outcome);
             }
             AdminCommand::Transfer(to) => {
                 let begun = self.replica.transfer(now, to).is_ok();
@@ -344,13 +344,13 @@ impl<R: Replica> Server<R> {
 
     /// Handles the completion of a job of the snapshot thread.
     pub(crate) fn on_snapshot_job_done(&mut self, shared: &mut Shared) -> Result<(), FatalError> {
-        self.disk.finish(Lane::Snapshots);
+        self.disk.complete_io(Lane::Snapshots);
         let now = self.clock.local_time(shared.now);
         match self.running_job.take().expect("a job is in progress") {
             JobResult::Written(id) => {
                 shared.mark(Mark::SnapshotTaken);
-                shared.checker.snapshotted(self.id, id);
-                shared.note(self.node, || format!("wrote a snapshot at {id}"));
+                shared.checker.record_snapshot(self.id, id);
+                shared.log_to_timeline(self.node, || format!("wrote a snapshot at {id}"));
                 self.replica.snapshotted(now, id);
             }
             JobResult::Loaded { to, chunk } => {
@@ -365,7 +365,7 @@ impl<R: Replica> Server<R> {
                     if **configuration != *self.configuration() {
                         shared.mark(Mark::ConfigurationInstalled);
                     }
-                    shared.checker.snapshotted(self.id, id);
+                    shared.checker.record_snapshot(self.id, id);
                 }
                 self.replica.chunk_stored(now, id, stored);
             }
@@ -381,7 +381,7 @@ impl<R: Replica> Server<R> {
         self.replica.drain(self.clock.local_time(shared.now), &mut outputs);
         let status = self.replica.status();
         let lease_until = self.clock.simulated_time_at(status.lease_until);
-        shared.checker.check_role(self.id, &status, shared.now, lease_until);
+        shared.checker.check_role_and_promise(self.id, &status, shared.now, lease_until);
         for output in outputs.drain(..) {
             self.handle_output(shared, output)?;
         }
@@ -393,15 +393,15 @@ impl<R: Replica> Server<R> {
             shared.mark(Mark::RemovalLearned);
         }
         self.is_removed |= status.membership == MembershipStatus::Removed;
-        shared.checker.check_progress(self.id, &status);
-        if shared.checker.witness_was_needed() {
+        shared.checker.check_commit_and_configuration(self.id, &status);
+        if shared.checker.take_witness_was_needed() {
             shared.mark(Mark::WitnessNeeded);
         }
-        self.apply(shared, status.commit)?;
+        self.apply_and_serve(shared, status.commit)?;
         while let Some((to, message)) = self.outbox.pop() {
             shared.send(self.node, to, &message);
         }
-        self.write_log(shared)?;
+        self.start_log_write(shared)?;
         self.start_next_job(shared)?;
         let lease_timers = self.lease_timers.wake_at().max(self.lease_timers_paused_until);
         let wake = self.clock.simulated_time_at(self.replica.wake_at().min(lease_timers));
@@ -419,13 +419,13 @@ impl<R: Replica> Server<R> {
         output: Output<R::Message>,
     ) -> Result<(), FatalError> {
         match output {
-            Output::Persist { op, records } => self.persist(shared, op, records),
+            Output::Persist { op, records } => self.queue_log_records(shared, op, records),
             Output::Send(message) => self.outbox.push(message),
             // Committed entries are applied after all outputs are processed.
             Output::Commit { .. } => {}
             Output::Refused { id, .. } => {
                 shared.mark(Mark::ProposalRefused);
-                self.refuse(shared, id);
+                self.refuse_proposal(shared, id);
             }
             Output::ReadReady { id, index } => {
                 if let Some(request) = self.pending_renewals.remove(&id) {
@@ -450,9 +450,11 @@ impl<R: Replica> Server<R> {
                 self.jobs.push_back(Job::Load { to, id, offset, header_only });
             }
             Output::StoreChunk(chunk) => self.jobs.push_back(Job::Store(chunk)),
-            Output::Install { snapshot } => self.install(shared, snapshot)?,
+            Output::Install { snapshot } => self.install_snapshot(shared, snapshot)?,
             Output::Transfer { to, outcome } => {
-                shared.note(self.node, || format!("transfers leadership to {to}: {outcome:?}"));
+                shared.log_to_timeline(self.node, || {
+                    format!("transfers leadership to {to}: {outcome:?}")
+                });
                 let done = outcome == TransferOutcome::Done;
                 shared.mark(if done { Mark::TransferDone } else { Mark::TransferAbandoned });
                 if !std::mem::take(&mut self.is_transfer_requested) && done {
@@ -464,7 +466,7 @@ impl<R: Replica> Server<R> {
                     shared.mark(Mark::ConfigurationTakenBack);
                 }
                 self.configured = index;
-                shared.note(self.node, || {
+                shared.log_to_timeline(self.node, || {
                     format!("uses configuration {configuration} from index {index}")
                 });
             }
@@ -476,7 +478,7 @@ impl<R: Replica> Server<R> {
     fn on_leader_change(&mut self, shared: &mut Shared, epoch: Ballot, leader: Option<NodeId>) {
         // The lease timers start again only after the new leader applies its first entry.
         self.lease_timers.end();
-        if shared.planted(ServerBug::TimesEarly) && leader == Some(self.id) {
+        if shared.is_planted(ServerBug::TimesEarly) && leader == Some(self.id) {
             self.start_lease_timers(shared);
         }
         let led = std::mem::replace(&mut self.leader, leader) == Some(self.id);
@@ -488,14 +490,14 @@ impl<R: Replica> Server<R> {
         if leader == Some(self.id) && status.configuration.is_joint() {
             shared.mark(Mark::JointLedOn);
         }
-        shared.note(self.node, || match leader {
+        shared.log_to_timeline(self.node, || match leader {
             Some(leader) => format!("sees {leader} as leader of {epoch}"),
             None => format!("sees no leader in {epoch}"),
         });
     }
 
-    fn refuse(&mut self, shared: &mut Shared, id: ProposalId) {
-        shared.checker.proposal_refused(self.id, id);
+    fn refuse_proposal(&mut self, shared: &mut Shared, id: ProposalId) {
+        shared.checker.record_refused_proposal(self.id, id);
         if let Some((request, _)) = self.proposals.remove(&id) {
             shared.replies.push((request, Reply::Refused));
         }

@@ -36,10 +36,10 @@ impl<R: Replica> Server<R> {
             return Ok(());
         }
         let Some(job) = self.jobs.pop_front() else { return Ok(()) };
-        self.disk.start(Lane::Snapshots);
+        self.disk.begin_io(Lane::Snapshots);
         self.running_job = Some(self.do_job(shared, job)?);
         let (node, incarnation) = (self.node, self.incarnation);
-        let done = shared.now + shared.latency(node, Lane::Snapshots);
+        let done = shared.now + shared.draw_disk_latency(node, Lane::Snapshots);
         shared.queue.push(done, Event::SnapshotJobDone { node, incarnation });
         Ok(())
     }

@@ -69,7 +69,7 @@ impl<P: Protocol> World<P> {
         self.shared.queue.push(deadline, Event::ClientTimeout { client, request });
         let node = self.clients[client].node;
         let operation = &self.requests[request].operation;
-        self.shared.note(node, || format!("receives {operation}"));
+        self.shared.log_to_timeline(node, || format!("receives {operation}"));
         let is_witness = self.shared.checker.is_witness(self.shared.ids[node]);
         if self.nodes[node].server().is_none() || is_witness {
             // The node is down or is the witness, so the client tries another one.
@@ -78,7 +78,7 @@ impl<P: Protocol> World<P> {
             return;
         }
         // A paused node handles the request when it resumes, even if the client has timed out.
-        self.handle(Event::ClientRequest {
+        self.dispatch_or_defer(Event::ClientRequest {
             node,
             incarnation: self.nodes[node].incarnation,
             request,
@@ -90,7 +90,7 @@ impl<P: Protocol> World<P> {
     /// Returns the first running full member from `node` on. After the fault phase clients must
     /// reach one, or bad luck would look like a liveness violation.
     fn next_serving_node(&self, node: usize) -> usize {
-        let members = self.shared.checker.members();
+        let members = self.shared.checker.committed_configuration();
         let serves = |node: &usize| {
             let id = self.shared.ids[*node];
             self.nodes[*node].server().is_some() && members.contains(id) && !members.is_witness(id)
@@ -99,7 +99,7 @@ impl<P: Protocol> World<P> {
         (node..node + count).map(|node| node % count).find(serves).unwrap_or(node)
     }
 
-    pub(super) fn time_out(&mut self, client: usize, request: usize) {
+    pub(super) fn on_client_timeout(&mut self, client: usize, request: usize) {
         if self.clients[client].pending_request != Some(request) {
             return;
         }
@@ -132,7 +132,7 @@ impl<P: Protocol> World<P> {
 
     pub(super) fn deliver_replies(&mut self) {
         while let Some((request, reply)) = self.shared.replies.pop() {
-            if self.on_holder_reply(request, reply) {
+            if self.try_handle_lease_reply(request, reply) {
                 continue;
             }
             let client = self.requests[request].operation.client as usize;
@@ -160,21 +160,21 @@ impl<P: Protocol> World<P> {
                 *is_in_history = true;
                 operation.returned = Some(now);
                 operation.observed = Some(observed);
-                self.shared.trace.word(observed.revision());
+                self.shared.trace.write_u64(observed.revision());
                 if let Observed::SwapFailed { .. } = observed {
                     self.shared.coverage.mark(Mark::SwapKept);
                 }
-                if let Some(seen) = observed.saw() {
+                if let Some(seen) = observed.seen_version() {
                     let value = seen.map(|found| found.value);
-                    self.clients[client].learn(operation.key, value);
+                    self.clients[client].remember_value(operation.key, value);
                 } else if let Some(value) = operation.action.resulting_value() {
-                    self.clients[client].learn(operation.key, value);
+                    self.clients[client].remember_value(operation.key, value);
                 }
                 let (node, at) = (self.clients[client].node, self.shared.now);
                 let id = self.shared.ids[node];
-                self.shared.timeline.note(at, || format!("{id}  completes {operation}"));
+                self.shared.timeline.push_line(at, || format!("{id}  completes {operation}"));
                 let called = operation.called;
-                self.track_recovery(called, now, observed);
+                self.advance_recovery_phase(called, now, observed);
             }
             Reply::Refused => *is_in_history = false,
             Reply::DoneUnobserved | Reply::Unknown => {}
@@ -182,7 +182,7 @@ impl<P: Protocol> World<P> {
     }
 
     /// Tracks recovery: after the fault phase, a new write and then a new read must succeed.
-    fn track_recovery(&mut self, called: u64, returned: u64, observed: Observed) {
+    fn advance_recovery_phase(&mut self, called: u64, returned: u64, observed: Observed) {
         let Phase::Recovering { since, wrote: written } = &mut self.phase else { return };
         if called <= *since {
             return;
@@ -199,8 +199,8 @@ impl<P: Protocol> World<P> {
     }
 
     /// Ends the run if the nodes have converged, and schedules another check otherwise.
-    pub(super) fn check_convergence(&mut self) {
-        if self.phase == Phase::Converging && self.convergence().is_ok() {
+    pub(super) fn poll_convergence(&mut self) {
+        if self.phase == Phase::Converging && self.verify_converged().is_ok() {
             self.phase = Phase::Done;
             return;
         }
@@ -208,8 +208,8 @@ impl<P: Protocol> World<P> {
         self.shared.queue.push(at, Event::CheckConvergence);
     }
 
-    fn convergence(&self) -> Result<(), String> {
-        let members = self.shared.checker.members();
+    fn verify_converged(&self) -> Result<(), String> {
+        let members = self.shared.checker.committed_configuration();
         if members.is_joint() {
             return Err(format!("the configuration is still joint: {members}"));
         }
@@ -221,7 +221,7 @@ impl<P: Protocol> World<P> {
             let Some(server) = node.server() else { return Err(format!("{id} is down")) };
             let status = server.replica().status();
             let applied = server.keyspace().applied();
-            if applied != status.last.index || !server.is_idle() {
+            if applied != status.last.index || !server.is_disk_idle() {
                 return Err(format!("{id} has applied {applied} of {}", status.last.index));
             }
             if members.is_witness(*id) {
@@ -250,13 +250,13 @@ impl<P: Protocol> World<P> {
             Phase::Recovering { wrote: None, .. } => format!("no write succeeded by {now}"),
             Phase::Recovering { .. } => format!("no read succeeded by {now}"),
             Phase::Converging | Phase::Done => {
-                let why = self.convergence().err().unwrap_or_default();
+                let why = self.verify_converged().err().unwrap_or_default();
                 format!("the nodes did not converge by {now}: {why}")
             }
         }
     }
 
-    pub(super) fn check_history(&mut self) {
+    pub(super) fn check_linearizability(&mut self) {
         let history: Vec<Operation> = std::mem::take(&mut self.requests)
             .into_iter()
             .filter(|request| request.is_in_history)

@@ -25,7 +25,10 @@ impl<P: Protocol> World<P> {
             return;
         };
         let node = self.degradation_random.below(self.nodes.len() as u64) as usize;
-        if degradation.affects_disk() && !degradations.may_lose_quorum && !self.can_spare(node) {
+        if degradation.affects_disk()
+            && !degradations.may_lose_quorum
+            && !self.can_tolerate_loss_of(node)
+        {
             return;
         }
         let what = || format!("{degradation:?} at n{}", node + 1);
@@ -41,22 +44,22 @@ impl<P: Protocol> World<P> {
     }
 
     /// Returns whether the cluster can make progress without this node and those already lost.
-    pub(super) fn can_spare(&self, node: usize) -> bool {
+    pub(super) fn can_tolerate_loss_of(&self, node: usize) -> bool {
         let is_up = |id: NodeId| {
             let other = self.shared.ids.iter().position(|other| *other == id);
             other.is_some_and(|other| other != node && !self.may_be_lost(other))
         };
         let checker = &self.shared.checker;
-        checker.has_quorum(is_up) && !checker.is_blocked_on_disk(is_up)
+        checker.has_quorum(is_up) && !checker.is_blocked_on_missing_full_copy(is_up)
     }
 
     /// Returns whether the nodes that are not lost form a quorum.
     pub(super) fn has_quorum(&self) -> bool {
-        self.shared.checker.has_quorum(self.is_up())
+        self.shared.checker.has_quorum(self.not_lost_predicate())
     }
 
     /// Returns a predicate for the nodes that are not lost.
-    fn is_up(&self) -> impl Fn(NodeId) -> bool {
+    fn not_lost_predicate(&self) -> impl Fn(NodeId) -> bool {
         |id| {
             let node = self.shared.ids.iter().position(|other| *other == id);
             node.is_some_and(|node| !self.may_be_lost(node))
@@ -64,7 +67,7 @@ impl<P: Protocol> World<P> {
     }
 
     fn apply_degradation(&mut self, degradation: Degradation, node: usize) {
-        self.shared.note(node, || format!("fault injected: {degradation:?}"));
+        self.shared.log_to_timeline(node, || format!("fault injected: {degradation:?}"));
         match degradation {
             Degradation::BitRot => self.corrupt(node, Corruption::BitFlips, Mark::BitRot),
             Degradation::MisdirectedWrite => {
@@ -78,7 +81,7 @@ impl<P: Protocol> World<P> {
             Degradation::ClockJump => self.jump_clock(node),
             Degradation::SlowNode => {
                 self.shared.mark(Mark::SlowNode);
-                let most = self.degradations().lag_max;
+                let most = self.degradation_profile().lag_max;
                 self.nodes[node].lag = Some(self.degradation_random.duration(Duration::ZERO, most));
                 let at = self.draw_degradation_end();
                 self.shared.queue.push(at, Event::SlowdownEnded { node });
@@ -95,7 +98,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    fn degradations(&self) -> &DegradationProfile {
+    fn degradation_profile(&self) -> &DegradationProfile {
         self.shared.profile.degradations.as_ref().expect("degradations are enabled")
     }
 
@@ -114,7 +117,7 @@ impl<P: Protocol> World<P> {
         let target = &mut self.nodes[node];
         if let Some(what) = target.disk.corrupt(corruption, &mut self.degradation_random) {
             self.shared.is_corrupted[node] = true;
-            self.shared.note(node, || format!("disk is corrupted: {what}"));
+            self.shared.log_to_timeline(node, || format!("disk is corrupted: {what}"));
             self.shared.mark(mark);
         }
     }
@@ -131,7 +134,7 @@ impl<P: Protocol> World<P> {
     fn jump_clock(&mut self, node: usize) {
         self.shared.mark(Mark::ClockJump);
         self.shared.leases.on_clock_jump();
-        let most = self.degradations().clock_jump_max;
+        let most = self.degradation_profile().clock_jump_max;
         let jump = self.degradation_random.duration(Duration::ZERO, most);
         let target = &mut self.nodes[node];
         target.clock = target.clock.jumped(jump);
@@ -144,7 +147,7 @@ impl<P: Protocol> World<P> {
 
     /// Leaves a node down permanently after it detected disk corruption at startup.
     pub(super) fn on_corruption_detected(&mut self, node: usize) {
-        self.shared.note(node, || "detects disk corruption and refuses to start".into());
+        self.shared.log_to_timeline(node, || "detects disk corruption and refuses to start".into());
         self.shared.mark(Mark::DamageFound);
         self.nodes[node].is_permanently_down = true;
     }
@@ -168,7 +171,7 @@ impl<P: Protocol> World<P> {
         if is_quorum_lost {
             self.shared.mark(Mark::QuorumLost);
         }
-        let waits = self.shared.checker.is_blocked_on_disk(self.is_up());
+        let waits = self.shared.checker.is_blocked_on_missing_full_copy(self.not_lost_predicate());
         if waits {
             self.shared.mark(Mark::DiskAwaited);
         }

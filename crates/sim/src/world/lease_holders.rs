@@ -39,9 +39,9 @@ struct LeaseRequest {
 /// The client number of lease holders. No ordinary client uses it.
 const HOLDER_CLIENT: u32 = u32::MAX;
 /// Maximum number of leases that are renewed at the same time.
-const HELD_MAX: usize = 3;
+const HELD_LEASES_MAX: usize = 3;
 /// Maximum time between two lease requests.
-const PAUSE_MAX: Duration = Duration::from_millis(300);
+const REQUEST_INTERVAL_MAX: Duration = Duration::from_millis(300);
 
 impl LeaseHolders {
     pub(super) const fn new(random: Random) -> Self {
@@ -53,7 +53,7 @@ impl LeaseHolders {
         let pending =
             |lease, ttl, starts_ttl| LeaseRequest { lease, ttl, at: Time::ZERO, starts_ttl };
         let count = self.held.len();
-        if count == 0 || (count < HELD_MAX && self.random.chance(0.3)) {
+        if count == 0 || (count < HELD_LEASES_MAX && self.random.chance(0.3)) {
             self.last += 1;
             let ttl = [1, 1, 2, 4][self.random.below(4) as usize];
             self.held.insert(self.last, ttl);
@@ -87,7 +87,7 @@ impl<P: Protocol> World<P> {
         let leader = self.leader();
         let count = self.nodes.len() as u64;
         let Some(holders) = &mut self.holders else { return };
-        let pause = holders.random.duration(Duration::ZERO, PAUSE_MAX);
+        let pause = holders.random.duration(Duration::ZERO, REQUEST_INTERVAL_MAX);
         self.shared.queue.push(self.shared.now + pause, Event::LeaseRequest);
         let node = match leader {
             Some(leader) if holders.random.chance(0.8) => leader,
@@ -111,13 +111,14 @@ impl<P: Protocol> World<P> {
             },
             is_in_history: false,
         });
-        self.shared
-            .note(node, || format!("receives a request for lease {}: {kind:?}", pending.lease));
-        self.handle(Event::ClientRequest { node, incarnation, request, key: 0, kind });
+        self.shared.log_to_timeline(node, || {
+            format!("receives a request for lease {}: {kind:?}", pending.lease)
+        });
+        self.dispatch_or_defer(Event::ClientRequest { node, incarnation, request, key: 0, kind });
     }
 
     /// Handles the response if it belongs to a lease holder. Returns whether it does.
-    pub(super) fn on_holder_reply(&mut self, request: usize, reply: Reply) -> bool {
+    pub(super) fn try_handle_lease_reply(&mut self, request: usize, reply: Reply) -> bool {
         if self.requests[request].operation.client != HOLDER_CLIENT {
             return false;
         }
@@ -126,7 +127,7 @@ impl<P: Protocol> World<P> {
         if reply == Reply::DoneUnobserved {
             self.shared.mark(Mark::LeaseHeld);
             let ttl = Duration::from_secs(ttl.unsigned_abs());
-            if let Some(why) = self.shared.leases.acknowledged(lease, ttl, at) {
+            if let Some(why) = self.shared.leases.record_grant_or_renewal(lease, ttl, at) {
                 self.shared.checker.report(Invariant::Lease, why);
             }
         }

@@ -38,9 +38,9 @@ const EVENTS_MAX: u64 = 3_000_000;
 const EVENTS_PER_SECOND_MAX: u64 = 1_000_000;
 /// Maximum number of events queued for a paused node. Further messages are dropped, as by a full
 /// socket buffer.
-const BACKLOG_MAX: usize = 2_000;
+const PAUSE_BACKLOG_MAX: usize = 2_000;
 /// Number of election timeouts within which the cluster must recover after the fault phase.
-const RECOVERY_TIMEOUTS: u32 = 60;
+const RECOVERY_ELECTION_TIMEOUTS: u32 = 60;
 
 /// Number of extra clients during an overload.
 const OVERLOAD_CLIENTS: usize = 8;
@@ -211,7 +211,7 @@ impl<P: Protocol> World<P> {
     }
 
     /// Enables the lease workload in half of all runs.
-    pub(crate) fn enable_lease_holders(&mut self, mut random: Random) {
+    pub(crate) fn maybe_enable_lease_holders(&mut self, mut random: Random) {
         if random.chance(0.5) {
             self.holders = Some(LeaseHolders::new(random));
             let soon = Time::ZERO + self.shared.profile.timing.election_timeout;
@@ -221,7 +221,8 @@ impl<P: Protocol> World<P> {
 
     /// Processes events until the nodes converge, time runs out or an invariant is violated.
     pub(crate) fn run(&mut self) {
-        let recovery_timeout = self.shared.profile.timing.election_timeout * RECOVERY_TIMEOUTS;
+        let recovery_timeout =
+            self.shared.profile.timing.election_timeout * RECOVERY_ELECTION_TIMEOUTS;
         let end = self.faults_end_at + recovery_timeout;
         let seconds = self.faults_end_at.since(Time::ZERO).as_secs();
         for _ in 0..EVENTS_MAX + seconds * EVENTS_PER_SECOND_MAX {
@@ -233,7 +234,7 @@ impl<P: Protocol> World<P> {
                 break;
             }
             self.shared.now = at;
-            self.handle(event);
+            self.dispatch_or_defer(event);
             self.deliver_replies();
         }
         if self.shared.checker.violations().is_empty() {
@@ -241,7 +242,7 @@ impl<P: Protocol> World<P> {
                 let detail = self.describe_liveness_failure();
                 self.shared.checker.report(Invariant::Liveness, detail);
             }
-            self.check_history();
+            self.check_linearizability();
         }
     }
 
@@ -259,11 +260,11 @@ impl<P: Protocol> World<P> {
     }
 
     /// Dispatches an event, unless its node is paused or slow and must receive it later.
-    fn handle(&mut self, event: Event) {
+    fn dispatch_or_defer(&mut self, event: Event) {
         if let Some(node) = event.target_node()
             && let Some(backlog) = &mut self.nodes[node].backlog
         {
-            if backlog.len() < BACKLOG_MAX || !matches!(event, Event::Deliver { .. }) {
+            if backlog.len() < PAUSE_BACKLOG_MAX || !matches!(event, Event::Deliver { .. }) {
                 backlog.push_back(event);
             }
             return;
@@ -280,35 +281,35 @@ impl<P: Protocol> World<P> {
                 event
             }
         };
-        self.shared.trace.word(self.shared.now.nanos());
+        self.shared.trace.write_u64(self.shared.now.nanos());
         self.dispatch(event);
     }
 
     fn dispatch(&mut self, event: Event) {
         match event {
-            Event::Deliver { to, from, .. } if !self.have_same_version(from, to) => {}
+            Event::Deliver { to, from, .. } if !self.check_same_version(from, to) => {}
             Event::Deliver { to, from, number, bytes } => {
-                self.shared.arrived(from, to, number, &bytes);
-                self.with_server(to, None, |server, shared| server.receive(shared, from, &bytes));
+                self.shared.record_arrival(from, to, number, &bytes);
+                self.step_server(to, None, |server, shared| server.receive(shared, from, &bytes));
             }
             Event::ClientRequest { node, incarnation, request, key, kind } => {
-                self.with_server(node, Some(incarnation), |server, shared| {
+                self.step_server(node, Some(incarnation), |server, shared| {
                     server.on_request(shared, request, key, &kind)
                 });
             }
             Event::Tick { node, incarnation } => {
-                self.with_server(node, Some(incarnation), Server::wake)
+                self.step_server(node, Some(incarnation), Server::on_tick)
             }
             Event::LogWritten { node, incarnation } => {
-                self.with_server(node, Some(incarnation), Server::on_log_written);
+                self.step_server(node, Some(incarnation), Server::on_log_written);
             }
             Event::SnapshotJobDone { node, incarnation } => {
-                self.with_server(node, Some(incarnation), Server::on_snapshot_job_done);
+                self.step_server(node, Some(incarnation), Server::on_snapshot_job_done);
             }
-            Event::Started { node, incarnation } => self.started(node, incarnation),
-            Event::Restart { node, incarnation } => self.restart(node, incarnation),
+            Event::Started { node, incarnation } => self.finish_startup(node, incarnation),
+            Event::Restart { node, incarnation } => self.begin_startup(node, incarnation),
             Event::LeasePromiseExpired { node, incarnation } => {
-                self.with_server(node, Some(incarnation), Server::clear_lease_promise);
+                self.step_server(node, Some(incarnation), Server::clear_lease_promise);
             }
             Event::Crash { node, incarnation, crash_kind } => {
                 if self.nodes[node].incarnation == incarnation && self.phase == Phase::Injecting {
@@ -324,20 +325,20 @@ impl<P: Protocol> World<P> {
             Event::InjectOutage => self.inject_outage(),
             Event::InjectDegradation => self.inject_degradation(),
             Event::LeaseRequest => self.send_lease_request(),
-            Event::DiskRollback => self.step_rollback(),
-            Event::Upgrade => self.upgrade(),
+            Event::DiskRollback => self.advance_disk_rollback(),
+            Event::Upgrade => self.upgrade_random_node(),
             Event::SlowdownEnded { node } => self.nodes[node].lag = None,
-            Event::Delayed { .. } => unreachable!("`handle` unwraps delayed events"),
+            Event::Delayed { .. } => unreachable!("`dispatch_or_defer` unwraps delayed events"),
             Event::OperatorAction => self.run_operator_action(),
             Event::NextRequest { client } => self.send_request(client),
-            Event::ClientTimeout { client, request } => self.time_out(client, request),
+            Event::ClientTimeout { client, request } => self.on_client_timeout(client, request),
             Event::EndFaults => self.end_faults(),
-            Event::CheckConvergence => self.check_convergence(),
+            Event::CheckConvergence => self.poll_convergence(),
         }
     }
 
     /// Runs `act` on a server if it is up and in the given incarnation. A crash may follow.
-    fn with_server(
+    fn step_server(
         &mut self,
         node: usize,
         incarnation: Option<u64>,
@@ -374,7 +375,7 @@ impl<P: Protocol> World<P> {
             FatalError::Corruption => self.shared.mark(Mark::DamageFound),
             FatalError::Violation => return,
         }
-        self.shared.note(node, || format!("stops after a fatal error: {error:?}"));
+        self.shared.log_to_timeline(node, || format!("stops after a fatal error: {error:?}"));
         self.crash(node, CrashKind::Process);
     }
 
@@ -386,7 +387,7 @@ impl<P: Protocol> World<P> {
             CrashKind::PowerLoss => Mark::PowerLoss,
             CrashKind::Process => Mark::ProcessDeath,
         });
-        self.shared.note(node, || format!("crashes: {crash_kind:?}"));
+        self.shared.log_to_timeline(node, || format!("crashes: {crash_kind:?}"));
         self.crash(node, crash_kind);
     }
 
@@ -409,7 +410,7 @@ impl<P: Protocol> World<P> {
         if target.disk.crash(crash_kind) {
             self.shared.mark(Mark::TornWrite);
         }
-        self.shared.checker.crashed(self.shared.ids[node]);
+        self.shared.checker.record_crash(self.shared.ids[node]);
         if !target.is_permanently_down {
             let incarnation = target.incarnation;
             let (least, most) = self.shared.profile.outages.restart;
@@ -418,7 +419,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    fn restart(&mut self, node: usize, incarnation: u64) {
+    fn begin_startup(&mut self, node: usize, incarnation: u64) {
         let target = &mut self.nodes[node];
         if target.incarnation != incarnation
             || target.is_permanently_down
@@ -426,12 +427,12 @@ impl<P: Protocol> World<P> {
         {
             return;
         }
-        target.disk.start(Lane::Log);
+        target.disk.begin_io(Lane::Log);
         match Startup::open(&mut self.shared, &self.protocol, node, &target.disk) {
-            Ok(startup) if !self.is_accepted_by_peers(node, startup.last()) => {}
+            Ok(startup) if !self.admit_or_retire_node(node, startup.last_index()) => {}
             Ok(startup) => {
                 self.nodes[node].state = State::Starting(Box::new(startup));
-                let at = self.shared.now + self.shared.latency(node, Lane::Log);
+                let at = self.shared.now + self.shared.draw_disk_latency(node, Lane::Log);
                 self.shared.queue.push(at, Event::Started { node, incarnation });
             }
             Err(FatalError::Violation) => {}
@@ -445,7 +446,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    fn started(&mut self, node: usize, incarnation: u64) {
+    fn finish_startup(&mut self, node: usize, incarnation: u64) {
         let target = &mut self.nodes[node];
         if target.incarnation != incarnation {
             return;
@@ -453,18 +454,19 @@ impl<P: Protocol> World<P> {
         let State::Starting(startup) = std::mem::replace(&mut target.state, State::Down) else {
             return;
         };
-        target.disk.finish(Lane::Log);
+        target.disk.complete_io(Lane::Log);
         let host = Host { node, incarnation, clock: target.clock, disk: target.disk.clone() };
         let server = Server::start(&mut self.shared, &self.protocol, host, *startup);
         target.state = State::Up(Box::new(server));
-        self.with_server(node, Some(incarnation), Server::wake);
+        self.step_server(node, Some(incarnation), Server::on_tick);
     }
 
     fn resume(&mut self, node: usize) {
         let Some(backlog) = self.nodes[node].backlog.take() else { return };
-        self.shared.note(node, || format!("resumes with {} queued events", backlog.len()));
+        self.shared
+            .log_to_timeline(node, || format!("resumes with {} queued events", backlog.len()));
         for event in backlog {
-            self.handle(event);
+            self.dispatch_or_defer(event);
         }
     }
 }

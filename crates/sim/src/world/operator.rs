@@ -43,8 +43,8 @@ impl<P: Protocol> World<P> {
         let (incarnation, me) = (target.incarnation, self.shared.ids[node]);
         let Some(command) = self.build_command(action, &configuration, me) else { return };
         if self.shared.should_inject(Fault::Membership, || format!("{command:?} at {me}")) {
-            self.shared.note(node, || format!("receives operator command {command:?}"));
-            self.with_server(node, Some(incarnation), |server, shared| {
+            self.shared.log_to_timeline(node, || format!("receives operator command {command:?}"));
+            self.step_server(node, Some(incarnation), |server, shared| {
                 server.on_admin_command(shared, command)
             });
         }
@@ -62,11 +62,15 @@ impl<P: Protocol> World<P> {
             learners.into_iter().filter(|node| configuration.is_learner(*node)).collect();
         Some(match action {
             OperatorAction::AddVoter => {
-                let node = self.non_members(configuration, 1)?[0];
-                AdminCommand::Change(vec![Change::AddVoter { node, metadata: self.metadata() }])
+                let node = self.pick_non_members(configuration, 1)?[0];
+                AdminCommand::Change(vec![Change::AddVoter {
+                    node,
+                    metadata: self.draw_metadata(),
+                }])
             }
             OperatorAction::AddLearner => {
-                let (node, metadata) = (self.non_members(configuration, 1)?[0], self.metadata());
+                let (node, metadata) =
+                    (self.pick_non_members(configuration, 1)?[0], self.draw_metadata());
                 let lacks_witness =
                     self.shared.profile.has_witness && configuration.witness().is_none();
                 AdminCommand::Change(vec![match lacks_witness {
@@ -83,11 +87,18 @@ impl<P: Protocol> World<P> {
                 let node = if self.operator_random.chance(0.3) { me } else { self.one_of(&any)? };
                 AdminCommand::Change(vec![Change::Remove { node }])
             }
-            OperatorAction::ReplaceOne => self.replace_voters(configuration, &voters, 1)?,
-            OperatorAction::ReplaceTwo => self.replace_voters(configuration, &voters, 2)?,
+            OperatorAction::ReplaceOne => {
+                self.build_voter_replacement(configuration, &voters, 1)?
+            }
+            OperatorAction::ReplaceTwo => {
+                self.build_voter_replacement(configuration, &voters, 2)?
+            }
             OperatorAction::SetMetadata => {
                 let node = self.one_of(&voters)?;
-                AdminCommand::Change(vec![Change::SetMetadata { node, metadata: self.metadata() }])
+                AdminCommand::Change(vec![Change::SetMetadata {
+                    node,
+                    metadata: self.draw_metadata(),
+                }])
             }
             OperatorAction::Transfer => {
                 let any: Vec<NodeId> = voters.iter().chain(&learners).copied().collect();
@@ -97,17 +108,17 @@ impl<P: Protocol> World<P> {
     }
 
     /// Builds a change that replaces `count` voters.
-    fn replace_voters(
+    fn build_voter_replacement(
         &mut self,
         configuration: &Configuration,
         voters: &[NodeId],
         count: usize,
     ) -> Option<AdminCommand> {
-        let non_members = self.non_members(configuration, count)?;
+        let non_members = self.pick_non_members(configuration, count)?;
         let from = self.operator_random.below(voters.len().max(1) as u64) as usize;
         let going = (0..count.min(voters.len())).map(|step| voters[(from + step) % voters.len()]);
         let mut changes: Vec<Change> = going.map(|node| Change::Remove { node }).collect();
-        let metadata = self.metadata();
+        let metadata = self.draw_metadata();
         let coming = non_members.into_iter();
         changes
             .extend(coming.map(|node| Change::AddVoter { node, metadata: Arc::clone(&metadata) }));
@@ -116,7 +127,11 @@ impl<P: Protocol> World<P> {
 
     /// Picks `count` nodes that are not members. Occasionally includes removed ones, which must be
     /// refused.
-    fn non_members(&mut self, configuration: &Configuration, count: usize) -> Option<Vec<NodeId>> {
+    fn pick_non_members(
+        &mut self,
+        configuration: &Configuration,
+        count: usize,
+    ) -> Option<Vec<NodeId>> {
         let includes_removed = self.operator_random.chance(0.1);
         let is_new = |node: &NodeId| {
             !configuration.contains(*node)
@@ -131,7 +146,7 @@ impl<P: Protocol> World<P> {
         (count > 0).then(|| nodes[self.operator_random.below(count) as usize])
     }
 
-    fn metadata(&mut self) -> Arc<[u8]> {
+    fn draw_metadata(&mut self) -> Arc<[u8]> {
         let length = self.operator_random.below(20) as usize;
         vec![b'c'; length].into()
     }
@@ -140,7 +155,7 @@ impl<P: Protocol> World<P> {
     /// steady load sometimes keep a non-member.
     pub(super) fn prefer_member(&mut self, node: usize) -> usize {
         let is_member = |node: &usize| {
-            let members = self.shared.checker.members();
+            let members = self.shared.checker.committed_configuration();
             members.contains(self.shared.ids[*node])
         };
         if self.shared.profile.operator.is_none() || is_member(&node) {

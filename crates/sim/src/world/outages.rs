@@ -22,7 +22,7 @@ impl<P: Protocol> World<P> {
         let faults = &self.shared.profile.outages;
         let next = faults.mean_interval;
         if let Some(kind) = pick_weighted(&mut self.outage_random, &faults.weights) {
-            let victim = self.victim();
+            let victim = self.draw_victim();
             let what = || format!("{kind:?} at n{}", victim + 1);
             if self.shared.should_inject(kind.fault(), what) {
                 self.apply_outage(kind, victim);
@@ -32,7 +32,7 @@ impl<P: Protocol> World<P> {
         self.shared.queue.push(at, Event::InjectOutage);
     }
 
-    fn victim(&mut self) -> usize {
+    fn draw_victim(&mut self) -> usize {
         let at_leader = self.shared.profile.outages.at_leader;
         let leader = self.leader();
         match leader {
@@ -46,7 +46,7 @@ impl<P: Protocol> World<P> {
 
     fn apply_outage(&mut self, kind: Outage, victim: usize) {
         let count = self.nodes.len();
-        self.shared.note(victim, || format!("fault injected: {kind:?}"));
+        self.shared.log_to_timeline(victim, || format!("fault injected: {kind:?}"));
         match kind {
             Outage::PowerLoss => self.inject_crash(victim, CrashKind::PowerLoss),
             Outage::ProcessDeath => self.inject_crash(victim, CrashKind::Process),
@@ -102,7 +102,7 @@ impl<P: Protocol> World<P> {
             .filter(|leader| *leader != victim && self.shared.profile.lease_toggle_rate > 0.0)
         {
             Some(leader) => Cut(vec![(leader, victim), (victim, leader)]),
-            None => Cut::any(self.nodes.len(), &mut self.outage_random),
+            None => Cut::random_links(self.nodes.len(), &mut self.outage_random),
         }
     }
 
@@ -136,7 +136,7 @@ impl<P: Protocol> World<P> {
         self.shared.profile.outages.crash_at_promise = 0.0;
         self.end_degradations();
         self.finish_upgrade();
-        self.leave_some_down();
+        self.maybe_leave_minority_down();
         let clock = self.history_clock;
         self.phase = Phase::Recovering { since: clock, wrote: None };
         for node in 0..self.nodes.len() {
@@ -150,7 +150,7 @@ impl<P: Protocol> World<P> {
         self.shared.queue.push(self.shared.now, Event::CheckConvergence);
     }
 
-    fn leave_some_down(&mut self) {
+    fn maybe_leave_minority_down(&mut self) {
         if !self.outage_random.chance(0.25) {
             return;
         }
@@ -161,7 +161,7 @@ impl<P: Protocol> World<P> {
         let minority = (self.nodes.len() as u64 - 1) / 2;
         for _ in 0..=self.outage_random.below(minority) {
             let node = self.outage_random.below(self.nodes.len() as u64) as usize;
-            if self.can_spare(node) {
+            if self.can_tolerate_loss_of(node) {
                 self.nodes[node].is_permanently_down = true;
                 self.inject_crash(node, CrashKind::PowerLoss);
             }

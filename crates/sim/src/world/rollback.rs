@@ -30,7 +30,7 @@ struct DiskCopy {
 impl<P: Protocol> World<P> {
     /// Enables disk rollbacks in an eighth of the runs without membership changes. A member that
     /// joined after the copy could not know the node's earlier log position.
-    pub(crate) fn enable_rollbacks(&mut self, mut random: Random) {
+    pub(crate) fn maybe_enable_rollbacks(&mut self, mut random: Random) {
         if random.chance(0.125) && self.shared.profile.operator.is_none() {
             self.rollback = Some(RollbackInjector { random, copied: None });
             let soon = self.shared.profile.timing.election_timeout;
@@ -39,14 +39,14 @@ impl<P: Protocol> World<P> {
     }
 
     /// Exchanges log positions, then copies a disk or restores the copy.
-    pub(super) fn step_rollback(&mut self) {
+    pub(super) fn advance_disk_rollback(&mut self) {
         let Some(mut rollback) = self.rollback.take() else { return };
         if self.phase == Phase::Injecting {
             self.exchange_log_positions();
             match rollback.copied.take() {
                 None => rollback.copied = self.copy_random_disk(&mut rollback.random),
                 Some(copied) if rollback.random.chance(0.2) => {
-                    rollback.copied = self.roll_back(copied);
+                    rollback.copied = self.try_restore_disk_copy(copied);
                 }
                 copied => rollback.copied = copied,
             }
@@ -62,7 +62,7 @@ impl<P: Protocol> World<P> {
         let held: Vec<Option<Index>> = (self.nodes.iter())
             .map(|node| {
                 let status = node.server().filter(|_| node.backlog.is_none())?.replica().status();
-                if self.shared.planted(ServerBug::TellsUndurable) {
+                if self.shared.is_planted(ServerBug::TellsUndurable) {
                     return Some(status.last.index);
                 }
                 Some(status.durable.min(status.commit))
@@ -89,37 +89,42 @@ impl<P: Protocol> World<P> {
     fn copy_random_disk(&mut self, random: &mut Random) -> Option<DiskCopy> {
         let node = random.below(self.nodes.len() as u64) as usize;
         let last = self.nodes[node].server()?.replica().status().last.index;
-        self.shared.note(node, || format!("disk is copied, with a log up to at most {last}"));
-        Some(DiskCopy { node, disk: self.nodes[node].disk.copy(random.fork()), last })
+        self.shared
+            .log_to_timeline(node, || format!("disk is copied, with a log up to at most {last}"));
+        Some(DiskCopy { node, disk: self.nodes[node].disk.durable_copy(random.fork()), last })
     }
 
     /// Restores the copy if the cluster can spare the node and all peers have stored a later
     /// position for it. Other peers could not detect the rollback. Returns the copy if it was not
     /// used.
-    fn roll_back(&mut self, copied: DiskCopy) -> Option<DiskCopy> {
+    fn try_restore_disk_copy(&mut self, copied: DiskCopy) -> Option<DiskCopy> {
         let DiskCopy { node, last, .. } = copied;
         let mut others = self.nodes.iter().enumerate().filter(|(other, _)| *other != node);
         let id = self.shared.ids[node];
         let is_known =
             others.all(|(_, it)| peer_positions(&it.disk).position_beyond(id, last).is_some());
         let what = || format!("disk rollback at n{}", node + 1);
-        if !is_known || !self.can_spare(node) || !self.shared.should_inject(Fault::OldCopy, what) {
+        if !is_known
+            || !self.can_tolerate_loss_of(node)
+            || !self.shared.should_inject(Fault::OldCopy, what)
+        {
             return Some(copied);
         }
-        self.shared.note(node, || format!("disk is rolled back to a log up to at most {last}"));
+        self.shared
+            .log_to_timeline(node, || format!("disk is rolled back to a log up to at most {last}"));
         self.shared.mark(Mark::OldCopy);
         self.crash(node, CrashKind::PowerLoss);
         self.nodes[node].disk = copied.disk;
         self.nodes[node].is_old_copy = true;
         // Restart immediately, before a peer can lose a position that is not durable yet.
-        self.restart(node, self.nodes[node].incarnation);
+        self.begin_startup(node, self.nodes[node].incarnation);
         None
     }
 
     /// Returns whether the peers accept a starting node whose log ends at `last`. A rejected node
     /// stays down.
-    pub(super) fn is_accepted_by_peers(&mut self, node: usize, last: Index) -> bool {
-        if self.shared.planted(ServerBug::IgnoresHoldings) {
+    pub(super) fn admit_or_retire_node(&mut self, node: usize, last: Index) -> bool {
+        if self.shared.is_planted(ServerBug::IgnoresHoldings) {
             return true;
         }
         let id = self.shared.ids[node];
@@ -128,7 +133,8 @@ impl<P: Protocol> World<P> {
             .iter()
             .find_map(|other| peer_positions(&other.disk).position_beyond(id, last));
         let Some(held) = remembered else { return true };
-        self.shared.note(node, || format!("is rejected because its log once reached {held}"));
+        self.shared
+            .log_to_timeline(node, || format!("is rejected because its log once reached {held}"));
         if self.nodes[node].is_old_copy {
             self.shared.mark(Mark::OldCopyRefused);
         } else if !self.shared.is_corrupted[node] {

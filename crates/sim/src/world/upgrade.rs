@@ -15,7 +15,7 @@ use crate::{Fault, Protocol};
 /// cluster again.
 impl<P: Protocol> World<P> {
     /// Enables a rolling upgrade in an eighth of all runs.
-    pub(crate) fn enable_upgrades(&mut self, mut random: Random) {
+    pub(crate) fn maybe_enable_upgrades(&mut self, mut random: Random) {
         if random.chance(0.125) {
             let soon = random.duration(Duration::ZERO, self.upgrade_pause_max());
             self.shared.queue.push(self.shared.now + soon, Event::Upgrade);
@@ -24,7 +24,7 @@ impl<P: Protocol> World<P> {
     }
 
     /// Restarts a random old node with the newer version, and schedules the next.
-    pub(super) fn upgrade(&mut self) {
+    pub(super) fn upgrade_random_node(&mut self) {
         let pause_max = self.upgrade_pause_max();
         let old: Vec<usize> =
             (0..self.nodes.len()).filter(|node| !self.nodes[*node].is_upgraded).collect();
@@ -53,7 +53,7 @@ impl<P: Protocol> World<P> {
     }
 
     fn upgrade_node(&mut self, node: usize) {
-        self.shared.note(node, || "stops for an upgrade".into());
+        self.shared.log_to_timeline(node, || "stops for an upgrade".into());
         self.shared.mark(Mark::Upgrade);
         self.crash(node, CrashKind::Process);
         self.nodes[node].is_upgraded = true;
@@ -65,7 +65,7 @@ impl<P: Protocol> World<P> {
     }
 
     /// Returns whether both nodes run the same version.
-    pub(super) fn have_same_version(&mut self, from: usize, to: usize) -> bool {
+    pub(super) fn check_same_version(&mut self, from: usize, to: usize) -> bool {
         let is_same = self.nodes[from].is_upgraded == self.nodes[to].is_upgraded;
         if !is_same {
             self.shared.mark(Mark::VersionRefused);
