@@ -50,14 +50,17 @@ impl Cluster {
         for node in &mut cluster.nodes {
             node.try_start().with_context(|| format!("cannot start {}", system.name.text()))?;
         }
-        cluster.wait().await.with_context(|| format!("{} is not ready", system.name.text()))?;
+        cluster
+            .wait_until_ready()
+            .await
+            .with_context(|| format!("{} is not ready", system.name.text()))?;
         Ok(cluster)
     }
 
     /// Opens `count` connections, assigned round-robin to the nodes. The first goes to the leader,
     /// so a single client always uses the leader.
     pub(crate) async fn connect(&self, count: usize) -> Result<Vec<Channel>> {
-        let leader = self.leader().await?;
+        let leader = self.leader_index().await?;
         let mut channels = Vec::with_capacity(count);
         for position in 0..count {
             let node = &self.nodes[(leader + position) % self.nodes.len()];
@@ -73,7 +76,7 @@ impl Cluster {
     }
 
     /// Returns the index of the leader.
-    async fn leader(&self) -> Result<usize> {
+    async fn leader_index(&self) -> Result<usize> {
         for (position, node) in self.nodes.iter().enumerate() {
             let mut client = MaintenanceClient::new(connect(node).await?);
             let status =
@@ -86,10 +89,10 @@ impl Cluster {
         bail!("the cluster has no leader")
     }
 
-    async fn wait(&mut self) -> Result<()> {
+    async fn wait_until_ready(&mut self) -> Result<()> {
         let start = Instant::now();
         for node in &mut self.nodes {
-            while let Err(error) = probe(node).await {
+            while let Err(error) = put_probe_key(node).await {
                 let has_exited = !matches!(node.process_mut().try_wait(), Ok(None));
                 if has_exited || start.elapsed() > READY_TIMEOUT {
                     bail!("{error:#}; end of its log:\n{}", node.log_tail(5).trim_end());
@@ -97,7 +100,7 @@ impl Cluster {
                 sleep(Duration::from_millis(50)).await;
             }
         }
-        self.leader().await.map(|_| ())
+        self.leader_index().await.map(|_| ())
     }
 }
 
@@ -108,7 +111,7 @@ async fn connect(node: &Node) -> Result<Channel> {
 }
 
 /// Writes a key through this node.
-async fn probe(node: &Node) -> Result<()> {
+async fn put_probe_key(node: &Node) -> Result<()> {
     let mut client = KvClient::new(connect(node).await?);
     let request = PutRequest { key: "ready".into(), ..PutRequest::default() };
     timeout(REQUEST_TIMEOUT, client.put(request)).await??;

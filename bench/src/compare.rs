@@ -13,7 +13,7 @@ use crate::system::{Name, System};
 
 /// All results, and the conditions under which they were measured.
 #[derive(Clone, Debug)]
-pub(crate) struct Measured {
+pub(crate) struct Measurements {
     pub(crate) systems: Vec<System>,
     pub(crate) runs: Vec<Run>,
     /// The type of the file system that held the servers' data.
@@ -32,7 +32,7 @@ pub(crate) struct Run {
 }
 
 /// Runs the plan and prints progress to stderr.
-pub(crate) async fn run(plan: &Plan) -> Result<Measured> {
+pub(crate) async fn run(plan: &Plan) -> Result<Measurements> {
     let names = match plan.only {
         Some(only) => vec![only],
         None => vec![Name::Althing, Name::Etcd],
@@ -42,7 +42,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<Measured> {
         Some(parent) => parent.clone(),
         None => next_to_executable()?,
     };
-    let file_system = file_system(&parent);
+    let file_system = file_system_type(&parent);
     if matches!(&*file_system, "tmpfs" | "ramfs") {
         eprintln!("warning: {} is in memory, so fsync costs nothing", parent.display());
     }
@@ -50,7 +50,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<Measured> {
     if load_before > 0.5 {
         eprintln!("warning: the machine is busy (load {load_before}), which distorts the results");
     }
-    let mut measured = Measured { systems, runs: Vec::new(), file_system, load_before };
+    let mut measured = Measurements { systems, runs: Vec::new(), file_system, load_before };
     for round in 1..=plan.rounds {
         // Alternate the order, so that neither system benefits from always running first.
         let mut systems = measured.systems.clone();
@@ -58,7 +58,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<Measured> {
             systems.reverse();
         }
         for system in systems {
-            let runs = one_system(plan, round, &system, &parent).await;
+            let runs = measure_system(plan, round, &system, &parent).await;
             let name = system.name.text();
             measured.runs.extend(runs.with_context(|| format!("round {round}, {name}"))?);
         }
@@ -67,7 +67,12 @@ pub(crate) async fn run(plan: &Plan) -> Result<Measured> {
 }
 
 /// Measures one system at every client count on a fresh cluster.
-async fn one_system(plan: &Plan, round: u32, system: &System, parent: &Path) -> Result<Vec<Run>> {
+async fn measure_system(
+    plan: &Plan,
+    round: u32,
+    system: &System,
+    parent: &Path,
+) -> Result<Vec<Run>> {
     let cluster = Cluster::start(system, parent).await?;
     let mut runs = Vec::new();
     for clients in &plan.clients {
@@ -77,7 +82,7 @@ async fn one_system(plan: &Plan, round: u32, system: &System, parent: &Path) -> 
             connections: plan.connections,
             value: Bytes::from(vec![b'v'; plan.value_bytes as usize]),
             warm_up: plan.warm_up(),
-            measured: plan.measured(),
+            measured: plan.measured_duration(),
         };
         let figures = load::run(&cluster, &load).await?;
         eprintln!(
@@ -104,7 +109,7 @@ fn load_average() -> Option<f64> {
 }
 
 /// Returns the file system type of `path`, taken from the longest matching mount point.
-fn file_system(path: &Path) -> String {
+fn file_system_type(path: &Path) -> String {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
     let mounts = mounts.lines().filter_map(|line| {

@@ -56,7 +56,7 @@ pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
     let mut clients = tokio::task::JoinSet::new();
     for number in 0..load.clients {
         let stub = KvClient::new(channels[number as usize % connections].clone());
-        clients.spawn_local(client(stub, number, load.clone(), phase.clone()));
+        clients.spawn_local(run_client(stub, number, load.clone(), phase.clone()));
     }
 
     let mut stats = ClientStats::default();
@@ -70,7 +70,7 @@ pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
         stats.add(client.context("a client panicked")??);
     }
 
-    check(channels[0].clone(), load, stats.acknowledged).await?;
+    verify_writes(channels[0].clone(), load, stats.acknowledged).await?;
     let puts = stats.latencies_us.len() as u64;
     ensure!(puts > 0, "no put completed in {elapsed:?}");
     let log_syncs = after.servers.log_syncs.zip(before.servers.log_syncs);
@@ -119,7 +119,7 @@ async fn sleep_unless_failed(
     }
 }
 
-async fn client(
+async fn run_client(
     mut stub: KvClient<Channel>,
     number: u32,
     load: Load,
@@ -148,7 +148,7 @@ async fn client(
 }
 
 /// Verifies that the store has every acknowledged write. All keys differ, so a count suffices.
-async fn check(channel: Channel, load: &Load, acknowledged: u64) -> Result<()> {
+async fn verify_writes(channel: Channel, load: &Load, acknowledged: u64) -> Result<()> {
     // `0` is the byte after `/`, which ends every prefix.
     let range_end = format!("{}0", load.prefix.trim_end_matches('/'));
     let request = RangeRequest {

@@ -120,12 +120,12 @@ enum Output {
 }
 
 impl Plan {
-    fn measured(&self) -> Duration {
+    fn measured_duration(&self) -> Duration {
         Duration::from_secs(self.seconds)
     }
 
     fn warm_up(&self) -> Duration {
-        self.measured() / 5
+        self.measured_duration() / 5
     }
 }
 

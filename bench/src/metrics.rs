@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// Returns the number of log fsyncs since the server started, or `None` if it is not reported.
 pub(crate) fn log_syncs(address: &str) -> Option<u64> {
-    count(&fetch(address).ok()?)
+    parse_fsync_count(&fetch(address).ok()?)
 }
 
 /// Maximum number of bytes read from the page.
@@ -23,7 +23,7 @@ fn fetch(address: &str) -> std::io::Result<String> {
 }
 
 /// Both systems export this histogram, each with its own prefix.
-fn count(page: &str) -> Option<u64> {
+fn parse_fsync_count(page: &str) -> Option<u64> {
     let line = page.lines().find(|line| {
         let name = line.split([' ', '{']).next().unwrap_or_default();
         name.ends_with("wal_fsync_duration_seconds_count")
@@ -44,7 +44,7 @@ mod tests {
             ("althing_wal_fsync_duration_seconds_count{node=\"n1\"} 7", Some(7)),
             ("etcd_disk_wal_fsync_duration_seconds_sum 1.5", None),
         ] {
-            assert_eq!(count(&format!("{help}{line}\n")), expected, "{line}");
+            assert_eq!(parse_fsync_count(&format!("{help}{line}\n")), expected, "{line}");
         }
     }
 }

@@ -4,12 +4,12 @@ use comfy_table::{CellAlignment, Table};
 use serde_json::{Value, json};
 
 use crate::Plan;
-use crate::compare::Measured;
+use crate::compare::Measurements;
 use crate::figures::Figures;
 use crate::system::{Name, System};
 
 /// Formats the medians over all rounds, and the ratios between the two systems.
-pub(crate) fn table(plan: &Plan, measured: &Measured) -> String {
+pub(crate) fn table(plan: &Plan, measured: &Measurements) -> String {
     let mut table = Table::new();
     table.load_style(comfy_table::presets::NOTHING);
     table.set_header([
@@ -25,13 +25,13 @@ pub(crate) fn table(plan: &Plan, measured: &Measured) -> String {
     ]);
     for clients in &plan.clients {
         for system in &measured.systems {
-            let runs = runs(measured, system.name, *clients);
+            let runs = figures_of_runs(measured, system.name, *clients);
             table.add_row(row(*clients, system, &runs));
         }
         if let [ours, theirs] = &measured.systems[..] {
-            let ours = Figures::median(&runs(measured, ours.name, *clients));
-            let theirs = Figures::median(&runs(measured, theirs.name, *clients));
-            table.add_row(ratio(&ours, &theirs));
+            let ours = Figures::median(&figures_of_runs(measured, ours.name, *clients));
+            let theirs = Figures::median(&figures_of_runs(measured, theirs.name, *clients));
+            table.add_row(ratio_row(&ours, &theirs));
         }
     }
     for column in [0, 2, 3, 4, 5, 6, 7, 8] {
@@ -40,19 +40,19 @@ pub(crate) fn table(plan: &Plan, measured: &Measured) -> String {
     }
     let trim = |line: String| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_owned() + "\n";
     let body: String = table.lines().map(trim).collect();
-    format!("{body}\n{}", method(plan, measured))
+    format!("{body}\n{}", describe_conditions(plan, measured))
 }
 
 /// Returns every run and every median.
-pub(crate) fn json(plan: &Plan, measured: &Measured) -> Value {
+pub(crate) fn json(plan: &Plan, measured: &Measurements) -> Value {
     let medians = plan.clients.iter().flat_map(|clients| {
         measured.systems.iter().map(|system| {
-            let figures = Figures::median(&runs(measured, system.name, *clients));
-            entry(system.name, *clients, &figures)
+            let figures = Figures::median(&figures_of_runs(measured, system.name, *clients));
+            figures_json(system.name, *clients, &figures)
         })
     });
     let runs = measured.runs.iter().map(|run| {
-        let mut entry = entry(run.system, run.clients, &run.figures);
+        let mut entry = figures_json(run.system, run.clients, &run.figures);
         entry["round"] = json!(run.round);
         entry
     });
@@ -74,12 +74,12 @@ pub(crate) fn json(plan: &Plan, measured: &Measured) -> Value {
     })
 }
 
-fn runs(measured: &Measured, system: Name, clients: u32) -> Vec<Figures> {
+fn figures_of_runs(measured: &Measurements, system: Name, clients: u32) -> Vec<Figures> {
     let runs = measured.runs.iter().filter(|run| run.system == system && run.clients == clients);
     runs.map(|run| run.figures).collect()
 }
 
-fn entry(system: Name, clients: u32, figures: &Figures) -> Value {
+fn figures_json(system: Name, clients: u32, figures: &Figures) -> Value {
     json!({
         "system": system.text(),
         "clients": clients,
@@ -109,7 +109,7 @@ fn row(clients: u32, system: &System, runs: &[Figures]) -> [String; 9] {
     ]
 }
 
-fn ratio(ours: &Figures, theirs: &Figures) -> [String; 9] {
+fn ratio_row(ours: &Figures, theirs: &Figures) -> [String; 9] {
     let of = |ours: f64, theirs: f64| format!("x{:.2}", ours / theirs);
     let syncs = ours.log_syncs_per_1000.zip(theirs.log_syncs_per_1000);
     [
@@ -126,7 +126,7 @@ fn ratio(ours: &Figures, theirs: &Figures) -> [String; 9] {
 }
 
 /// Describes the conditions of the measurement.
-fn method(plan: &Plan, measured: &Measured) -> String {
+fn describe_conditions(plan: &Plan, measured: &Measurements) -> String {
     let systems: Vec<String> = measured
         .systems
         .iter()

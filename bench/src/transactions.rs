@@ -48,7 +48,7 @@ const WARM_UP: Duration = Duration::from_millis(500);
 
 /// A way to commit a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Method {
+enum CommitMethod {
     Independent,
     Serial,
     Ours,
@@ -56,7 +56,7 @@ enum Method {
     LogDecides,
 }
 
-impl Method {
+impl CommitMethod {
     const ALL: [Self; 5] =
         [Self::Independent, Self::Serial, Self::Ours, Self::WaitForAll, Self::LogDecides];
 
@@ -86,7 +86,7 @@ impl Method {
 /// The result for one method and client count.
 struct Run {
     clients: u32,
-    method: Method,
+    method: CommitMethod,
     figures: Figures,
     /// WAL fsyncs of both servers per transfer.
     syncs: f64,
@@ -115,17 +115,18 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
         let setup = Setup::open().await?;
         let mut runs = Vec::new();
         for clients in &plan.clients {
-            let mut figures = vec![Vec::new(); Method::ALL.len()];
-            let mut syncs = vec![0.0; Method::ALL.len()];
+            let mut figures = vec![Vec::new(); CommitMethod::ALL.len()];
+            let mut syncs = vec![0.0; CommitMethod::ALL.len()];
             for _ in 0..plan.rounds {
-                for (index, method) in Method::ALL.into_iter().enumerate() {
-                    let before = setup.syncs().await?;
-                    let (found, count) = setup.load(method, *clients, plan.seconds).await?;
-                    syncs[index] += (setup.syncs().await? - before) / count as f64;
+                for (index, method) in CommitMethod::ALL.into_iter().enumerate() {
+                    let before = setup.wal_fsync_count().await?;
+                    let (found, count) = setup.run_load(method, *clients, plan.seconds).await?;
+                    syncs[index] += (setup.wal_fsync_count().await? - before) / count as f64;
                     figures[index].extend(found);
                 }
             }
-            for ((method, figures), syncs) in Method::ALL.into_iter().zip(&figures).zip(syncs) {
+            for ((method, figures), syncs) in CommitMethod::ALL.into_iter().zip(&figures).zip(syncs)
+            {
                 let figures = Figures::median(figures).context("no transfer completed")?;
                 eprintln!("{clients} clients, {}: {figures:?}", method.label());
                 let syncs = syncs / f64::from(plan.rounds);
@@ -154,7 +155,7 @@ impl Setup {
              VACUUM ANALYZE accounts"
         );
         for server in &servers {
-            let client = dial(server).await?;
+            let client = connect_with_retry(server).await?;
             for statement in accounts.split("; ") {
                 client.batch_execute(statement).await?;
             }
@@ -164,7 +165,7 @@ impl Setup {
         Ok(Self { servers, log, folder })
     }
 
-    async fn ours(&self) -> Result<Ours> {
+    async fn open_althing(&self) -> Result<Ours> {
         let databases = [
             Postgres::connect("one", &self.servers[0].url()).await?,
             Postgres::connect("two", &self.servers[1].url()).await?,
@@ -176,13 +177,13 @@ impl Setup {
     }
 
     /// Runs transfers for `seconds`. Returns the results and the total number of transfers.
-    async fn load(
+    async fn run_load(
         &self,
-        method: Method,
+        method: CommitMethod,
         clients: u32,
         seconds: u64,
     ) -> Result<(Option<Figures>, usize)> {
-        let ours = self.ours().await?;
+        let ours = self.open_althing().await?;
         let mut transfers = Vec::new();
         for _ in 0..clients {
             transfers.push(self.transfer_fn(method, &ours).await?);
@@ -221,29 +222,32 @@ impl Setup {
     /// Returns a closure that makes one transfer per call.
     async fn transfer_fn(
         &self,
-        method: Method,
+        method: CommitMethod,
         ours: &Ours,
     ) -> Result<Box<dyn FnMut() -> BoxFuture<'static, Result<()>> + Send>> {
-        if matches!(method, Method::Independent | Method::Serial) {
-            let clients = Arc::new([dial(&self.servers[0]).await?, dial(&self.servers[1]).await?]);
+        if matches!(method, CommitMethod::Independent | CommitMethod::Serial) {
+            let clients = Arc::new([
+                connect_with_retry(&self.servers[0]).await?,
+                connect_with_retry(&self.servers[1]).await?,
+            ]);
             let log = self.log.clone();
             return Ok(Box::new(move || {
                 let (clients, log) = (clients.clone(), log.clone());
                 match method {
-                    Method::Independent => Box::pin(independent(clients)),
-                    _ => Box::pin(serial(clients, log)),
+                    CommitMethod::Independent => Box::pin(transfer_independently(clients)),
+                    _ => Box::pin(transfer_with_serial_2pc(clients, log)),
                 }
             }));
         }
         let ours = ours.clone();
-        Ok(Box::new(move || Box::pin(atomic(ours.clone(), method))))
+        Ok(Box::new(move || Box::pin(transfer_with_althing(ours.clone(), method))))
     }
 
     /// Returns the total number of WAL fsyncs of both servers.
-    async fn syncs(&self) -> Result<f64> {
+    async fn wal_fsync_count(&self) -> Result<f64> {
         let mut syncs = 0.0;
         for server in &self.servers {
-            let client = dial(server).await?;
+            let client = connect_with_retry(server).await?;
             let row = client.query_one("SELECT wal_sync::float8 FROM pg_stat_wal", &[]).await?;
             syncs += row.get::<_, f64>(0);
         }
@@ -251,7 +255,7 @@ impl Setup {
     }
 }
 
-async fn dial(server: &Deployment) -> Result<Client> {
+async fn connect_with_retry(server: &Deployment) -> Result<Client> {
     let began = Instant::now();
     loop {
         match tokio_postgres::connect(&server.url(), NoTls).await {
@@ -266,16 +270,16 @@ async fn dial(server: &Deployment) -> Result<Client> {
 }
 
 /// Returns the statement that all methods run.
-fn update(amount: i32) -> String {
+fn update_statement(amount: i32) -> String {
     let account = rand::random_range(0..ACCOUNTS);
     format!("UPDATE accounts SET sum = sum + {amount} WHERE id = {account}")
 }
 
 /// Commits both updates concurrently. If one commit fails, money is lost.
-async fn independent(clients: Arc<[Client; 2]>) -> Result<()> {
+async fn transfer_independently(clients: Arc<[Client; 2]>) -> Result<()> {
     let commit = async |client: &Client, amount| {
         client.batch_execute("BEGIN").await?;
-        client.batch_execute(&update(amount)).await?;
+        client.batch_execute(&update_statement(amount)).await?;
         client.batch_execute("COMMIT").await
     };
     try_join(commit(&clients[0], -1), commit(&clients[1], 1)).await?;
@@ -283,11 +287,11 @@ async fn independent(clients: Arc<[Client; 2]>) -> Result<()> {
 }
 
 /// Runs two-phase commit on one database after the other, with one log fsync per transaction.
-async fn serial(clients: Arc<[Client; 2]>, log: Arc<Mutex<File>>) -> Result<()> {
+async fn transfer_with_serial_2pc(clients: Arc<[Client; 2]>, log: Arc<Mutex<File>>) -> Result<()> {
     let id = format!("usual-{:x}", rand::random::<u128>());
     for (client, amount) in clients.iter().zip([-1, 1]) {
         client.batch_execute("BEGIN").await?;
-        client.batch_execute(&update(amount)).await?;
+        client.batch_execute(&update_statement(amount)).await?;
     }
     for client in clients.iter() {
         client.batch_execute(&format!("PREPARE TRANSACTION '{id}'")).await?;
@@ -304,20 +308,20 @@ async fn serial(clients: Arc<[Client; 2]>, log: Arc<Mutex<File>>) -> Result<()> 
     Ok(())
 }
 
-async fn atomic(ours: Ours, method: Method) -> Result<()> {
+async fn transfer_with_althing(ours: Ours, method: CommitMethod) -> Result<()> {
     let Ours { databases, transactions } = ours;
     let protocol =
-        if method == Method::LogDecides { Protocol::TwoPhase } else { Protocol::default() };
+        if method == CommitMethod::LogDecides { Protocol::TwoPhase } else { Protocol::default() };
     let mut transaction = transactions.begin(protocol);
     let (from, to) = transaction.on_both(&databases[0], &databases[1]).await?;
-    let statements = [update(-1), update(1)];
+    let statements = [update_statement(-1), update_statement(1)];
     try_join(
         transaction[from].batch_execute(&statements[0]),
         transaction[to].batch_execute(&statements[1]),
     )
     .await?;
     let committed = transaction.commit().await?;
-    if method == Method::WaitForAll {
+    if method == CommitMethod::WaitForAll {
         committed.wait_for_all().await?;
     }
     Ok(())

@@ -67,7 +67,7 @@ impl Contestant {
     /// Runs the load once. Returns `None` if this implementation is not measured at this load.
     pub(crate) fn run(&self, load: Load, runtimes: &[Runtime]) -> Result<Option<Figures>> {
         if let Self::Python { python, library, servers } = self {
-            return peers::python(python, library, servers, load);
+            return peers::measure_python_lock(python, library, servers, load);
         }
         // PostgreSQL runs deadlock detection for each session that has waited for a second, and
         // grants no lock meanwhile.

@@ -24,17 +24,17 @@ pub(crate) async fn connect(address: &str) -> Result<Channel> {
 pub(crate) async fn lock_service(channel: &Channel) -> Result<impl Client + use<>> {
     let grant = LeaseGrantRequest { ttl: 600, id: 0 };
     let lease = LeaseClient::new(channel.clone()).lease_grant(grant).await?.into_inner().id;
-    Ok(Service { lock: LockClient::new(channel.clone()), lease, key: Bytes::new() })
+    Ok(LockServiceClient { lock: LockClient::new(channel.clone()), lease, key: Bytes::new() })
 }
 
-struct Service {
+struct LockServiceClient {
     lock: LockClient<Channel>,
     lease: i64,
     key: Bytes,
 }
 
 #[async_trait]
-impl Client for Service {
+impl Client for LockServiceClient {
     async fn acquire(&mut self) -> Result<()> {
         let request = LockRequest { name: Bytes::from_static(b"bench-service"), lease: self.lease };
         self.key = self.lock.lock(request).await?.into_inner().key;
@@ -81,7 +81,7 @@ impl Client for Advisory {
 
 /// Measures a Python library's lock. Skips more than 100 waiters, because the interpreter's threads
 /// would dominate the result.
-pub(crate) fn python(
+pub(crate) fn measure_python_lock(
     python: &Path,
     library: &str,
     servers: &str,

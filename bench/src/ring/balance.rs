@@ -1,6 +1,6 @@
 //! Measures how evenly keys are distributed over the nodes.
 
-use super::contestant::{Contestant, Key, LowerBound, Visitor, keys, wanted};
+use super::contestant::{Contestant, Key, LowerBound, Visitor, is_selected, keys};
 use super::{Figure, Plan, peers};
 
 const KEYS: u64 = 1_000_000;
@@ -10,7 +10,7 @@ const KEYS: u64 = 1_000_000;
 pub(super) fn measure(plan: &Plan, nodes: u32) -> Vec<Figure> {
     let keys = keys(KEYS);
     let mut collector = Collector { plan, nodes, keys: &keys, figures: Vec::new() };
-    peers::all(&mut collector);
+    peers::visit_all(&mut collector);
     collector.figures
 }
 
@@ -23,13 +23,13 @@ struct Collector<'a> {
 
 impl Visitor for Collector<'_> {
     fn visit<C: Contestant>(&mut self) {
-        if C::NAME == LowerBound::NAME || !wanted::<C>(&self.plan.only, self.nodes) {
+        if C::NAME == LowerBound::NAME || !is_selected::<C>(&self.plan.only, self.nodes) {
             return;
         }
         let sets = (2_000 / self.nodes).clamp(2, 40);
         let (mut peaks, mut deviations) = (0.0, 0.0);
         for set in 1..=sets {
-            let (peak, deviation) = distribution::<C>(set * 1_000_000, self.nodes, self.keys);
+            let (peak, deviation) = peak_and_deviation::<C>(set * 1_000_000, self.nodes, self.keys);
             peaks += peak / f64::from(sets);
             deviations += deviation / f64::from(sets);
         }
@@ -40,7 +40,7 @@ impl Visitor for Collector<'_> {
     }
 }
 
-fn distribution<C: Contestant>(first: u32, nodes: u32, keys: &[Key]) -> (f64, f64) {
+fn peak_and_deviation<C: Contestant>(first: u32, nodes: u32, keys: &[Key]) -> (f64, f64) {
     let contestant = C::build(first, nodes);
     let mut loads = vec![0_u32; nodes as usize];
     for key in keys {

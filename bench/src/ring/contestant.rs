@@ -6,7 +6,7 @@ use althing_ring::{KeyHasher as _, Placement as _, RapidHash, Ring};
 pub(super) type Key = [u8; 16];
 
 /// Virtual nodes per node, for the algorithms that have them.
-pub(super) const POINTS: usize = 160;
+pub(super) const POINTS_PER_NODE: usize = 160;
 
 /// A consistent-hashing implementation. Nodes are numbers, from which their names are derived.
 /// Measured methods are inlined into the timing loop, so that no implementation pays for an extra
@@ -98,12 +98,12 @@ pub(super) fn keys(count: u64) -> Vec<Key> {
 }
 
 /// Returns whether `C` matches the `--only` filter and supports this node count.
-pub(super) fn wanted<C: Contestant>(only: &str, nodes: u32) -> bool {
+pub(super) fn is_selected<C: Contestant>(only: &str, nodes: u32) -> bool {
     nodes <= C::NODES_MAX && C::NAME.contains(only)
 }
 
 /// Asserts that lookup by hash and lookup by key return the same owner.
-pub(super) fn check(ring: &Althing, keys: &[Key]) {
+pub(super) fn assert_lookups_agree(ring: &Althing, keys: &[Key]) {
     for key in keys.iter().take(1000) {
         assert_eq!(ring.0.owner(key), ring.0.owner_of(ring.0.hash(key)));
     }

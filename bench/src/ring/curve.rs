@@ -10,11 +10,11 @@ use super::median;
 
 /// Number of nodes in each ring.
 pub(super) const NODES: u32 = 100;
-const SETS: u32 = 10;
+const NODE_SETS: u32 = 10;
 
 /// The results for one number of points per node.
 #[derive(Clone, Debug)]
-pub(super) struct Step {
+pub(super) struct CurvePoint {
     pub(super) points: u32,
     /// Peak-to-mean ratio of the exact shares, without sampling noise, averaged over node sets.
     pub(super) peak: f64,
@@ -24,23 +24,23 @@ pub(super) struct Step {
 }
 
 /// Measures from 10 to 10,240 points per node.
-pub(super) fn measure() -> Vec<Step> {
-    (0..11).map(|power| step(10 << power)).collect()
+pub(super) fn measure() -> Vec<CurvePoint> {
+    (0..11).map(|power| measure_step(10 << power)).collect()
 }
 
-fn step(points: u32) -> Step {
+fn measure_step(points: u32) -> CurvePoint {
     let build = |set: u32| {
         let settings = Settings::default().points_per_weight(points);
         let nodes = (0..NODES).map(|node| set * 1_000_000 + node);
         Ring::with_hasher(settings, RapidHash, nodes).expect("the node numbers are distinct")
     };
     let (mut peak, mut deviation) = (0.0, 0.0);
-    for set in 1..=SETS {
+    for set in 1..=NODE_SETS {
         let shares: Vec<f64> =
             build(set).shares().map(|(_, share)| share * f64::from(NODES)).collect();
         let squares = shares.iter().map(|share| (share - 1.0).powi(2)).sum::<f64>();
-        peak += shares.iter().copied().fold(0.0, f64::max) / f64::from(SETS);
-        deviation += (squares / f64::from(NODES)).sqrt() / f64::from(SETS);
+        peak += shares.iter().copied().fold(0.0, f64::max) / f64::from(NODE_SETS);
+        deviation += (squares / f64::from(NODES)).sqrt() / f64::from(NODE_SETS);
     }
     let ring = build(0);
     let keys = keys(500_000);
@@ -53,5 +53,5 @@ fn step(points: u32) -> Step {
     };
     let lookup_ns = median((0..9).map(pass).collect());
     let kib_per_node = ring.circle().heap_bytes() as f64 / 1024.0 / f64::from(NODES);
-    Step { points, peak, deviation, lookup_ns, kib_per_node }
+    CurvePoint { points, peak, deviation, lookup_ns, kib_per_node }
 }

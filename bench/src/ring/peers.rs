@@ -6,10 +6,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use maglev::ConsistentHasher as _;
 
-use super::contestant::{Althing, Contestant, Key, LowerBound, POINTS, Visitor};
+use super::contestant::{Althing, Contestant, Key, LowerBound, POINTS_PER_NODE, Visitor};
 
 /// Visits every implementation: the bound first, then Althing, then the others.
-pub(super) fn all(visitor: &mut impl Visitor) {
+pub(super) fn visit_all(visitor: &mut impl Visitor) {
     visitor.visit::<LowerBound>();
     visitor.visit::<Althing>();
     visitor.visit::<Pingora>();
@@ -70,7 +70,7 @@ impl Contestant for Hashring {
 }
 
 fn points(node: u32) -> impl Iterator<Item = (u32, u32)> {
-    (0..POINTS as u32).map(move |point| (node, point))
+    (0..POINTS_PER_NODE as u32).map(move |point| (node, point))
 }
 
 struct ConsistentHashRing(consistent_hash_ring::Ring<u32>);
@@ -80,7 +80,7 @@ impl Contestant for ConsistentHashRing {
     const NODES_MAX: u32 = 1_000;
 
     fn build(first: u32, nodes: u32) -> Self {
-        let builder = consistent_hash_ring::RingBuilder::default().vnodes(POINTS);
+        let builder = consistent_hash_ring::RingBuilder::default().vnodes(POINTS_PER_NODE);
         Self(builder.nodes_iter(first..first + nodes).build())
     }
 
@@ -109,7 +109,7 @@ impl Contestant for ConsistentHash {
     const NAME: &'static str = "consistent_hash";
 
     fn build(first: u32, nodes: u32) -> Self {
-        let node = |node| consistent_hash::Node::new(node).quantity(POINTS);
+        let node = |node| consistent_hash::Node::new(node).quantity(POINTS_PER_NODE);
         let nodes = (first..first + nodes).map(node);
         Self(StaticRing::new(consistent_hash::DefaultHash, nodes))
     }
@@ -138,7 +138,7 @@ impl Contestant for HashRings {
         // The ring borrows its nodes, so a few bytes per node are leaked.
         let nodes: &'static [u32] = Vec::from_iter(first..first + nodes).leak();
         for node in nodes {
-            ring.insert_node(node, POINTS);
+            ring.insert_node(node, POINTS_PER_NODE);
         }
         Self(ring)
     }
@@ -149,21 +149,21 @@ impl Contestant for HashRings {
     }
 
     fn add(&mut self, node: u32) -> bool {
-        self.0.insert_node(&vec![node].leak()[0], POINTS);
+        self.0.insert_node(&vec![node].leak()[0], POINTS_PER_NODE);
         true
     }
 }
 
 #[derive(Clone)]
-struct Numbered(u32);
+struct ConhashNode(u32);
 
-impl conhash::Node for Numbered {
+impl conhash::Node for ConhashNode {
     fn name(&self) -> String {
         self.0.to_string()
     }
 }
 
-struct Conhash(conhash::ConsistentHash<Numbered>);
+struct Conhash(conhash::ConsistentHash<ConhashNode>);
 
 impl Contestant for Conhash {
     const NAME: &'static str = "conhash";
@@ -171,7 +171,7 @@ impl Contestant for Conhash {
     fn build(first: u32, nodes: u32) -> Self {
         let mut ring = conhash::ConsistentHash::new();
         for node in first..first + nodes {
-            ring.add(&Numbered(node), POINTS);
+            ring.add(&ConhashNode(node), POINTS_PER_NODE);
         }
         Self(ring)
     }
@@ -182,7 +182,7 @@ impl Contestant for Conhash {
     }
 
     fn add(&mut self, node: u32) -> bool {
-        self.0.add(&Numbered(node), POINTS);
+        self.0.add(&ConhashNode(node), POINTS_PER_NODE);
         true
     }
 }
@@ -248,7 +248,7 @@ impl Contestant for Maglev {
     const NODES_MAX: u32 = 1_000;
 
     fn build(first: u32, nodes: u32) -> Self {
-        let capacity = nodes as usize * POINTS;
+        let capacity = nodes as usize * POINTS_PER_NODE;
         Self(maglev::Maglev::with_capacity(first..first + nodes, capacity))
     }
 

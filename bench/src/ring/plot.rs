@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::Figure;
 use super::contestant::{Althing, Contestant as _, LowerBound};
-use super::curve::{NODES, Step};
+use super::curve::{CurvePoint, NODES};
 
 const WIDTH: f64 = 760.0;
 const HEIGHT: f64 = 420.0;
@@ -33,19 +33,19 @@ struct Chart {
 }
 
 /// Writes `lookup.svg` and, if there is a curve, `balance.svg`.
-pub(super) fn write(folder: &Path, figures: &[Figure], curve: &[Step]) -> io::Result<()> {
+pub(super) fn write(folder: &Path, figures: &[Figure], curve: &[CurvePoint]) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     let chart = Chart {
         title: "Key lookup, 160 points per node",
         x_label: "nodes",
         y_label: "nanoseconds per lookup",
-        series: lookups(figures),
+        series: lookup_series(figures),
     };
     fs::write(folder.join("lookup.svg"), chart.svg())?;
     if curve.is_empty() {
         return Ok(());
     }
-    let line = |name: &str, value: fn(&Step) -> f64| Series {
+    let line = |name: &str, value: fn(&CurvePoint) -> f64| Series {
         name: name.to_owned(),
         points: curve.iter().map(|step| (f64::from(step.points), value(step))).collect(),
     };
@@ -65,7 +65,7 @@ pub(super) fn write(folder: &Path, figures: &[Figure], curve: &[Step]) -> io::Re
 }
 
 /// Returns one series per implementation, in the order of the report.
-fn lookups(figures: &[Figure]) -> Vec<Series> {
+fn lookup_series(figures: &[Figure]) -> Vec<Series> {
     let mut all: Vec<Series> = Vec::new();
     for figure in figures.iter().filter(|figure| figure.measure == "lookup") {
         let point = (f64::from(figure.nodes), figure.value);
@@ -88,20 +88,20 @@ impl Chart {
              <rect width=\"{WIDTH}\" height=\"{HEIGHT}\" fill=\"#fff\"/>\n"
         );
         let _ = writeln!(svg, "<text x=\"{LEFT}\" y=\"22\" font-size=\"15\">{}</text>", self.title);
-        self.frame(&mut svg, &x, &y);
+        self.draw_grid_and_labels(&mut svg, &x, &y);
         let mut ends: Vec<f64> = Vec::new();
         for (number, series) in self.series.iter().enumerate() {
-            draw(&mut svg, series, number, &x, &y, &mut ends);
+            draw_series(&mut svg, series, number, &x, &y, &mut ends);
         }
         svg.push_str("</svg>\n");
         svg
     }
 
     /// Draws the grid lines at powers of ten, and the axis labels.
-    fn frame(&self, svg: &mut String, x: &Axis, y: &Axis) {
+    fn draw_grid_and_labels(&self, svg: &mut String, x: &Axis, y: &Axis) {
         let (bottom, right) = (HEIGHT - BOTTOM, WIDTH - RIGHT);
-        for power in x.powers() {
-            let at = x.place(power);
+        for power in x.powers_of_ten() {
+            let at = x.to_pixel(power);
             let _ = writeln!(
                 svg,
                 "<path d=\"M{at:.1} {TOP}V{bottom}\" stroke=\"#ddd\"/>\
@@ -109,8 +109,8 @@ impl Chart {
                 bottom + 18.0
             );
         }
-        for power in y.powers() {
-            let at = y.place(power);
+        for power in y.powers_of_ten() {
+            let at = y.to_pixel(power);
             let _ = writeln!(
                 svg,
                 "<path d=\"M{LEFT} {at:.1}H{right}\" stroke=\"#ddd\"/>\
@@ -133,7 +133,14 @@ impl Chart {
 }
 
 /// Draws a series and labels its end, moving the label to avoid earlier ones.
-fn draw(svg: &mut String, series: &Series, number: usize, x: &Axis, y: &Axis, ends: &mut Vec<f64>) {
+fn draw_series(
+    svg: &mut String,
+    series: &Series,
+    number: usize,
+    x: &Axis,
+    y: &Axis,
+    ends: &mut Vec<f64>,
+) {
     let colour = match series.name.as_str() {
         LowerBound::NAME => "#000",
         _ => COLOURS[number % COLOURS.len()],
@@ -143,14 +150,14 @@ fn draw(svg: &mut String, series: &Series, number: usize, x: &Axis, y: &Axis, en
     let mut path = String::new();
     for (place, point) in series.points.iter().enumerate() {
         let step = if place == 0 { 'M' } else { 'L' };
-        let _ = write!(path, "{step}{:.1} {:.1}", x.place(point.0), y.place(point.1));
+        let _ = write!(path, "{step}{:.1} {:.1}", x.to_pixel(point.0), y.to_pixel(point.1));
     }
     let _ = writeln!(
         svg,
         "<path d=\"{path}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"{width}\"{dashes}/>"
     );
     let Some(last) = series.points.last() else { return };
-    let mut height = y.place(last.1);
+    let mut height = y.to_pixel(last.1);
     while let Some(other) = ends.iter().find(|other| (*other - height).abs() < 13.0) {
         height = other - 13.0;
     }
@@ -181,12 +188,12 @@ impl Axis {
         Self { low: low - margin, high: high + margin, from, to }
     }
 
-    fn place(&self, value: f64) -> f64 {
+    fn to_pixel(&self, value: f64) -> f64 {
         let part = (value.max(1e-3).log10() - self.low) / (self.high - self.low);
         self.from + part * (self.to - self.from)
     }
 
-    fn powers(&self) -> impl Iterator<Item = f64> + '_ {
+    fn powers_of_ten(&self) -> impl Iterator<Item = f64> + '_ {
         (-3..9)
             .map(|power| 10_f64.powi(power))
             .filter(|power| (self.low..=self.high).contains(&power.log10()))

@@ -5,11 +5,11 @@ use std::fmt::Write as _;
 use comfy_table::{Table, presets};
 use serde_json::{Value, json};
 
-use super::curve::{NODES, Step};
+use super::curve::{CurvePoint, NODES};
 use super::{Figure, Plan};
 
 /// Formats one table per measure, with a row per implementation and a column per node count.
-pub(super) fn table(plan: &Plan, figures: &[Figure], curve: &[Step]) -> String {
+pub(super) fn table(plan: &Plan, figures: &[Figure], curve: &[CurvePoint]) -> String {
     let mut text = String::new();
     let mut measures: Vec<(&str, &str)> = Vec::new();
     for figure in figures {
@@ -18,7 +18,7 @@ pub(super) fn table(plan: &Plan, figures: &[Figure], curve: &[Step]) -> String {
         }
     }
     for (measure, unit) in measures {
-        let mut table = empty();
+        let mut table = empty_table();
         let nodes = plan.nodes.iter().map(|nodes| format!("{nodes} nodes"));
         table.set_header([format!("{}, {unit}", label(measure))].into_iter().chain(nodes));
         let of = |figure: &&Figure| figure.measure == measure;
@@ -33,7 +33,7 @@ pub(super) fn table(plan: &Plan, figures: &[Figure], curve: &[Step]) -> String {
             let cell = |&nodes: &u32| {
                 let mut row = figures.iter().filter(of).filter(|one| one.contestant == name);
                 row.find(|one| one.nodes == nodes)
-                    .map_or_else(|| "-".to_owned(), |one| digits(one.value))
+                    .map_or_else(|| "-".to_owned(), |one| format_three_digits(one.value))
             };
             table.add_row([label(name).to_owned()].into_iter().chain(plan.nodes.iter().map(cell)));
         }
@@ -59,25 +59,25 @@ fn label(name: &str) -> &str {
     }
 }
 
-fn curve_table(curve: &[Step]) -> Table {
-    let mut table = empty();
+fn curve_table(curve: &[CurvePoint]) -> Table {
+    let mut table = empty_table();
     let first = format!("points per node, {NODES} nodes");
     table.set_header([&first, "peak/mean", "deviation", "lookup, ns", "KiB per node"]);
     for step in curve {
         let values = [step.peak, step.deviation, step.lookup_ns, step.kib_per_node];
-        table.add_row([step.points.to_string()].into_iter().chain(values.map(digits)));
+        table.add_row([step.points.to_string()].into_iter().chain(values.map(format_three_digits)));
     }
     table
 }
 
-fn empty() -> Table {
+fn empty_table() -> Table {
     let mut table = Table::new();
     table.load_style(presets::ASCII_MARKDOWN);
     table
 }
 
 /// Formats a value with about three significant digits.
-fn digits(value: f64) -> String {
+fn format_three_digits(value: f64) -> String {
     match value {
         value if value >= 100.0 => format!("{value:.0}"),
         value if value >= 10.0 => format!("{value:.1}"),
@@ -96,7 +96,7 @@ pub(super) fn csv(figures: &[Figure]) -> String {
 }
 
 /// Returns all results and the points-per-node curve.
-pub(super) fn json(figures: &[Figure], curve: &[Step]) -> Value {
+pub(super) fn json(figures: &[Figure], curve: &[CurvePoint]) -> Value {
     let figures: Vec<Value> = figures
         .iter()
         .map(|one| {

@@ -3,7 +3,7 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use super::contestant::{Contestant, Key, LowerBound, Visitor, keys, wanted};
+use super::contestant::{Contestant, Key, LowerBound, Visitor, is_selected, keys};
 use super::{Figure, Plan, median, peers};
 
 /// Number of keys. Slower implementations use fewer per pass.
@@ -32,8 +32,8 @@ pub(super) fn measure(plan: &Plan, nodes: u32) -> Vec<Figure> {
         ("three copies", "", LookupKind::Copies),
     ] {
         let mut collector = Collector { plan, nodes, kind, keys: &keys, series: Vec::new() };
-        peers::all(&mut collector);
-        for series in rounds(collector.series, plan.rounds, &keys) {
+        peers::visit_all(&mut collector);
+        for series in run_rounds(collector.series, plan.rounds, &keys) {
             let figure = |measure, unit, values| Figure {
                 measure,
                 unit,
@@ -51,7 +51,7 @@ pub(super) fn measure(plan: &Plan, nodes: u32) -> Vec<Figure> {
 }
 
 /// Runs every series once per round. The first series must be the bound.
-fn rounds(mut all: Vec<Series>, rounds: u32, keys: &[Key]) -> Vec<Series> {
+fn run_rounds(mut all: Vec<Series>, rounds: u32, keys: &[Key]) -> Vec<Series> {
     for _ in 0..rounds {
         let mut bound = f64::NAN;
         for (place, series) in all.iter_mut().enumerate() {
@@ -87,21 +87,23 @@ struct Collector<'a> {
 
 impl Visitor for Collector<'_> {
     fn visit<C: Contestant>(&mut self) {
-        if C::NAME != LowerBound::NAME && !wanted::<C>(&self.plan.only, self.nodes) {
+        if C::NAME != LowerBound::NAME && !is_selected::<C>(&self.plan.only, self.nodes) {
             return;
         }
         let contestant = C::build(0, self.nodes);
         let pass: fn(&C, &[Key]) = match self.kind {
-            LookupKind::Independent => independent,
-            LookupKind::Dependent => dependent,
-            LookupKind::Copies if contestant.three_replicas(&self.keys[0]).is_some() => copies,
+            LookupKind::Independent => look_up_independently,
+            LookupKind::Dependent => look_up_dependently,
+            LookupKind::Copies if contestant.three_replicas(&self.keys[0]).is_some() => {
+                look_up_replicas
+            }
             LookupKind::Copies => return,
         };
-        let pilot = nanoseconds(&contestant, pass, &self.keys[..1_000]);
+        let pilot = nanoseconds_per_lookup(&contestant, pass, &self.keys[..1_000]);
         let count = ((PASS_NS / pilot) as usize).clamp(1_000, self.keys.len());
         self.series.push(Series {
             name: C::NAME,
-            pass: Box::new(move |keys| nanoseconds(&contestant, pass, &keys[..count])),
+            pass: Box::new(move |keys| nanoseconds_per_lookup(&contestant, pass, &keys[..count])),
             times: Vec::new(),
             ratios: Vec::new(),
         });
@@ -109,20 +111,20 @@ impl Visitor for Collector<'_> {
 }
 
 /// Returns nanoseconds per lookup, after an untimed pass that warms the caches.
-fn nanoseconds<C>(contestant: &C, pass: fn(&C, &[Key]), keys: &[Key]) -> f64 {
+fn nanoseconds_per_lookup<C>(contestant: &C, pass: fn(&C, &[Key]), keys: &[Key]) -> f64 {
     pass(contestant, keys);
     let start = Instant::now();
     pass(contestant, keys);
     start.elapsed().as_nanos() as f64 / keys.len() as f64
 }
 
-fn independent<C: Contestant>(contestant: &C, keys: &[Key]) {
+fn look_up_independently<C: Contestant>(contestant: &C, keys: &[Key]) {
     for key in keys {
         black_box(contestant.owner(key));
     }
 }
 
-fn dependent<C: Contestant>(contestant: &C, keys: &[Key]) {
+fn look_up_dependently<C: Contestant>(contestant: &C, keys: &[Key]) {
     let mut owner = 0;
     for pair in keys.windows(2) {
         owner = contestant.owner(&pair[(owner & 1) as usize]);
@@ -130,7 +132,7 @@ fn dependent<C: Contestant>(contestant: &C, keys: &[Key]) {
     black_box(owner);
 }
 
-fn copies<C: Contestant>(contestant: &C, keys: &[Key]) {
+fn look_up_replicas<C: Contestant>(contestant: &C, keys: &[Key]) {
     for key in keys {
         black_box(contestant.three_replicas(key));
     }

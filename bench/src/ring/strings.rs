@@ -18,8 +18,10 @@ pub(super) fn measure(plan: &Plan, nodes: u32) -> [Figure; 2] {
     let (bound, ring) = (LowerBound::build(0, nodes), Althing::build(0, nodes));
     let (mut bounds, mut rings) = (Vec::new(), Vec::new());
     for _ in 0..plan.rounds {
-        bounds.push(nanoseconds(&strings, |key| bound.load(RapidHash.hash_bytes(key))));
-        rings.push(nanoseconds(&strings, |key| *ring.0.owner(key).expect("there are nodes")));
+        bounds.push(nanoseconds_per_lookup(&strings, |key| bound.load(RapidHash.hash_bytes(key))));
+        rings.push(nanoseconds_per_lookup(&strings, |key| {
+            *ring.0.owner(key).expect("there are nodes")
+        }));
     }
     [(LowerBound::NAME, bounds), (Althing::NAME, rings)].map(|(contestant, times)| Figure {
         measure: "lookup of a string",
@@ -32,7 +34,7 @@ pub(super) fn measure(plan: &Plan, nodes: u32) -> [Figure; 2] {
 
 /// Returns nanoseconds per lookup, after an untimed warm-up pass.
 #[inline(always)]
-fn nanoseconds(strings: &[String], owner: impl Fn(&[u8]) -> u32) -> f64 {
+fn nanoseconds_per_lookup(strings: &[String], owner: impl Fn(&[u8]) -> u32) -> f64 {
     let pass = || {
         for key in strings {
             black_box(owner(key.as_bytes()));

@@ -3,7 +3,9 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use super::contestant::{Althing, Contestant, LowerBound, Visitor, check, keys, wanted};
+use super::contestant::{
+    Althing, Contestant, LowerBound, Visitor, assert_lookups_agree, is_selected, keys,
+};
 use super::{Figure, Plan, median, peers};
 
 /// Maximum number of repetitions.
@@ -14,9 +16,9 @@ const BUILD_TIME_MAX: Duration = Duration::from_millis(500);
 /// Measures a full build, adding one node, and Althing's memory per point.
 pub(super) fn measure(plan: &Plan, nodes: u32) -> Vec<Figure> {
     let mut collector = Collector { plan, nodes, figures: Vec::new() };
-    peers::all(&mut collector);
+    peers::visit_all(&mut collector);
     let ring = Althing::build(0, nodes);
-    check(&ring, &keys(1_000));
+    assert_lookups_agree(&ring, &keys(1_000));
     collector.push(
         "memory",
         "bytes/point",
@@ -41,7 +43,7 @@ impl Collector<'_> {
 
 impl Visitor for Collector<'_> {
     fn visit<C: Contestant>(&mut self) {
-        if C::NAME == LowerBound::NAME || !wanted::<C>(&self.plan.only, self.nodes) {
+        if C::NAME == LowerBound::NAME || !is_selected::<C>(&self.plan.only, self.nodes) {
             return;
         }
         let begin = Instant::now();

@@ -34,7 +34,7 @@ pub(crate) enum AlarmCommand {
 #[derive(Args, Debug)]
 pub(crate) struct RaiseArguments {
     /// `nospace` rejects writes that need space; `corrupt` rejects all writes
-    #[arg(value_parser = input::variant::<Kind>())]
+    #[arg(value_parser = input::enum_parser::<Kind>())]
     kind: Kind,
     /// ID of the affected member, in hex [default: none]
     #[arg(long, value_name = "ID", value_parser = parse_member_id)]
@@ -45,7 +45,7 @@ pub(crate) struct RaiseArguments {
 #[derive(Args, Debug)]
 pub(crate) struct ClearArguments {
     /// Clear only alarms of this kind
-    #[arg(value_parser = input::variant::<Kind>())]
+    #[arg(value_parser = input::enum_parser::<Kind>())]
     kind: Option<Kind>,
     /// Clear only alarms of this member ID, in hex
     #[arg(long, value_name = "ID", value_parser = parse_member_id)]
@@ -85,12 +85,12 @@ pub(crate) async fn run(
         }
         AlarmCommand::Clear(filter) => clear(&client, &filter).await?,
     };
-    let names = if alarms.is_empty() { BTreeMap::new() } else { names(&client).await };
+    let names = if alarms.is_empty() { BTreeMap::new() } else { fetch_member_names(&client).await };
     show(&alarms, &names, global.format()).map(|()| Outcome::Done)
 }
 
 /// Returns member names by ID. Returns an empty map on failure, because the output also shows IDs.
-async fn names(client: &Client) -> BTreeMap<u64, String> {
+async fn fetch_member_names(client: &Client) -> BTreeMap<u64, String> {
     let members = client.call(Effect::Read, list_members).await.map(|response| response.members);
     members.unwrap_or_default().into_iter().map(|member| (member.id, member.name)).collect()
 }

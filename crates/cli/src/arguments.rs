@@ -108,7 +108,7 @@ pub(crate) enum Command {
         ~/.local/share/bash-completion/completions/althing")]
     Completions {
         /// Target shell
-        #[arg(value_parser = input::variant::<Shell>())]
+        #[arg(value_parser = input::enum_parser::<Shell>())]
         shell: Shell,
     },
     /// Write a man page for each command
@@ -131,7 +131,7 @@ pub(crate) struct GlobalArguments {
         long,
         global = true,
         value_name = "FORMAT",
-        value_parser = input::variant::<Format>(),
+        value_parser = input::enum_parser::<Format>(),
         hide_possible_values = true,
         env = "ALTHING_OUTPUT",
         hide_env = true,
@@ -172,15 +172,15 @@ impl GlobalArguments {
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let sources = [
             ("--endpoints", self.endpoints.clone()),
-            ("ALTHING_ENDPOINTS", input::variable("ALTHING_ENDPOINTS")),
-            ("ETCDCTL_ENDPOINTS", input::variable("ETCDCTL_ENDPOINTS")),
+            ("ALTHING_ENDPOINTS", input::env_variable("ALTHING_ENDPOINTS")),
+            ("ETCDCTL_ENDPOINTS", input::env_variable("ETCDCTL_ENDPOINTS")),
         ];
         let given = sources.into_iter().find_map(|(name, value)| Some((name, value?)));
         let (source, list) = given.unwrap_or_else(|| ("default", "127.0.0.1:2379".to_owned()));
-        let (endpoints, is_secure) = Address::endpoints(&list).map_err(|cause| {
+        let (endpoints, is_secure) = Address::parse_endpoints(&list).map_err(|cause| {
             Failure::usage(format!("invalid endpoints in {source}")).cause(cause)
         })?;
-        let credentials = Credentials::find(&self.user)?;
+        let credentials = Credentials::read_or_prompt(&self.user)?;
         let transport = Transport::new(&self.tls, credentials, is_secure)?;
         Ok(Client::new(endpoints, transport, self.timeout))
     }

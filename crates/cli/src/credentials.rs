@@ -40,7 +40,7 @@ pub(crate) struct Credentials(pub(crate) Option<User>);
 
 impl Credentials {
     /// Reads the credentials from the flags and the environment. Prompts for a missing password.
-    pub(crate) fn find(arguments: &UserArguments) -> Result<Self, Failure> {
+    pub(crate) fn read_or_prompt(arguments: &UserArguments) -> Result<Self, Failure> {
         if arguments.user.as_ref().is_some_and(|user| user.contains(':')) {
             return Err(Failure::usage("--user takes a name without a password")
                 .cause("other users of this machine can read the command line")
@@ -70,7 +70,7 @@ impl Credentials {
 }
 
 fn env_variable(name: &str) -> Option<String> {
-    let find = |prefix| input::variable(&format!("{prefix}_{name}"));
+    let find = |prefix| input::env_variable(&format!("{prefix}_{name}"));
     find("ALTHING").or_else(|| find("ETCDCTL"))
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::input;
 
 /// The error for a duration of zero.
-const TOO_SHORT: &str = "the time must be at least 1ms";
+const TOO_SHORT_ERROR: &str = "the time must be at least 1ms";
 
 /// Reads numbers with units, such as `1.5s`, `1h30m` or `7 days`. A bare number is seconds.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
@@ -15,7 +15,7 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     let normal = input::normalize(text) + if has_no_unit(text) { "s" } else { "" };
     let duration = humantime::parse_duration(&normal).map_err(|_| invalid_duration(text))?;
     match u64::try_from(duration.as_millis()) {
-        Ok(0) => Err(TOO_SHORT.to_owned()),
+        Ok(0) => Err(TOO_SHORT_ERROR.to_owned()),
         Ok(milliseconds) if !input::has_split_number(text) => {
             Ok(Duration::from_millis(milliseconds))
         }
@@ -36,7 +36,7 @@ pub(crate) fn parse_etcd_timer(text: &str) -> Result<Duration, String> {
 /// Reads the `--wait` of a command that also has `--no-wait`.
 pub(crate) fn parse_wait(text: &str) -> Result<Duration, String> {
     parse(text).map_err(|error| match &*error {
-        TOO_SHORT => format!("{error}; use --no-wait to try only once"),
+        TOO_SHORT_ERROR => format!("{error}; use --no-wait to try only once"),
         _ => error,
     })
 }

@@ -31,7 +31,7 @@ impl EngineArguments {
     }
 
     /// Formats the guard's lease ID. On the cluster it uses the format of `althing lease`.
-    pub(crate) fn lease(&self, guard: &Guard) -> String {
+    pub(crate) fn format_lease_id(&self, guard: &Guard) -> String {
         let id = id::parse(guard.lease()).ok().filter(|_| self.engine.is_none());
         id.map_or_else(|| guard.lease().to_owned(), id::show)
     }

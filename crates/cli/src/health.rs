@@ -33,7 +33,7 @@ pub(crate) async fn run(global: &GlobalArguments, _: HealthArguments) -> Result<
     let client = global.client()?;
     let mut checks = JoinSet::new();
     for (position, endpoint) in client.endpoints().iter().enumerate() {
-        let (client, endpoint) = (client.only(endpoint.clone()), endpoint.clone());
+        let (client, endpoint) = (client.for_endpoint(endpoint.clone()), endpoint.clone());
         checks.spawn(async move { (position, EndpointHealth::measure(&client, endpoint).await) });
     }
     let mut results = checks.join_all().await;

@@ -15,7 +15,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 6] = [
 ];
 
 /// The environment variables that replace global options.
-pub(crate) const ENVIRONMENT: &str = "\
+pub(crate) const ENVIRONMENT_HELP: &str = "\
 ALTHING_ENDPOINTS, ALTHING_USER, ALTHING_PASSWORD, ALTHING_CACERT, ALTHING_CERT and ALTHING_KEY
 apply if the option is not given; each falls back to the ETCDCTL_ variable of the same name.
 ALTHING_OUTPUT and ALTHING_TIMEOUT set --output and --timeout. An https:// endpoint uses TLS, and
@@ -40,7 +40,7 @@ pub(crate) const EXIT_CODES: [(&str, &str); 14] = [
 ];
 
 /// The exception to [`EXIT_CODES`].
-pub(crate) const CHILD_EXIT_CODE: &str =
+pub(crate) const CHILD_EXIT_CODE_HELP: &str =
     "Otherwise, lock and elect exit with the exit code of their command.";
 
 /// Returns the command-line definition with the top-level help attached.
@@ -59,11 +59,11 @@ pub(crate) fn grammar() -> Command {
     }
     template += &format!("\n{header}Global options:{header:#}\n{{options}}{{after-help}}");
 
-    let environment = ENVIRONMENT.replace('\n', "\n  ");
+    let environment = ENVIRONMENT_HELP.replace('\n', "\n  ");
     let codes = EXIT_CODES.map(|(code, meaning)| format!("  {code:<9} {meaning}\n")).concat();
     let after_help = format!(
         "{header}Environment:{header:#}\n  {environment}\n\n\
-         {header}Exit codes:{header:#}\n{codes}  {CHILD_EXIT_CODE}"
+         {header}Exit codes:{header:#}\n{codes}  {CHILD_EXIT_CODE_HELP}"
     );
     grammar.help_template(template).after_help(after_help)
 }

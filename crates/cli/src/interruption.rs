@@ -10,7 +10,7 @@ use crate::output::warn;
 use crate::signals::{Signals, exit_code};
 
 /// Signals within this time count as one. `timeout` sends its signal twice.
-const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
+const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 
 /// Records the first shutdown signal. A later signal ends the process.
 #[derive(Default)]
@@ -28,7 +28,7 @@ impl Interruption {
             let failed = crate::block_on(async {
                 let (signals, this) = (Signals::listen()?, Arc::new(Self::default()));
                 let _ = sender.send(Ok(this.clone()));
-                std::process::exit(this.record(signals).await.into())
+                std::process::exit(this.wait_for_forced_exit(signals).await.into())
             });
             let _ = sender.send(failed);
         });
@@ -41,7 +41,7 @@ impl Interruption {
     }
 
     /// Call this after printing the result. Returns the outcome of an interrupted computation.
-    pub(crate) fn finish(&self) -> Option<Outcome> {
+    pub(crate) fn finish_and_warn(&self) -> Option<Outcome> {
         self.is_finished.store(true, Ordering::Relaxed);
         let code = self.exit_code.get()?;
         warn("interrupted; the result covers the work done so far");
@@ -49,12 +49,12 @@ impl Interruption {
     }
 
     /// Returns an exit code when the process must end without waiting for the computation.
-    async fn record(&self, mut signals: Signals) -> u8 {
+    async fn wait_for_forced_exit(&self, mut signals: Signals) -> u8 {
         let code = exit_code(signals.received().await);
         if !self.is_finished.load(Ordering::Relaxed) {
             self.exit_code.get_or_init(|| code);
             let first = Instant::now();
-            while first.elapsed() < DUPLICATE_WINDOW {
+            while first.elapsed() < DUPLICATE_SIGNAL_WINDOW {
                 signals.received().await;
             }
         }

@@ -12,7 +12,7 @@ use crate::engine::EngineArguments;
 use crate::failure::Failure;
 use crate::output::{Format, json_text, print_line, printable};
 use crate::signals::Signals;
-use crate::with_lock::{Acquired, HeldLock, WaitArguments};
+use crate::with_lock::{AcquireOutcome, HeldLock, WaitArguments};
 use crate::{Outcome, duration};
 
 /// Arguments of `althing lock`.
@@ -71,17 +71,17 @@ pub(crate) async fn run(
     // Until here there is nothing to release, so signals keep their default action.
     let mut signals = Signals::listen_to_all()?;
     let request = althing.lock(&arguments.name).acquire().lease(arguments.lease);
-    let held = match HeldLock::acquire(althing, wait.limit(request), &mut signals).await {
-        Ok(Acquired::Held(held)) => held,
-        Ok(Acquired::Interrupted(code)) => return Ok(Outcome::Exit(code)),
-        Err(failure) => return wait.failed(failure, global.format()),
+    let held = match HeldLock::acquire(althing, wait.apply_limit(request), &mut signals).await {
+        Ok(AcquireOutcome::Held(held)) => held,
+        Ok(AcquireOutcome::Interrupted(code)) => return Ok(Outcome::Exit(code)),
+        Err(failure) => return wait.apply_conflict_exit_code(failure, global.format()),
     };
-    let lease = arguments.engine.lease(held.guard());
+    let lease = arguments.engine.format_lease_id(held.guard());
     if arguments.command.is_empty() {
         let line = format_holder(held.guard(), &lease, &arguments.name, global.format());
         return held.hold_until_signal(print_line(line), &mut signals).await;
     }
-    let mut variables = held.variables("ALTHING_LOCK", lease);
+    let mut variables = held.env_variables("ALTHING_LOCK", lease);
     variables.push(("ALTHING_LOCK_NAME".to_owned(), arguments.name.into()));
     held.run(&arguments.command, &variables, &mut signals).await
 }

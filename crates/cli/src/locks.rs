@@ -13,7 +13,7 @@ use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::{self, Failure};
 use crate::input;
-use crate::output::{self, Format, json_bytes, print, print_json, printable, printable_cut};
+use crate::output::{self, Format, json_bytes, print, print_json, printable, printable_truncated};
 
 /// Arguments of `althing locks`.
 #[derive(Args, Debug)]
@@ -89,7 +89,7 @@ impl LocksArguments {
     }
 }
 
-type Listing = Vec<(Resource, Vec<(Member, State)>)>;
+type Listing = Vec<(Resource, Vec<(Member, MemberState)>)>;
 
 /// Looks up the prefix as an exact name, for each selected kind. Skips kinds that are denied,
 /// because permissions can differ by kind. Returns `None` if the lookup is inconclusive.
@@ -112,12 +112,12 @@ async fn look_up_exact_name(
 }
 
 /// A member's state in its wait queue: `holds`, `waits`, `there` or `in line`.
-type State = &'static str;
+type MemberState = &'static str;
 
 async fn members_with_state(
     althing: &Althing,
     resource: &Resource,
-) -> Result<Vec<(Member, State)>, Failure> {
+) -> Result<Vec<(Member, MemberState)>, Failure> {
     let members = althing.list_members(resource.kind(), resource.name()).await?;
     let readers = members.iter().take_while(|member| member.is_shared).count();
     let state = |position: usize| match resource.kind() {
@@ -127,12 +127,12 @@ async fn members_with_state(
         Kind::Group => "there",
         Kind::Semaphore => "in line",
     };
-    let states: Vec<State> = (0..members.len()).map(state).collect();
+    let states: Vec<MemberState> = (0..members.len()).map(state).collect();
     Ok(members.into_iter().zip(states).collect())
 }
 
-fn as_json(resources: &[(Resource, Vec<(Member, State)>)]) -> Value {
-    let member = |(member, state): &(Member, State)| {
+fn as_json(resources: &[(Resource, Vec<(Member, MemberState)>)]) -> Value {
+    let member = |(member, state): &(Member, MemberState)| {
         json!({
             "token": member.token.number(),
             "state": state,
@@ -140,20 +140,20 @@ fn as_json(resources: &[(Resource, Vec<(Member, State)>)]) -> Value {
             "seconds": member.age.map(|age| age.as_secs()),
         })
     };
-    let resource = |(resource, members): &(Resource, Vec<(Member, State)>)| {
+    let resource = |(resource, members): &(Resource, Vec<(Member, MemberState)>)| {
         let members: Vec<Value> = members.iter().map(member).collect();
         json!({ "kind": resource.kind().word(), "name": resource.name(), "places": members })
     };
     json!({ "lines": resources.iter().map(resource).collect::<Vec<_>>() })
 }
 
-fn as_table(resources: &[(Resource, Vec<(Member, State)>)]) -> String {
+fn as_table(resources: &[(Resource, Vec<(Member, MemberState)>)]) -> String {
     const OWNER_COLUMNS_MAX: usize = 40;
     let mut table = output::table(&["kind", "name", "state", "owner", "age", "token"]);
     for (resource, members) in resources {
         for (member, state) in members {
             let age = member.age.map_or_else(|| "-".to_owned(), format_age);
-            let owner = printable_cut(&member.payload, OWNER_COLUMNS_MAX);
+            let owner = printable_truncated(&member.payload, OWNER_COLUMNS_MAX);
             let (kind, token) = (resource.kind().word(), member.token.to_string());
             table.add_row([kind, resource.name(), state, &owner, &age, &token]);
         }
@@ -161,7 +161,7 @@ fn as_table(resources: &[(Resource, Vec<(Member, State)>)]) -> String {
     output::table_text(&table)
 }
 
-fn as_raw(resources: &[(Resource, Vec<(Member, State)>)]) -> String {
+fn as_raw(resources: &[(Resource, Vec<(Member, MemberState)>)]) -> String {
     let mut text = String::new();
     for (resource, members) in resources {
         for (member, state) in members {
@@ -184,5 +184,5 @@ fn format_age(age: Duration) -> String {
 }
 
 fn parse_kind(word: &str) -> Result<Kind, String> {
-    input::value(word).map_err(|error: althing::Error| error.message().to_owned())
+    input::parse_normalized(word).map_err(|error: althing::Error| error.message().to_owned())
 }

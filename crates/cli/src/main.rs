@@ -113,13 +113,13 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::User(command) => block_on(users::user::run(global, command)),
         Command::Role(command) => block_on(users::role::run(global, command)),
         Command::Auth(command) => block_on(users::auth::run(global, command)),
-        Command::Version => version(global),
+        Command::Version => print_version(global),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut help::grammar(), "althing", &mut script);
             print(&script).map(|()| Outcome::Done)
         }
-        Command::Manual { folder } => manual(&folder),
+        Command::Manual { folder } => write_man_pages(&folder),
     }
 }
 
@@ -135,7 +135,7 @@ fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, F
     outcome
 }
 
-fn manual(folder: &Path) -> Result<Outcome, Failure> {
+fn write_man_pages(folder: &Path) -> Result<Outcome, Failure> {
     let write_error = |error| {
         Failure::new(Kind::Other, format!("cannot write to {}", folder.display())).cause(error)
     };
@@ -144,7 +144,7 @@ fn manual(folder: &Path) -> Result<Outcome, Failure> {
     Ok(Outcome::Done)
 }
 
-fn version(global: &GlobalArguments) -> Result<Outcome, Failure> {
+fn print_version(global: &GlobalArguments) -> Result<Outcome, Failure> {
     let version = env!("CARGO_PKG_VERSION");
     match global.format() {
         Format::Json => print_json(serde_json::json!({ "version": version, "api": "etcd v3" }))?,

@@ -4,13 +4,13 @@ use std::path::Path;
 
 use clap::{Arg, Command};
 
-use crate::help::{self, CHILD_EXIT_CODE, ENVIRONMENT, EXIT_CODES, GROUPS};
+use crate::help::{self, CHILD_EXIT_CODE_HELP, ENVIRONMENT_HELP, EXIT_CODES, GROUPS};
 
 /// The command that rewrites the generated pages.
 pub(crate) const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test -p althing-cli --bin althing";
 
 /// Compares `docs/{name}` with `page`. Rewrites the file first if `UPDATE_GOLDENFILES` is set.
-pub(crate) fn check(name: &str, page: &str) {
+pub(crate) fn assert_up_to_date(name: &str, page: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name);
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(&path, page).expect("the page is writable");
@@ -21,7 +21,8 @@ pub(crate) fn check(name: &str, page: &str) {
 
 /// Formats one row of a Markdown table.
 pub(crate) fn row(cells: &[&str]) -> String {
-    let cells: Vec<String> = cells.iter().map(|cell| markdown(cell).replace('|', "\\|")).collect();
+    let cells: Vec<String> =
+        cells.iter().map(|cell| escape_markdown(cell).replace('|', "\\|")).collect();
     format!("| {} |\n", cells.join(" | "))
 }
 
@@ -31,7 +32,7 @@ pub(crate) fn split_default(help: &str) -> (&str, &str) {
 }
 
 /// Escapes the characters that Markdown interprets outside code spans.
-fn markdown(text: &str) -> String {
+fn escape_markdown(text: &str) -> String {
     let escape = |(index, part): (usize, &str)| match index % 2 {
         0 => part.replace('*', "\\*").replace('<', "\\<"),
         _ => part.to_owned(),
@@ -53,9 +54,9 @@ fn commands_page() -> String {
     }
     page += "\n## Global options\n";
     page += &arguments_table(grammar.get_arguments().filter(|it| it.is_global_set()));
-    page += &format!("\n{ENVIRONMENT}\n\n## Exit codes\n\n| code | meaning |\n|---:|---|\n");
+    page += &format!("\n{ENVIRONMENT_HELP}\n\n## Exit codes\n\n| code | meaning |\n|---:|---|\n");
     page.extend(EXIT_CODES.map(|(code, meaning)| row(&[code, meaning])));
-    page += &format!("\n{CHILD_EXIT_CODE}\n");
+    page += &format!("\n{CHILD_EXIT_CODE_HELP}\n");
     for name in GROUPS.iter().flat_map(|(_, names)| *names) {
         page += &section(grammar.find_subcommand(name).expect("the command exists"), "##");
     }
@@ -78,7 +79,7 @@ fn section(command: &Command, level: &str) -> String {
     }
     // The notes of `serve` are on the page of the settings.
     if name != "althing serve" {
-        text += &notes(command);
+        text += &help_notes(command);
     }
     let subcommands = command.get_subcommands().filter(|it| it.get_name() != "help");
     text.extend(subcommands.map(|subcommand| section(subcommand, "###")));
@@ -86,13 +87,13 @@ fn section(command: &Command, level: &str) -> String {
 }
 
 /// Returns the paragraphs of the help that precede the examples. Indented ones become code blocks.
-fn notes(command: &Command) -> String {
+fn help_notes(command: &Command) -> String {
     let help = command.get_after_help().unwrap_or_default().to_string();
     let paragraphs =
         help.split("\n\n").take_while(|it| !it.is_empty() && !it.starts_with("Example"));
     let format = |paragraph: &str| match paragraph.starts_with(' ') {
         true => format!("\n```text\n{paragraph}\n```\n"),
-        false => format!("\n{}\n", markdown(paragraph)),
+        false => format!("\n{}\n", escape_markdown(paragraph)),
     };
     paragraphs.map(format).collect()
 }
@@ -136,5 +137,5 @@ fn argument_row(argument: &Arg) -> String {
 
 #[test]
 fn the_commands_page_is_up_to_date() {
-    check("commands.md", &commands_page());
+    assert_up_to_date("commands.md", &commands_page());
 }

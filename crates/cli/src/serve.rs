@@ -37,7 +37,7 @@ pub(crate) async fn run(settings: Settings) -> Result<Outcome, Failure> {
 
 async fn serve(settings: Settings) -> Result<Outcome, Failure> {
     let mut stop = Signals::listen()?;
-    let tokens = settings.tokens.settings()?;
+    let tokens = settings.tokens.load_settings()?;
     let listeners = Listeners {
         client: bind(&settings.listen_client, "--listen-client")?,
         peer: bind(&settings.listen_peer, "--listen-peer")?,
@@ -45,10 +45,11 @@ async fn serve(settings: Settings) -> Result<Outcome, Failure> {
     let metrics = settings.listen_metrics.as_ref();
     let metrics = metrics.map(|address| bind(address, "--listen-metrics")).transpose()?;
     let data = settings.data.clone();
-    let root_password = settings.security.root_password()?;
+    let root_password = settings.security.read_root_password()?;
     let mut node_settings = node_settings(settings, tokens);
     node_settings.root_password = root_password;
-    node_settings.limits.connections = connection_limit(node_settings.limits.connections, 1);
+    node_settings.limits.connections =
+        raise_file_limit_and_cap_connections(node_settings.limits.connections, 1);
     let name = node_settings.name.clone();
     // Recovery can be slow, so a shutdown signal must be able to interrupt it.
     let starting = tokio::task::spawn_blocking(|| Node::start(node_settings, listeners));
@@ -60,7 +61,7 @@ async fn serve(settings: Settings) -> Result<Outcome, Failure> {
             return Ok(Outcome::Done);
         }
     };
-    let mut node = started.map_err(|error| failure(&data, &error))?;
+    let mut node = started.map_err(|error| node_failure(&data, &error))?;
     tracing::info!(
         "{name} is serving clients at {}, data in {}",
         node.client_address(),
@@ -81,7 +82,7 @@ async fn serve(settings: Settings) -> Result<Outcome, Failure> {
                 // Stay up for one scrape, so that monitoring sees the failure before a restart.
                 let _ = timeout(LAST_SCRAPE_WAIT, stop.received()).await;
             }
-            ended.map_err(|error| failure(&data, &error))?;
+            ended.map_err(|error| node_failure(&data, &error))?;
         }
         _ = stop.received() => tracing::info!("shutting down"),
     }
@@ -111,13 +112,13 @@ pub(crate) fn node_settings(settings: Settings, tokens: TokenSettings) -> althin
         .iter()
         .map(|(name, address)| MemberAddress { name: name.clone(), peer: address.to_string() })
         .collect();
-    let client_tls = settings.security.client();
+    let client_tls = settings.security.client_tls();
     let scheme = if client_tls.is_some() { "https" } else { "http" };
     althing_node::Settings {
         advertise_client: vec![format!("{scheme}://{}", settings.advertise_client)],
         tokens,
         client_tls,
-        peer_tls: settings.security.peer(),
+        peer_tls: settings.security.peer_tls(),
         join: settings.join.iter().map(ToString::to_string).collect(),
         advertise_peer: settings.advertise_peer.to_string(),
         cluster_token: settings.cluster_token,
@@ -137,7 +138,7 @@ pub(crate) fn node_settings(settings: Settings, tokens: TokenSettings) -> althin
 
 /// Raises the open file limit and returns the client connection limit for each of `nodes` nodes in
 /// this process, at most `wanted`. Some file descriptors are reserved for the log and other uses.
-pub(crate) fn connection_limit(wanted: usize, nodes: usize) -> usize {
+pub(crate) fn raise_file_limit_and_cap_connections(wanted: usize, nodes: usize) -> usize {
     const RESERVED_FILES: u64 = 256;
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
@@ -167,7 +168,7 @@ fn log_subscriber(
     traces: &Traces,
 ) -> impl Subscriber + Send + Sync {
     let log_filter = std::env::var("ALTHING_LOG").ok();
-    let log_filter = log_filter.map(|text| input::list(&text).collect::<Vec<_>>().join(","));
+    let log_filter = log_filter.map(|text| input::split_list(&text).collect::<Vec<_>>().join(","));
     let log_filter = log_filter.and_then(|text| EnvFilter::try_new(text).ok());
     let log_filter = log_filter.unwrap_or_else(|| EnvFilter::new(level));
     let to_stderr = fmt::layer().with_ansi(uses_colour()).with_writer(std::io::stderr);
@@ -206,7 +207,7 @@ pub(crate) fn bind(address: &Address, flag: &str) -> Result<TcpListener, Failure
 }
 
 /// Converts a node's fatal error to a failure with a next step.
-pub(crate) fn failure(data: &Path, error: &NodeError) -> Failure {
+pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
     let folder = data.display();
     let (message, hint) = match error {
         NodeError::Removed => {

@@ -91,7 +91,7 @@ pub(crate) fn exit_code(signal: Signal) -> u8 {
 }
 
 /// Returns a process's exit code, or 128 + N if signal N ended it.
-pub(crate) fn ending_code(status: ExitStatus) -> u8 {
+pub(crate) fn exit_status_code(status: ExitStatus) -> u8 {
     let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
     code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
 }
@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn an_exit_code_is_passed_on_and_a_signal_is_128_more() {
         for (raw, expected) in [(0, 0), (7 << 8, 7), (255 << 8, 255), (9, 137), (15, 143)] {
-            assert_eq!(ending_code(ExitStatus::from_raw(raw)), expected);
+            assert_eq!(exit_status_code(ExitStatus::from_raw(raw)), expected);
         }
     }
 }

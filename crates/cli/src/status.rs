@@ -17,7 +17,7 @@ use crate::arguments::GlobalArguments;
 use crate::client::{Address, Client, Effect};
 use crate::duration;
 use crate::failure::{Failure, Kind};
-use crate::output::{self, Format, json_text, print, print_part, printable, raw_row};
+use crate::output::{self, Format, json_text, print, print_unless_closed, printable, raw_row};
 
 /// Arguments of `althing status`.
 #[derive(Args, Debug)]
@@ -48,17 +48,17 @@ pub(crate) async fn run(
 ) -> Result<Outcome, Failure> {
     let client = global.client()?;
     let Some(pause) = arguments.watch else {
-        let cluster = Cluster::fetch(&client).await?;
+        let cluster = ClusterStatus::fetch(&client).await?;
         print(cluster.text(global.format()).as_bytes())?;
         return cluster.require_leader().map(|()| Outcome::Done);
     };
     loop {
         // With `--watch`, report an unreachable cluster and keep polling.
-        match Cluster::fetch(&client).await {
+        match ClusterStatus::fetch(&client).await {
             Ok(cluster) => {
                 let format = global.format();
                 let clear: &[u8] = if format == Format::Table { b"\x1b[H\x1b[2J" } else { b"" };
-                if !print_part(&[clear, cluster.text(format).as_bytes()].concat())? {
+                if !print_unless_closed(&[clear, cluster.text(format).as_bytes()].concat())? {
                     return Ok(Outcome::Done);
                 }
             }
@@ -69,25 +69,25 @@ pub(crate) async fn run(
 }
 
 /// The status that each member reported, sorted by name.
-struct Cluster {
+struct ClusterStatus {
     id: u64,
-    nodes: Vec<Node>,
+    nodes: Vec<NodeStatus>,
 }
 
-struct Node {
+struct NodeStatus {
     member: Member,
     address: Option<Address>,
     status: Result<StatusResponse, Failure>,
 }
 
-impl Cluster {
+impl ClusterStatus {
     async fn fetch(client: &Client) -> Result<Self, Failure> {
-        let Discovery { best, addresses } = Discovery::fetch(client).await?;
+        let DiscoveredMembers { best, addresses } = DiscoveredMembers::fetch(client).await?;
         let mut requests = JoinSet::new();
         for member in best.members {
             let address = member.api_urls().iter().find_map(|url| url.parse::<Address>().ok());
             let address = address.or_else(|| addresses.get(&member.id).cloned());
-            requests.spawn(Node::fetch(client.clone(), member, address));
+            requests.spawn(NodeStatus::fetch(client.clone(), member, address));
         }
         let mut nodes = requests.join_all().await;
         nodes.sort_by(|one, other| {
@@ -108,7 +108,7 @@ impl Cluster {
     }
 
     /// Returns the highest commit index that any node reports.
-    fn commit(&self) -> u64 {
+    fn max_commit_index(&self) -> u64 {
         let statuses = self.nodes.iter().filter_map(|node| node.status.as_ref().ok());
         statuses.map(|status| status.raft_index).max().unwrap_or(0)
     }
@@ -169,19 +169,20 @@ impl Cluster {
         let statuses = self.nodes.iter().filter_map(|node| node.status.as_ref().ok());
         let alarm = |error: &String| {
             let (member, kind) = error.strip_prefix("memberID:")?.split_once(" alarm:")?;
-            let has_id = |node: &&Node| node.member.id.to_string() == member;
-            let name = self.nodes.iter().find(has_id).map_or_else(|| member.to_owned(), Node::name);
+            let has_id = |node: &&NodeStatus| node.member.id.to_string() == member;
+            let name =
+                self.nodes.iter().find(has_id).map_or_else(|| member.to_owned(), NodeStatus::name);
             Some(printable(format!("{name}: alarm {}", kind.trim()).as_bytes()))
         };
         statuses.flat_map(|status| &status.errors).filter_map(alarm).collect()
     }
 
     fn rows(&self) -> Vec<Vec<String>> {
-        self.nodes.iter().map(|node| node.row(self.leader(), self.commit())).collect()
+        self.nodes.iter().map(|node| node.row(self.leader(), self.max_commit_index())).collect()
     }
 
     fn as_json(&self) -> Value {
-        let (leader, commit) = (self.leader(), self.commit());
+        let (leader, commit) = (self.leader(), self.max_commit_index());
         let nodes = self.nodes.iter().map(|node| node.as_json(leader, commit));
         json!({
             "cluster_id": format!("{:x}", self.id),
@@ -195,7 +196,7 @@ impl Cluster {
 }
 
 /// The member list, as collected from the endpoints.
-struct Discovery {
+struct DiscoveredMembers {
     /// The most complete response. A node that has just started and reaches no peer does not know
     /// the other members' client addresses.
     best: MemberListResponse,
@@ -203,7 +204,7 @@ struct Discovery {
     addresses: BTreeMap<u64, Address>,
 }
 
-impl Discovery {
+impl DiscoveredMembers {
     async fn fetch(client: &Client) -> Result<Self, Failure> {
         // Try the endpoints with failover first, which gives a useful error if none responds.
         let mut best = client.call(Effect::Read, list_members).await?;
@@ -213,7 +214,7 @@ impl Discovery {
         }
         let mut requests = JoinSet::new();
         for endpoint in client.endpoints().iter().cloned() {
-            let client = client.only(endpoint.clone());
+            let client = client.for_endpoint(endpoint.clone());
             requests
                 .spawn(async move { (endpoint, client.call(Effect::Read, list_members).await) });
         }
@@ -235,10 +236,12 @@ fn completeness(list: &MemberListResponse) -> (usize, u64) {
     (list.members.iter().filter(has_address).count(), term)
 }
 
-impl Node {
+impl NodeStatus {
     async fn fetch(client: Client, member: Member, address: Option<Address>) -> Self {
         let status = match &address {
-            Some(address) => client.only(address.clone()).call(Effect::Read, fetch_status).await,
+            Some(address) => {
+                client.for_endpoint(address.clone()).call(Effect::Read, fetch_status).await
+            }
             None => Err(Failure::new(Kind::Unreachable, "the member has no client address")),
         };
         Self { member, address, status }
@@ -268,7 +271,7 @@ impl Node {
             shown(&|status| status.raft_index.to_string()),
             shown(&|status| status.raft_applied_index.to_string()),
             shown(&|status| lag(status, commit).to_string()),
-            shown(&|status| output::size(status.db_size.try_into().unwrap_or(0))),
+            shown(&|status| output::format_size(status.db_size.try_into().unwrap_or(0))),
             shown(&|status| status.version.clone()),
             self.address.as_ref().map_or_else(missing, ToString::to_string),
         ]
@@ -331,7 +334,7 @@ pub(crate) async fn fetch_status(
 mod tests {
     use super::*;
 
-    fn node(id: u64, term: u64, leader: u64, commit: u64, applied: u64) -> Node {
+    fn node(id: u64, term: u64, leader: u64, commit: u64, applied: u64) -> NodeStatus {
         let status = StatusResponse {
             leader,
             raft_term: term,
@@ -340,12 +343,13 @@ mod tests {
             ..StatusResponse::default()
         };
         let member = Member { id, name: format!("n{id}"), ..Member::default() };
-        Node { member, address: None, status: Ok(status) }
+        NodeStatus { member, address: None, status: Ok(status) }
     }
 
     #[test]
     fn the_leader_comes_from_the_highest_term() {
-        let mut cluster = Cluster { id: 1, nodes: vec![node(1, 3, 1, 9, 9), node(2, 4, 3, 8, 7)] };
+        let mut cluster =
+            ClusterStatus { id: 1, nodes: vec![node(1, 3, 1, 9, 9), node(2, 4, 3, 8, 7)] };
         cluster.nodes.push(node(3, 4, 3, 10, 10));
         assert_eq!(cluster.leader(), Some(3));
         let roles: Vec<_> = cluster.nodes.iter().map(|node| node.role(Some(3))).collect();
@@ -357,7 +361,8 @@ mod tests {
 
     #[test]
     fn an_alarm_is_shown_with_the_name_of_its_member() {
-        let mut cluster = Cluster { id: 1, nodes: vec![node(1, 5, 1, 9, 9), node(2, 5, 1, 9, 9)] };
+        let mut cluster =
+            ClusterStatus { id: 1, nodes: vec![node(1, 5, 1, 9, 9), node(2, 5, 1, 9, 9)] };
         for node in &mut cluster.nodes {
             let errors = &mut node.status.as_mut().expect("the node responded").errors;
             errors
@@ -368,7 +373,8 @@ mod tests {
 
     #[test]
     fn a_cluster_without_a_leader_is_a_failure() {
-        let cluster = Cluster { id: 1, nodes: vec![node(1, 5, 0, 9, 9), node(2, 4, 2, 8, 7)] };
+        let cluster =
+            ClusterStatus { id: 1, nodes: vec![node(1, 5, 0, 9, 9), node(2, 4, 2, 8, 7)] };
         assert_eq!(cluster.require_leader().map_err(|failure| failure.kind), Err(Kind::NoLeader));
     }
 }

@@ -15,7 +15,7 @@ const HINT: &str = "althing --help, or --help after a command";
 pub(crate) fn report(mut error: clap::Error) -> ExitCode {
     let format = if wants_json() { Format::Json } else { Format::Table };
     let is_help = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
-    if let Some(failure) = etcdctl_command(&error).or_else(|| sanitize(&mut error)) {
+    if let Some(failure) = suggest_etcdctl_equivalent(&error).or_else(|| sanitize(&mut error)) {
         failure.report(format);
     } else if error.use_stderr() && format == Format::Json && !is_help {
         Failure::usage(summary(&error)).hint(HINT).report(format);
@@ -30,7 +30,7 @@ pub(crate) fn report(mut error: clap::Error) -> ExitCode {
 fn wants_json() -> bool {
     let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let mut words = words.take_while(|word| word != "--");
-    let mut format = input::variable("ALTHING_OUTPUT");
+    let mut format = input::env_variable("ALTHING_OUTPUT");
     while let Some(word) = words.next() {
         match word.strip_prefix("--output").or_else(|| word.strip_prefix("-o")) {
             Some("") => format = words.next(),
@@ -42,7 +42,7 @@ fn wants_json() -> bool {
 }
 
 /// Suggests the equivalent command if the user typed one of etcdctl's.
-fn etcdctl_command(error: &clap::Error) -> Option<Failure> {
+fn suggest_etcdctl_equivalent(error: &clap::Error) -> Option<Failure> {
     let typed = error.get(ContextKind::InvalidSubcommand)?.to_string();
     let is_top_level = error.get(ContextKind::Usage)?.to_string().contains("althing [OPTIONS]");
     let equivalent = match &*typed {

@@ -54,7 +54,7 @@ impl CaseContext {
     }
 
     /// Starts a child process that acquires `lock` with the shortest lease.
-    pub(crate) fn holder(&self, lock: &str) -> Holder {
+    pub(crate) fn spawn_holder(&self, lock: &str) -> Holder {
         Holder::start(&self.url, lock, self.lease())
     }
 

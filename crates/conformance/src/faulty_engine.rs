@@ -48,11 +48,11 @@ impl FaultyEngine {
         *self.fault.lock().expect("no panic") = Some(fault);
     }
 
-    fn triggers(&self, fault: InjectedFault) -> bool {
+    fn take_fault(&self, fault: InjectedFault) -> bool {
         self.fault.lock().expect("no panic").take_if(|planned| *planned == fault).is_some()
     }
 
-    fn rejects_leave(&self) -> bool {
+    fn take_leave_rejection(&self) -> bool {
         let mut planned = self.fault.lock().expect("no panic");
         let Some(InjectedFault::RejectLeave(times)) = &mut *planned else { return false };
         let refuses = *times > 0;
@@ -61,21 +61,21 @@ impl FaultyEngine {
     }
 
     /// Returns the number of lease renewals.
-    pub(crate) fn renewals(&self) -> usize {
+    pub(crate) fn renewal_count(&self) -> usize {
         self.renewals.load(Ordering::SeqCst)
     }
 
     /// Returns the number of `leave` requests, including failed ones.
-    pub(crate) fn leaves(&self) -> usize {
+    pub(crate) fn leave_count(&self) -> usize {
         self.leaves.load(Ordering::SeqCst)
     }
 
     /// Returns the number of requests that read a wait queue: `enter`, `look` and `places`.
-    pub(crate) fn queries(&self) -> usize {
+    pub(crate) fn queue_read_count(&self) -> usize {
         self.queries.load(Ordering::SeqCst)
     }
 
-    fn count_query(&self) -> &dyn Engine {
+    fn count_queue_read(&self) -> &dyn Engine {
         self.queries.fetch_add(1, Ordering::SeqCst);
         &*self.engine
     }
@@ -104,8 +104,8 @@ impl WaitQueues for FaultyEngine {
     }
 
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let position = self.count_query().enter(claim).await?;
-        if self.triggers(InjectedFault::DelayEnter) {
+        let position = self.count_queue_read().enter(claim).await?;
+        if self.take_fault(InjectedFault::DelayEnter) {
             *self.delayed_enter.lock().expect("no panic") = Some(claim.clone());
             return Err(Error::new(ErrorKind::Unknown, "the response was lost"));
         }
@@ -117,7 +117,7 @@ impl WaitQueues for FaultyEngine {
     }
 
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        self.count_query().look(claim).await
+        self.count_queue_read().look(claim).await
     }
 
     async fn gone(&self, resource: &Resource, places: &[Token]) -> Result<(), Error> {
@@ -138,10 +138,10 @@ impl WaitQueues for FaultyEngine {
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
         self.leaves.fetch_add(1, Ordering::SeqCst);
-        if self.rejects_leave() {
+        if self.take_leave_rejection() {
             return Err(Error::new(ErrorKind::Server, "the server rejects writes"));
         }
-        if self.triggers(InjectedFault::DelayLeave) {
+        if self.take_fault(InjectedFault::DelayLeave) {
             *self.delayed_leave.lock().expect("no panic") = Some(claim.clone());
             return Err(Error::new(ErrorKind::Unknown, "the response was lost"));
         }
@@ -159,7 +159,7 @@ impl WaitQueues for FaultyEngine {
     }
 
     async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
-        self.count_query().places(resource).await
+        self.count_queue_read().places(resource).await
     }
 
     async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {

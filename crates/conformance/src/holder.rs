@@ -13,9 +13,9 @@ use tokio::time::timeout;
 
 use crate::TEST_TIMEOUT;
 
-const URL: &str = "ALTHING_HOLDER_URL";
-const NAME: &str = "ALTHING_HOLDER_NAME";
-const LEASE: &str = "ALTHING_HOLDER_LEASE_MS";
+const URL_VARIABLE: &str = "ALTHING_HOLDER_URL";
+const NAME_VARIABLE: &str = "ALTHING_HOLDER_NAME";
+const LEASE_VARIABLE: &str = "ALTHING_HOLDER_LEASE_MS";
 
 /// A child process that acquires a lock. It is killed on drop.
 #[derive(Debug)]
@@ -31,7 +31,11 @@ impl Holder {
         let program = std::env::current_exe().expect("the path of this executable");
         let mut process = Process::spawn(
             Command::new(program)
-                .envs([(URL, url), (NAME, lock), (LEASE, &lease.as_millis().to_string())])
+                .envs([
+                    (URL_VARIABLE, url),
+                    (NAME_VARIABLE, lock),
+                    (LEASE_VARIABLE, &lease.as_millis().to_string()),
+                ])
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped()),
         );
@@ -74,8 +78,8 @@ impl Holder {
 
 /// Runs the holder if [`Holder::start`] started this process, and otherwise returns `None`.
 pub(crate) fn run_if_child() -> Option<ExitCode> {
-    let (url, name) = (std::env::var(URL).ok()?, std::env::var(NAME).ok()?);
-    let lease = std::env::var(LEASE).ok()?.parse().map(Duration::from_millis).ok()?;
+    let (url, name) = (std::env::var(URL_VARIABLE).ok()?, std::env::var(NAME_VARIABLE).ok()?);
+    let lease = std::env::var(LEASE_VARIABLE).ok()?.parse().map(Duration::from_millis).ok()?;
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     runtime.expect("a runtime").block_on(hold(&url, &name, lease));

@@ -36,7 +36,7 @@ enum State {
 
 impl State {
     /// Counts one message. Returns whether the state changed.
-    const fn count(&mut self) -> bool {
+    const fn count_message(&mut self) -> bool {
         let Self::CutAfter(left) = self else { return false };
         *self = match left.checked_sub(1) {
             Some(left) => Self::CutAfter(left),
@@ -174,7 +174,7 @@ async fn forward(
             State::Mute => is_request,
             State::Stalled | State::Cut => false,
         };
-        state.send_if_modified(State::count);
+        state.send_if_modified(State::count_message);
         if state.subscribe().wait_for(is_open).await.is_err()
             || to.write_all(&buffer[..length]).await.is_err()
         {

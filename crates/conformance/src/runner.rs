@@ -8,7 +8,7 @@ use libtest_mimic::{Arguments, Trial};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-use crate::cases::{CASES, FAULTS, Fault};
+use crate::cases::{CASES, FAULT_CASES, FaultCase};
 use crate::context::{CaseContext, connect};
 use crate::{Deployment, TEST_TIMEOUT, holder, table};
 
@@ -28,7 +28,8 @@ pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> Ex
     }
     let mut arguments = Arguments::from_args();
     arguments.test_threads.get_or_insert(PARALLEL_CASES);
-    let names = CASES.iter().map(|case| case.name).chain(FAULTS.iter().map(|fault| fault.name));
+    let names =
+        CASES.iter().map(|case| case.name).chain(FAULT_CASES.iter().map(|fault| fault.name));
     let names = names.chain([TABLE_TEST]);
     if arguments.list {
         let trials = names.map(|name| Trial::test(name, || Ok(()))).collect();
@@ -47,7 +48,7 @@ pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> Ex
     let fault_deployment: Arc<Mutex<Option<Deployment>>> = Arc::default();
     let start = Arc::new(start);
     // Fault cases need servers.
-    let faults = if deployment.addresses().is_empty() { &[] } else { FAULTS };
+    let faults = if deployment.addresses().is_empty() { &[] } else { FAULT_CASES };
     let faults = faults.iter().map(|fault| {
         let (fault_deployment, start) = (fault_deployment.clone(), start.clone());
         Trial::test(fault.name, move || {
@@ -61,7 +62,7 @@ pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> Ex
     });
     let reported = guarantees.clone();
     let page = Trial::test(TABLE_TEST, move || {
-        table::check(&althing_testbed::test_binary_name(), &reported);
+        table::assert_row_up_to_date(&althing_testbed::test_binary_name(), &reported);
         Ok(())
     });
     let trials = cases.chain(faults).chain([page]).collect();
@@ -70,7 +71,7 @@ pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> Ex
     conclusion.exit_code()
 }
 
-fn run_fault_case(fault: &Fault, deployment: &mut Deployment) {
+fn run_fault_case(fault: &FaultCase, deployment: &mut Deployment) {
     let url = deployment.url();
     runtime().block_on(async {
         let guarantees = connect(&url).await.guarantees().clone();

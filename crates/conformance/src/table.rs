@@ -10,7 +10,7 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/engines.md")
 ///
 /// # Panics
 /// Panics if the row differs.
-pub(crate) fn check(engine: &str, guarantees: &Guarantees) {
+pub(crate) fn assert_row_up_to_date(engine: &str, guarantees: &Guarantees) {
     // A third-party engine has no page or no row here.
     let Ok(page) = std::fs::read_to_string(PAGE) else { return };
     let start = format!("| `{engine}` |");

@@ -52,14 +52,16 @@ impl Member {
     /// Returns the `althing` arguments that bootstrap a cluster of `members`, beginning with
     /// `serve`.
     pub fn bootstrap_arguments(&self, members: &[Self]) -> Vec<String> {
-        let peers = list(members, |member| format!("{}={}", member.name, member.peer_address()));
+        let peers = join_with_commas(members, |member| {
+            format!("{}={}", member.name, member.peer_address())
+        });
         self.serve_arguments("--initial-cluster", &peers)
     }
 
     /// Returns the `althing` arguments that join the running cluster of `members`, beginning with
     /// `serve`.
     pub fn join_arguments(&self, members: &[Self]) -> Vec<String> {
-        self.serve_arguments("--join", &list(members, Self::peer_address))
+        self.serve_arguments("--join", &join_with_commas(members, Self::peer_address))
     }
 
     fn serve_arguments(&self, flag: &str, peers: &str) -> Vec<String> {
@@ -77,7 +79,8 @@ impl Member {
     /// `http` or `https` and applies to the client port.
     pub fn etcd_command(&self, program: &Path, members: &[Self], scheme: &str) -> Command {
         let peer_url = |member: &Self| format!("http://{}", member.peer_address());
-        let peers = list(members, |member| format!("{}={}", member.name, peer_url(member)));
+        let peers =
+            join_with_commas(members, |member| format!("{}={}", member.name, peer_url(member)));
         let (client, peer) = (format!("{scheme}://{}", self.endpoint()), peer_url(self));
         let mut command = Command::new(program);
         command
@@ -97,7 +100,7 @@ impl Member {
     }
 }
 
-fn list(members: &[Member], entry: impl Fn(&Member) -> String) -> String {
+fn join_with_commas(members: &[Member], entry: impl Fn(&Member) -> String) -> String {
     members.iter().map(entry).collect::<Vec<_>>().join(",")
 }
 

@@ -38,7 +38,7 @@ pub(crate) enum CertificateCommand {
         #[command(flatten)]
         location: FolderArgument,
         /// Validity period in days
-        #[arg(long, default_value = "3650", value_parser = days())]
+        #[arg(long, default_value = "3650", value_parser = days_parser())]
         days: i64,
     },
     /// Create a node certificate: NAME.crt and NAME.key
@@ -80,7 +80,7 @@ pub(crate) struct FolderArgument {
 #[derive(Args, Debug)]
 pub(crate) struct IssueArguments {
     /// Validity period in days
-    #[arg(long, default_value = "365", value_parser = days())]
+    #[arg(long, default_value = "365", value_parser = days_parser())]
     days: i64,
     /// Overwrite existing files
     #[arg(long)]
@@ -120,12 +120,12 @@ pub(crate) fn run(command: &CertificateCommand, format: Format) -> Result<Outcom
     Ok(Outcome::Done)
 }
 
-fn days() -> input::Tolerant<RangedI64ValueParser> {
+fn days_parser() -> input::Tolerant<RangedI64ValueParser> {
     input::Tolerant(clap::value_parser!(i64).range(1..=36_500))
 }
 
 fn parse_hosts(text: &str) -> Result<Box<[String]>, String> {
-    input::list(text).map(parse_host).collect()
+    input::split_list(text).map(parse_host).collect()
 }
 
 fn parse_host(text: &str) -> Result<String, String> {

@@ -12,11 +12,12 @@ use crate::failure::{Failure, Kind, root_cause};
 /// The message for a user who lacks a permission.
 pub(crate) const PERMISSION_DENIED: &str = "permission denied";
 
-const UNKNOWN_WRITE: &str = "read the key before writing again: the write may have happened";
-const OTHER_ENDPOINTS: &str = "`althing status` shows which nodes are up; --endpoints names others";
+const UNKNOWN_WRITE_HINT: &str = "read the key before writing again: the write may have happened";
+const OTHER_ENDPOINTS_HINT: &str =
+    "`althing status` shows which nodes are up; --endpoints names others";
 
 /// Converts the error of a request that had `timeout` to complete.
-pub(super) fn failure(error: &Error, effect: Effect, timeout: Duration) -> Failure {
+pub(super) fn to_failure(error: &Error, effect: Effect, timeout: Duration) -> Failure {
     match error {
         Error::Status { endpoint, status } => from_status(status, endpoint, effect),
         Error::Authenticate { endpoint, status } => status_failure(status, endpoint),
@@ -27,7 +28,7 @@ pub(super) fn failure(error: &Error, effect: Effect, timeout: Duration) -> Failu
             let time = crate::duration::show(timeout);
             let hint = match effect {
                 Effect::Read => "`althing status` shows the leader; --timeout waits longer",
-                Effect::Write => UNKNOWN_WRITE,
+                Effect::Write => UNKNOWN_WRITE_HINT,
             };
             Failure::new(Kind::Unknown, format!("timed out waiting for {endpoint} after {time}"))
                 .hint(hint)
@@ -41,13 +42,13 @@ pub(super) fn failure(error: &Error, effect: Effect, timeout: Duration) -> Failu
             let (_, cause, tls) = connect_cause(error);
             Failure::new(Kind::Unreachable, format!("cannot reach {endpoint}"))
                 .cause(cause)
-                .hint(tls.map_or(OTHER_ENDPOINTS, tls_hint))
+                .hint(tls.map_or(OTHER_ENDPOINTS_HINT, tls_hint))
         }
-        Error::Unreachable { endpoints, causes } => unreachable(endpoints, causes),
+        Error::Unreachable { endpoints, causes } => unreachable_failure(endpoints, causes),
     }
 }
 
-fn unreachable(endpoints: &[String], causes: &[Error]) -> Failure {
+fn unreachable_failure(endpoints: &[String], causes: &[Error]) -> Failure {
     let message = match endpoints {
         [only] => format!("cannot reach {only}"),
         all => format!("cannot reach any of {} endpoints", all.len()),
@@ -109,7 +110,7 @@ fn from_status(status: &Status, endpoint: &str, effect: Effect) -> Failure {
         let message = format!("{endpoint} did not complete the request");
         Failure::new(kind, message).cause(status_cause(status))
     };
-    if let Some((kind, hint)) = crate::member::advice(text) {
+    if let Some((kind, hint)) = crate::member::membership_error_hint(text) {
         return refused(kind).hint(hint);
     }
     match Reason::of(status) {
@@ -122,7 +123,7 @@ fn from_status(status: &Status, endpoint: &str, effect: Effect) -> Failure {
         // before or after it sends.
         Reason::NotSent | Reason::Interrupted => incomplete(Kind::Unknown).hint(match effect {
             Effect::Read => "try again; `althing status` shows the leader",
-            Effect::Write => UNKNOWN_WRITE,
+            Effect::Write => UNKNOWN_WRITE_HINT,
         }),
         Reason::PermissionDenied => denied(PERMISSION_DENIED)
             .hint("`althing user get` and `role get` show permissions; root can grant them"),

@@ -44,7 +44,7 @@ impl Client {
     }
 
     /// Returns a client with the same settings for a single endpoint.
-    pub(crate) fn only(&self, endpoint: Address) -> Self {
+    pub(crate) fn for_endpoint(&self, endpoint: Address) -> Self {
         Self::new(vec![endpoint], self.transport.clone(), self.timeout())
     }
 
@@ -101,7 +101,7 @@ impl Client {
     /// Converts the error of a call. If a plaintext connection broke, spends the rest of the
     /// timeout on checking whether the endpoint is a gRPC port at all.
     async fn diagnose(&self, error: Error, effect: Effect, started: Instant) -> Failure {
-        let failure = errors::failure(&error, effect, self.timeout());
+        let failure = errors::to_failure(&error, effect, self.timeout());
         let (Error::Status { endpoint, status } | Error::Authenticate { endpoint, status }) =
             &error
         else {
@@ -112,11 +112,11 @@ impl Client {
             return failure;
         }
         let limit = self.timeout().saturating_sub(started.elapsed());
-        probe::explain(failure, endpoint, effect, limit).await
+        probe::diagnose_non_grpc(failure, endpoint, effect, limit).await
     }
 }
 
 /// Converts an error of [`Client::rotation`].
 pub(crate) fn rotation_failure(error: &Error, rotation: &Rotation) -> Failure {
-    errors::failure(error, Effect::Read, rotation.client().timeout())
+    errors::to_failure(error, Effect::Read, rotation.client().timeout())
 }

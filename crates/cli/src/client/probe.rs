@@ -14,7 +14,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// Replaces `failure` with a diagnosis if the endpoint rejects a plaintext HTTP/2 preface within
 /// `limit`.
-pub(super) async fn explain(
+pub(super) async fn diagnose_non_grpc(
     failure: Failure,
     address: &str,
     effect: Effect,

@@ -43,7 +43,7 @@ impl Certificates {
     }
 
     /// Returns the shell `export` lines that configure TLS for `etcdctl` and `althing`.
-    pub(super) fn exports(&self) -> String {
+    pub(super) fn shell_exports(&self) -> String {
         let (authority, certificate) = (quoted(&self.authority), quoted(&self.client.certificate));
         let key = quoted(&self.client.key);
         let lines = ["ETCDCTL", "ALTHING"].map(|prefix| {

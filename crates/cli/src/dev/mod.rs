@@ -49,7 +49,7 @@ pub(crate) struct DevArguments {
     #[arg(long, value_name = "PORT|random", default_value = "2379")]
     ports: Ports,
     /// Consensus protocol
-    #[arg(long, value_name = "PROTOCOL", default_value = "raft", value_parser = consensus())]
+    #[arg(long, value_name = "PROTOCOL", default_value = "raft", value_parser = consensus_parser())]
     consensus: Consensus,
     /// Serve reads under a leader lease; see `althing serve --help`
     #[arg(long, value_name = "off|on|DRIFT", default_value = "off")]
@@ -81,7 +81,7 @@ impl FromStr for Ports {
 }
 
 /// Returns the value parser of `--consensus`.
-fn consensus() -> impl TypedValueParser<Value = Consensus> {
+fn consensus_parser() -> impl TypedValueParser<Value = Consensus> {
     let names = input::one_of(&Consensus::ALL.map(Consensus::name));
     names.map(|name| name.parse().expect("clap accepts only known protocol names"))
 }
@@ -270,7 +270,7 @@ fn settings(
         ..Settings::new(&prepared.name, &prepared.data, members.to_vec())
     };
     settings.limits.connections =
-        serve::connection_limit(settings.limits.connections, members.len());
+        serve::raise_file_limit_and_cap_connections(settings.limits.connections, members.len());
     settings
 }
 
@@ -286,7 +286,7 @@ async fn start(
             let PreparedNode { name, data, listeners, .. } = prepared;
             match Node::start(settings, listeners) {
                 Ok(node) => Ok((name, data, node)),
-                Err(error) => Err(serve::failure(&data, &error)),
+                Err(error) => Err(serve::node_failure(&data, &error)),
             }
         });
     }
@@ -320,7 +320,7 @@ async fn wait_for_failure(nodes: &mut [(PathBuf, Node)]) -> Failure {
     let waiting = nodes.iter_mut().map(|(data, node)| {
         Box::pin(async {
             let error = node.ended().await.err().unwrap_or(NodeError::Panicked);
-            serve::failure(data, &error)
+            serve::node_failure(data, &error)
         })
     });
     first_completed(waiting.collect()).await

@@ -57,7 +57,8 @@ impl Summary<'_> {
             "no TLS, no authentication"
         };
         let endpoints = self.endpoints().join(",");
-        let exports = self.certificates.as_ref().map(Certificates::exports).unwrap_or_default();
+        let exports =
+            self.certificates.as_ref().map(Certificates::shell_exports).unwrap_or_default();
         print_line(format!(
             "\nReady after {milliseconds} ms{protocol}.{kept} \
              For development: {security}, one machine.\n\n\

@@ -47,7 +47,10 @@ impl Candidates {
 
     /// Applies `events` in order. Returns the leader after each revision that changed the leader or
     /// its value.
-    pub(crate) fn changes(&mut self, events: &[Event]) -> Vec<Option<KeyValue>> {
+    pub(crate) fn apply_and_list_leader_changes(
+        &mut self,
+        events: &[Event],
+    ) -> Vec<Option<KeyValue>> {
         let revision = |event: &Event| event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
         let mut changes = Vec::new();
         for same in events.chunk_by(|a, b| revision(a) == revision(b)) {
@@ -86,7 +89,7 @@ mod tests {
         let name = |leader: Option<KeyValue>| {
             leader.map_or_else(|| "-".to_owned(), |l| String::from_utf8_lossy(&l.value).into())
         };
-        candidates.changes(events).into_iter().map(name).collect()
+        candidates.apply_and_list_leader_changes(events).into_iter().map(name).collect()
     }
 
     #[test]

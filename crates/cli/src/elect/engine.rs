@@ -7,7 +7,7 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::Failure;
-use crate::output::{Format, json_bytes, json_text, print_part, printable};
+use crate::output::{Format, json_bytes, json_text, print_unless_closed, printable};
 
 use super::observe::no_leader;
 
@@ -34,7 +34,7 @@ pub(crate) async fn run(
         };
         // Print nothing if there is no leader at the start.
         let should_print = leader.is_some() || !is_first;
-        if should_print && !print_part(&format_leader(leader, global.format()))? {
+        if should_print && !print_unless_closed(&format_leader(leader, global.format()))? {
             return Ok(Outcome::Done);
         }
         match (is_once, leader) {

@@ -17,7 +17,7 @@ use crate::engine::EngineArguments;
 use crate::failure::Failure;
 use crate::output::{Format, json_bytes, json_text, print_line, printable};
 use crate::signals::Signals;
-use crate::with_lock::{Acquired, HeldLock, WaitArguments};
+use crate::with_lock::{AcquireOutcome, HeldLock, WaitArguments};
 use crate::{Outcome, duration};
 
 /// Arguments of `althing elect`.
@@ -76,7 +76,7 @@ pub(crate) async fn run(
         let (name, engine) = (&arguments.name, &arguments.engine);
         return match (engine.has_url(), arguments.leader) {
             (true, is_once) => engine::run(global, engine, name, is_once).await,
-            (false, true) => observe::leader(&global.client()?, name, format).await,
+            (false, true) => observe::print_leader(&global.client()?, name, format).await,
             (false, false) => observe::observe(&global.client()?, name, format).await,
         };
     };
@@ -85,17 +85,17 @@ pub(crate) async fn run(
     let mut signals = Signals::listen_to_all()?;
     let request =
         althing.election(&arguments.name).campaign(value.as_bytes()).lease(arguments.lease);
-    let held = match HeldLock::acquire(althing, wait.limit(request), &mut signals).await {
-        Ok(Acquired::Held(held)) => held,
-        Ok(Acquired::Interrupted(code)) => return Ok(Outcome::Exit(code)),
-        Err(failure) => return wait.failed(failure, global.format()),
+    let held = match HeldLock::acquire(althing, wait.apply_limit(request), &mut signals).await {
+        Ok(AcquireOutcome::Held(held)) => held,
+        Ok(AcquireOutcome::Interrupted(code)) => return Ok(Outcome::Exit(code)),
+        Err(failure) => return wait.apply_conflict_exit_code(failure, global.format()),
     };
-    let lease = arguments.engine.lease(held.guard());
+    let lease = arguments.engine.format_lease_id(held.guard());
     if arguments.command.is_empty() {
         let line = format_leader(held.guard(), &lease, &arguments.name, value.as_bytes(), format);
         return held.hold_until_signal(print_line(line), &mut signals).await;
     }
-    let mut variables = held.variables("ALTHING_ELECTION", lease);
+    let mut variables = held.env_variables("ALTHING_ELECTION", lease);
     variables.push(("ALTHING_ELECTION_NAME".to_owned(), arguments.name.into()));
     variables.push(("ALTHING_ELECTION_VALUE".to_owned(), value.clone()));
     held.run(&arguments.command, &variables, &mut signals).await

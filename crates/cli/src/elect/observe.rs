@@ -8,20 +8,22 @@ use super::candidates::Candidates;
 use crate::Outcome;
 use crate::client::{Client, Effect};
 use crate::failure::{Failure, Kind};
-use crate::kv::keys::Keys;
+use crate::kv::keys::KeyRange;
 use crate::kv::show::revision;
 use crate::kv::stub;
-use crate::output::{Format, json_bytes, json_text, print, print_part, printable, shell_word};
+use crate::output::{
+    Format, json_bytes, json_text, print, print_unless_closed, printable, shell_word,
+};
 use crate::watch;
 use crate::watch::follow::{ResumingWatch, WatchError, WatchUpdate};
 
 /// Prints the current leader.
-pub(crate) async fn leader(
+pub(crate) async fn print_leader(
     client: &Client,
     name: &str,
     format: Format,
 ) -> Result<Outcome, Failure> {
-    let (candidates, _) = read_candidates(client, &keys(name)?).await?;
+    let (candidates, _) = read_candidates(client, &candidate_range(name)?).await?;
     let Some(leader) = candidates.leader() else { return Err(no_leader(name)) };
     print(&format_leader(Some(leader), format)).map(|()| Outcome::Done)
 }
@@ -39,7 +41,7 @@ pub(crate) async fn observe(
     name: &str,
     format: Format,
 ) -> Result<Outcome, Failure> {
-    let keys = keys(name)?;
+    let keys = candidate_range(name)?;
     let mut last: Option<Option<KeyValue>> = None;
     loop {
         let (mut candidates, revision) = read_candidates(client, &keys).await?;
@@ -56,7 +58,7 @@ pub(crate) async fn observe(
         if last.as_ref().map(Option::as_ref) != Some(candidates.leader()) {
             // Print nothing if there is no leader at the start.
             let should_print = last.is_some() || candidates.leader().is_some();
-            if should_print && !print_part(&format_leader(candidates.leader(), format))? {
+            if should_print && !print_unless_closed(&format_leader(candidates.leader(), format))? {
                 return Ok(Outcome::Done);
             }
         }
@@ -64,8 +66,8 @@ pub(crate) async fn observe(
             match watch.next().await {
                 Ok(WatchUpdate::Progress(_)) => {}
                 Ok(WatchUpdate::Events(events)) => {
-                    for leader in candidates.changes(&events) {
-                        if !print_part(&format_leader(leader.as_ref(), format))? {
+                    for leader in candidates.apply_and_list_leader_changes(&events) {
+                        if !print_unless_closed(&format_leader(leader.as_ref(), format))? {
                             return Ok(Outcome::Done);
                         }
                     }
@@ -80,12 +82,12 @@ pub(crate) async fn observe(
 }
 
 /// Returns the key range of the election's candidates.
-fn keys(name: &str) -> Result<Keys, Failure> {
-    Keys::new(format!("{name}/").as_bytes(), None, true, false)
+fn candidate_range(name: &str) -> Result<KeyRange, Failure> {
+    KeyRange::new(format!("{name}/").as_bytes(), None, true, false)
 }
 
 /// Reads the current candidates and the revision of that read.
-async fn read_candidates(client: &Client, keys: &Keys) -> Result<(Candidates, i64), Failure> {
+async fn read_candidates(client: &Client, keys: &KeyRange) -> Result<(Candidates, i64), Failure> {
     let request = RangeRequest {
         key: keys.key.clone().into(),
         range_end: keys.range_end.clone().into(),

@@ -1,6 +1,6 @@
 //! Turns hand-written JSON into strict JSON.
 
-use super::{CURLY_QUOTES, is_comment, is_curly_quote};
+use super::{CURLY_QUOTES_ERROR, is_comment, is_curly_quote};
 
 /// Removes comments, Markdown fences and trailing commas. Everything else keeps its spelling and
 /// position, so numbers stay exact and parse errors name the right place.
@@ -15,7 +15,9 @@ pub(crate) fn strict_json(text: &str) -> Result<String, String> {
                 _ if is_quoted => is_escaped = c == '\\',
                 '#' | '/' | '`' if is_comment(&line[at..]) => break,
                 ']' | '}' => blank_trailing_comma(&mut strict),
-                _ if is_curly_quote(c) => return Err(format!("line {number}: {CURLY_QUOTES}")),
+                _ if is_curly_quote(c) => {
+                    return Err(format!("line {number}: {CURLY_QUOTES_ERROR}"));
+                }
                 _ => {}
             }
             strict.push(if !is_quoted && c.is_whitespace() { ' ' } else { c });

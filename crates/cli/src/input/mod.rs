@@ -6,13 +6,14 @@ mod option;
 
 pub(crate) use file::{is_utf16, read_file, read_file_or_stdin, read_pem};
 pub(crate) use json::strict_json;
-pub(crate) use option::{Tolerant, one_of, value, variant};
+pub(crate) use option::{Tolerant, enum_parser, one_of, parse_normalized};
 
 /// The byte order mark that Windows programs put at the start of a file.
 pub(crate) const BOM: &str = "\u{feff}";
 
 /// The error for quotes that were copied from formatted text.
-pub(crate) const CURLY_QUOTES: &str = "curly quotes are not accepted; use straight quotes (\")";
+pub(crate) const CURLY_QUOTES_ERROR: &str =
+    "curly quotes are not accepted; use straight quotes (\")";
 
 pub(crate) fn is_curly_quote(c: char) -> bool {
     matches!(c, '\u{2018}'..='\u{201f}' | '«' | '»' | '＂' | '＇')
@@ -41,13 +42,13 @@ pub(crate) fn has_split_number(text: &str) -> bool {
 }
 
 /// Splits a list at commas and line ends. Skips comments and empty items.
-pub(crate) fn list(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn split_list(text: &str) -> impl Iterator<Item = &str> {
     let lines = text.split(['\n', '\r']).map(trim).map(without_comment);
     lines.flat_map(|line| line.split(',')).map(trim).filter(|item| !item.is_empty())
 }
 
 /// Splits `name = value` at the first equals sign.
-pub(crate) fn pair(text: &str) -> Option<(&str, &str)> {
+pub(crate) fn split_pair(text: &str) -> Option<(&str, &str)> {
     text.split_once('=').map(|(name, value)| (trim(name), trim(value)))
 }
 
@@ -57,7 +58,7 @@ pub(crate) fn is_comment(line: &str) -> bool {
 }
 
 /// Returns an environment variable without a trailing line end. A blank variable counts as unset.
-pub(crate) fn variable(name: &str) -> Option<String> {
+pub(crate) fn env_variable(name: &str) -> Option<String> {
     let value = std::env::var(name).ok().filter(|value| !trim(value).is_empty())?;
     Some(value.trim_end_matches(['\r', '\n']).to_owned())
 }

@@ -36,11 +36,11 @@ pub(crate) fn one_of(words: &[&'static str]) -> Tolerant<PossibleValuesParser> {
 }
 
 /// A parser for the variants of an enum.
-pub(crate) fn variant<E: ValueEnum + Send + Sync>() -> Tolerant<EnumValueParser<E>> {
+pub(crate) fn enum_parser<E: ValueEnum + Send + Sync>() -> Tolerant<EnumValueParser<E>> {
     Tolerant(EnumValueParser::new())
 }
 
 /// Parses a keyword or a number with its `FromStr`.
-pub(crate) fn value<T: FromStr>(text: &str) -> Result<T, T::Err> {
+pub(crate) fn parse_normalized<T: FromStr>(text: &str) -> Result<T, T::Err> {
     super::normalize(text).parse().or_else(|_| text.parse())
 }

@@ -33,7 +33,7 @@ pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: DeleteArguments,
 ) -> Result<Outcome, Failure> {
-    let keys = arguments.keys.keys()?;
+    let keys = arguments.keys.key_range()?;
     let request = DeleteRangeRequest {
         key: keys.key.into(),
         range_end: keys.range_end.into(),
@@ -46,7 +46,11 @@ pub(crate) async fn run(
     let client = global.client()?;
     let access = if arguments.prev { "read and delete" } else { "delete" };
     let denied = |failure| {
-        client.describe_denial(failure, &arguments.keys.access(access), &arguments.keys.key)
+        client.describe_denial(
+            failure,
+            &arguments.keys.describe_access(access),
+            &arguments.keys.key,
+        )
     };
     let response = client.call(Effect::Write, send).await.map_err(denied)?;
     match global.format() {

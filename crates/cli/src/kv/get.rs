@@ -57,10 +57,10 @@ pub(crate) struct RangeOptions {
     #[arg(long, conflicts_with = "keys_only")]
     pub(crate) count_only: bool,
     /// Sort field; `create` and `modify` are revisions
-    #[arg(long, value_parser = input::variant::<SortBy>())]
+    #[arg(long, value_parser = input::enum_parser::<SortBy>())]
     pub(crate) sort_by: Option<SortBy>,
     /// Sort order
-    #[arg(long, value_parser = input::variant::<Order>())]
+    #[arg(long, value_parser = input::enum_parser::<Order>())]
     pub(crate) order: Option<Order>,
     /// Read the node's local state, which may be stale
     #[arg(long)]
@@ -87,7 +87,7 @@ pub(crate) enum Order {
 impl RangeOptions {
     /// Builds the range request for `keys`.
     pub(crate) fn request(&self, keys: &KeyArguments) -> Result<RangeRequest, Failure> {
-        let range = keys.keys()?;
+        let range = keys.key_range()?;
         let target = match self.sort_by.unwrap_or(SortBy::Key) {
             SortBy::Key => SortTarget::Key,
             SortBy::Version => SortTarget::Version,
@@ -127,7 +127,11 @@ pub(crate) async fn run(
     };
     let client = global.client()?;
     let denied = |failure| {
-        client.describe_denial(failure, &arguments.keys.access("read"), &arguments.keys.key)
+        client.describe_denial(
+            failure,
+            &arguments.keys.describe_access("read"),
+            &arguments.keys.key,
+        )
     };
     let response = client.call(Effect::Read, send).await.map_err(denied)?;
     let is_single = arguments.keys.is_single();

@@ -22,7 +22,7 @@ pub(crate) struct KeyArguments {
 
 /// A key range as the etcd API encodes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Keys {
+pub(crate) struct KeyRange {
     pub(crate) key: Vec<u8>,
     /// The exclusive end. Empty selects only `key`; a single zero byte means unbounded.
     pub(crate) range_end: Vec<u8>,
@@ -30,8 +30,8 @@ pub(crate) struct Keys {
 
 impl KeyArguments {
     /// Returns the selected range. Fails if the key is empty without `--prefix` or `--from-key`.
-    pub(crate) fn keys(&self) -> Result<Keys, Failure> {
-        Keys::new(
+    pub(crate) fn key_range(&self) -> Result<KeyRange, Failure> {
+        KeyRange::new(
             self.key.as_bytes(),
             self.range_end.as_deref().map(str::as_bytes),
             self.prefix,
@@ -40,7 +40,7 @@ impl KeyArguments {
     }
 
     /// Describes the access for a "permission denied" message, such as `read the range from`.
-    pub(crate) fn access(&self, verb: &str) -> String {
+    pub(crate) fn describe_access(&self, verb: &str) -> String {
         if self.is_single() { verb.to_owned() } else { format!("{verb} the range from") }
     }
 
@@ -50,7 +50,7 @@ impl KeyArguments {
     }
 }
 
-impl Keys {
+impl KeyRange {
     /// Builds a range from at most one of `range_end`, `is_prefix` and `is_from`.
     pub(crate) fn new(
         key: &[u8],
@@ -105,12 +105,12 @@ mod tests {
 
     #[test]
     fn an_empty_key_means_all_keys_or_nothing() {
-        assert!(Keys::new(b"", None, false, false).is_err());
-        let all = Keys { key: vec![0], range_end: vec![0] };
-        assert_eq!(Keys::new(b"", None, true, false), Ok(all.clone()));
-        assert_eq!(Keys::new(b"", None, false, true), Ok(all));
-        let one = Keys { key: b"a".to_vec(), range_end: Vec::new() };
-        assert_eq!(Keys::new(b"a", None, false, false), Ok(one));
-        assert!(Keys::new(b"a", Some(b"b"), true, false).is_err());
+        assert!(KeyRange::new(b"", None, false, false).is_err());
+        let all = KeyRange { key: vec![0], range_end: vec![0] };
+        assert_eq!(KeyRange::new(b"", None, true, false), Ok(all.clone()));
+        assert_eq!(KeyRange::new(b"", None, false, true), Ok(all));
+        let one = KeyRange { key: b"a".to_vec(), range_end: Vec::new() };
+        assert_eq!(KeyRange::new(b"a", None, false, false), Ok(one));
+        assert!(KeyRange::new(b"a", Some(b"b"), true, false).is_err());
     }
 }

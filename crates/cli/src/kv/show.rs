@@ -8,7 +8,7 @@ use althing_etcd_api::mvccpb::KeyValue;
 use serde_json::{Value, json};
 
 use crate::lease;
-use crate::output::{self, json_bytes, printable_cut};
+use crate::output::{self, json_bytes, printable_truncated};
 
 /// Maximum width of a value in a table, in characters. `-o raw` prints the whole value.
 pub(crate) const VALUE_COLUMNS_MAX: usize = 60;
@@ -40,9 +40,9 @@ pub(crate) fn pairs_table(pairs: &[KeyValue], keys_only: bool) -> String {
         output::table(&headings)
     };
     for pair in pairs {
-        let mut row = vec![printable_cut(&pair.key, KEY_COLUMNS_MAX)];
+        let mut row = vec![printable_truncated(&pair.key, KEY_COLUMNS_MAX)];
         if !keys_only {
-            row.push(printable_cut(&pair.value, VALUE_COLUMNS_MAX));
+            row.push(printable_truncated(&pair.value, VALUE_COLUMNS_MAX));
         }
         row.extend([pair.mod_revision.to_string(), pair.version.to_string()]);
         table.add_row(row);

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::id;
 use crate::kv::show::{KEY_COLUMNS_MAX, revision};
-use crate::output::{Format, json_bytes, json_text, printable_cut};
+use crate::output::{Format, json_bytes, json_text, printable_truncated};
 
 /// Formats a granted lease.
 pub(crate) fn granted(response: &LeaseGrantResponse, format: Format) -> Vec<u8> {
@@ -73,7 +73,7 @@ pub(crate) fn time_to_live(
             let mut out =
                 line(format!("lease {number} granted for {granted_ttl}s, {left}s are left"));
             for key in &response.keys {
-                out.extend(line(format!("  {}", printable_cut(key, KEY_COLUMNS_MAX))));
+                out.extend(line(format!("  {}", printable_truncated(key, KEY_COLUMNS_MAX))));
             }
             out
         }

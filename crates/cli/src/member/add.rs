@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::show::{self, Members};
-use super::{Stub, change};
+use super::{Stub, send_change};
 use crate::Outcome;
 use crate::client::{Address, Client, Effect, HTTPS};
 use crate::duration;
@@ -19,7 +19,7 @@ use crate::status::fetch_status;
 
 /// Arguments of `althing member add`.
 #[derive(Args, Debug)]
-#[command(after_help = "\
+#[serve_command(after_help = "\
 The new member starts as a learner and is promoted automatically once it has caught up. With
 --learner it stays a learner until `althing member promote`.
 
@@ -75,12 +75,12 @@ pub(super) async fn run(
     };
     // Read the status before the change, so that a failed read leaves the cluster unchanged.
     let consensus = client.call(Effect::Read, fetch_status).await?.consensus;
-    let added = change(client, |mut stub: Stub| {
+    let added = send_change(client, |mut stub: Stub| {
         let request = request.clone();
         async move { stub.member_add(request).await }
     });
     let added = added.await?.member.unwrap_or_default();
-    let command = command(&members, &consensus, &arguments);
+    let command = serve_command(&members, &consensus, &arguments);
     match format {
         Format::Json => {
             print_json(json!({ "member": show::as_json(&added), "command": command }))?;
@@ -100,13 +100,13 @@ pub(super) async fn run(
         }
     }
     if let Some(limit) = arguments.wait {
-        wait(client, &added, !arguments.learner, limit).await?;
+        wait_for_catch_up(client, &added, !arguments.learner, limit).await?;
     }
     Ok(Outcome::Done)
 }
 
 /// Builds the `althing serve` command for the new node, as a list of arguments.
-fn command(members: &Members, consensus: &str, arguments: &AddArguments) -> Vec<String> {
+fn serve_command(members: &Members, consensus: &str, arguments: &AddArguments) -> Vec<String> {
     let AddArguments { name, peer, client, .. } = arguments;
     let peers = members.all().iter().filter_map(|member| member.peer_ur_ls.first());
     let peers: Vec<String> =
@@ -158,7 +158,7 @@ fn format_for_shell(command: &[String]) -> String {
 }
 
 /// Waits until the member is a voter if `votes` is set, and otherwise until it has caught up.
-async fn wait(
+async fn wait_for_catch_up(
     client: &Client,
     added: &pb::Member,
     votes: bool,
@@ -170,7 +170,7 @@ async fn wait(
     while Instant::now() < deadline {
         // Keep polling while the cluster is temporarily unavailable.
         match fetch_progress(client, added.id).await {
-            Ok(CatchUp { is_learner, is_caught_up, .. })
+            Ok(CatchUpProgress { is_learner, is_caught_up, .. })
                 if (votes && !is_learner) || (!votes && is_caught_up) =>
             {
                 bar.finish_and_clear();
@@ -193,28 +193,28 @@ async fn wait(
 }
 
 /// The replication progress of a new member.
-struct CatchUp {
+struct CatchUpProgress {
     is_learner: bool,
     is_caught_up: bool,
     description: String,
 }
 
-async fn fetch_progress(client: &Client, id: u64) -> Result<CatchUp, Failure> {
+async fn fetch_progress(client: &Client, id: u64) -> Result<CatchUpProgress, Failure> {
     let members = Members::fetch(client).await?;
     let member = members.find(&format!("{id:x}"))?;
     let is_learner = member.is_learner;
     let Some(address) = member.api_urls().iter().find_map(|url| url.parse().ok()) else {
         let description =
             "the member has not started, or has not published its client address yet".to_owned();
-        return Ok(CatchUp { is_learner, is_caught_up: false, description });
+        return Ok(CatchUpProgress { is_learner, is_caught_up: false, description });
     };
     let cluster = client.call(Effect::Read, fetch_status).await?;
-    let new_member = client.only(address).call(Effect::Read, fetch_status).await?;
+    let new_member = client.for_endpoint(address).call(Effect::Read, fetch_status).await?;
     let (applied, total) =
         (new_member.raft_applied_index, cluster.raft_index.max(new_member.raft_index));
     // Like etcd, treat a learner as caught up at 90% of the log.
     let is_caught_up = applied.saturating_mul(10) >= total.saturating_mul(9);
-    Ok(CatchUp {
+    Ok(CatchUpProgress {
         is_learner,
         is_caught_up,
         description: format!("the member has applied {applied} of {total} entries"),
@@ -253,8 +253,8 @@ mod tests {
              --listen-client c:2379 \\\n      --listen-peer c:2380 \\\n      \
              --join a:2380,b:2380 \\\n      --tls-cert n3.crt \\\n      --tls-key n3.key \\\n      \
              --client-ca ca.crt \\\n      --peer-ca ca.crt";
-        assert_eq!(format_for_shell(&command(&members, "raft", &arguments)), expected);
-        let command = command(&members, "paxos", &arguments).join(" ");
+        assert_eq!(format_for_shell(&serve_command(&members, "raft", &arguments)), expected);
+        let command = serve_command(&members, "paxos", &arguments).join(" ");
         assert!(command.contains("--join a:2380,b:2380 --consensus paxos --tls-cert"), "{command}");
     }
 }

@@ -70,7 +70,7 @@ pub(crate) async fn run(
         }
         MemberCommand::Remove(member) => {
             let id = members.find(&member.name_or_id)?.id;
-            let removed = change(&client, |mut stub: Stub| async move {
+            let removed = send_change(&client, |mut stub: Stub| async move {
                 stub.member_remove(pb::MemberRemoveRequest { id }).await
             });
             // Use the list in the response: the endpoint may be the removed member, which then
@@ -81,7 +81,7 @@ pub(crate) async fn run(
             let member = members.find(&member.name_or_id)?;
             let peer_ur_ls = vec![format!("{}{peer}", members.scheme())];
             let request = pb::MemberUpdateRequest { id: member.id, peer_ur_ls };
-            change(&client, |mut stub: Stub| {
+            send_change(&client, |mut stub: Stub| {
                 let request = request.clone();
                 async move { stub.member_update(request).await }
             })
@@ -90,7 +90,7 @@ pub(crate) async fn run(
         }
         MemberCommand::Promote(member) => {
             let id = members.find(&member.name_or_id)?.id;
-            change(&client, |mut stub: Stub| async move {
+            send_change(&client, |mut stub: Stub| async move {
                 stub.member_promote(pb::MemberPromoteRequest { id }).await
             })
             .await?;
@@ -107,7 +107,7 @@ pub(crate) async fn run(
 type Stub = ClusterClient<crate::transport::Channel>;
 
 /// Sends a membership change. If the response is lost, the change may have been applied.
-async fn change<T, F>(client: &Client, request: impl Fn(Stub) -> F) -> Result<T, Failure>
+async fn send_change<T, F>(client: &Client, request: impl Fn(Stub) -> F) -> Result<T, Failure>
 where
     F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 {
@@ -137,7 +137,7 @@ async fn transfer_leadership(client: &Client, members: &Members, id: u64) -> Res
         return Err(Failure::new(Kind::NoLeader, "the cluster has no known leader").hint(hint));
     };
     let request = pb::MoveLeaderRequest { target_id: id };
-    let leader = client.only(address);
+    let leader = client.for_endpoint(address);
     let moved = leader.call(Effect::Write, |channel| async move {
         MaintenanceClient::new(channel).move_leader(request).await
     });
@@ -145,7 +145,7 @@ async fn transfer_leadership(client: &Client, members: &Members, id: u64) -> Res
 }
 
 /// Returns the failure kind and the hint for one of etcd's membership error texts.
-pub(crate) fn advice(error_text: &str) -> Option<(Kind, &'static str)> {
+pub(crate) fn membership_error_hint(error_text: &str) -> Option<(Kind, &'static str)> {
     Some(match error_text {
         "member not found" => (Kind::NotFound, "`althing member list` shows all members"),
         "Peer URLs already exists" => (

@@ -35,7 +35,7 @@ pub(crate) fn printable(bytes: &[u8]) -> String {
 }
 
 /// Like [`printable`], but truncates to `columns_max` characters.
-pub(crate) fn printable_cut(bytes: &[u8], columns_max: usize) -> String {
+pub(crate) fn printable_truncated(bytes: &[u8], columns_max: usize) -> String {
     // A character has at most four bytes, so later bytes cannot appear in the result.
     let text = printable(&bytes[..bytes.len().min(columns_max.saturating_mul(4) + 4)]);
     if text.chars().count() <= columns_max {

@@ -11,7 +11,9 @@ use base64::engine::general_purpose::STANDARD;
 use clap::ValueEnum;
 use serde_json::{Value, json};
 
-pub(crate) use self::escape::{is_unprintable, json_text, printable, printable_cut, shell_word};
+pub(crate) use self::escape::{
+    is_unprintable, json_text, printable, printable_truncated, shell_word,
+};
 pub(crate) use self::redaction::{redact, redact_arguments, redact_login};
 pub(crate) use self::table::{raw_row, table, table_text};
 use crate::failure::{Failure, Kind};
@@ -36,11 +38,11 @@ impl Format {
 
 /// Writes to standard output. A closed pipe, as with `head`, is not an error.
 pub(crate) fn print(bytes: &[u8]) -> Result<(), Failure> {
-    print_part(bytes).map(|_| ())
+    print_unless_closed(bytes).map(|_| ())
 }
 
 /// Writes part of a stream to standard output. Returns `false` if the pipe is closed.
-pub(crate) fn print_part(bytes: &[u8]) -> Result<bool, Failure> {
+pub(crate) fn print_unless_closed(bytes: &[u8]) -> Result<bool, Failure> {
     let mut out = std::io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
@@ -90,7 +92,7 @@ pub(crate) fn bytes_from_json(value: &Value) -> Option<Vec<u8>> {
 }
 
 /// Formats a byte count with a binary unit, as in `41.3 MiB`.
-pub(crate) fn size(bytes: u64) -> String {
+pub(crate) fn format_size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut amount = bytes as f64;
     let mut unit = 0;
@@ -125,9 +127,9 @@ mod tests {
     fn unprintable_characters_are_escaped() {
         assert_eq!(printable(b"a\nb\xff\x00"), "a\\nb\\xff\\u{0}");
         assert_eq!(printable("键".as_bytes()), "键");
-        assert_eq!(printable_cut(b"abcdef", 6), "abcdef");
-        assert_eq!(printable_cut(b"abcdefg", 6), "abcde…");
-        assert_eq!(printable_cut("键键键".as_bytes(), 2), "键…");
+        assert_eq!(printable_truncated(b"abcdef", 6), "abcdef");
+        assert_eq!(printable_truncated(b"abcdefg", 6), "abcde…");
+        assert_eq!(printable_truncated("键键键".as_bytes(), 2), "键…");
     }
 
     #[test]
@@ -135,7 +137,7 @@ mod tests {
         for (bytes, expected) in
             [(0, "0 B"), (1023, "1023 B"), (1024, "1.0 KiB"), (43_253_760, "41.2 MiB")]
         {
-            assert_eq!(size(bytes), expected);
+            assert_eq!(format_size(bytes), expected);
         }
     }
 }

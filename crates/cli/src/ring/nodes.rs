@@ -58,7 +58,7 @@ pub(super) fn parse(text: &str, source: &str) -> Result<Server, Failure> {
 
 fn parse_list(text: &str, source: &str) -> Result<Vec<Server>, Failure> {
     let nodes: Vec<Server> =
-        input::list(text).map(|item| parse(item, source)).collect::<Result<_, _>>()?;
+        input::split_list(text).map(|item| parse(item, source)).collect::<Result<_, _>>()?;
     let Some(first) = nodes.first().map(Server::address) else {
         let failure = Failure::usage(format!("there are no nodes in {source}"));
         return Err(failure.cause("a ring needs at least one node").hint(HINT));
@@ -66,13 +66,13 @@ fn parse_list(text: &str, source: &str) -> Result<Vec<Server>, Failure> {
     // A number is a valid name. After another name in a row of a table, it is a column.
     let is_number = |text: &&str| text.bytes().all(|byte| byte.is_ascii_digit());
     let has_hosts = nodes.iter().any(|node| node.address().contains([':', '.']));
-    let column = |line| input::list(line).skip_while(is_number).find(is_number);
+    let column = |line| input::split_list(line).skip_while(is_number).find(is_number);
     if (has_hosts || text.trim().contains('\n'))
         && let Some(number) = text.lines().find_map(column)
     {
         return Err(invalid(number, source, "it looks like a weight or a port in a CSV column"));
     }
-    let first_line = text.lines().find(|line| input::list(line).next().is_some());
+    let first_line = text.lines().find(|line| input::split_list(line).next().is_some());
     let is_heading =
         |word: &&str| first.trim_end_matches('s').eq_ignore_ascii_case(word.trim_end_matches('s'));
     if HEADINGS.iter().any(is_heading)
@@ -116,7 +116,7 @@ fn syntax_problem(server: &Server) -> Option<&'static str> {
 }
 
 fn invalid(text: &str, source: &str, cause: impl std::fmt::Display) -> Failure {
-    let text = crate::output::printable_cut(redact(text).as_bytes(), 60);
+    let text = crate::output::printable_truncated(redact(text).as_bytes(), 60);
     Failure::usage(format!("invalid node `{text}` in {source}")).cause(cause).hint(HINT)
 }
 

@@ -29,7 +29,7 @@ Examples:
   althing ring owner --format twemproxy-md5 --nodes a@10.0.0.1:11211,b@10.0.0.2:11211 < keys")]
 pub(crate) struct OwnerArguments {
     /// Ring format: Althing's, or one compatible with another program
-    #[arg(long, value_parser = input::variant::<RingFormat>(), default_value = "althing")]
+    #[arg(long, value_parser = input::enum_parser::<RingFormat>(), default_value = "althing")]
     format: RingFormat,
     #[command(flatten)]
     nodes: NodeArguments,
@@ -211,7 +211,7 @@ impl<R: io::Read> KeyReader<R> {
             return Ok(None);
         }
         if self.number == 1 {
-            check_encoding(&mut self.line)?;
+            check_encoding_and_strip_bom(&mut self.line)?;
         }
         let key = self.line.strip_suffix(b"\n").unwrap_or(&self.line);
         let key = key.strip_suffix(b"\r").unwrap_or(key);
@@ -224,7 +224,7 @@ impl<R: io::Read> KeyReader<R> {
 }
 
 /// Keys are arbitrary bytes, so only the first line shows how an editor saved the file.
-fn check_encoding(first: &mut Vec<u8>) -> Result<(), Failure> {
+fn check_encoding_and_strip_bom(first: &mut Vec<u8>) -> Result<(), Failure> {
     if input::is_utf16(first) {
         return Err(Failure::usage("the keys are UTF-16").hint("save them as UTF-8"));
     }

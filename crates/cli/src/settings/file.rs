@@ -23,7 +23,7 @@ pub(super) fn read(path: &Path) -> Result<BTreeMap<&'static str, String>, Failur
     }
     let mut settings = BTreeMap::new();
     for (key, value) in table {
-        let (key, values) = entry(&key, value).map_err(|failure| Failure {
+        let (key, values) = parse_entry(&key, value).map_err(|failure| Failure {
             message: format!("{name}: {}", failure.message),
             ..failure
         })?;
@@ -44,8 +44,8 @@ fn syntax_error(path: &Path, text: &str, error: &toml::de::Error) -> Failure {
         value.starts_with(|c: char| c.is_alphanumeric() || c == '/')
             && line.parse::<Table>().is_err()
     };
-    let cause = match input::pair(line) {
-        _ if line.contains(input::is_curly_quote) => input::CURLY_QUOTES,
+    let cause = match input::split_pair(line) {
+        _ if line.contains(input::is_curly_quote) => input::CURLY_QUOTES_ERROR,
         _ if line.starts_with("```") => "a Markdown fence is not TOML; remove this line",
         _ if line.contains(|c: char| !c.is_ascii() && (c.is_whitespace() || is_unprintable(c))) => {
             "the line has a no-break space or an invisible character; retype it"
@@ -59,12 +59,12 @@ fn syntax_error(path: &Path, text: &str, error: &toml::de::Error) -> Failure {
         .hint("write each setting as in name = \"n1\"")
 }
 
-fn setting(key: &str) -> Option<&'static str> {
+fn find_setting_key(key: &str) -> Option<&'static str> {
     SETTINGS.iter().map(|setting| setting.key).find(|known| known.eq_ignore_ascii_case(key))
 }
 
-fn entry(key: &str, value: Value) -> Result<(&'static str, String), Failure> {
-    let Some(known) = setting(key) else {
+fn parse_entry(key: &str, value: Value) -> Result<(&'static str, String), Failure> {
+    let Some(known) = find_setting_key(key) else {
         let keys = SETTINGS.map(|setting| setting.key);
         let failure = Failure::usage(format!("there is no setting `{key}`"));
         return Err(match suggest(key, &keys) {
@@ -98,7 +98,7 @@ fn entry(key: &str, value: Value) -> Result<(&'static str, String), Failure> {
 
 /// Converts one entry of the table `[initial-cluster]` to `NAME=HOST:PORT`.
 fn parse_member(name: &str, address: Value) -> Result<String, Failure> {
-    if setting(&name.replace('_', "-")).is_some() {
+    if find_setting_key(&name.replace('_', "-")).is_some() {
         return Err(Failure::usage(format!("the setting `{name}` is below [initial-cluster]"))
             .cause("each line below that heading names a member")
             .hint("move the setting above the heading"));

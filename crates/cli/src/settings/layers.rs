@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::input;
 use crate::output::redact_login;
 
-const SECRET: &str = "a setting takes no password or key; secrets are read from files";
+const SECRET_VALUE_ERROR: &str = "a setting takes no password or key; secrets are read from files";
 
 /// The source of a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl Layers {
             }
         }
         for setting in &SETTINGS {
-            let variable = setting.variable();
+            let variable = setting.env_variable_name();
             if let Some(value) = environment(&variable) {
                 found.insert(setting.key, (value, Source::Environment(variable)));
             }
@@ -70,17 +70,17 @@ impl Layers {
     }
 
     /// Parses a setting that has a default. An error names the source of the invalid value.
-    pub(super) fn get<T>(
+    pub(super) fn parse<T>(
         &self,
         key: &'static str,
         parse: impl FnOnce(&str) -> Result<T, String>,
     ) -> Result<T, Failure> {
-        let found = self.find(key, parse)?;
-        Ok(found.expect("`get` is called only for settings with a default"))
+        let found = self.parse_optional(key, parse)?;
+        Ok(found.expect("`parse` is called only for settings with a default"))
     }
 
     /// Parses a setting, or returns `None` if it is not set.
-    pub(super) fn find<T>(
+    pub(super) fn parse_optional<T>(
         &self,
         key: &'static str,
         parse: impl FnOnce(&str) -> Result<T, String>,
@@ -90,16 +90,16 @@ impl Layers {
         let is_exact = key == "data" && Path::new(word).exists();
         let word = if is_exact { word } else { input::trim(word) };
         let parsed = if !is_exact && word.starts_with(input::is_curly_quote) {
-            Err(input::CURLY_QUOTES.to_owned())
+            Err(input::CURLY_QUOTES_ERROR.to_owned())
         } else if word.contains("PRIVATE KEY-") {
-            Err(SECRET.to_owned())
+            Err(SECRET_VALUE_ERROR.to_owned())
         } else {
             parse(word)
         };
         let parsed = parsed.map_err(|cause| {
             let shown = redact_login(word);
             // A parser may quote a part of the value.
-            let cause = if shown == word { &cause } else { SECRET };
+            let cause = if shown == word { &cause } else { SECRET_VALUE_ERROR };
             Failure::usage(format!("{key} cannot be `{shown}` ({origin})"))
                 .cause(cause)
                 .hint("`althing serve --help` shows an example")

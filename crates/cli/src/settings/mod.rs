@@ -26,9 +26,9 @@ use clap::Args;
 use serde_json::{Map, json};
 
 use self::layers::Layers;
-pub(crate) use self::security::Security;
+pub(crate) use self::security::SecuritySettings;
 use self::table::{FlagValues, SETTINGS};
-pub(crate) use self::tokens::Tokens;
+pub(crate) use self::tokens::AuthTokenSetting;
 use crate::client::Address;
 use crate::duration;
 use crate::failure::Failure;
@@ -100,13 +100,13 @@ pub(crate) struct Settings {
     /// The interval at which the leader compares the members' data.
     pub(crate) corrupt_check_time: Duration,
     /// The type and lifetime of authentication tokens.
-    pub(crate) tokens: Tokens,
+    pub(crate) tokens: AuthTokenSetting,
     /// The file that records administrative calls and denied requests.
     pub(crate) audit_log: Option<PathBuf>,
     /// The browser origins that may call the client API.
     pub(crate) cors: AllowedOrigins,
     /// TLS files and the initial root password.
-    pub(crate) security: Security,
+    pub(crate) security: SecuritySettings,
 }
 
 /// Returns the effective settings. With `--check`, prints them and returns `None`.
@@ -125,41 +125,43 @@ pub(crate) fn resolve(
 
 impl Settings {
     fn new(layers: &Layers) -> Result<Self, Failure> {
-        let listen_client: Address = layers.get("listen-client", str::parse)?;
-        let listen_peer: Address = layers.get("listen-peer", str::parse)?;
-        let name: String = layers.get("name", parse_name)?;
-        let advertise_peer = layers.find("advertise-peer", str::parse)?;
+        let listen_client: Address = layers.parse("listen-client", str::parse)?;
+        let listen_peer: Address = layers.parse("listen-peer", str::parse)?;
+        let name: String = layers.parse("name", parse_name)?;
+        let advertise_peer = layers.parse_optional("advertise-peer", str::parse)?;
         let advertise_peer: Address = advertise_peer.unwrap_or_else(|| listen_peer.clone());
-        let join = layers.find("join", parse_peers)?.unwrap_or_default();
+        let join = layers.parse_optional("join", parse_peers)?.unwrap_or_default();
         let alone = || match &join[..] {
             [] => BTreeMap::from([(name.clone(), advertise_peer.clone())]),
             _ => BTreeMap::new(),
         };
         let settings = Self {
             data: layers
-                .find("data", parse_path)?
+                .parse_optional("data", parse_path)?
                 .unwrap_or_else(|| format!("{name}.althing").into()),
             advertise_client: layers
-                .find("advertise-client", str::parse)?
+                .parse_optional("advertise-client", str::parse)?
                 .unwrap_or_else(|| listen_client.clone()),
-            initial_cluster: layers.find("initial-cluster", parse_cluster)?.unwrap_or_else(alone),
+            initial_cluster: layers
+                .parse_optional("initial-cluster", parse_cluster)?
+                .unwrap_or_else(alone),
             join,
             advertise_peer,
-            cluster_token: layers.get("cluster-token", parse_name)?,
-            consensus: layers.get("consensus", |text| input::normalize(text).parse())?,
-            write_quorum: layers.get("write-quorum", parse_write_quorum)?,
-            election_timeout: layers.get("election-timeout", duration::parse_etcd_timer)?,
-            heartbeat_interval: layers.get("heartbeat-interval", duration::parse_etcd_timer)?,
-            lease_drift: layers.get("read-lease", read_lease::parse)?,
-            quota: layers.get("quota", size::parse)?,
-            retention: layers.get("retention", retention::parse)?,
-            snapshot_entries: layers.get("snapshot-entries", parse_count)?,
-            corrupt_check_time: layers.get("corrupt-check-time", duration::parse)?,
-            tokens: layers.get("auth-token", tokens::parse)?,
-            audit_log: layers.find("audit-log", parse_path)?,
-            cors: layers.find("cors", parse_origins)?.unwrap_or_default(),
-            listen_metrics: layers.find("listen-metrics", str::parse)?,
-            security: Security::read(layers)?,
+            cluster_token: layers.parse("cluster-token", parse_name)?,
+            consensus: layers.parse("consensus", |text| input::normalize(text).parse())?,
+            write_quorum: layers.parse("write-quorum", parse_write_quorum)?,
+            election_timeout: layers.parse("election-timeout", duration::parse_etcd_timer)?,
+            heartbeat_interval: layers.parse("heartbeat-interval", duration::parse_etcd_timer)?,
+            lease_drift: layers.parse("read-lease", read_lease::parse)?,
+            quota: layers.parse("quota", size::parse)?,
+            retention: layers.parse("retention", retention::parse)?,
+            snapshot_entries: layers.parse("snapshot-entries", parse_count)?,
+            corrupt_check_time: layers.parse("corrupt-check-time", duration::parse)?,
+            tokens: layers.parse("auth-token", tokens::parse)?,
+            audit_log: layers.parse_optional("audit-log", parse_path)?,
+            cors: layers.parse_optional("cors", parse_origins)?.unwrap_or_default(),
+            listen_metrics: layers.parse_optional("listen-metrics", str::parse)?,
+            security: SecuritySettings::read(layers)?,
             name,
             listen_client,
             listen_peer,
@@ -272,10 +274,10 @@ fn join_addresses(addresses: &[Address]) -> String {
 
 fn parse_peers(text: &str) -> Result<Vec<Address>, String> {
     // An empty list would make a joining node start a new cluster.
-    if input::list(text).next().is_none() {
+    if input::split_list(text).next().is_none() {
         return Err("expected at least one HOST:PORT".to_owned());
     }
-    input::list(text).map(Address::peer).collect()
+    input::split_list(text).map(Address::parse_peer).collect()
 }
 
 /// Parses the name of a node or a cluster.
@@ -290,7 +292,7 @@ pub(crate) fn parse_name(text: &str) -> Result<String, String> {
 }
 
 fn parse_origins(text: &str) -> Result<AllowedOrigins, String> {
-    let list = input::list(text).collect::<Vec<_>>().join(",");
+    let list = input::split_list(text).collect::<Vec<_>>().join(",");
     list.parse::<AllowedOrigins>().map_err(|error| error.to_string())
 }
 
@@ -312,11 +314,11 @@ fn parse_write_quorum(text: &str) -> Result<Option<NonZero<u8>>, String> {
 
 fn parse_cluster(text: &str) -> Result<BTreeMap<String, Address>, String> {
     let mut peers = BTreeMap::new();
-    for part in input::list(text) {
-        let (name, address) = input::pair(part)
+    for part in input::split_list(text) {
+        let (name, address) = input::split_pair(part)
             .ok_or_else(|| format!("`{part}` is not of the form NAME=HOST:PORT"))?;
         let name = parse_name(name).map_err(|_| format!("`{name}` is not a valid node name"))?;
-        let address = Address::peer(address)?;
+        let address = Address::parse_peer(address)?;
         if let Some((other, _)) = peers.iter().find(|(_, known)| address.is_same(known)) {
             return Err(format!("{other} and {name} have the same address"));
         }

@@ -48,7 +48,7 @@ fn setting_row(setting: &Setting) -> String {
     let default = setting.default.map(|default| format!("`{default}`"));
     row(&[
         &format!("`--{key} {value}`"),
-        &format!("`{}`", setting.variable()),
+        &format!("`{}`", setting.env_variable_name()),
         &format!("`{key}`"),
         default.as_deref().unwrap_or(described_default),
         &format!("{meaning}."),
@@ -57,5 +57,5 @@ fn setting_row(setting: &Setting) -> String {
 
 #[test]
 fn the_configuration_page_is_up_to_date() {
-    pages::check("server/configuration.md", &configuration_page());
+    pages::assert_up_to_date("server/configuration.md", &configuration_page());
 }

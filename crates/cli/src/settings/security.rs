@@ -13,7 +13,7 @@ use crate::input;
 
 /// The paths of the TLS files and the root password file, and the `--insecure` flag.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Security {
+pub(crate) struct SecuritySettings {
     pub(super) root_password: Option<PathBuf>,
     pub(super) certificate: Option<PathBuf>,
     pub(super) key: Option<PathBuf>,
@@ -25,25 +25,25 @@ pub(crate) struct Security {
     pub(super) is_insecure: bool,
 }
 
-impl Security {
+impl SecuritySettings {
     pub(super) fn read(layers: &Layers) -> Result<Self, Failure> {
         Ok(Self {
-            root_password: layers.find("root-password-file", file)?,
-            certificate: layers.find("tls-cert", file)?,
-            key: layers.find("tls-key", file)?,
-            client_authorities: layers.find("client-ca", file)?,
-            revoked: layers.find("crl", file)?,
-            peer_authorities: layers.find("peer-ca", file)?,
-            peer_certificate: layers.find("peer-cert", file)?,
-            peer_key: layers.find("peer-key", file)?,
-            is_insecure: layers.get("insecure", |text| {
+            root_password: layers.parse_optional("root-password-file", parse_file_path)?,
+            certificate: layers.parse_optional("tls-cert", parse_file_path)?,
+            key: layers.parse_optional("tls-key", parse_file_path)?,
+            client_authorities: layers.parse_optional("client-ca", parse_file_path)?,
+            revoked: layers.parse_optional("crl", parse_file_path)?,
+            peer_authorities: layers.parse_optional("peer-ca", parse_file_path)?,
+            peer_certificate: layers.parse_optional("peer-cert", parse_file_path)?,
+            peer_key: layers.parse_optional("peer-key", parse_file_path)?,
+            is_insecure: layers.parse("insecure", |text| {
                 input::normalize(text).parse().map_err(|_| "expected true or false".to_owned())
             })?,
         })
     }
 
     /// Reads the root password if `--root-password-file` is set. Fails if the password is empty.
-    pub(crate) fn root_password(&self) -> Result<Option<Zeroizing<String>>, Failure> {
+    pub(crate) fn read_root_password(&self) -> Result<Option<Zeroizing<String>>, Failure> {
         let Some(path) = &self.root_password else { return Ok(None) };
         let password = read_password_file(path)?;
         if password.is_empty() {
@@ -56,7 +56,7 @@ impl Security {
     }
 
     /// Returns the TLS files for client connections, or `None` if they do not use TLS.
-    pub(crate) fn client(&self) -> Option<TlsFiles> {
+    pub(crate) fn client_tls(&self) -> Option<TlsFiles> {
         Some(TlsFiles {
             certificate: self.certificate.clone()?,
             key: self.key.clone()?,
@@ -66,7 +66,7 @@ impl Security {
     }
 
     /// Returns the TLS files for peer connections, or `None` if they do not use TLS.
-    pub(crate) fn peer(&self) -> Option<TlsFiles> {
+    pub(crate) fn peer_tls(&self) -> Option<TlsFiles> {
         let authorities = Some(self.peer_authorities.clone()?);
         Some(TlsFiles {
             certificate: self.peer_certificate.clone().or_else(|| self.certificate.clone())?,
@@ -151,6 +151,6 @@ impl Security {
     }
 }
 
-fn file(text: &str) -> Result<PathBuf, String> {
+fn parse_file_path(text: &str) -> Result<PathBuf, String> {
     if text.is_empty() { Err("expected a file".to_owned()) } else { Ok(text.into()) }
 }

@@ -1,5 +1,5 @@
 //! The table of all `althing serve` settings. Flags, environment variables, config file keys, help
-//! and the configuration page derive from it. [`Settings::new`] and [`super::Security::read`] parse
+//! and the configuration page derive from it. [`Settings::new`] and [`super::SecuritySettings::read`] parse
 //! the values.
 
 use std::collections::BTreeMap;
@@ -71,7 +71,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
             peers.map(|(name, at)| format!("{name}={at}")).collect::<Vec<_>>().join(",")
         },
     )
-    .under(CLUSTER),
+    .with_heading(CLUSTER),
     setting(
         "join",
         "HOST:PORT,..",
@@ -79,7 +79,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
          restarts; initial members keep --initial-cluster instead",
         |it| join_addresses(&it.join),
     )
-    .under(CLUSTER),
+    .with_heading(CLUSTER),
     setting(
         "advertise-peer",
         "HOST:PORT",
@@ -93,7 +93,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
         |it| it.cluster_token.clone(),
     )
     .with_default("althing-cluster")
-    .under(CLUSTER),
+    .with_heading(CLUSTER),
     setting(
         "consensus",
         "raft|paxos",
@@ -102,7 +102,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
         |it| it.consensus.to_string(),
     )
     .with_default("raft")
-    .under(CLUSTER),
+    .with_heading(CLUSTER),
     setting(
         "write-quorum",
         "majority|COUNT",
@@ -112,7 +112,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
         |it| it.write_quorum.map_or_else(|| "majority".to_owned(), |count| count.to_string()),
     )
     .with_default("majority")
-    .under(CLUSTER),
+    .with_heading(CLUSTER),
     setting(
         "election-timeout",
         "TIME",
@@ -121,12 +121,12 @@ pub(super) const SETTINGS: [Setting; 31] = [
         |it| duration::show(it.election_timeout),
     )
     .with_default("1s")
-    .under(CLUSTER),
+    .with_heading(CLUSTER),
     setting("heartbeat-interval", "TIME", "Interval between the leader's heartbeats", |it| {
         duration::show(it.heartbeat_interval)
     })
     .with_default("100ms")
-    .under(CLUSTER),
+    .with_heading(CLUSTER),
     setting(
         "read-lease",
         "off|on|DRIFT",
@@ -136,12 +136,12 @@ pub(super) const SETTINGS: [Setting; 31] = [
         |it| read_lease::show(it.lease_drift),
     )
     .with_default("off")
-    .under(CLUSTER),
+    .with_heading(CLUSTER),
     setting("quota", "SIZE", "Store size above which writes are rejected", |it| {
         it.quota.to_string()
     })
     .with_default("2GiB")
-    .under(STORAGE),
+    .with_heading(STORAGE),
     setting(
         "retention",
         "TIME|COUNT|all",
@@ -149,17 +149,17 @@ pub(super) const SETTINGS: [Setting; 31] = [
         |it| retention::show(it.retention),
     )
     .with_default("1h")
-    .under(STORAGE),
+    .with_heading(STORAGE),
     setting("snapshot-entries", "COUNT", "Number of log entries between snapshots", |it| {
         it.snapshot_entries.to_string()
     })
     .with_default("1000000")
-    .under(STORAGE),
+    .with_heading(STORAGE),
     setting("corrupt-check-time", "TIME", "How often nodes compare their data", |it| {
         duration::show(it.corrupt_check_time)
     })
     .with_default("10m")
-    .under(STORAGE),
+    .with_heading(STORAGE),
     setting(
         "auth-token",
         "KIND[,PART=..]",
@@ -169,7 +169,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
         |it| it.tokens.show(),
     )
     .with_default("simple,ttl=5m")
-    .under(ACCESS),
+    .with_heading(ACCESS),
     setting(
         "root-password-file",
         "FILE",
@@ -177,21 +177,21 @@ pub(super) const SETTINGS: [Setting; 31] = [
          password of the user `root`",
         |it| path(&it.security.root_password),
     )
-    .under(ACCESS),
+    .with_heading(ACCESS),
     setting(
         "audit-log",
         "FILE",
         "File that gets one JSON line for each administrative call and each denied request",
         |it| path(&it.audit_log),
     )
-    .under(ACCESS),
+    .with_heading(ACCESS),
     setting(
         "cors",
         "ORIGIN,..",
         "Browser origins that may call the client API, or * for all [default: none]",
         |it| it.cors.to_string(),
     )
-    .under(ACCESS),
+    .with_heading(ACCESS),
     tls(
         "tls-cert",
         "Certificate of this node in PEM format. Enables TLS; reloaded when the file changes",
@@ -237,7 +237,7 @@ const fn setting(
 
 /// Defines a TLS setting whose value is a file.
 const fn tls(key: &'static str, help: &'static str, show: fn(&Settings) -> String) -> Setting {
-    setting(key, "FILE", help, show).under(TLS)
+    setting(key, "FILE", help, show).with_heading(TLS)
 }
 
 fn path(path: &Option<PathBuf>) -> String {
@@ -245,7 +245,7 @@ fn path(path: &Option<PathBuf>) -> String {
 }
 
 impl Setting {
-    const fn under(self, heading: &'static str) -> Self {
+    const fn with_heading(self, heading: &'static str) -> Self {
         Self { heading, ..self }
     }
 
@@ -254,7 +254,7 @@ impl Setting {
     }
 
     /// Returns the name of the setting's environment variable.
-    pub(super) fn variable(&self) -> String {
+    pub(super) fn env_variable_name(&self) -> String {
         format!("ALTHING_{}", self.key.replace('-', "_").to_uppercase())
     }
 

@@ -11,7 +11,7 @@ use crate::input;
 
 /// The type and lifetime of authentication tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Tokens {
+pub(crate) enum AuthTokenSetting {
     /// Opaque tokens that expire `ttl` after their last use.
     Simple { ttl: Duration },
     /// JWTs signed by `method` with the key in the file `key`. They expire `ttl` after being
@@ -23,12 +23,12 @@ pub(crate) enum Tokens {
 const TTL_DEFAULT: Duration = Duration::from_secs(300);
 
 /// Parses the token type and its comma-separated options.
-pub(super) fn parse(text: &str) -> Result<Tokens, String> {
-    let mut parts = input::list(text);
+pub(super) fn parse(text: &str) -> Result<AuthTokenSetting, String> {
+    let mut parts = input::split_list(text);
     let kind = &*input::normalize(parts.next().unwrap_or_default());
     let (mut method, mut key, mut ttl) = (None, None, TTL_DEFAULT);
     for part in parts {
-        let (name, text) = input::pair(part).unwrap_or((part, ""));
+        let (name, text) = input::split_pair(part).unwrap_or((part, ""));
         match &*input::normalize(name) {
             "ttl" => {
                 ttl = duration::parse(text)
@@ -45,14 +45,14 @@ pub(super) fn parse(text: &str) -> Result<Tokens, String> {
         return Err("ttl must be at least 1s".to_owned());
     }
     match (kind, method, key) {
-        ("simple", ..) => Ok(Tokens::Simple { ttl }),
-        ("jwt", Some(method), Some(key)) => Ok(Tokens::Jwt { method, key, ttl }),
+        ("simple", ..) => Ok(AuthTokenSetting::Simple { ttl }),
+        ("jwt", Some(method), Some(key)) => Ok(AuthTokenSetting::Jwt { method, key, ttl }),
         ("jwt", ..) => Err("expected jwt,sign-method=METHOD,priv-key=FILE[,ttl=TIME]".to_owned()),
         _ => Err("expected simple[,ttl=TIME], or jwt and its options".to_owned()),
     }
 }
 
-impl Tokens {
+impl AuthTokenSetting {
     /// Formats the setting in a form that [`parse`] accepts.
     pub(super) fn show(&self) -> String {
         match self {
@@ -68,7 +68,7 @@ impl Tokens {
     ///
     /// # Errors
     /// Fails if the key is unreadable or does not match the signing method.
-    pub(crate) fn settings(&self) -> Result<TokenSettings, Failure> {
+    pub(crate) fn load_settings(&self) -> Result<TokenSettings, Failure> {
         Ok(match self {
             Self::Simple { ttl } => TokenSettings::Simple { time: *ttl },
             Self::Jwt { method, key, ttl } => {
@@ -94,7 +94,7 @@ mod tests {
         {
             assert_eq!(parse(text).map(|tokens| tokens.show()), Ok(text.to_owned()));
         }
-        assert_eq!(parse("simple"), Ok(Tokens::Simple { ttl: TTL_DEFAULT }));
+        assert_eq!(parse("simple"), Ok(AuthTokenSetting::Simple { ttl: TTL_DEFAULT }));
         for text in ["", "none", "jwt", "jwt,sign-method=ES256", "simple,ttl=0s", "simple,x=1"] {
             assert!(parse(text).is_err(), "{text}");
         }

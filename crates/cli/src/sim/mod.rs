@@ -52,7 +52,7 @@ pub(crate) struct SimArguments {
     #[arg(long)]
     coverage: bool,
     /// Number of parallel runs [default: one per core]
-    #[arg(long, value_name = "COUNT", value_parser = input::value::<NonZero<usize>>)]
+    #[arg(long, value_name = "COUNT", value_parser = input::parse_normalized::<NonZero<usize>>)]
     jobs: Option<NonZero<usize>>,
 }
 
@@ -65,7 +65,7 @@ impl FromStr for Seeds {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let number = |text: &str| {
-            input::value::<u64>(text)
+            input::parse_normalized::<u64>(text)
                 .map_err(|_| format!("`{text}` is not a seed; write 42 or 1..1000"))
         };
         let (first, last) = text.split_once("..").unwrap_or((text, text));
@@ -116,12 +116,13 @@ Examples:
 }
 
 fn parse_faults(text: &str) -> Result<FaultSet, String> {
-    input::value(&input::list(text).collect::<Vec<_>>().join(","))
+    input::parse_normalized(&input::split_list(text).collect::<Vec<_>>().join(","))
 }
 
 fn parse_request_rate(text: &str) -> Result<NonZero<u32>, String> {
-    let operations =
-        input::value(text).ok().filter(|operations: &NonZero<u32>| operations.get() <= 1_000);
+    let operations = input::parse_normalized(text)
+        .ok()
+        .filter(|operations: &NonZero<u32>| operations.get() <= 1_000);
     operations.ok_or_else(|| format!("`{text}` is not a number from 1 to 1000"))
 }
 
@@ -146,14 +147,14 @@ pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<CommandOut
     };
     let jobs =
         arguments.jobs.or_else(|| thread::available_parallelism().ok()).map_or(1, NonZero::get);
-    let bar = progress(seeds.end() - seeds.start() + 1);
+    let bar = progress_bar(seeds.end() - seeds.start() + 1);
     let interruption = Interruption::listen()?;
     let report = run_seeds(seeds.clone(), &options, jobs, &bar, &interruption);
     bar.finish_and_clear();
 
     let cpu = cpu_time();
     show(&report, &options, cpu, format)?;
-    let interrupted = interruption.finish();
+    let interrupted = interruption.finish_and_warn();
     if !report.summary.failed.is_empty() {
         return Err(report_failures(&report, &options, interrupted.is_none()));
     }
@@ -176,12 +177,14 @@ pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<CommandOut
 /// the first one. Returns the failure to report.
 fn report_failures(report: &Report, options: &Options, minimises: bool) -> Failure {
     for outcome in &report.failed_runs {
-        eprintln_quietly(&outcome.to_string());
+        eprintln_ignoring_errors(&outcome.to_string());
     }
     let (seed, violation) = &report.summary.failed[0];
     if minimises && let Some(minimised) = minimise(*seed, options, MINIMISE_RUNS_MAX) {
         let count = minimised.injected_faults.len();
-        eprintln_quietly(&format!("\nseed {seed}, minimized to {count} faults:\n{minimised}"));
+        eprintln_ignoring_errors(&format!(
+            "\nseed {seed}, minimized to {count} faults:\n{minimised}"
+        ));
     }
     let failed = report.summary.failed.len();
     Failure::new(Kind::Other, format!("{failed} of {} runs failed", report.summary.seeds))
@@ -253,14 +256,14 @@ fn run_seeds(
     report
 }
 
-fn progress(count: u64) -> ProgressBar {
+fn progress_bar(count: u64) -> ProgressBar {
     // The bar is hidden if standard error is not a terminal.
     let bar = ProgressBar::with_draw_target(Some(count), ProgressDrawTarget::stderr());
     let style = ProgressStyle::with_template("{bar:30} {pos}/{len} runs, {per_sec}, {eta} left");
     bar.with_style(style.expect("the template is valid"))
 }
 
-fn eprintln_quietly(text: &str) {
+fn eprintln_ignoring_errors(text: &str) {
     use std::io::Write as _;
     // A closed standard error must not stop the command.
     let _ = writeln!(std::io::stderr(), "{text}");

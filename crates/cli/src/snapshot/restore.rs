@@ -31,7 +31,7 @@ pub(crate) struct RestoreArguments {
     file: PathBuf,
     /// Amount to add to the revision; 0 keeps the revision and the history
     #[arg(long, value_name = "COUNT", default_value = "1000000000")]
-    #[arg(value_parser = input::value::<u32>)]
+    #[arg(value_parser = input::parse_normalized::<u32>)]
     bump_revision: u32,
     #[command(flatten)]
     serve: ServeArguments,

@@ -111,7 +111,7 @@ fn remove_stale_parts(file: &Path) {
 }
 
 /// Creates a new file with mode 0600, because a backup contains all keys and password hashes.
-fn create(path: &Path) -> io::Result<File> {
+fn create_private_file(path: &Path) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -121,7 +121,7 @@ fn create(path: &Path) -> io::Result<File> {
 
 /// Writes a backup to `path` from the data folder of a stopped node.
 fn save_offline(folder: &Path, path: &Path) -> Result<BackupSummary, Failure> {
-    let mut file = create(path).map_err(|error| cannot_write(path, &error))?;
+    let mut file = create_private_file(path).map_err(|error| cannot_write(path, &error))?;
     let summary = backup_offline(folder, &mut file).map_err(|error| {
         Failure::new(Kind::Other, format!("cannot read the data folder {}", folder.display()))
             .cause(error)
@@ -152,7 +152,7 @@ async fn receive(
     address: &Address,
     idle_timeout: Duration,
 ) -> Result<BackupSummary, Failure> {
-    let mut file = create(path).map_err(|error| cannot_write(path, &error))?;
+    let mut file = create_private_file(path).map_err(|error| cannot_write(path, &error))?;
     let mut reader = BackupReader::default();
     let progress = ProgressBar::hidden();
     if io::stderr().is_terminal() {

@@ -44,7 +44,7 @@ fn not_found(id: &str) -> Status {
     Status::not_found(format!("there is no transaction {id}"))
 }
 
-fn body(text: &str) -> Result<&RawValue, Status> {
+fn parse_body(text: &str) -> Result<&RawValue, Status> {
     if text.is_empty() {
         return Ok(RawValue::NULL);
     }
@@ -53,8 +53,8 @@ fn body(text: &str) -> Result<&RawValue, Status> {
 }
 
 /// Converts a step to JSON. It is built as text, which keeps numbers exact.
-fn step(step: protocol::Step) -> Result<String, Status> {
-    let (action, undo, body) = (json!(step.r#do), json!(step.undo), body(&step.body)?);
+fn step_json(step: protocol::Step) -> Result<String, Status> {
+    let (action, undo, body) = (json!(step.r#do), json!(step.undo), parse_body(&step.body)?);
     let after = json!(step.after.map(|steps| steps.places));
     Ok(format!(r#"{{"do":{action},"undo":{undo},"after":{after},"body":{body}}}"#))
 }
@@ -68,7 +68,7 @@ fn to_message(found: &TransactionStatus) -> Transaction {
 impl Transactions for Service {
     async fn submit(&self, request: Request<SubmitRequest>) -> ApiResult<()> {
         let SubmitRequest { id, steps, timeout_seconds } = request.into_inner();
-        let steps = steps.into_iter().map(step).collect::<Result<Vec<_>, _>>()?;
+        let steps = steps.into_iter().map(step_json).collect::<Result<Vec<_>, _>>()?;
         let saga = format!(r#"{{"steps":[{}]}}"#, steps.join(","));
         let timeout = timeout_seconds.map(Duration::from_secs);
         self.0.submit_json(&id, &saga, timeout).await.map_err(to_status)?;
@@ -84,7 +84,7 @@ impl Transactions for Service {
 
     async fn reserve(&self, request: Request<ReserveRequest>) -> ApiResult<ReserveResponse> {
         let ReserveRequest { id, confirm, cancel, body: text } = request.into_inner();
-        let (confirm, cancel, body) = (json!(confirm), json!(cancel), body(&text)?);
+        let (confirm, cancel, body) = (json!(confirm), json!(cancel), parse_body(&text)?);
         let reservation = format!(r#"{{"confirm":{confirm},"cancel":{cancel},"body":{body}}}"#);
         let branch = self.0.reserve_json(&id, &reservation).await.map_err(to_status)?;
         Ok(Response::new(ReserveResponse { branch: branch as u64 }))

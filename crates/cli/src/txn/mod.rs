@@ -119,11 +119,15 @@ pub(crate) async fn run(global: &GlobalArguments, command: TxnCommand) -> Result
             let coordinator = coordinator(global, &engine).await?;
             coordinator.status(&id).await?.ok_or_else(|| not_found(&id))?;
             coordinator.cancel(&id).await?;
-            done(global, &json!({ "cancelled": id }))
+            print_if_json(global, &json!({ "cancelled": id }))
         }
         TxnCommand::Forget(IdArguments { id, engine }) => {
             let is_gone = coordinator(global, &engine).await?.forget(&id).await?;
-            if is_gone { done(global, &json!({ "forgotten": id })) } else { Err(not_found(&id)) }
+            if is_gone {
+                print_if_json(global, &json!({ "forgotten": id }))
+            } else {
+                Err(not_found(&id))
+            }
         }
         TxnCommand::Orphans(arguments) => orphans::show(global, arguments).await,
         TxnCommand::Resolve(arguments) => orphans::resolve(global, arguments).await,
@@ -149,7 +153,7 @@ async fn submit(global: &GlobalArguments, arguments: SubmitArguments) -> Result<
     // A mistake in the file is reported before the engine is opened.
     serde_json::from_str::<Saga>(&text).map_err(invalid_saga)?;
     coordinator(global, &engine).await?.submit_json(&id, &text, undo_after).await?;
-    done(global, &json!({ "submitted": id }))
+    print_if_json(global, &json!({ "submitted": id }))
 }
 
 /// Reads a saga as strict JSON.
@@ -179,7 +183,7 @@ fn invalid_saga(cause: impl std::fmt::Display) -> Failure {
 }
 
 /// Prints `what` if the format is JSON. The other formats print nothing on success.
-fn done(global: &GlobalArguments, what: &serde_json::Value) -> Result<Outcome, Failure> {
+fn print_if_json(global: &GlobalArguments, what: &serde_json::Value) -> Result<Outcome, Failure> {
     if global.format() == Format::Json {
         print_json(what)?;
     }

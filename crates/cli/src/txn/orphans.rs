@@ -94,7 +94,7 @@ enum Database {
 impl Databases {
     async fn open(&self) -> Result<Vec<Database>, Failure> {
         let mut databases = Vec::new();
-        for text in self.databases.iter().flat_map(|text| entries(text)) {
+        for text in self.databases.iter().flat_map(|text| split_database_list(text)) {
             let (name, url) =
                 text.split_once('=').filter(|(name, _)| !name.contains(':')).ok_or_else(|| {
                     Failure::usage("expected a database as NAME=URL")
@@ -120,7 +120,7 @@ impl Databases {
 }
 
 /// Splits a list of `NAME=URL` at whitespace. A URL can contain commas, so they do not split it.
-fn entries(text: &str) -> Vec<String> {
+fn split_database_list(text: &str) -> Vec<String> {
     let lines = text.lines().map(input::trim).filter(|line| !input::is_comment(line));
     let mut entries: Vec<String> = Vec::new();
     for word in lines.flat_map(str::split_whitespace).map(|word| word.trim_end_matches(',')) {
@@ -233,7 +233,7 @@ pub(super) async fn resolve(
             let done = database.resolve(name, commit).await;
             done.map_err(|refusal| refused(database.name(), &refusal))?;
             let ending = if commit { "committed" } else { "rolled_back" };
-            super::done(global, &json!({ ending: name, "database": database.name() }))
+            super::print_if_json(global, &json!({ ending: name, "database": database.name() }))
         }
         several => {
             let names: Vec<&str> = several.iter().map(|(database, _)| database.name()).collect();

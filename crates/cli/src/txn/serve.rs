@@ -40,7 +40,7 @@ pub(crate) struct ServeArguments {
     /// Address to listen on. There is no authentication: any client can make the coordinator call
     /// any URL
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7070")]
-    #[arg(value_parser = input::value::<SocketAddr>)]
+    #[arg(value_parser = input::parse_normalized::<SocketAddr>)]
     listen: SocketAddr,
     #[command(flatten)]
     engine: EngineArguments,

@@ -26,7 +26,7 @@ Examples:
   althing txn simulate quorum-three-phase                  only one side decides")]
 pub(crate) struct SimulateArguments {
     /// Atomic commit protocol
-    #[arg(value_parser = input::variant::<ProtocolName>())]
+    #[arg(value_parser = input::enum_parser::<ProtocolName>())]
     protocol: ProtocolName,
     /// One seed, or an inclusive range FIRST..LAST
     #[arg(long, value_name = "SEEDS", default_value = "1..1000")]
@@ -92,7 +92,7 @@ pub(super) fn run(
         print_line(format!("{runs} transactions, {committed} committed, {failed} failed"))?;
         print_line(format!("{messages} messages, {faults} faults"))?;
     }
-    let ending = interruption.finish().unwrap_or(Outcome::Done);
+    let ending = interruption.finish_and_warn().unwrap_or(Outcome::Done);
     let Some(first) = failed.first() else { return Ok(ending) };
     let message = format!("{} of {runs} transactions failed", failed.len());
     Err(Failure::new(Kind::Other, message).cause(first.to_string().replace('\n', "; ")))

@@ -4,7 +4,7 @@ use althing_etcd_api::etcdserverpb::{AuthDisableRequest, AuthEnableRequest, Auth
 use clap::Subcommand;
 use serde_json::json;
 
-use super::{change, query, show};
+use super::{send_read, send_write, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::Failure;
@@ -38,27 +38,28 @@ pub(crate) async fn run(
     let (client, format) = (global.client()?, global.format());
     match command {
         AuthCommand::Enable => {
-            change(&client, |mut stub| async move { stub.auth_enable(AuthEnableRequest {}).await })
-                .await?;
+            send_write(
+                &client,
+                |mut stub| async move { stub.auth_enable(AuthEnableRequest {}).await },
+            )
+            .await?;
             let document = json!({ "enabled": true });
-            print(&show::done(format, "authentication enabled", "enabled", document))?;
+            print(&show::confirmation(format, "authentication enabled", "enabled", document))?;
         }
         AuthCommand::Disable => {
             let call = |mut stub: super::AuthClient<_>| async move {
                 stub.auth_disable(AuthDisableRequest {}).await
             };
-            change(&client, call).await?;
+            send_write(&client, call).await?;
             let document = json!({ "enabled": false });
             let text = "authentication disabled";
-            print(&show::done(format, text, "disabled", document))?;
+            print(&show::confirmation(format, text, "disabled", document))?;
         }
         AuthCommand::Status => {
-            let status =
-                query(
-                    &client,
-                    |mut stub| async move { stub.auth_status(AuthStatusRequest {}).await },
-                )
-                .await?;
+            let status = send_read(&client, |mut stub| async move {
+                stub.auth_status(AuthStatusRequest {}).await
+            })
+            .await?;
             let (enabled, revision) = (status.enabled, status.auth_revision);
             match format {
                 Format::Json => print_json(json!({ "enabled": enabled, "revision": revision }))?,

@@ -19,7 +19,7 @@ fn stub(channel: Channel) -> AuthClient<Channel> {
 }
 
 /// Sends a write request. It is not retried if its outcome is unknown.
-async fn change<T, F>(
+async fn send_write<T, F>(
     client: &Client,
     call: impl Fn(AuthClient<Channel>) -> F,
 ) -> Result<T, Failure>
@@ -36,7 +36,10 @@ where
 }
 
 /// Sends a read-only request, which is safe to retry.
-async fn query<T, F>(client: &Client, call: impl Fn(AuthClient<Channel>) -> F) -> Result<T, Failure>
+async fn send_read<T, F>(
+    client: &Client,
+    call: impl Fn(AuthClient<Channel>) -> F,
+) -> Result<T, Failure>
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
@@ -55,7 +58,7 @@ fn explain_not_found(failure: Failure, noun: &str, name: Option<&String>) -> Fai
 }
 
 /// Refuses an empty name. The server reports it as a missing login.
-fn check_name(noun: &str, name: Option<&String>) -> Result<(), Failure> {
+fn reject_empty_name(noun: &str, name: Option<&String>) -> Result<(), Failure> {
     if name.is_some_and(String::is_empty) {
         let failure = Failure::usage(format!("the {noun} name is empty"));
         return Err(failure.hint("check that the shell variable with the name is set"));

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::permission::{Access, RangeArguments, format_range};
-use super::{change, check_name, explain_not_found, query, show};
+use super::{explain_not_found, reject_empty_name, send_read, send_write, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Client;
@@ -56,7 +56,7 @@ pub(crate) struct GrantArguments {
     /// Role name
     role: String,
     /// Permission type; `write` includes deleting
-    #[arg(value_parser = input::variant::<Access>())]
+    #[arg(value_parser = input::enum_parser::<Access>())]
     access: Access,
     #[command(flatten)]
     range: RangeArguments,
@@ -87,7 +87,7 @@ pub(crate) async fn run(
         RoleCommand::GrantPermission(GrantArguments { role, .. })
         | RoleCommand::RevokePermission(RevokeArguments { role, .. }) => Some(role.clone()),
     };
-    check_name("role", role.as_ref())?;
+    reject_empty_name("role", role.as_ref())?;
     execute(global, command)
         .await
         .map_err(|failure| explain_not_found(failure, "role", role.as_ref()))
@@ -97,15 +97,20 @@ async fn execute(global: &GlobalArguments, command: RoleCommand) -> Result<Outco
     let (client, format) = (&global.client()?, global.format());
     let result = match command {
         RoleCommand::Add { name } => {
-            change(client, |mut stub| {
+            send_write(client, |mut stub| {
                 let request = pb::AuthRoleAddRequest { name: name.clone() };
                 async move { stub.role_add(request).await }
             })
             .await?;
-            show::done(format, &format!("role {name} added"), &name, json!({ "role": name }))
+            show::confirmation(
+                format,
+                &format!("role {name} added"),
+                &name,
+                json!({ "role": name }),
+            )
         }
         RoleCommand::Get { name } => {
-            let response = query(client, |mut stub| {
+            let response = send_read(client, |mut stub| {
                 let request = pb::AuthRoleGetRequest { role: name.clone() };
                 async move { stub.role_get(request).await }
             })
@@ -113,29 +118,34 @@ async fn execute(global: &GlobalArguments, command: RoleCommand) -> Result<Outco
             show::permissions(format, &name, &response.perm)
         }
         RoleCommand::List => {
-            let response = query(client, |mut stub| async move {
+            let response = send_read(client, |mut stub| async move {
                 stub.role_list(pb::AuthRoleListRequest {}).await
             })
             .await?;
             show::names(format, "roles", &response.roles)
         }
         RoleCommand::Delete { name } => {
-            change(client, |mut stub| {
+            send_write(client, |mut stub| {
                 let request = pb::AuthRoleDeleteRequest { role: name.clone() };
                 async move { stub.role_delete(request).await }
             })
             .await?;
-            show::done(format, &format!("role {name} deleted"), &name, json!({ "role": name }))
+            show::confirmation(
+                format,
+                &format!("role {name} deleted"),
+                &name,
+                json!({ "role": name }),
+            )
         }
         RoleCommand::GrantPermission(arguments) => {
             let permission = grant(client, &arguments).await?;
             let (role, access) = (&arguments.role, Access::name(&permission));
             let text = format!("role {role} may {access} {}", format_range(&permission));
-            show::done(format, &text, role, json!({ "role": role, "access": access }))
+            show::confirmation(format, &text, role, json!({ "role": role, "access": access }))
         }
         RoleCommand::RevokePermission(RevokeArguments { role, range }) => {
             let (key, range_end) = range.range()?;
-            change(client, |mut stub| {
+            send_write(client, |mut stub| {
                 let (role, key) = (role.clone(), key.clone().into());
                 let range_end = range_end.clone().into();
                 let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
@@ -143,7 +153,7 @@ async fn execute(global: &GlobalArguments, command: RoleCommand) -> Result<Outco
             })
             .await?;
             let text = format!("permission revoked from role {role}");
-            show::done(format, &text, &role, json!({ "role": role }))
+            show::confirmation(format, &text, &role, json!({ "role": role }))
         }
     };
     print(&result).map(|()| Outcome::Done)
@@ -158,7 +168,7 @@ async fn grant(client: &Client, arguments: &GrantArguments) -> Result<Permission
     };
     let (key, range_end) = (key.into(), range_end.into());
     let permission = Permission { perm_type: kind.into(), key, range_end };
-    change(client, |mut stub| {
+    send_write(client, |mut stub| {
         let (name, perm) = (arguments.role.clone(), Some(permission.clone()));
         let request = pb::AuthRoleGrantPermissionRequest { name, perm };
         async move { stub.role_grant_permission(request).await }

@@ -7,7 +7,7 @@ use super::permission::{Access, format_range};
 use crate::output::{self, Format, json_bytes, json_text, printable};
 
 /// Formats a completed change: `text` for a table, `name` for raw output, `document` for JSON.
-pub(crate) fn done(format: Format, text: &str, name: &str, document: Value) -> Vec<u8> {
+pub(crate) fn confirmation(format: Format, text: &str, name: &str, document: Value) -> Vec<u8> {
     match format {
         Format::Json => line(json_text(document)),
         Format::Raw => escaped(name),

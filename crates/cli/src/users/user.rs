@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use super::{AuthClient, change, check_name, explain_not_found, query, show};
+use super::{AuthClient, explain_not_found, reject_empty_name, send_read, send_write, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Client;
@@ -96,7 +96,7 @@ struct NewPassword {
 }
 
 impl NewPassword {
-    fn find(&self, name: &str) -> Result<Zeroizing<String>, Failure> {
+    fn read_or_prompt(&self, name: &str) -> Result<Zeroizing<String>, Failure> {
         let password = match &self.new_password_file {
             Some(path) => read_password_file(path)?,
             None => {
@@ -131,7 +131,7 @@ pub(crate) async fn run(
             (Some(both.name.clone()), Some(both.role.clone()))
         }
     };
-    check_name("user", user.as_ref())?;
+    reject_empty_name("user", user.as_ref())?;
     execute(global, command)
         .await
         .map_err(|failure| explain_not_found(failure, "user", user.as_ref()))
@@ -145,47 +145,47 @@ async fn execute(global: &GlobalArguments, command: UserCommand) -> Result<Outco
         UserCommand::Add(arguments) => {
             add(client, &arguments).await?;
             let name = &arguments.name;
-            show::done(format, &format!("user {name} added"), name, user(name))
+            show::confirmation(format, &format!("user {name} added"), name, user(name))
         }
         UserCommand::Get { name } => show::names(format, "roles", &roles_of(client, &name).await?),
         UserCommand::List => {
             let call = |mut stub: AuthClient<_>| async move {
                 stub.user_list(pb::AuthUserListRequest {}).await
             };
-            show::names(format, "users", &query(client, call).await?.users)
+            show::names(format, "users", &send_read(client, call).await?.users)
         }
         UserCommand::Delete { name } => {
-            change(client, |mut stub| {
+            send_write(client, |mut stub| {
                 let request = pb::AuthUserDeleteRequest { name: name.clone() };
                 async move { stub.user_delete(request).await }
             })
             .await?;
-            show::done(format, &format!("user {name} deleted"), &name, user(&name))
+            show::confirmation(format, &format!("user {name} deleted"), &name, user(&name))
         }
         UserCommand::Passwd(PasswordArguments { name, password }) => {
-            set_password(client, &name, &password.find(&name)?).await?;
+            set_password(client, &name, &password.read_or_prompt(&name)?).await?;
             let text = format!("password of user {name} changed");
-            show::done(format, &text, &name, user(&name))
+            show::confirmation(format, &text, &name, user(&name))
         }
         UserCommand::GrantRole(RoleArguments { name, role }) => {
-            change(client, |mut stub| {
+            send_write(client, |mut stub| {
                 let (user, role) = (name.clone(), role.clone());
                 let request = pb::AuthUserGrantRoleRequest { user, role };
                 async move { stub.user_grant_role(request).await }
             })
             .await?;
             let text = format!("role {role} granted to user {name}");
-            show::done(format, &text, &role, json!({ "user": name, "role": role }))
+            show::confirmation(format, &text, &role, json!({ "user": name, "role": role }))
         }
         UserCommand::RevokeRole(RoleArguments { name, role }) => {
-            change(client, |mut stub| {
+            send_write(client, |mut stub| {
                 let (name, role) = (name.clone(), role.clone());
                 let request = pb::AuthUserRevokeRoleRequest { name, role };
                 async move { stub.user_revoke_role(request).await }
             })
             .await?;
             let text = format!("role {role} revoked from user {name}");
-            show::done(format, &text, &role, json!({ "user": name, "role": role }))
+            show::confirmation(format, &text, &role, json!({ "user": name, "role": role }))
         }
     };
     print(&result).map(|()| Outcome::Done)
@@ -195,7 +195,7 @@ async fn add(client: &Client, arguments: &AddArguments) -> Result<(), Failure> {
     let AddArguments { name, password, no_password } = arguments;
     let password = match no_password {
         true => Zeroizing::default(),
-        false => password.find(name)?,
+        false => password.read_or_prompt(name)?,
     };
     let options = Some(UserAddOptions { no_password: *no_password });
     let add = |mut stub: AuthClient<_>| {
@@ -204,7 +204,7 @@ async fn add(client: &Client, arguments: &AddArguments) -> Result<(), Failure> {
         let request = pb::AuthUserAddRequest { name, password, options, hashed_password };
         async move { stub.user_add(request).await }
     };
-    change(client, add).await.map(|_| ())
+    send_write(client, add).await.map(|_| ())
 }
 
 async fn set_password(client: &Client, name: &str, password: &str) -> Result<(), Failure> {
@@ -214,7 +214,7 @@ async fn set_password(client: &Client, name: &str, password: &str) -> Result<(),
         let request = pb::AuthUserChangePasswordRequest { name, password, hashed_password };
         async move { stub.user_change_password(request).await }
     };
-    change(client, set).await.map(|_| ())
+    send_write(client, set).await.map(|_| ())
 }
 
 async fn roles_of(client: &Client, name: &str) -> Result<Vec<String>, Failure> {
@@ -222,5 +222,5 @@ async fn roles_of(client: &Client, name: &str) -> Result<Vec<String>, Failure> {
         let request = pb::AuthUserGetRequest { name: name.to_owned() };
         async move { stub.user_get(request).await }
     };
-    Ok(query(client, get).await?.roles)
+    Ok(send_read(client, get).await?.roles)
 }

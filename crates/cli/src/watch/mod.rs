@@ -17,8 +17,8 @@ use crate::arguments::GlobalArguments;
 use crate::failure::{Failure, Kind};
 use crate::input::Tolerant;
 use crate::kv::keys::KeyArguments;
-use crate::output::{Format, print_part};
-use crate::signals::ending_code;
+use crate::output::{Format, print_unless_closed};
+use crate::signals::exit_status_code;
 use follow::{ResumingWatch, WatchError, WatchUpdate};
 
 /// Arguments of `althing watch`.
@@ -68,7 +68,7 @@ pub(crate) struct WatchArguments {
 
 impl WatchArguments {
     fn request(&self) -> Result<WatchCreateRequest, Failure> {
-        let keys = self.keys.keys()?;
+        let keys = self.keys.key_range()?;
         let filters = [(self.no_put, FilterType::Noput), (self.no_delete, FilterType::Nodelete)];
         Ok(WatchCreateRequest {
             key: keys.key.into(),
@@ -93,16 +93,17 @@ pub(crate) async fn run(
     let format = global.format();
     let mut watch = ResumingWatch::new(&client, arguments.request()?).log_reconnects();
     let keys = &arguments.keys;
-    let denied = |end| client.describe_denial(failure(end), &keys.access("read"), &keys.key);
+    let denied =
+        |end| client.describe_denial(failure(end), &keys.describe_access("read"), &keys.key);
     watch.open().await.map_err(denied)?;
     if format == Format::Table && arguments.command.is_empty() {
-        print_part(show::heading().as_bytes())?;
+        print_unless_closed(show::heading().as_bytes())?;
     }
     let mut left = arguments.events.unwrap_or(u64::MAX);
     loop {
         let is_output_open = match watch.next().await.map_err(failure)? {
             WatchUpdate::Progress(revision) if arguments.progress => {
-                print_part(show::progress(revision, format).as_bytes())?
+                print_unless_closed(show::progress(revision, format).as_bytes())?
             }
             WatchUpdate::Progress(_) => true,
             WatchUpdate::Events(events) => {
@@ -125,7 +126,7 @@ async fn handle_events(
 ) -> Result<bool, Failure> {
     for event in events {
         let is_output_open = match command {
-            [] => print_part(&show::event(event, format))?,
+            [] => print_unless_closed(&show::event(event, format))?,
             [program, arguments @ ..] => {
                 run_command(event, program, arguments).await?;
                 true
@@ -173,7 +174,9 @@ async fn run_command(
     };
     match status {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(failed(format!("`{name}` exited with code {}", ending_code(status)))),
+        Ok(status) => {
+            Err(failed(format!("`{name}` exited with code {}", exit_status_code(status))))
+        }
         Err(error) => Err(failed(format!("cannot run `{name}`")).cause(error)),
     }
 }

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::kv::show::{KEY_COLUMNS_MAX, VALUE_COLUMNS_MAX, pair_json};
 use crate::lease;
-use crate::output::{Format, json_bytes, json_text, printable_cut};
+use crate::output::{Format, json_bytes, json_text, printable_truncated};
 
 /// Returns `PUT` or `DELETE`.
 pub(crate) fn type_name(event: &Event) -> &'static str {
@@ -66,13 +66,13 @@ pub(crate) fn progress(revision: i64, format: Format) -> String {
 }
 
 fn table(event: &Event, pair: &KeyValue) -> String {
-    let mut value = printable_cut(&pair.value, VALUE_COLUMNS_MAX);
+    let mut value = printable_truncated(&pair.value, VALUE_COLUMNS_MAX);
     if let Some(previous) = &event.prev_kv {
-        let former = printable_cut(&previous.value, VALUE_COLUMNS_MAX);
+        let former = printable_truncated(&previous.value, VALUE_COLUMNS_MAX);
         let blank = if value.is_empty() { "" } else { " " };
         value.push_str(&format!("{blank}(was {former})"));
     }
-    let key = printable_cut(&pair.key, KEY_COLUMNS_MAX);
+    let key = printable_truncated(&pair.key, KEY_COLUMNS_MAX);
     row(type_name(event), &pair.mod_revision.to_string(), &key, &value)
 }
 

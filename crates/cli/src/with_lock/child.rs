@@ -14,7 +14,7 @@ use super::parent_death;
 use super::process_group::{self, Watchdog};
 use crate::failure::{Failure, Kind};
 use crate::output::{Format, warn};
-use crate::signals::{ending_code, is_shutdown};
+use crate::signals::{exit_status_code, is_shutdown};
 use althing::clock;
 
 /// The initial interval for polling whether the child's process group is still running.
@@ -78,7 +78,7 @@ impl ChildCommand {
             }
             pause = (pause * 2).min(POLL_INTERVAL_MAX);
         }
-        ending_code(status)
+        exit_status_code(status)
     }
 
     /// Forwards a signal, except for a Ctrl-C that the terminal has already delivered.

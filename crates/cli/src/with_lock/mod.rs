@@ -42,7 +42,7 @@ const SIGNAL_GRACE: Duration = Duration::from_secs(1);
 
 /// The result of waiting for a lock or leadership.
 #[derive(Debug)]
-pub(crate) enum Acquired {
+pub(crate) enum AcquireOutcome {
     Held(HeldLock),
     /// A signal interrupted the wait. Contains the exit code.
     Interrupted(u8),
@@ -62,17 +62,17 @@ impl HeldLock {
         althing: Althing,
         request: Acquire,
         signals: &mut Signals,
-    ) -> Result<Acquired, Failure> {
+    ) -> Result<AcquireOutcome, Failure> {
         let result = tokio::select! {
             result = request.into_future() => result.map(Ok),
             signal = signals.received() => Ok(Err(exit_code(signal))),
             never = print_waiting_notice() => match never {},
         };
         match result {
-            Ok(Ok(guard)) => Ok(Acquired::Held(Self { althing, guard })),
+            Ok(Ok(guard)) => Ok(AcquireOutcome::Held(Self { althing, guard })),
             Ok(Err(code)) => {
                 althing.close().await;
-                Ok(Acquired::Interrupted(code))
+                Ok(AcquireOutcome::Interrupted(code))
             }
             Err(error) => {
                 althing.close().await;
@@ -88,7 +88,7 @@ impl HeldLock {
 
     /// Returns the environment variables for the child command, with names that begin with
     /// `prefix`.
-    pub(crate) fn variables(&self, prefix: &str, lease: String) -> Vec<(String, OsString)> {
+    pub(crate) fn env_variables(&self, prefix: &str, lease: String) -> Vec<(String, OsString)> {
         let variables = [
             ("TOKEN", Some(self.guard.token().to_string())),
             ("LEASE", Some(lease)),

@@ -22,7 +22,7 @@ pub(crate) struct WaitArguments {
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
     /// Exit code to use instead of 10; 0 also suppresses the error
-    #[arg(short = 'E', long, value_name = "CODE", value_parser = input::value::<u8>)]
+    #[arg(short = 'E', long, value_name = "CODE", value_parser = input::parse_normalized::<u8>)]
     conflict_exit_code: Option<u8>,
 }
 
@@ -40,7 +40,7 @@ impl WaitArguments {
     }
 
     /// Applies `--wait` or `--no-wait` to a request.
-    pub(crate) fn limit(self, acquire: Acquire) -> Acquire {
+    pub(crate) fn apply_limit(self, acquire: Acquire) -> Acquire {
         match self.wait {
             Some(limit) => acquire.wait(limit),
             None if self.no_wait => acquire.no_wait(),
@@ -49,7 +49,11 @@ impl WaitArguments {
     }
 
     /// Applies `--conflict-exit-code` to a failed request.
-    pub(crate) fn failed(self, failure: Failure, format: Format) -> Result<Outcome, Failure> {
+    pub(crate) fn apply_conflict_exit_code(
+        self,
+        failure: Failure,
+        format: Format,
+    ) -> Result<Outcome, Failure> {
         let Some(code) = self.conflict_exit_code.filter(|_| failure.kind == Kind::Busy) else {
             return Err(failure);
         };

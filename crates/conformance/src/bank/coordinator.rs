@@ -21,7 +21,7 @@ use crate::TEST_TIMEOUT;
 
 /// Holds the child's parameters, one per line: both database URLs, the decision log, the decider,
 /// the client count and the stage to halt at.
-const PARAMETERS: &str = "ALTHING_TELLER";
+const PARAMETERS_VARIABLE: &str = "ALTHING_TELLER";
 
 /// A child process that makes transfers in a loop. It is killed on drop.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl CoordinatorProcess {
         ];
         let mut process = Process::spawn(
             Command::new(std::env::current_exe().expect("the path of this executable"))
-                .env(PARAMETERS, parameters.join("\n"))
+                .env(PARAMETERS_VARIABLE, parameters.join("\n"))
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped()),
         );
@@ -114,7 +114,7 @@ impl CoordinatorProcess {
 /// Runs the coordinator if [`CoordinatorProcess::start`] started this process, and otherwise
 /// returns `None`. Call it first in `main`.
 pub fn run_coordinator_if_child() -> Option<ExitCode> {
-    let parameters = std::env::var(PARAMETERS).ok()?;
+    let parameters = std::env::var(PARAMETERS_VARIABLE).ok()?;
     let parameters: Vec<&str> = parameters.split('\n').collect();
     let [postgres, mysql, log, decider, clients, halts_at] = parameters[..] else {
         panic!("malformed coordinator parameters: {parameters:?}");
@@ -128,11 +128,11 @@ pub fn run_coordinator_if_child() -> Option<ExitCode> {
         all.into_iter().find(|one| format!("{one:?}") == decider).expect("a known decider");
     let clients = clients.parse().expect("a number");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    runtime.block_on(serve(postgres, mysql, log, decider, clients));
+    runtime.block_on(run_transfers(postgres, mysql, log, decider, clients));
     Some(ExitCode::SUCCESS)
 }
 
-async fn serve(postgres: &str, mysql: &str, log: &str, decider: Decider, clients: u32) {
+async fn run_transfers(postgres: &str, mysql: &str, log: &str, decider: Decider, clients: u32) {
     let postgres = retry(async || Postgres::connect("east", postgres).await).await;
     let mysql = retry(async || MySql::connect("west", mysql).await).await;
     let transactions = retry(async || builder(log, &postgres, &mysql).open().await).await;

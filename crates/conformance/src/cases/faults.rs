@@ -12,7 +12,7 @@ use crate::context::connect;
 use crate::{CaseContext, Deployment, Proxy, TEST_TIMEOUT};
 
 /// Opens a proxy for each server. Returns the proxies and the engine URL through them.
-async fn proxies(deployment: &Deployment) -> (Vec<Proxy>, String) {
+async fn open_proxies(deployment: &Deployment) -> (Vec<Proxy>, String) {
     let addresses = deployment.addresses();
     let proxies = join_all(addresses.iter().map(|address| Proxy::open(address))).await;
     let through: Vec<String> = proxies.iter().map(|proxy| proxy.address().to_string()).collect();
@@ -23,7 +23,7 @@ pub(super) async fn a_cut_connection_is_survived(
     context: CaseContext,
     deployment: &mut Deployment,
 ) {
-    let (proxies, url) = proxies(deployment).await;
+    let (proxies, url) = open_proxies(deployment).await;
     let (far, near) = (connect(&url).await, context.connect().await);
     let lock = far.lock(&context.name("lock"));
     let guard = lock.acquire().lease(Duration::from_secs(20)).await.expect("the lock is free");
@@ -55,7 +55,7 @@ pub(super) async fn a_retried_enter_finds_its_queue_member(
     context: CaseContext,
     deployment: &mut Deployment,
 ) {
-    let (proxies, url) = proxies(deployment).await;
+    let (proxies, url) = open_proxies(deployment).await;
     let (far, near) =
         (connect(&url).await.engine().clone(), context.connect().await.engine().clone());
     let resource = Resource::new(Kind::Lock, &context.name("lock")).expect("a name");
@@ -105,7 +105,7 @@ pub(super) async fn a_silent_server_is_not_a_busy_lock(
     context: CaseContext,
     deployment: &mut Deployment,
 ) {
-    let (proxies, url) = proxies(deployment).await;
+    let (proxies, url) = open_proxies(deployment).await;
     let far = connect(&url).await;
     let lock = far.lock(&context.name("lock"));
     lock.acquire().await.expect("the lock is free").release().await.expect("the release succeeds");
@@ -127,7 +127,7 @@ pub(super) async fn a_waiter_waits_for_an_unreachable_server(
     context: CaseContext,
     deployment: &mut Deployment,
 ) {
-    let (proxies, url) = proxies(deployment).await;
+    let (proxies, url) = open_proxies(deployment).await;
     let lock = connect(&url).await.lock(&context.name("lock"));
     proxies.iter().for_each(Proxy::cut);
     let acquire = tokio::spawn(lock.acquire().wait(TEST_TIMEOUT).into_future());
@@ -145,7 +145,7 @@ pub(super) async fn a_waiter_waits_for_an_unreachable_server(
 /// # Panics
 /// Panics if the lock is lost.
 pub async fn outlast_connections_that_hang(deployment: &Deployment) {
-    let (proxies, url) = proxies(deployment).await;
+    let (proxies, url) = open_proxies(deployment).await;
     let far = connect(&url).await;
     let lease = Duration::from_secs(10);
     let guard = far.lock("held").acquire().lease(lease).await.expect("the lock is free");
@@ -165,7 +165,7 @@ pub(super) async fn a_loss_is_noticed_before_another_holds(
     context: CaseContext,
     deployment: &mut Deployment,
 ) {
-    let (proxies, url) = proxies(deployment).await;
+    let (proxies, url) = open_proxies(deployment).await;
     let (far, near) = (connect(&url).await, context.connect().await);
     let name = context.name("lock");
     let guard = far.lock(&name).acquire().lease(context.lease()).await.expect("the lock is free");
@@ -199,7 +199,7 @@ pub(super) async fn the_lock_delay_outlasts_a_healed_partition(
     if context.guarantees().ends_with_connection {
         return;
     }
-    let (proxies, url) = proxies(deployment).await;
+    let (proxies, url) = open_proxies(deployment).await;
     let (far, near) = (connect(&url).await, context.connect().await);
     let name = context.name("lock");
     let (lease, delay) = (context.lease(), context.lease());

@@ -16,7 +16,7 @@ pub(super) async fn the_lock_of_a_killed_holder_expires(context: CaseContext) {
         return;
     }
     let name = context.name("lock");
-    let mut holder = context.holder(&name);
+    let mut holder = context.spawn_holder(&name);
     let token = holder.wait_for_token().await;
     let althing = context.connect().await;
     assert!(althing.lock(&name).try_acquire().await.expect("a response").is_none());
@@ -31,7 +31,7 @@ pub(super) async fn a_paused_holder_notices_its_loss_on_resume(context: CaseCont
         return;
     }
     let name = context.name("lock");
-    let mut holder = context.holder(&name);
+    let mut holder = context.spawn_holder(&name);
     let token = holder.wait_for_token().await;
     holder.signal(Signal::STOP);
     let althing = context.connect().await;
@@ -101,7 +101,7 @@ pub(super) async fn a_crashed_waiter_does_not_block_the_queue(context: CaseConte
     let name = context.name("lock");
     let resource = Resource::new(Kind::Lock, &name).expect("a name");
     let guard = althing.lock(&name).acquire().await.expect("the lock is free");
-    let dead = context.holder(&name);
+    let dead = context.spawn_holder(&name);
     context.wait_for(&althing, &resource, 2).await;
     let lock = context.connect().await.lock(&name);
     let last = tokio::spawn(async move { lock.acquire().await });
@@ -122,12 +122,12 @@ pub(super) async fn two_processes_take_turns(context: CaseContext) {
     }
     let name = context.name("lock");
     let mut last = None;
-    let mut holder = context.holder(&name);
+    let mut holder = context.spawn_holder(&name);
     for _ in 0..3 {
         let token = holder.wait_for_token().await;
         assert!(Some(token) > last, "{token} after {last:?}");
         last = Some(token);
-        let next = context.holder(&name);
+        let next = context.spawn_holder(&name);
         holder.release().await;
         holder = next;
     }
@@ -147,15 +147,24 @@ pub(super) async fn a_guard_dropped_at_the_end_of_main_is_released(context: Case
     for (flavor, builder) in
         [Builder::new_current_thread, Builder::new_multi_thread].iter().enumerate()
     {
-        let attempt =
-            |number| ends_free(&context, builder(), context.name(&format!("{flavor}/{number}")));
+        let attempt = |number| {
+            is_free_after_main_returns(
+                &context,
+                builder(),
+                context.name(&format!("{flavor}/{number}")),
+            )
+        };
         // The shutdown gives up after a fixed time, which one stall of the machine can exceed.
         assert!(attempt(1).await || attempt(2).await, "the lock is held until its lease expires");
     }
 }
 
 /// Runs a `main` that returns with a guard in scope. Returns whether the lock is free afterwards.
-async fn ends_free(context: &CaseContext, mut builder: Builder, name: String) -> bool {
+async fn is_free_after_main_returns(
+    context: &CaseContext,
+    mut builder: Builder,
+    name: String,
+) -> bool {
     let (lock, context) = (context.connect().await.lock(&name), context.clone());
     let main = async move {
         let guard = context.connect().await.lock(&name).acquire().lease(TEST_TIMEOUT).await;

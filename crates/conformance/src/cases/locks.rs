@@ -143,14 +143,14 @@ pub(super) async fn a_release_wakes_few(context: CaseContext) {
     context.wait_for(&watcher, &resource, WAITERS + 1).await;
     // Each waiter checks its position once more before it blocks. Wait until that is over.
     let mut before = 0;
-    while before < counted.queries() {
-        before = counted.queries();
+    while before < counted.queue_read_count() {
+        before = counted.queue_read_count();
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     guard.release().await.expect("the release succeeds");
     let (next, _, others) = futures_util::future::select_all(waiting).await;
     let next = next.expect("no panic").expect("the waiter acquires");
-    let queries = counted.queries() - before;
+    let queries = counted.queue_read_count() - before;
     assert!(queries < WAITERS / 2, "one release caused {queries} queries from {WAITERS} waiters");
     for other in others {
         other.abort();
@@ -243,11 +243,11 @@ pub(super) async fn a_failed_release_is_retried(context: CaseContext) {
     free.expect("the release was retried").release().await.expect("the release succeeds");
     let start = Instant::now();
     loop {
-        let (leaves, renewals) = (faulty.leaves(), faulty.renewals());
-        while faulty.renewals() < renewals + 2 {
+        let (leaves, renewals) = (faulty.leave_count(), faulty.renewal_count());
+        while faulty.renewal_count() < renewals + 2 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        if faulty.leaves() == leaves {
+        if faulty.leave_count() == leaves {
             break;
         }
         assert!(start.elapsed() < TEST_TIMEOUT, "the release is retried forever");

@@ -22,7 +22,7 @@ pub(crate) struct Case {
 }
 
 /// A case that injects server or network faults.
-pub(crate) struct Fault {
+pub(crate) struct FaultCase {
     pub(crate) name: &'static str,
     pub(crate) run: for<'a> fn(CaseContext, &'a mut Deployment) -> BoxFuture<'a, ()>,
 }
@@ -38,7 +38,7 @@ macro_rules! cases {
 
 macro_rules! faults {
     ($($fault:ident)*) => {
-        &[$(Fault {
+        &[$(FaultCase {
             name: concat!("faults::", stringify!($fault)),
             run: |context, deployment| Box::pin(faults::$fault(context, deployment)),
         },)*]
@@ -99,7 +99,7 @@ pub(crate) const CASES: &[Case] = cases! {
 };
 
 /// The cases that inject server or network faults.
-pub(crate) const FAULTS: &[Fault] = faults! {
+pub(crate) const FAULT_CASES: &[FaultCase] = faults! {
     a_cut_connection_is_survived
     a_retried_enter_finds_its_queue_member
     a_silent_server_is_not_a_busy_lock
@@ -116,7 +116,7 @@ impl fmt::Debug for Case {
     }
 }
 
-impl fmt::Debug for Fault {
+impl fmt::Debug for FaultCase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name)
     }

@@ -23,7 +23,7 @@ async fn enter(engine: &dyn Engine, claim: &Claim) -> (Token, Vec<Token>) {
 
 /// Returns the expected blockers of a waiting claim: `them`, or its own token if only the server
 /// knows the queue order.
-fn before(context: &CaseContext, own: Token, them: Token) -> Vec<Token> {
+fn expected_blockers(context: &CaseContext, own: Token, them: Token) -> Vec<Token> {
     vec![if context.guarantees().ends_with_connection { own } else { them }]
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn a_waiter_with_an_expired_lease_is_not_admitted(context: Case
     let waiter = claim(&resource, &waiter_lease, Access::Exclusive);
     let (token, _) = enter(&*engine, &holder).await;
     let (own, ahead) = enter(&*engine, &waiter).await;
-    assert_eq!(ahead, before(&context, own, token));
+    assert_eq!(ahead, expected_blockers(&context, own, token));
     engine.revoke(&waiter_lease).await.expect("a response");
     assert!(engine.leave(&holder).await.expect("a response"));
     timeout(TEST_TIMEOUT, engine.gone(&resource, &[token]))
@@ -105,11 +105,19 @@ pub(super) async fn blockers_are_correct_in_a_long_queue(context: CaseContext) {
     for _ in 0..READERS {
         let (token, ahead) = enter(&*engine, &claim(&resource, &lease, Access::Shared)).await;
         assert!(token > last, "{token} after {last}");
-        assert_eq!(ahead, before(&context, token, writer), "a reader waits only for the writer");
+        assert_eq!(
+            ahead,
+            expected_blockers(&context, token, writer),
+            "a reader waits only for the writer"
+        );
         last = token;
     }
     let (token, ahead) = enter(&*engine, &claim(&resource, &lease, Access::Exclusive)).await;
-    assert_eq!(ahead, before(&context, token, last), "a writer waits for the nearest reader");
+    assert_eq!(
+        ahead,
+        expected_blockers(&context, token, last),
+        "a writer waits for the nearest reader"
+    );
     let refused = Claim { waits: false, ..claim(&resource, &lease, Access::Shared) };
     assert_eq!(engine.enter(&refused).await.expect("a response"), None);
     assert_eq!(engine.places(&resource).await.expect("a response").len(), READERS + 2);

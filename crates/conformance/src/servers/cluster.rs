@@ -9,7 +9,7 @@ use crate::Deployment;
 
 /// Starts three Althing nodes. `consensus` is `raft` or `paxos`.
 pub fn althing(consensus: &str) -> Deployment {
-    let program = program();
+    let program = find_or_build_binary();
     let folder = tempfile::tempdir().expect("a temporary folder");
     let members = Member::uniquely_named(3, folder.path());
     let nodes = members.iter().map(|member| {
@@ -23,7 +23,7 @@ pub fn althing(consensus: &str) -> Deployment {
 
 /// Returns the path of the `althing` binary in the target folder. Builds it if it is missing, which
 /// happens if only this crate is tested.
-fn program() -> PathBuf {
+fn find_or_build_binary() -> PathBuf {
     let test = std::env::current_exe().expect("the path of this executable");
     let folder = test.ancestors().nth(2).expect("test binaries are in target/PROFILE/deps");
     let program = folder.join(format!("althing{}", std::env::consts::EXE_SUFFIX));

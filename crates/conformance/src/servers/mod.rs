@@ -28,7 +28,7 @@ pub fn tool(name: &str, package: &str) -> Option<PathBuf> {
 
 /// Returns the user and group ID of the account `name`, for a server that refuses to run as root.
 /// Returns `None` if this process is not root.
-pub(crate) fn account(name: &str) -> Option<(u32, u32)> {
+pub(crate) fn account_ids_if_root(name: &str) -> Option<(u32, u32)> {
     if !rustix::process::geteuid().is_root() {
         return None;
     }

@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use super::{account, tool};
+use super::{account_ids_if_root, tool};
 use crate::{Deployment, Node, free_port};
 
 /// Starts one server with an empty database. Returns `None` if MariaDB is not installed.
@@ -24,7 +24,7 @@ pub fn mysql_on(parent: &Path, options: &[&str]) -> Option<Deployment> {
     let program = tool("mariadbd", "mariadb-server")?;
     let folder = tempfile::TempDir::new_in(parent).expect("a temporary folder");
     // The server refuses to run as root.
-    let account = account("mysql");
+    let account = account_ids_if_root("mysql");
     if let Some((user, group)) = account {
         chown(folder.path(), Some(user), Some(group)).expect("root has permission");
     }

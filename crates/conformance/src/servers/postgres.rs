@@ -7,7 +7,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::{account, skip, tool};
+use super::{account_ids_if_root, skip, tool};
 use crate::{Deployment, Node, free_port};
 
 /// Starts one server with an empty database. Returns `None` if PostgreSQL is not installed.
@@ -28,14 +28,14 @@ pub fn postgres_with(settings: &[&str]) -> Option<Deployment> {
 
 /// Like [`postgres_with`], with the data in a temporary folder below `parent`.
 pub fn postgres_on(parent: &Path, settings: &[&str]) -> Option<Deployment> {
-    if programs().is_none() {
+    if bin_folder().is_none() {
         skip("postgres is not installed (Debian: apt-get install postgresql)");
         return None;
     }
     let folder = postgres_folder_in(parent);
-    let mut command = command(&program("initdb"));
+    let mut command = unprivileged_command(&program("initdb"));
     let options = ["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8"];
-    run(command.args(options).arg("--locale=C").arg("-D").arg(data(&folder)));
+    run(command.args(options).arg("--locale=C").arg("-D").arg(data_folder(&folder)));
     Some(start(folder, settings))
 }
 
@@ -43,9 +43,9 @@ pub fn postgres_on(parent: &Path, settings: &[&str]) -> Option<Deployment> {
 pub fn postgres_standby(primary: &Deployment) -> Deployment {
     let folder = postgres_folder();
     let address = &primary.addresses()[0];
-    let mut command = command(&program("pg_basebackup"));
+    let mut command = unprivileged_command(&program("pg_basebackup"));
     let options = ["--write-recovery-conf", "--checkpoint=fast", "--no-sync", "--pgdata"];
-    run(command.args(options).arg(data(&folder)).args(["--dbname", &url(address)]));
+    run(command.args(options).arg(data_folder(&folder)).args(["--dbname", &url(address)]));
     start(folder, &[])
 }
 
@@ -67,7 +67,7 @@ pub fn pgbouncer(deployment: &Deployment, setting: &str) -> Option<Deployment> {
         users.display()
     );
     std::fs::write(&settings, text).expect("the file is written");
-    let mut server = command(&program);
+    let mut server = unprivileged_command(&program);
     server.arg(&settings);
     let node = Node::new(folder.path(), "pgbouncer", format!("127.0.0.1:{port}"), server);
     Some(Deployment::start(folder, vec![node], |addresses| url(&addresses[0])))
@@ -79,9 +79,9 @@ fn url(address: &str) -> String {
 
 fn start(folder: TempDir, settings: &[&str]) -> Deployment {
     let port = free_port();
-    let mut server = command(Path::new("/bin/sh"));
-    server.args(["-c", WAIT_FOR_BACKENDS]).arg(data(&folder)).arg(program("postgres"));
-    server.arg("-D").arg(data(&folder)).args(["-p", &port.to_string()]);
+    let mut server = unprivileged_command(Path::new("/bin/sh"));
+    server.args(["-c", WAIT_FOR_BACKENDS]).arg(data_folder(&folder)).arg(program("postgres"));
+    server.arg("-D").arg(data_folder(&folder)).args(["-p", &port.to_string()]);
     let own = ["listen_addresses=127.0.0.1", "unix_socket_directories=", "max_connections=400"];
     for setting in own.iter().chain(settings) {
         server.args(["-c", setting]);
@@ -97,7 +97,7 @@ const WAIT_FOR_BACKENDS: &str = r#"
     while [ -n "$(find /proc -maxdepth 2 -name cwd -lname "$0" 2>/dev/null)" ]; do sleep 0.05; done
     exec "$@""#;
 
-fn data(folder: &TempDir) -> PathBuf {
+fn data_folder(folder: &TempDir) -> PathBuf {
     folder.path().join("data")
 }
 
@@ -109,15 +109,15 @@ fn postgres_folder() -> TempDir {
 
 fn postgres_folder_in(parent: &Path) -> TempDir {
     let folder = TempDir::new_in(parent).expect("a temporary folder");
-    if let Some((user, group)) = account("postgres") {
+    if let Some((user, group)) = account_ids_if_root("postgres") {
         chown(folder.path(), Some(user), Some(group)).expect("root has permission");
     }
     folder
 }
 
-fn command(program: &Path) -> Command {
+fn unprivileged_command(program: &Path) -> Command {
     let mut command = Command::new(program);
-    if let Some((user, group)) = account("postgres") {
+    if let Some((user, group)) = account_ids_if_root("postgres") {
         command.uid(user).gid(group);
     }
     command.current_dir("/");
@@ -130,11 +130,11 @@ fn run(command: &mut Command) {
 }
 
 fn program(name: &str) -> PathBuf {
-    programs().expect("the server is installed").join(name)
+    bin_folder().expect("the server is installed").join(name)
 }
 
 /// Returns the `bin` folder of the newest installed version.
-fn programs() -> Option<PathBuf> {
+fn bin_folder() -> Option<PathBuf> {
     let versions = std::fs::read_dir("/usr/lib/postgresql").ok()?;
     let folders = versions.filter_map(|version| Some(version.ok()?.path().join("bin")));
     folders.filter(|folder| folder.join("postgres").is_file()).max()

@@ -18,7 +18,7 @@ pub fn redis() -> Option<Deployment> {
 pub fn redis_with(settings: &[&str]) -> Option<Deployment> {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let port = free_port();
-    let mut node = server(folder.path())?;
+    let mut node = server_command(folder.path())?;
     node.args(["--port", &port.to_string()]).args(settings);
     Some(start(folder, port, node, |address| format!("redis://{address}")))
 }
@@ -27,7 +27,7 @@ pub fn redis_with(settings: &[&str]) -> Option<Deployment> {
 pub fn redis_with_tls() -> Option<Deployment> {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let port = free_port();
-    let mut node = server(folder.path())?;
+    let mut node = server_command(folder.path())?;
     let made = Command::new(tool("openssl", "openssl")?)
         .current_dir(folder.path())
         .args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"])
@@ -44,7 +44,7 @@ pub fn redis_with_tls() -> Option<Deployment> {
 }
 
 /// Returns the command with the options that all servers share.
-fn server(folder: &Path) -> Option<Command> {
+fn server_command(folder: &Path) -> Option<Command> {
     let mut command = Command::new(tool("redis-server", "redis-server")?);
     command.current_dir(folder).args(["--bind", "127.0.0.1", "--save", ""]);
     command.args(["--appendonly", "yes", "--appendfsync", "always"]);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, de};
 use serde_json::Value;
 
 use super::text;
-use crate::kv::keys::Keys;
+use crate::kv::keys::KeyRange;
 use crate::output::bytes_from_json;
 
 /// Parses one transaction. An error names the field or the position.
@@ -117,7 +117,7 @@ impl Comparison {
             other => bytes_from_json(&other)
                 .ok_or("a value must be a string, {\"b64\": ..} or a number")?,
         };
-        text::compare(&self.target, self.key.0, &self.op, &value)
+        text::build_compare(&self.target, self.key.0, &self.op, &value)
     }
 }
 
@@ -125,7 +125,7 @@ impl Operation {
     fn request(self) -> Result<RequestOp, String> {
         let range = |key: Bytes, end: Option<Bytes>, is_prefix, is_from| {
             let end = end.as_ref().map(|end| &end.0[..]);
-            Keys::new(&key.0, end, is_prefix, is_from).map_err(|failure| failure.message)
+            KeyRange::new(&key.0, end, is_prefix, is_from).map_err(|failure| failure.message)
         };
         let request = match self {
             Self::Put(put) => Request::RequestPut(PutRequest {

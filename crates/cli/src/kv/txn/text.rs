@@ -24,15 +24,18 @@ pub(super) fn parse(input: &str) -> Result<TxnRequest, String> {
             continue;
         }
         // Empty lines before a comparison do not end the first list.
-        if request.success.is_empty() && request.failure.is_empty() && comparison(line).is_ok() {
+        if request.success.is_empty()
+            && request.failure.is_empty()
+            && parse_comparison(line).is_ok()
+        {
             list = 0;
         }
         let at_line = |cause: String| format!("line {number}: {cause}");
         match (list, line) {
             (_, "") => list += 1,
-            (0, line) => request.compare.push(comparison(line).map_err(at_line)?),
-            (1, line) => request.success.push(operation(line).map_err(at_line)?),
-            (2, line) => request.failure.push(operation(line).map_err(at_line)?),
+            (0, line) => request.compare.push(parse_comparison(line).map_err(at_line)?),
+            (1, line) => request.success.push(parse_operation(line).map_err(at_line)?),
+            (2, line) => request.failure.push(parse_operation(line).map_err(at_line)?),
             (_, _) => return Err(at_line("a transaction has only three lists".to_owned())),
         }
     }
@@ -44,7 +47,7 @@ pub(super) fn parse(input: &str) -> Result<TxnRequest, String> {
 }
 
 /// Builds a comparison from its target, operator and value as the user wrote them.
-pub(super) fn compare(
+pub(super) fn build_compare(
     target: &str,
     key: Vec<u8>,
     operator: &str,
@@ -90,20 +93,21 @@ pub(super) fn compare(
 }
 
 /// Parses `target("key") operator "value"`.
-fn comparison(line: &str) -> Result<Compare, String> {
+fn parse_comparison(line: &str) -> Result<Compare, String> {
     let syntax_error = || "a comparison looks like mod(\"KEY\") > \"VALUE\"".to_owned();
     let (target, rest) = line.split_once('(').ok_or_else(syntax_error)?;
     let ends_key = |c: char| c.is_whitespace() || c == ')';
-    let (key, rest) = word(rest.trim_start(), ends_key)?.ok_or_else(syntax_error)?;
+    let (key, rest) = split_first_word(rest.trim_start(), ends_key)?.ok_or_else(syntax_error)?;
     let rest = rest.trim_start().strip_prefix(')').ok_or_else(syntax_error)?.trim_start();
     let end =
         rest.find(|c: char| !c.is_ascii_punctuation() || is_quote(c)).ok_or_else(syntax_error)?;
     let (operator, rest) = rest.split_at(end);
-    let (value, rest) = word(rest.trim_start(), char::is_whitespace)?.ok_or_else(syntax_error)?;
+    let (value, rest) =
+        split_first_word(rest.trim_start(), char::is_whitespace)?.ok_or_else(syntax_error)?;
     if !rest.trim().is_empty() {
         return Err(syntax_error());
     }
-    compare(target.trim(), key.into_bytes(), operator, value.as_bytes())
+    build_compare(target.trim(), key.into_bytes(), operator, value.as_bytes())
 }
 
 fn is_quote(c: char) -> bool {
@@ -134,8 +138,8 @@ enum Operation {
     },
 }
 
-fn operation(line: &str) -> Result<RequestOp, String> {
-    let mut words = words(line)?;
+fn parse_operation(line: &str) -> Result<RequestOp, String> {
+    let mut words = split_words(line)?;
     if let Some(verb) = words.first_mut() {
         verb.make_ascii_lowercase();
     }
@@ -156,7 +160,7 @@ fn operation(line: &str) -> Result<RequestOp, String> {
             Request::RequestRange(options.request(&keys).map_err(|failure| failure.message)?)
         }
         Operation::Del { keys, prev } => {
-            let keys = keys.keys().map_err(|failure| failure.message)?;
+            let keys = keys.key_range().map_err(|failure| failure.message)?;
             let (key, range_end) = (keys.key.into(), keys.range_end.into());
             Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: prev })
         }
@@ -164,9 +168,9 @@ fn operation(line: &str) -> Result<RequestOp, String> {
     Ok(RequestOp { request: Some(request) })
 }
 
-fn words(mut line: &str) -> Result<Vec<String>, String> {
+fn split_words(mut line: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
-    while let Some((next, rest)) = word(line.trim_start(), char::is_whitespace)? {
+    while let Some((next, rest)) = split_first_word(line.trim_start(), char::is_whitespace)? {
         words.push(next);
         line = rest;
     }
@@ -175,7 +179,10 @@ fn words(mut line: &str) -> Result<Vec<String>, String> {
 
 /// Splits off the first word and returns it with the rest. A word is quoted, with escapes in double
 /// quotes, or extends to the first character for which `ends` is true.
-fn word(text: &str, ends: impl Fn(char) -> bool) -> Result<Option<(String, &str)>, String> {
+fn split_first_word(
+    text: &str,
+    ends: impl Fn(char) -> bool,
+) -> Result<Option<(String, &str)>, String> {
     let mut characters = text.char_indices();
     match characters.next() {
         None => Ok(None),
@@ -188,7 +195,7 @@ fn word(text: &str, ends: impl Fn(char) -> bool) -> Result<Option<(String, &str)
             while let Some((at, c)) = characters.next() {
                 match c {
                     '"' => return Ok(Some((out, &text[at + 1..]))),
-                    '\\' => out.push(escape(&mut characters)?),
+                    '\\' => out.push(parse_escape(&mut characters)?),
                     _ => out.push(c),
                 }
             }
@@ -199,7 +206,7 @@ fn word(text: &str, ends: impl Fn(char) -> bool) -> Result<Option<(String, &str)
             let mut edges =
                 text[..end].chars().next().into_iter().chain(text[..end].chars().last());
             if text.starts_with(input::is_curly_quote) {
-                return Err(input::CURLY_QUOTES.to_owned());
+                return Err(input::CURLY_QUOTES_ERROR.to_owned());
             }
             if let Some(c) = edges.find(|c| is_unprintable(*c)) {
                 return Err(format!("`{c}` is invisible; remove it, or quote the word"));
@@ -209,7 +216,7 @@ fn word(text: &str, ends: impl Fn(char) -> bool) -> Result<Option<(String, &str)
     }
 }
 
-fn escape(characters: &mut std::str::CharIndices<'_>) -> Result<char, String> {
+fn parse_escape(characters: &mut std::str::CharIndices<'_>) -> Result<char, String> {
     let unknown = |c: char| {
         format!(
             "unsupported escape `\\{c}`; for binary data use the JSON form with {{\"b64\": ..}}"
@@ -243,17 +250,17 @@ mod tests {
             ("put see(a) :) later", &["put", "see(a)", ":)", "later"]),
             ("", &[]),
         ] {
-            assert_eq!(words(line).expect(line), expected, "{line}");
+            assert_eq!(split_words(line).expect(line), expected, "{line}");
         }
         for line in ["put 'a", "put \"a", "put \"\\xff\"", "put \"\\q\""] {
-            assert!(words(line).is_err(), "{line}");
+            assert!(split_words(line).is_err(), "{line}");
         }
     }
 
     #[test]
     fn lease_ids_are_hexadecimal() {
         for (line, id) in [("lease(a) = 10", 16), ("lease(a) = 0", 0), ("lease(a) = 0x1f", 31)] {
-            let union = comparison(line).expect(line).target_union;
+            let union = parse_comparison(line).expect(line).target_union;
             assert_eq!(union, Some(TargetUnion::Lease(id)), "{line}");
         }
     }
@@ -267,7 +274,7 @@ mod tests {
             ("ver(a) != 0", CompareTarget::Version, CompareResult::NotEqual),
             ("val(\"a)\") = \"(\"", CompareTarget::Value, CompareResult::Equal),
         ] {
-            let compare = comparison(line).expect(line);
+            let compare = parse_comparison(line).expect(line);
             assert_eq!((compare.target(), compare.result()), (target, result), "{line}");
         }
     }

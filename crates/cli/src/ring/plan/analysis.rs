@@ -8,7 +8,7 @@ use super::change::{Change, IndexedName};
 
 /// A fraction of the hash space, from 0 to 1, and the number of sample keys in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Portion {
+pub(super) struct KeyShare {
     pub(super) share: f64,
     pub(super) keys: u64,
 }
@@ -18,7 +18,7 @@ pub(super) struct Portion {
 pub(super) struct Move {
     pub(super) from: usize,
     pub(super) to: usize,
-    pub(super) portion: Portion,
+    pub(super) portion: KeyShare,
 }
 
 /// The computed effect of a ring change.
@@ -27,8 +27,8 @@ pub(super) struct Analysis {
     /// The number of sampled keys.
     pub(super) keys: u64,
     /// The portion that each node owns, by index in the plan.
-    pub(super) before: Vec<Portion>,
-    pub(super) after: Vec<Portion>,
+    pub(super) before: Vec<KeyShare>,
+    pub(super) after: Vec<KeyShare>,
     /// The moves between pairs of nodes, largest first.
     pub(super) moves: Vec<Move>,
     /// The number of contiguous hash ranges that change owner.
@@ -39,7 +39,7 @@ pub(super) struct Analysis {
     /// The share that would move if every node owned exactly its fair share by weight.
     pub(super) ideal_moved_share: f64,
     /// The portion that would move if the owner were `hash % total_weight`.
-    pub(super) modulo: Portion,
+    pub(super) modulo: KeyShare,
 }
 
 impl Analysis {
@@ -69,7 +69,7 @@ impl Analysis {
             peak_before: 0.0,
             peak_after: 0.0,
             ideal_moved_share: ideal_moved_share(change),
-            modulo: Portion::default(),
+            modulo: KeyShare::default(),
         };
         analysis.count_keys(change, before, after, &mut moves, progress);
         analysis.moves = moves
@@ -77,7 +77,7 @@ impl Analysis {
             .map(|((from, to), (hashes, keys))| Move {
                 from,
                 to,
-                portion: Portion { share: share_of(hashes), keys },
+                portion: KeyShare { share: share_of(hashes), keys },
             })
             .collect();
         analysis.moves.sort_by(|one, other| other.portion.share.total_cmp(&one.portion.share));
@@ -90,9 +90,9 @@ impl Analysis {
     }
 
     /// Returns the sum of all moves.
-    pub(super) fn moved(&self) -> Portion {
+    pub(super) fn moved(&self) -> KeyShare {
         let amounts = self.moves.iter().map(|moved| moved.portion);
-        amounts.fold(Portion::default(), |sum, portion| Portion {
+        amounts.fold(KeyShare::default(), |sum, portion| KeyShare {
             share: sum.share + portion.share,
             keys: sum.keys + portion.keys,
         })
@@ -106,8 +106,8 @@ impl Analysis {
         moves: &mut BTreeMap<(usize, usize), (u128, u64)>,
         progress: &dyn Fn(u64) -> bool,
     ) {
-        let modulo_before = buckets(change, |planned| planned.before);
-        let modulo_after = buckets(change, |planned| planned.after);
+        let modulo_before = modulo_buckets(change, |planned| planned.before);
+        let modulo_after = modulo_buckets(change, |planned| planned.after);
         let bucket = |buckets: &[u32], hash: u64| buckets[(hash % buckets.len() as u64) as usize];
         let mut moved_by_modulo = 0;
         for number in 0..self.keys {
@@ -128,12 +128,12 @@ impl Analysis {
                 u64::from(bucket(&modulo_before, hash) != bucket(&modulo_after, hash));
         }
         let share = if self.keys == 0 { 0.0 } else { moved_by_modulo as f64 / self.keys as f64 };
-        self.modulo = Portion { share, keys: moved_by_modulo };
+        self.modulo = KeyShare { share, keys: moved_by_modulo };
     }
 }
 
-fn shares(ring: &Ring<IndexedName>, count: usize) -> Vec<Portion> {
-    let mut shares = vec![Portion::default(); count];
+fn shares(ring: &Ring<IndexedName>, count: usize) -> Vec<KeyShare> {
+    let mut shares = vec![KeyShare::default(); count];
     for (id, share) in ring.shares() {
         shares[id.number].share = share;
     }
@@ -145,7 +145,7 @@ fn share_of(hashes: u128) -> f64 {
 }
 
 /// Returns the node index of each bucket for modulo hashing, with one bucket per unit of weight.
-fn buckets(
+fn modulo_buckets(
     change: &Change,
     weight: impl Fn(&super::change::PlannedNode) -> Option<u32>,
 ) -> Vec<u32> {
@@ -170,7 +170,7 @@ fn ideal_moved_share(change: &Change) -> f64 {
     pairs.map(|(before, after)| (after - before).max(0.0)).sum()
 }
 
-fn peak_to_mean(owned: &[Portion], weights: &[Option<u32>]) -> f64 {
+fn peak_to_mean(owned: &[KeyShare], weights: &[Option<u32>]) -> f64 {
     let fair = fair_shares(weights);
     let ratios = owned.iter().zip(fair).filter(|(_, fair)| *fair > 0.0);
     ratios.map(|(owned, fair)| owned.share / fair).fold(0.0, f64::max)

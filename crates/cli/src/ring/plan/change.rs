@@ -48,7 +48,7 @@ impl Change {
         }
         let mut changed = vec![false; change.planned.len()];
         for name in list(remove) {
-            let position = find(&positions, &mut changed, name, "--remove")?;
+            let position = find_and_mark_changed(&positions, &mut changed, name, "--remove")?;
             change.planned[position].after = None;
         }
         for text in list(reweight) {
@@ -57,14 +57,15 @@ impl Change {
                 let message = format!("`{text}` in --reweight has no weight");
                 return Err(Failure::usage(message).hint("write NAME=WEIGHT, separated by commas"));
             }
-            let position = find(&positions, &mut changed, node.label(), "--reweight")?;
+            let position =
+                find_and_mark_changed(&positions, &mut changed, node.label(), "--reweight")?;
             change.planned[position].after = Some(node.weight());
         }
         for text in list(add) {
             let node = parse(text, "--add")?;
             change.push(&mut positions, &node, None, Some(node.weight()), "--add")?;
         }
-        change.check()?;
+        change.check_positive_weight()?;
         Ok(change)
     }
 
@@ -86,7 +87,7 @@ impl Change {
     }
 
     /// Checks that some node has a positive weight both before and after the change.
-    fn check(&self) -> Result<(), Failure> {
+    fn check_positive_weight(&self) -> Result<(), Failure> {
         let has_weight = |weight: Option<u32>| weight.is_some_and(|weight| weight > 0);
         for (side, is_owned) in [
             ("before the change", self.planned.iter().any(|planned| has_weight(planned.before))),
@@ -115,10 +116,10 @@ impl Change {
 }
 
 fn list(option: Option<&str>) -> impl Iterator<Item = &str> {
-    option.into_iter().flat_map(input::list)
+    option.into_iter().flat_map(input::split_list)
 }
 
-fn find(
+fn find_and_mark_changed(
     positions: &BTreeMap<String, usize>,
     changed: &mut [bool],
     name: &str,

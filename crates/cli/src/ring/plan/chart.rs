@@ -22,7 +22,7 @@ pub(super) fn chart(change: &Change, analysis: &Analysis, shown: &[usize]) -> St
     let length = |node: usize| analysis.before[node].share.max(0.0) + gained[node];
     let longest = shown.iter().map(|node| length(*node)).fold(f64::MIN_POSITIVE, f64::max);
     let name = |node: usize| {
-        crate::output::printable_cut(change.planned()[node].name.as_bytes(), NAME_COLUMNS_MAX)
+        crate::output::printable_truncated(change.planned()[node].name.as_bytes(), NAME_COLUMNS_MAX)
     };
     let width = shown.iter().map(|node| name(*node).chars().count()).max().unwrap_or(0).max(6);
     let mut text = String::new();

@@ -78,7 +78,7 @@ pub(crate) fn run(arguments: &PlanArguments, format: Format) -> Result<Outcome, 
     )?;
     let before = ring(&change, arguments.points, |planned| planned.before)?;
     let after = ring(&change, arguments.points, |planned| planned.after)?;
-    let bar = progress(arguments.keys);
+    let bar = progress_bar(arguments.keys);
     let interruption = Interruption::listen()?;
     let proceed = |done| {
         bar.set_position(done);
@@ -87,7 +87,7 @@ pub(crate) fn run(arguments: &PlanArguments, format: Format) -> Result<Outcome, 
     let analysis = Analysis::new(&change, &before, &after, arguments.keys, &proceed);
     bar.finish_and_clear();
     show::show(&change, &analysis, format)?;
-    Ok(interruption.finish().unwrap_or(Outcome::Done))
+    Ok(interruption.finish_and_warn().unwrap_or(Outcome::Done))
 }
 
 /// Builds the ring before or after the change, depending on which weight `weight` selects.
@@ -111,7 +111,7 @@ fn ring(
     })
 }
 
-fn progress(count: u64) -> ProgressBar {
+fn progress_bar(count: u64) -> ProgressBar {
     // The bar is hidden if standard error is not a terminal.
     let bar = ProgressBar::with_draw_target(Some(count), ProgressDrawTarget::stderr());
     let style =

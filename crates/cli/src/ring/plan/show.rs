@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::analysis::{Analysis, Portion};
+use super::analysis::{Analysis, KeyShare};
 use super::change::{Change, PlannedNode};
 use super::chart::chart;
 use crate::failure::Failure;
-use crate::output::{Format, print, print_json, printable_cut, table, table_text};
+use crate::output::{Format, print, print_json, printable_truncated, table, table_text};
 
 /// Maximum rows of a table. The raw and JSON formats are complete.
 const ROWS_MAX: usize = 24;
@@ -79,7 +79,7 @@ fn as_lines(change: &Change, analysis: &Analysis) -> String {
             after.keys,
         ));
     }
-    let line = |portion: Portion| format!("{:.9} {}\n", portion.share, portion.keys);
+    let line = |portion: KeyShare| format!("{:.9} {}\n", portion.share, portion.keys);
     for moved in &analysis.moves {
         let (from, to) = (&change.planned()[moved.from].name, &change.planned()[moved.to].name);
         text.push_str(&format!("move {from} {to} {}", line(moved.portion)));
@@ -90,7 +90,7 @@ fn as_lines(change: &Change, analysis: &Analysis) -> String {
 }
 
 fn as_text(change: &Change, analysis: &Analysis) -> String {
-    let shown = shown(analysis);
+    let shown = nodes_to_show(analysis);
     let mut text = nodes_table(change, analysis, &shown);
     let hidden = change.planned().len() - shown.len();
     text.push_str(&truncation_notice(hidden, "nodes"));
@@ -123,7 +123,7 @@ fn as_text(change: &Change, analysis: &Analysis) -> String {
 }
 
 /// Returns the indexes of the nodes to show, in order: up to `ROWS_MAX` whose share changes most.
-fn shown(analysis: &Analysis) -> Vec<usize> {
+fn nodes_to_show(analysis: &Analysis) -> Vec<usize> {
     let mut nodes: Vec<usize> = (0..analysis.before.len()).collect();
     if nodes.len() > ROWS_MAX {
         let change =
@@ -147,7 +147,7 @@ fn nodes_table(change: &Change, analysis: &Analysis, shown: &[usize]) -> String 
             (None, None) => unreachable!("a node exists before or after the change"),
         };
         rows.add_row([
-            printable_cut(name.as_bytes(), 40),
+            printable_truncated(name.as_bytes(), 40),
             weight,
             percent(analysis.before[node].share),
             percent(analysis.after[node].share),
@@ -160,7 +160,7 @@ fn nodes_table(change: &Change, analysis: &Analysis, shown: &[usize]) -> String 
 
 fn moves_table(change: &Change, analysis: &Analysis) -> String {
     let mut rows = table(&["from", "to", "moves", "keys"]);
-    let name = |node: usize| printable_cut(change.planned()[node].name.as_bytes(), 40);
+    let name = |node: usize| printable_truncated(change.planned()[node].name.as_bytes(), 40);
     for moved in analysis.moves.iter().take(ROWS_MAX) {
         rows.add_row([
             name(moved.from),
