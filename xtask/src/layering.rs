@@ -1,5 +1,5 @@
-//! Checks that dependencies between workspace crates follow the layers in [`LAYER_ORDER`]. Normal, build
-//! and dev dependencies all count.
+//! Checks that dependencies between workspace crates follow the layers in [`LAYER_ORDER`]. Normal,
+//! build and dev dependencies all count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

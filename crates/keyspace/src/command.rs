@@ -55,7 +55,8 @@ pub enum Command {
     /// Checkpoints the remaining TTL of leases for the next leader. Skips leases that no longer
     /// exist.
     LeaseCheckpoint {
-        /// Pairs of lease ID and remaining seconds, at most [`LEASES_PER_COMMAND_MAX`](crate::LEASES_PER_COMMAND_MAX).
+        /// Pairs of lease ID and remaining seconds, at most
+        /// [`LEASES_PER_COMMAND_MAX`](crate::LEASES_PER_COMMAND_MAX).
         remaining: Vec<(i64, i64)>,
     },
     /// Changes users and roles.

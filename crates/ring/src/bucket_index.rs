@@ -36,8 +36,8 @@ pub(crate) struct BucketIndex {
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(align(32))]
 struct Bucket {
-    /// Offset of each point within the bucket's range, or [`OFFSET_PAST_RANGE`] for points past the range. All
-    /// are [`OFFSET_UNUSABLE`] if a slot does not fit in 16 bits.
+    /// Offset of each point within the bucket's range, or [`OFFSET_PAST_RANGE`] for points past the
+    /// range. All are [`OFFSET_UNUSABLE`] if a slot does not fit in 16 bits.
     offsets: [u16; BUCKET_CAPACITY],
     slots: [u16; BUCKET_CAPACITY],
 }
@@ -47,8 +47,8 @@ const OFFSET_PAST_RANGE: u16 = u16::MAX >> 1;
 /// Offset that marks a bucket as unusable. [`Bucket::count_before`] treats it as less than every
 /// offset.
 const OFFSET_UNUSABLE: u16 = u16::MAX;
-/// `PAST_RANGE_MASKS[n]` sets all offsets after the first `n` to [`OFFSET_PAST_RANGE`]. The number of points in a range
-/// is unpredictable, and a table lookup avoids a branch.
+/// `PAST_RANGE_MASKS[n]` sets all offsets after the first `n` to [`OFFSET_PAST_RANGE`]. The number
+/// of points in a range is unpredictable, and a table lookup avoids a branch.
 const PAST_RANGE_MASKS: [[u16; BUCKET_CAPACITY]; BUCKET_CAPACITY + 1] = {
     let mut ends = [[0; BUCKET_CAPACITY]; BUCKET_CAPACITY + 1];
     let mut in_range = 0;
@@ -230,7 +230,8 @@ fn bucket_entries_from(entries: &[u64], start: usize) -> [u64; BUCKET_CAPACITY] 
     }
 }
 
-/// Returns the offset of an entry in its bucket, or [`OFFSET_UNUSABLE`] if its slot exceeds 16 bits.
+/// Returns the offset of an entry in its bucket, or [`OFFSET_UNUSABLE`] if its slot exceeds 16
+/// bits.
 fn offset_of(entry: u64, count: usize) -> u16 {
     if slot_of(entry) > u16::MAX.into() { OFFSET_UNUSABLE } else { locate_bucket(entry, count).1 }
 }

@@ -104,7 +104,8 @@ fn char_literal_length(text: &str) -> Option<usize> {
     inside[first..].starts_with('\'').then_some(first + 2)
 }
 
-/// Removes inline `#[cfg(test)]` modules from the output of [`blank_comments_and_literals`]. Line breaks stay.
+/// Removes inline `#[cfg(test)]` modules from the output of [`blank_comments_and_literals`]. Line
+/// breaks stay.
 pub(crate) fn strip_test_modules(blanked: &str) -> String {
     const MARK: &str = "#[cfg(test)]";
     let mut out = String::with_capacity(blanked.len());

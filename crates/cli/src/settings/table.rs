@@ -1,6 +1,6 @@
 //! The table of all `althing serve` settings. Flags, environment variables, config file keys, help
-//! and the configuration page derive from it. [`Settings::new`] and [`super::SecuritySettings::read`] parse
-//! the values.
+//! and the configuration page derive from it. [`Settings::new`] and
+//! [`super::SecuritySettings::read`] parse the values.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

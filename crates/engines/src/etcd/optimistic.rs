@@ -66,8 +66,8 @@ impl OptimisticStore {
     }
 
     /// Applies the write set unless the read set has changed, and returns whether it did. After
-    /// `false` or an error, a delayed request can still commit until [`Self::fence_and_check_committed`] is
-    /// called.
+    /// `false` or an error, a delayed request can still commit until
+    /// [`Self::fence_and_check_committed`] is called.
     pub async fn commit(&self, name: &str, changes: &ReadWriteSet) -> Result<bool, Error> {
         let marker = self.marker_key(name);
         let conditions = self.read_set_conditions(changes).chain([create_revision_is(&marker, 0)]);

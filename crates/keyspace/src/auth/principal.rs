@@ -12,9 +12,9 @@ pub enum Principal {
     User {
         /// The user name.
         name: Arc<str>,
-        /// The value of [`User::password_revision`](crate::User::password_revision) when the password was checked. A
-        /// password change or a re-created user invalidates the principal. Zero if the user
-        /// authenticated without a password.
+        /// The value of [`User::password_revision`](crate::User::password_revision) when the
+        /// password was checked. A password change or a re-created user invalidates the principal.
+        /// Zero if the user authenticated without a password.
         since: u64,
     },
     /// The server itself, for internal commands such as lease expiry and member announcements.
