@@ -121,7 +121,7 @@ fn partition(programs: Vec<Program>, sources: &[&str]) -> (Vec<Program>, Vec<Pro
 }
 
 /// Pairs each program with its run options.
-fn with<'a>(
+fn pair_with_options<'a>(
     options: &'a RunOptions<'a>,
     programs: Vec<Program>,
 ) -> impl Iterator<Item = (&'a RunOptions<'a>, Program)> {

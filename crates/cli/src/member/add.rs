@@ -19,7 +19,7 @@ use crate::status::fetch_status;
 
 /// Arguments of `althing member add`.
 #[derive(Args, Debug)]
-#[serve_command(after_help = "\
+#[command(after_help = "\
 The new member starts as a learner and is promoted automatically once it has caught up. With
 --learner it stays a learner until `althing member promote`.
 

@@ -180,7 +180,7 @@ impl Settings {
     }
 
     /// Validates the constraints between settings.
-    fn check(&self) -> Result<(), Failure> {
+    fn validate(&self) -> Result<(), Failure> {
         self.check_cluster()?;
         if self.advertise_client.is_unspecified() {
             let address = &self.advertise_client;
