@@ -33,7 +33,7 @@ pub(crate) enum AlarmCommand {
 /// Arguments of `althing alarm raise`.
 #[derive(Args, Debug)]
 pub(crate) struct RaiseArguments {
-    /// `nospace` rejects writes that need space; `corrupt` rejects all writes
+    /// `nospace` rejects writes that need space, on that node; `corrupt` rejects all writes
     #[arg(value_parser = input::enum_parser::<Kind>())]
     kind: Kind,
     /// ID of the affected member, in hex [default: none]

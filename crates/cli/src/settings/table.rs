@@ -150,9 +150,12 @@ pub(super) const SETTINGS: [Setting; 31] = [
     )
     .with_default("1h")
     .with_heading(STORAGE),
-    setting("snapshot-entries", "COUNT", "Number of log entries between snapshots", |it| {
-        it.snapshot_entries.to_string()
-    })
+    setting(
+        "snapshot-entries",
+        "COUNT",
+        "Number of log entries between snapshots; a large log triggers one earlier",
+        |it| it.snapshot_entries.to_string(),
+    )
     .with_default("1000000")
     .with_heading(STORAGE),
     setting("corrupt-check-time", "TIME", "How often nodes compare their data", |it| {

@@ -2,7 +2,7 @@
 //!
 //! SQLite serializes writers and releases the write lock of a crashed process. Every call is a
 //! transaction that first deletes expired rows. Leases use the time since boot, which cannot be
-//! set. A reboot ends all leases, because none of their holders survives it.
+//! set. After a reboot, a lease lasts at most one more lease duration.
 //!
 //! One thread polls the file for changes, which is cheap, and wakes the waiters.
 //!
