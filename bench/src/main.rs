@@ -1,8 +1,8 @@
 //! Benchmarks Althing against other systems on this machine.
 //!
-//! `cargo run --release -p althing-bench -- etcd` starts three nodes of one system, loads them,
-//! verifies every acknowledged write and stops them. The systems alternate, so that changes in
-//! machine load affect both. Only one cluster runs at a time. A failed verification discards the
+//! `cargo run --profile dist -p althing-bench -- etcd` starts three nodes of one system, loads
+//! them, verifies every acknowledged write and stops them. The systems alternate, so that changes
+//! in machine load affect both. Only one cluster runs at a time. A failed verification discards the
 //! results.
 //!
 //! Three more subcommands each need the Cargo feature of the same name:
@@ -49,24 +49,24 @@ struct Arguments {
 enum Benchmark {
     /// Compare with etcd: puts from 1, 64 and 256 clients
     #[command(after_help = "\
-Build both first: cargo build --release -p althing-cli -p althing-bench
-Example: cargo run --release -p althing-bench -- etcd --rounds 5 -o json > figures.json")]
+Build both first: cargo build --profile dist -p althing-cli -p althing-bench
+Example: cargo run --profile dist -p althing-bench -- etcd --rounds 5 -o json > figures.json")]
     Etcd(Plan),
     /// Compare the ring with other crates: lookup, replicas, build, add, balance
     #[cfg(feature = "ring")]
     #[command(after_help = "\
 Example:
-  cargo run --release -p althing-bench --features ring -- ring --plots docs/benchmarks/ring")]
+  cargo run --profile dist -p althing-bench --features ring -- ring --plots docs/benchmarks/ring")]
     Ring(ring::Plan),
     /// Compare locks on each engine with the usual ones: uncontended and handover latency
     #[cfg(feature = "locks")]
     #[command(after_help = "\
-Example: cargo run --release -p althing-bench --features locks -- locks --engines redis,postgres")]
+Example: cargo run --profile dist -p althing-bench --features locks -- locks --engines redis,postgres")]
     Locks(locks::Plan),
     /// Compare atomic transfers between two PostgreSQL servers with plain commits and serial 2PC
     #[cfg(feature = "transactions")]
     #[command(after_help = "\
-Example: cargo run --release -p althing-bench --features transactions -- transactions")]
+Example: cargo run --profile dist -p althing-bench --features transactions -- transactions")]
     Transactions(transactions::Plan),
 }
 
@@ -148,14 +148,16 @@ fn main() -> ExitCode {
     }
 }
 
-fn warn_if_debug() {
-    if cfg!(debug_assertions) {
-        eprintln!("warning: results of a debug build are meaningless; use --release");
+/// Warns unless this binary is in the folder of the fully optimized profile.
+fn warn_if_unoptimized() {
+    let program = std::env::current_exe().unwrap_or_default();
+    if !program.parent().is_some_and(|folder| folder.ends_with("dist")) {
+        eprintln!("warning: this build is not fully optimized; use --profile dist");
     }
 }
 
 fn run(plan: &Plan) -> Result<()> {
-    warn_if_debug();
+    warn_if_unoptimized();
     // Use one thread, so that on a small machine the load generator leaves cores to the servers.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let local = tokio::task::LocalSet::new();

@@ -11,7 +11,8 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
     let arguments = [
         "run",
         "--locked",
-        "--release",
+        "--profile",
+        "dist",
         "--package",
         "althing-sim",
         "--features",

@@ -1,6 +1,7 @@
 //! Measures commit latency on the local disk for reserved, zero-filled and recycled segments.
 //!
-//! `cargo run --release -p althing-storage --features real-disk --example commit_latency -- FOLDER`
+//! `cargo run --profile dist -p althing-storage --features real-disk --example commit_latency --
+//! FOLDER`
 //!
 //! The folder must be on the disk in question and empty, or absent; it is not removed.
 

@@ -32,8 +32,8 @@ fn find_or_build_binary() -> PathBuf {
         let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         build.args(["build", "--package", "althing-cli", "--target-dir"]);
         build.arg(folder.parent().expect("the profile folder has a parent"));
-        if folder.ends_with("release") {
-            build.arg("--release");
+        if let Some(profile) = folder.file_name().filter(|profile| *profile != "debug") {
+            build.arg("--profile").arg(profile);
         }
         let built = build.status().is_ok_and(|status| status.success());
         assert!(
