@@ -61,7 +61,7 @@ Example:
     /// Compare locks on each engine with the usual ones: uncontended and handover latency
     #[cfg(feature = "locks")]
     #[command(after_help = "\
-Example: cargo run --profile dist -p althing-bench --features locks -- locks --engines redis,postgres")]
+Example: cargo run --profile dist -p althing-bench --features locks -- locks --engines redis")]
     Locks(locks::Plan),
     /// Compare atomic transfers between two PostgreSQL servers with plain commits and serial 2PC
     #[cfg(feature = "transactions")]

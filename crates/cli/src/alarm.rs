@@ -22,7 +22,7 @@ pub(crate) enum AlarmCommand {
     /// List active alarms
     #[command(after_help = "Example:\n  althing alarm list -o json")]
     List,
-    /// Raise an alarm to stop the cluster from accepting writes
+    /// Raise an alarm that restricts writes in the whole cluster
     #[command(after_help = "Example:\n  althing alarm raise corrupt")]
     Raise(RaiseArguments),
     /// Clear alarms after fixing their cause
@@ -33,7 +33,7 @@ pub(crate) enum AlarmCommand {
 /// Arguments of `althing alarm raise`.
 #[derive(Args, Debug)]
 pub(crate) struct RaiseArguments {
-    /// `nospace` rejects writes that need space, on that node; `corrupt` rejects all writes
+    /// `nospace` rejects writes that need space; `corrupt` rejects all writes
     #[arg(value_parser = input::enum_parser::<Kind>())]
     kind: Kind,
     /// ID of the affected member, in hex [default: none]

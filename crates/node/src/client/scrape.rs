@@ -102,7 +102,7 @@ fn write_status_metrics(handle: &AuthorizedHandle, page: &mut MetricWriter<'_, '
 fn write_recorded_metrics(metrics: &Metrics, page: &mut MetricWriter<'_, '_>) -> fmt::Result {
     page.counter(
         "server_leader_changes_seen",
-        "Number of leader changes that this member has seen.",
+        "Number of times that this member saw a leader replaced or lost.",
         metrics.leader_changes_seen.get(),
     )?;
     page.gauge(
