@@ -61,6 +61,12 @@ impl etcdserverpb::Member {
     pub fn api_urls(&self) -> &[String] {
         if self.is_witness { &self.witness_ur_ls } else { &self.client_ur_ls }
     }
+
+    /// Former name of [`Self::api_urls`].
+    #[deprecated(since = "0.1.0", note = "use `api_urls`")]
+    pub fn own_urls(&self) -> &[String] {
+        self.api_urls()
+    }
 }
 
 /// The lock service and its messages.
