@@ -71,7 +71,7 @@ impl Cluster {
 
     pub(crate) fn usage(&self) -> Result<Usage> {
         let cpu = self.nodes.iter().map(|node| cpu_seconds_of(node.process().id()));
-        let syncs = self.nodes.iter().map(|node| metrics::log_syncs(node.address()));
+        let syncs = self.nodes.iter().map(|node| metrics::fetch_fsync_count(node.address()));
         Ok(Usage { cpu_seconds: cpu.sum::<Result<f64>>()?, log_syncs: syncs.sum() })
     }
 

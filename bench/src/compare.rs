@@ -40,7 +40,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<Measurements> {
     let systems = names.iter().map(|name| System::find(*name, plan)).collect::<Result<Vec<_>>>()?;
     let parent = match &plan.data {
         Some(parent) => parent.clone(),
-        None => next_to_executable()?,
+        None => executable_folder()?,
     };
     let file_system = file_system_type(&parent);
     if matches!(&*file_system, "tmpfs" | "ramfs") {
@@ -99,7 +99,7 @@ async fn measure_system(
     Ok(runs)
 }
 
-fn next_to_executable() -> Result<PathBuf> {
+fn executable_folder() -> Result<PathBuf> {
     let executable = std::env::current_exe().context("cannot find the path of this program")?;
     Ok(executable.parent().unwrap_or_else(|| Path::new(".")).to_owned())
 }

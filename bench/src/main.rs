@@ -13,6 +13,8 @@
 mod cluster;
 mod compare;
 mod figures;
+#[cfg(any(feature = "locks", feature = "transactions"))]
+mod latency;
 mod load;
 #[cfg(feature = "locks")]
 mod locks;
@@ -22,8 +24,6 @@ mod report;
 #[cfg(feature = "ring")]
 mod ring;
 mod system;
-#[cfg(any(feature = "locks", feature = "transactions"))]
-mod times;
 #[cfg(feature = "transactions")]
 mod transactions;
 

@@ -5,14 +5,14 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 /// Returns the number of log fsyncs since the server started, or `None` if it is not reported.
-pub(crate) fn log_syncs(address: &str) -> Option<u64> {
-    parse_fsync_count(&fetch(address).ok()?)
+pub(crate) fn fetch_fsync_count(address: &str) -> Option<u64> {
+    parse_fsync_count(&fetch_metrics_page(address).ok()?)
 }
 
 /// Maximum number of bytes read from the page.
 const PAGE_BYTES_MAX: u64 = 16 << 20;
 
-fn fetch(address: &str) -> std::io::Result<String> {
+fn fetch_metrics_page(address: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     // With HTTP/1.0 the response is not chunked and ends when the connection closes.

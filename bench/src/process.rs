@@ -18,12 +18,12 @@ pub(crate) fn own_cpu_seconds() -> Result<f64> {
 fn cpu_seconds(process: &str) -> Result<f64> {
     let path = format!("/proc/{process}/stat");
     let stat = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
-    parse(&stat).with_context(|| format!("cannot parse {path}"))
+    parse_cpu_seconds(&stat).with_context(|| format!("cannot parse {path}"))
 }
 
 /// Adds fields 14 and 15, utime and stime (proc_pid_stat(5)). Field 2 is a name in parentheses that
 /// may contain any character, so counting starts after the last `)`.
-fn parse(stat: &str) -> Option<f64> {
+fn parse_cpu_seconds(stat: &str) -> Option<f64> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_whitespace().skip(11);
     let user: f64 = fields.next()?.parse().ok()?;
@@ -38,7 +38,7 @@ mod tests {
     #[test]
     fn the_cpu_time_is_found_behind_any_name() {
         let stat = "42 (a ) (b) S 1 2 3 4 5 6 7 8 9 10 150 50 13 14 15";
-        assert_eq!(parse(stat), Some(2.0));
-        assert_eq!(parse("42 (a) S 1 2"), None);
+        assert_eq!(parse_cpu_seconds(stat), Some(2.0));
+        assert_eq!(parse_cpu_seconds("42 (a) S 1 2"), None);
     }
 }

@@ -19,8 +19,8 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio_postgres::{Client, NoTls};
 
-use crate::times::Figures;
-use crate::{Output, warn_if_debug};
+use crate::latency::LatencyStats;
+use crate::{Output, warn_if_unoptimized};
 
 /// Options of the transaction benchmark.
 #[derive(Args, Clone, Debug)]
@@ -87,7 +87,7 @@ impl CommitMethod {
 struct Run {
     clients: u32,
     method: CommitMethod,
-    figures: Figures,
+    figures: LatencyStats,
     /// WAL fsyncs of both servers per transfer.
     syncs: f64,
 }
@@ -102,13 +102,13 @@ struct Setup {
 /// Althing's coordinator and connections for one run. Dropping it closes the connections, which
 /// makes the servers flush their statistics.
 #[derive(Clone)]
-struct Ours {
+struct AlthingHandles {
     databases: [Postgres; 2],
     transactions: Transactions,
 }
 
 pub(crate) fn run(plan: &Plan) -> Result<()> {
-    warn_if_debug();
+    warn_if_unoptimized();
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let runs = runtime.block_on(async {
@@ -127,7 +127,7 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
             }
             for ((method, figures), syncs) in CommitMethod::ALL.into_iter().zip(&figures).zip(syncs)
             {
-                let figures = Figures::median(figures).context("no transfer completed")?;
+                let figures = LatencyStats::median(figures).context("no transfer completed")?;
                 eprintln!("{clients} clients, {}: {figures:?}", method.label());
                 let syncs = syncs / f64::from(plan.rounds);
                 runs.push(Run { clients: *clients, method, figures, syncs });
@@ -165,7 +165,7 @@ impl Setup {
         Ok(Self { servers, log, folder })
     }
 
-    async fn open_althing(&self) -> Result<Ours> {
+    async fn open_althing(&self) -> Result<AlthingHandles> {
         let databases = [
             Postgres::connect("one", &self.servers[0].url()).await?,
             Postgres::connect("two", &self.servers[1].url()).await?,
@@ -173,7 +173,7 @@ impl Setup {
         let log = self.folder.path().join(format!("{:x}", rand::random::<u64>()));
         let builder = Transactions::with_log(format!("file:{}", log.display()));
         let builder = builder.database(&databases[0]).database(&databases[1]);
-        Ok(Ours { transactions: builder.open().await?, databases })
+        Ok(AlthingHandles { transactions: builder.open().await?, databases })
     }
 
     /// Runs transfers for `seconds`. Returns the results and the total number of transfers.
@@ -182,7 +182,7 @@ impl Setup {
         method: CommitMethod,
         clients: u32,
         seconds: u64,
-    ) -> Result<(Option<Figures>, usize)> {
+    ) -> Result<(Option<LatencyStats>, usize)> {
         let ours = self.open_althing().await?;
         let mut transfers = Vec::new();
         for _ in 0..clients {
@@ -216,14 +216,14 @@ impl Setup {
         ours.transactions.wait_idle(TEST_TIMEOUT).await;
         drop(ours);
         tokio::time::sleep(Duration::from_millis(300)).await;
-        Ok((Figures::new(times, elapsed), count))
+        Ok((LatencyStats::new(times, elapsed), count))
     }
 
     /// Returns a closure that makes one transfer per call.
     async fn transfer_fn(
         &self,
         method: CommitMethod,
-        ours: &Ours,
+        ours: &AlthingHandles,
     ) -> Result<Box<dyn FnMut() -> BoxFuture<'static, Result<()>> + Send>> {
         if matches!(method, CommitMethod::Independent | CommitMethod::Serial) {
             let clients = Arc::new([
@@ -308,8 +308,8 @@ async fn transfer_with_serial_2pc(clients: Arc<[Client; 2]>, log: Arc<Mutex<File
     Ok(())
 }
 
-async fn transfer_with_althing(ours: Ours, method: CommitMethod) -> Result<()> {
-    let Ours { databases, transactions } = ours;
+async fn transfer_with_althing(ours: AlthingHandles, method: CommitMethod) -> Result<()> {
+    let AlthingHandles { databases, transactions } = ours;
     let protocol =
         if method == CommitMethod::LogDecides { Protocol::TwoPhase } else { Protocol::default() };
     let mut transaction = transactions.begin(protocol);
@@ -332,7 +332,7 @@ fn table(runs: &[Run]) -> String {
     table.load_style(comfy_table::presets::NOTHING);
     table.set_header(["CLIENTS", "VARIANT", "PER SECOND", "P50 US", "P99 US", "SYNCS"]);
     for run in runs {
-        let Figures { per_second, p50_us, p99_us } = run.figures;
+        let LatencyStats { per_second, p50_us, p99_us } = run.figures;
         table.add_row([
             run.clients.to_string(),
             run.method.label().to_owned(),

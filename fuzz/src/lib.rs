@@ -13,7 +13,7 @@ use althing_consensus::Message as _;
 use althing_consensus::{paxos, raft};
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Configuration, Index, Record};
-use althing_keyspace::{Command, Keyspace, Restore, RestoreError};
+use althing_keyspace::{Command, Keyspace, RestoreError, SnapshotDecoder};
 use althing_sim::{Consensus, Options, TraceLevel, run_bytes};
 
 pub use log::log;
@@ -102,7 +102,7 @@ pub fn state(bytes: &[u8]) {
 /// An accepted snapshot does not round-trip.
 pub fn snapshot(bytes: &[u8]) {
     let Some((first, rest)) = bytes.split_first() else { return };
-    let mut restore = Restore::new();
+    let mut restore = SnapshotDecoder::new();
     for piece in rest.chunks(usize::from(*first) + 1) {
         if restore.feed(piece).is_err() {
             return;
@@ -114,7 +114,7 @@ pub fn snapshot(bytes: &[u8]) {
 
 /// Checks that restoring a snapshot and writing it again gives the same bytes.
 fn check_snapshot_round_trip(snapshot: &[u8]) -> Result<(), RestoreError> {
-    let mut restore = Restore::new();
+    let mut restore = SnapshotDecoder::new();
     restore.feed(snapshot)?;
     let restored = restore.finish()?;
     assert!(bytes::snapshot_bytes(&restored) == snapshot, "the snapshot does not round-trip");

@@ -8,7 +8,7 @@ use althing_storage::{Identity, OpenError, OpenedStore, Options, Store};
 use crate::disk::MemoryDisk;
 
 /// Number of commits in the test log.
-const COMMITS: u64 = 24;
+const SAMPLE_LOG_COMMITS: u64 = 24;
 
 /// Corrupts a log and opens it. Each five input bytes describe one corruption: the file, a two-byte
 /// offset, an XOR mask and a mode. Mode 254 truncates the file, other even modes change one byte,
@@ -61,7 +61,7 @@ fn write_sample_log() -> (MemoryDisk, Vec<Entry>) {
     let disk = MemoryDisk::default();
     let mut opened = open_store(disk.clone()).expect("the disk is empty");
     let mut entries = Vec::new();
-    for commit in 0..COMMITS {
+    for commit in 0..SAMPLE_LOG_COMMITS {
         let ballot = Ballot::new(1 + commit / 8, node);
         let first = commit * ENTRIES_PER_COMMIT + 1;
         let batch = (first..first + ENTRIES_PER_COMMIT).map(|index| Entry {

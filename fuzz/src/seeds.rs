@@ -19,11 +19,11 @@ use crate::bytes::snapshot_bytes;
 ///
 /// # Panics
 /// The target does not exist.
-pub fn of(target: &str) -> Vec<Vec<u8>> {
+pub fn for_target(target: &str) -> Vec<Vec<u8>> {
     match target {
         "raft_message" => {
-            let vote = raft::ElectionMessage::Vote { last: id(4), is_transfer: true };
-            let asks = [raft::ElectionMessage::PreVote { last: id(4) }, vote];
+            let vote = raft::ElectionMessage::Vote { last: log_id(4), is_transfer: true };
+            let asks = [raft::ElectionMessage::PreVote { last: log_id(4) }, vote];
             encoded_messages::<raft::RaftRules>(Ballot::unvoted(7), asks)
         }
         "paxos_message" => {
@@ -33,7 +33,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
             let records = [
                 Record::Promise(ballot()),
                 Record::Append(entries()),
-                Record::Begin(id(5)),
+                Record::Begin(log_id(5)),
                 Record::Accept(acceptance()),
             ];
             records.iter().map(|record| encode_to_vec(|writer| record.encode(writer))).collect()
@@ -79,7 +79,7 @@ fn ballot() -> Ballot {
     Ballot::new(7, node(3))
 }
 
-fn id(index: u64) -> LogId {
+fn log_id(index: u64) -> LogId {
     LogId::new(ballot(), Index(index))
 }
 
@@ -95,7 +95,7 @@ fn configurations() -> [Configuration; 3] {
 }
 
 fn paxos_election_messages() -> [paxos::ElectionMessage; 5] {
-    let summary = || paxos::LogSummary { begin: id(1), runs: vec![id(3), id(5)] };
+    let summary = || paxos::LogSummary { begin: log_id(1), runs: vec![log_id(3), log_id(5)] };
     let promise = paxos::Promise {
         previous: Index(1),
         entries: entries(),
@@ -119,9 +119,9 @@ fn acceptance() -> Acceptance {
 fn entries() -> Vec<Entry> {
     let members = Configuration::of([node(3)]);
     vec![
-        Entry { id: id(5), payload: Payload::Noop },
-        Entry { id: id(6), payload: Payload::Command(encode_command(&commands()[0]).into()) },
-        Entry { id: id(7), payload: Payload::Configuration(members.into()) },
+        Entry { id: log_id(5), payload: Payload::Noop },
+        Entry { id: log_id(6), payload: Payload::Command(encode_command(&commands()[0]).into()) },
+        Entry { id: log_id(7), payload: Payload::Configuration(members.into()) },
     ]
 }
 
@@ -136,17 +136,17 @@ fn encoded_messages<P: Protocol>(
     asks: impl IntoIterator<Item = P::ElectionMessage>,
 ) -> Vec<Vec<u8>> {
     let accepted = AppendOutcome::Accepted { matched: Index(6) };
-    let rejected = AppendOutcome::Rejected { previous: Index(9), hint: id(6) };
-    let chunk = Chunk { snapshot: id(9), offset: 4, data: b"bytes"[..].into(), last: true };
+    let rejected = AppendOutcome::Rejected { previous: Index(9), hint: log_id(6) };
+    let chunk = Chunk { snapshot: log_id(9), offset: 4, data: b"bytes"[..].into(), last: true };
     let proposal = Proposal { id: ProposalId(1), command: encode_command(&commands()[0]).into() };
     let bodies = [
         Body::PreVoteReply { granted: true },
-        Body::Append { previous: id(4), entries: entries(), commit: Index(3), round: 8 },
+        Body::Append { previous: log_id(4), entries: entries(), commit: Index(3), round: 8 },
         Body::AppendReply { round: 1, no_vote_for: 1000, outcome: accepted },
         Body::AppendReply { round: 1, no_vote_for: 0, outcome: rejected },
-        Body::Commit { commit: id(2) },
+        Body::Commit { commit: log_id(2) },
         Body::Snapshot(chunk),
-        Body::SnapshotReply { snapshot: id(9), offset: 77 },
+        Body::SnapshotReply { snapshot: log_id(9), offset: 77 },
         Body::TimeoutNow,
         Body::Removed,
         Body::Propose { proposals: vec![proposal] },

@@ -20,7 +20,7 @@ fn every_corpus_input_passes() {
             target(&fs::read(&path).expect("it can be read"));
             count += 1;
         }
-        assert!(count >= seeds::of(name).len(), "{name} lacks its seeds");
+        assert!(count >= seeds::for_target(name).len(), "{name} lacks its seeds");
     }
 }
 
@@ -41,7 +41,7 @@ fn the_fuzzer_knows_every_target() {
 #[test]
 fn every_corpus_contains_the_current_seed_inputs() {
     for (name, target) in TARGETS {
-        for (number, seed) in seeds::of(name).into_iter().enumerate() {
+        for (number, seed) in seeds::for_target(name).into_iter().enumerate() {
             target(&seed);
             let path = corpus(name).join(format!("seed-{number:02}"));
             if std::env::var_os("UPDATE_CORPUS").is_some() {
@@ -60,7 +60,7 @@ fn mutated_seed_inputs_pass() {
     for (name, target) in TARGETS {
         // Each mutation of a simulation input is a full run, so test only a sample.
         let step = if name.ends_with("_life") { 61 } else { 1 };
-        for seed in seeds::of(name) {
+        for seed in seeds::for_target(name) {
             for position in (0..seed.len().min(400)).step_by(step) {
                 target(&seed[..position]);
                 for flip in [1, 0x80, 0xff] {

@@ -42,7 +42,7 @@ fn main() -> ExitCode {
         Some("tidy") if arguments.len() == 1 => check::run_tidy(&root()),
         Some("test") => match test::Options::parse(&arguments[1..]) {
             Ok(options) => test::run(&root(), &options),
-            Err(message) => return usage(&message),
+            Err(message) => return usage_error(&message),
         },
         Some("mutants") if arguments.len() == 1 => mutants::run(&root()),
         Some("dist") if arguments.len() == 1 => dist::run(&root()),
@@ -50,8 +50,8 @@ fn main() -> ExitCode {
             print!("{USAGE}");
             return ExitCode::SUCCESS;
         }
-        Some(other) => return usage(&format!("unknown task `{other}`")),
-        None => return usage("no task given"),
+        Some(other) => return usage_error(&format!("unknown task `{other}`")),
+        None => return usage_error("no task given"),
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,
@@ -63,7 +63,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn usage(message: &str) -> ExitCode {
+fn usage_error(message: &str) -> ExitCode {
     eprintln!("error: {message}\n\n{USAGE}");
     ExitCode::from(2)
 }

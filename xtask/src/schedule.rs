@@ -81,8 +81,8 @@ pub(crate) fn run_all(
     };
     let again: Vec<_> =
         programs.iter().filter(|it| it.has_source_in(&TESTS_REPEATED_ON_PAXOS)).cloned().collect();
-    let (cpu_bound, others) = partition(programs, &CPU_BOUND_TESTS);
-    let (shared_servers, others) = partition(others, &SHARED_SERVER_TESTS);
+    let (cpu_bound, others) = partition_by_source(programs, &CPU_BOUND_TESTS);
+    let (shared_servers, others) = partition_by_source(others, &SHARED_SERVER_TESTS);
 
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
     let parallel = RunOptions { threads: cores, priority: Priority::Normal, variables, note: "" };
@@ -116,7 +116,7 @@ pub(crate) fn run_all(
 }
 
 /// Splits `programs` into those among `sources` and the rest.
-fn partition(programs: Vec<Program>, sources: &[&str]) -> (Vec<Program>, Vec<Program>) {
+fn partition_by_source(programs: Vec<Program>, sources: &[&str]) -> (Vec<Program>, Vec<Program>) {
     programs.into_iter().partition(|program| program.has_source_in(sources))
 }
 

@@ -84,7 +84,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     } else {
         let cargo_arguments: Vec<&str> =
             options.cargo_arguments.iter().map(String::as_str).collect();
-        run_by_cargo(root, &cargo_arguments, &variables)?
+        run_cargo_test(root, &cargo_arguments, &variables)?
     };
     let reported =
         std::fs::read_to_string(file.path()).context("cannot read the list of skipped tests")?;
@@ -159,7 +159,7 @@ fn install(packages: &[&str]) {
 
 /// Runs `cargo test` with `arguments`, on the whole workspace unless they select packages. Forwards
 /// the output and counts the results.
-fn run_by_cargo(
+fn run_cargo_test(
     root: &Path,
     arguments: &[&str],
     variables: &[EnvVar<'_>],

@@ -10,7 +10,7 @@ use tonic::transport::Channel;
 
 use super::measure::{self, Load};
 use super::peers;
-use crate::times::Figures;
+use crate::latency::LatencyStats;
 
 /// One lock implementation on one engine.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl Contestant {
     }
 
     /// Runs the load once. Returns `None` if this implementation is not measured at this load.
-    pub(crate) fn run(&self, load: Load, runtimes: &[Runtime]) -> Result<Option<Figures>> {
+    pub(crate) fn run(&self, load: Load, runtimes: &[Runtime]) -> Result<Option<LatencyStats>> {
         if let Self::Python { python, library, servers } = self {
             return peers::measure_python_lock(python, library, servers, load);
         }
@@ -84,23 +84,26 @@ impl Contestant {
     /// Creates a client for the runtime with this index.
     async fn client(&self, runtime: usize) -> Result<Box<dyn Client>> {
         Ok(match self {
-            Self::Ours(connections) => {
-                Box::new(Ours { lock: connections[runtime].lock("bench"), guard: None })
+            Self::Ours(connections) => Box::new(AlthingLockClient {
+                lock: connections[runtime].lock("bench"),
+                guard: None,
+            }),
+            Self::LockService(channels) => {
+                Box::new(peers::lock_service_client(&channels[runtime]).await?)
             }
-            Self::LockService(channels) => Box::new(peers::lock_service(&channels[runtime]).await?),
-            Self::Advisory(url) => Box::new(peers::advisory(url).await?),
+            Self::Advisory(url) => Box::new(peers::advisory_client(url).await?),
             Self::Python { .. } => unreachable!("the Python script creates its own clients"),
         })
     }
 }
 
-struct Ours {
+struct AlthingLockClient {
     lock: Lock,
     guard: Option<Guard>,
 }
 
 #[async_trait]
-impl Client for Ours {
+impl Client for AlthingLockClient {
     async fn acquire(&mut self) -> Result<()> {
         self.guard = Some(self.lock.acquire().await?);
         Ok(())

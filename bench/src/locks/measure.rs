@@ -8,7 +8,7 @@ use futures_util::future::try_join_all;
 use tokio::runtime::{Builder, Runtime};
 
 use super::contestant::Client;
-use crate::times::Figures;
+use crate::latency::LatencyStats;
 
 /// Contention and duration of one run.
 #[derive(Clone, Copy, Debug)]
@@ -21,9 +21,9 @@ pub(crate) struct Load {
 /// Returns the runtimes that the clients are spread over. Each has its own thread, so the previous
 /// holder does not delay the next one by occupying its thread.
 pub(crate) fn runtimes() -> Result<Vec<Runtime>> {
-    const COUNT: usize = 4;
+    const RUNTIME_COUNT: usize = 4;
     let runtime = || Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    Ok((0..COUNT).map(|_| runtime()).collect::<Result<_, _>>()?)
+    Ok((0..RUNTIME_COUNT).map(|_| runtime()).collect::<Result<_, _>>()?)
 }
 
 /// Unmeasured time at the start of a run. Some clients connect only on first use.
@@ -37,7 +37,7 @@ pub(crate) fn run(
     load: Load,
     runtimes: &[Runtime],
     clients: Vec<Box<dyn Client>>,
-) -> Result<Option<Figures>> {
+) -> Result<Option<LatencyStats>> {
     let start = Instant::now() + WARM_UP;
     let end = start + Duration::from_secs(load.seconds);
     let is_alone = load.waiters == 0;
@@ -66,5 +66,5 @@ pub(crate) fn run(
     };
     let tasks: Vec<_> = clients.into_iter().zip(runtimes.iter().cycle()).map(begin).collect();
     let times = runtimes[0].block_on(try_join_all(tasks))?;
-    Ok(Figures::new(times.concat(), start.elapsed()))
+    Ok(LatencyStats::new(times.concat(), start.elapsed()))
 }

@@ -14,8 +14,8 @@ use comfy_table::{CellAlignment, Table};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
-use crate::times::Figures;
-use crate::{Output, warn_if_debug};
+use crate::latency::LatencyStats;
+use crate::{Output, warn_if_unoptimized};
 use contestant::Contestant;
 use measure::Load;
 
@@ -67,11 +67,11 @@ struct Run {
     engine: Engine,
     contestant: &'static str,
     waiters: u32,
-    figures: Figures,
+    figures: LatencyStats,
 }
 
 pub(crate) fn run(plan: &Plan) -> Result<()> {
-    warn_if_debug();
+    warn_if_unoptimized();
     let runtimes = measure::runtimes()?;
     let mut runs = Vec::new();
     for engine in &plan.engines {
@@ -92,7 +92,7 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
                 }
             }
             for (contestant, figures) in contestants.iter().zip(&figures) {
-                if let Some(figures) = Figures::median(figures) {
+                if let Some(figures) = LatencyStats::median(figures) {
                     eprintln!("{engine:?}, {waiters} waiting, {}: {figures:?}", contestant.name());
                     let contestant = contestant.name();
                     runs.push(Run { engine: *engine, contestant, waiters: *waiters, figures });
@@ -115,7 +115,7 @@ impl Engine {
             // Each plain advisory lock uses a connection, and a closed connection lingers briefly.
             Self::Advisory => servers::postgres_with(&["max_connections=500"]),
             Self::Mysql => servers::mysql(),
-            Self::Sqlite => Some(sqlite()),
+            Self::Sqlite => Some(sqlite_deployment()),
             Self::Etcd => servers::etcd(),
             Self::Zookeeper => servers::zookeeper(),
         }
@@ -143,7 +143,7 @@ impl Engine {
     }
 }
 
-fn sqlite() -> Deployment {
+fn sqlite_deployment() -> Deployment {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let url = format!("sqlite:{}", folder.path().join("locks.db").display());
     Deployment::start(folder, Vec::new(), move |_| url.clone())
@@ -154,7 +154,7 @@ fn table(runs: &[Run]) -> String {
     table.load_style(comfy_table::presets::NOTHING);
     table.set_header(["ENGINE", "WAITERS", "LOCK", "PER SECOND", "P50 US", "P99 US"]);
     for run in runs {
-        let Figures { per_second, p50_us, p99_us } = run.figures;
+        let LatencyStats { per_second, p50_us, p99_us } = run.figures;
         table.add_row([
             format!("{:?}", run.engine).to_lowercase(),
             run.waiters.to_string(),
@@ -174,7 +174,7 @@ fn table(runs: &[Run]) -> String {
 
 fn json(runs: &[Run]) -> Value {
     let run = |run: &Run| {
-        let Figures { per_second, p50_us, p99_us } = run.figures;
+        let LatencyStats { per_second, p50_us, p99_us } = run.figures;
         json!({
             "engine": format!("{:?}", run.engine).to_lowercase(),
             "waiters": run.waiters,

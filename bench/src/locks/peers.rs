@@ -14,14 +14,14 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::contestant::Client;
 use super::measure::Load;
-use crate::times::Figures;
+use crate::latency::LatencyStats;
 
 pub(crate) async fn connect(address: &str) -> Result<Channel> {
     Ok(Endpoint::from_shared(format!("http://{address}"))?.connect().await?)
 }
 
 /// Creates a client of etcd's lock service with its own lease.
-pub(crate) async fn lock_service(channel: &Channel) -> Result<impl Client + use<>> {
+pub(crate) async fn lock_service_client(channel: &Channel) -> Result<impl Client + use<>> {
     let grant = LeaseGrantRequest { ttl: 600, id: 0 };
     let lease = LeaseClient::new(channel.clone()).lease_grant(grant).await?.into_inner().id;
     Ok(LockServiceClient { lock: LockClient::new(channel.clone()), lease, key: Bytes::new() })
@@ -49,25 +49,25 @@ impl Client for LockServiceClient {
 
 /// Creates a client that takes a session-level advisory lock. The key is a statement parameter, as
 /// in any program with several locks.
-pub(crate) async fn advisory(url: &str) -> Result<impl Client + use<>> {
+pub(crate) async fn advisory_client(url: &str) -> Result<impl Client + use<>> {
     let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
     tokio::spawn(connection);
     let lock = client.prepare("SELECT pg_advisory_lock($1)").await?;
     let unlock = client.prepare("SELECT pg_advisory_unlock($1)").await?;
-    Ok(Advisory { client, lock, unlock })
+    Ok(AdvisoryLockClient { client, lock, unlock })
 }
 
 /// The advisory lock key.
 const LOCK_KEY: i64 = 7;
 
-struct Advisory {
+struct AdvisoryLockClient {
     client: tokio_postgres::Client,
     lock: tokio_postgres::Statement,
     unlock: tokio_postgres::Statement,
 }
 
 #[async_trait]
-impl Client for Advisory {
+impl Client for AdvisoryLockClient {
     async fn acquire(&mut self) -> Result<()> {
         self.client.query_one(&self.lock, &[&LOCK_KEY]).await?;
         Ok(())
@@ -86,7 +86,7 @@ pub(crate) fn measure_python_lock(
     library: &str,
     servers: &str,
     load: Load,
-) -> Result<Option<Figures>> {
+) -> Result<Option<LatencyStats>> {
     if load.waiters > 100 {
         return Ok(None);
     }
@@ -103,5 +103,5 @@ pub(crate) fn measure_python_lock(
     let text = String::from_utf8(output.stdout)?;
     let numbers = text.split_whitespace().map(str::parse).collect::<Result<Vec<f64>, _>>()?;
     let [per_second, p50_us, p99_us] = numbers[..] else { return Ok(None) };
-    Ok(Some(Figures { per_second, p50_us, p99_us }))
+    Ok(Some(LatencyStats { per_second, p50_us, p99_us }))
 }

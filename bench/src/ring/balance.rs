@@ -3,12 +3,12 @@
 use super::contestant::{Contestant, Key, LowerBound, Visitor, is_selected, keys};
 use super::{Figure, Plan, peers};
 
-const KEYS: u64 = 1_000_000;
+const KEY_COUNT: u64 = 1_000_000;
 
 /// Returns the peak load and the standard deviation, both relative to the mean. They are averaged
 /// over several node sets, because the result for one set is mostly chance.
 pub(super) fn measure(plan: &Plan, nodes: u32) -> Vec<Figure> {
-    let keys = keys(KEYS);
+    let keys = keys(KEY_COUNT);
     let mut collector = Collector { plan, nodes, keys: &keys, figures: Vec::new() };
     peers::visit_all(&mut collector);
     collector.figures

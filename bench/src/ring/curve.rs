@@ -25,10 +25,10 @@ pub(super) struct CurvePoint {
 
 /// Measures from 10 to 10,240 points per node.
 pub(super) fn measure() -> Vec<CurvePoint> {
-    (0..11).map(|power| measure_step(10 << power)).collect()
+    (0..11).map(|power| measure_curve_point(10 << power)).collect()
 }
 
-fn measure_step(points: u32) -> CurvePoint {
+fn measure_curve_point(points: u32) -> CurvePoint {
     let build = |set: u32| {
         let settings = Settings::default().points_per_weight(points);
         let nodes = (0..NODES).map(|node| set * 1_000_000 + node);

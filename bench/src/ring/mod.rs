@@ -68,7 +68,7 @@ struct Figure {
 }
 
 pub(crate) fn run(plan: &Plan) -> Result<()> {
-    crate::warn_if_debug();
+    crate::warn_if_unoptimized();
     if !pin::to_core(plan.core) {
         eprintln!("warning: cannot pin to core {}, so the results are noisier", plan.core);
     }

@@ -54,7 +54,7 @@ impl Contestant for Hashring {
 
     fn build(first: u32, nodes: u32) -> Self {
         let mut ring = hashring::HashRing::new();
-        ring.batch_add((first..first + nodes).flat_map(points).collect());
+        ring.batch_add((first..first + nodes).flat_map(virtual_nodes).collect());
         Self(ring)
     }
 
@@ -64,12 +64,12 @@ impl Contestant for Hashring {
     }
 
     fn add(&mut self, node: u32) -> bool {
-        self.0.batch_add(points(node).collect());
+        self.0.batch_add(virtual_nodes(node).collect());
         true
     }
 }
 
-fn points(node: u32) -> impl Iterator<Item = (u32, u32)> {
+fn virtual_nodes(node: u32) -> impl Iterator<Item = (u32, u32)> {
     (0..POINTS_PER_NODE as u32).map(move |point| (node, point))
 }
 

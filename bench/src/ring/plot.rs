@@ -11,10 +11,10 @@ use super::curve::{CurvePoint, NODES};
 
 const WIDTH: f64 = 760.0;
 const HEIGHT: f64 = 420.0;
-const LEFT: f64 = 70.0;
-const RIGHT: f64 = 190.0;
-const TOP: f64 = 40.0;
-const BOTTOM: f64 = 50.0;
+const MARGIN_LEFT: f64 = 70.0;
+const MARGIN_RIGHT: f64 = 190.0;
+const MARGIN_TOP: f64 = 40.0;
+const MARGIN_BOTTOM: f64 = 50.0;
 /// A colour-blind-safe palette. Further series reuse it.
 const COLOURS: [&str; 6] = ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9"];
 
@@ -80,14 +80,18 @@ fn lookup_series(figures: &[Figure]) -> Vec<Series> {
 impl Chart {
     fn svg(&self) -> String {
         let points = || self.series.iter().flat_map(|series| &series.points);
-        let x = Axis::over(points().map(|point| point.0), LEFT, WIDTH - RIGHT);
-        let y = Axis::over(points().map(|point| point.1), HEIGHT - BOTTOM, TOP);
+        let x = Axis::over(points().map(|point| point.0), MARGIN_LEFT, WIDTH - MARGIN_RIGHT);
+        let y = Axis::over(points().map(|point| point.1), HEIGHT - MARGIN_BOTTOM, MARGIN_TOP);
         let mut svg = format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" \
              font-family=\"sans-serif\" font-size=\"12\">\n\
              <rect width=\"{WIDTH}\" height=\"{HEIGHT}\" fill=\"#fff\"/>\n"
         );
-        let _ = writeln!(svg, "<text x=\"{LEFT}\" y=\"22\" font-size=\"15\">{}</text>", self.title);
+        let _ = writeln!(
+            svg,
+            "<text x=\"{MARGIN_LEFT}\" y=\"22\" font-size=\"15\">{}</text>",
+            self.title
+        );
         self.draw_grid_and_labels(&mut svg, &x, &y);
         let mut ends: Vec<f64> = Vec::new();
         for (number, series) in self.series.iter().enumerate() {
@@ -99,12 +103,12 @@ impl Chart {
 
     /// Draws the grid lines at powers of ten, and the axis labels.
     fn draw_grid_and_labels(&self, svg: &mut String, x: &Axis, y: &Axis) {
-        let (bottom, right) = (HEIGHT - BOTTOM, WIDTH - RIGHT);
+        let (bottom, right) = (HEIGHT - MARGIN_BOTTOM, WIDTH - MARGIN_RIGHT);
         for power in x.powers_of_ten() {
             let at = x.to_pixel(power);
             let _ = writeln!(
                 svg,
-                "<path d=\"M{at:.1} {TOP}V{bottom}\" stroke=\"#ddd\"/>\
+                "<path d=\"M{at:.1} {MARGIN_TOP}V{bottom}\" stroke=\"#ddd\"/>\
                  <text x=\"{at:.1}\" y=\"{:.1}\" text-anchor=\"middle\">{power}</text>",
                 bottom + 18.0
             );
@@ -113,13 +117,14 @@ impl Chart {
             let at = y.to_pixel(power);
             let _ = writeln!(
                 svg,
-                "<path d=\"M{LEFT} {at:.1}H{right}\" stroke=\"#ddd\"/>\
+                "<path d=\"M{MARGIN_LEFT} {at:.1}H{right}\" stroke=\"#ddd\"/>\
                  <text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\">{power}</text>",
-                LEFT - 8.0,
+                MARGIN_LEFT - 8.0,
                 at + 4.0
             );
         }
-        let (middle, height) = (f64::midpoint(LEFT, right), f64::midpoint(TOP, bottom));
+        let (middle, height) =
+            (f64::midpoint(MARGIN_LEFT, right), f64::midpoint(MARGIN_TOP, bottom));
         let _ = writeln!(
             svg,
             "<text x=\"{middle}\" y=\"{:.1}\" text-anchor=\"middle\">{}</text>\n\
@@ -165,7 +170,7 @@ fn draw_series(
     let _ = writeln!(
         svg,
         "<text x=\"{:.1}\" y=\"{:.1}\" fill=\"{colour}\">{}</text>",
-        WIDTH - RIGHT + 8.0,
+        WIDTH - MARGIN_RIGHT + 8.0,
         height + 4.0,
         series.name
     );

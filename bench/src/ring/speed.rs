@@ -7,7 +7,7 @@ use super::contestant::{Contestant, Key, LowerBound, Visitor, is_selected, keys}
 use super::{Figure, Plan, median, peers};
 
 /// Number of keys. Slower implementations use fewer per pass.
-const KEYS: u64 = 1_000_000;
+const KEY_COUNT: u64 = 1_000_000;
 /// Target duration of one timed pass, in nanoseconds.
 const PASS_NS: f64 = 40e6;
 
@@ -24,7 +24,7 @@ struct Series {
 
 /// Measures independent lookups, dependent lookups and replica lookups.
 pub(super) fn measure(plan: &Plan, nodes: u32) -> Vec<Figure> {
-    let keys = keys(KEYS);
+    let keys = keys(KEY_COUNT);
     let mut figures = Vec::new();
     for (measure, ratio, kind) in [
         ("lookup", "lookup/bound", LookupKind::Independent),

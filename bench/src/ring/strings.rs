@@ -9,12 +9,12 @@ use althing_ring::{KeyHasher as _, RapidHash};
 use super::contestant::{Althing, Contestant, LowerBound, keys};
 use super::{Figure, Plan, median};
 
-const KEYS: u64 = 1_000_000;
+const KEY_COUNT: u64 = 1_000_000;
 
 /// Measures the bound and Althing's ring alternately on the same strings.
 pub(super) fn measure(plan: &Plan, nodes: u32) -> [Figure; 2] {
     let strings: Vec<String> =
-        keys(KEYS).iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect();
+        keys(KEY_COUNT).iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect();
     let (bound, ring) = (LowerBound::build(0, nodes), Althing::build(0, nodes));
     let (mut bounds, mut rings) = (Vec::new(), Vec::new());
     for _ in 0..plan.rounds {

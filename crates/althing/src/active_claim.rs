@@ -107,7 +107,7 @@ impl ActiveClaim {
     /// The claim is blocked and does not wait, it was lost while waiting, or the engine fails a
     /// request.
     pub(crate) async fn acquire(&mut self) -> Result<Token, Error> {
-        let Some(mut position) = self.enter().await? else {
+        let Some(mut position) = self.enter_with_retries().await? else {
             if !self.enter_may_arrive {
                 self.session.recycle_claim_id(&self.claim);
             }
@@ -151,7 +151,7 @@ impl ActiveClaim {
     }
 
     /// Joins the wait queue, retrying transient errors.
-    async fn enter(&mut self) -> Result<Option<QueuePosition>, Error> {
+    async fn enter_with_retries(&mut self) -> Result<Option<QueuePosition>, Error> {
         let mut failures = 0_u64;
         loop {
             let slot = self.pending_enter.get_mut().unwrap_or_else(PoisonError::into_inner);

@@ -119,7 +119,7 @@ impl Arrive {
             // open. The mark proves the round complete to parties that read after some have left.
             guard.set_payload(last.to_string()).await?;
             let is_late = |member: &Member| member.token <= last && !has_seen_barrier_open(member);
-            while next_members(&mut watch, &last_error).await?.iter().any(is_late) {}
+            while wait_for_member_change(&mut watch, &last_error).await?.iter().any(is_late) {}
             Ok(())
         });
         passed.await??;
@@ -143,7 +143,7 @@ impl Arrive {
                 watch.changed().await?;
                 watch.members()
             } else {
-                next_members(watch, last_error).await?
+                wait_for_member_change(watch, last_error).await?
             };
             if let Some(last) = self.barrier.last_token_of_round(members, own) {
                 return Ok(last);
@@ -167,7 +167,7 @@ impl IntoFuture for Arrive {
 }
 
 /// Returns the members after the next change, retrying transient errors.
-async fn next_members<'a>(
+async fn wait_for_member_change<'a>(
     watch: &'a mut Watch,
     last_error: &LastError,
 ) -> Result<&'a [Member], Error> {

@@ -41,21 +41,21 @@ impl Reconciler {
 
     /// Remembers a released claim, to remove it again after a failover.
     pub(crate) fn record_release(&self, claim: &Arc<Claim>) {
-        let recent = &mut self.released().recent;
+        let recent = &mut self.lock_released().recent;
         if recent.len() == Self::RELEASED_MAX {
             recent.pop_front();
         }
         recent.push_back(claim.clone());
     }
 
-    fn released(&self) -> MutexGuard<'_, ReleasedClaims> {
+    fn lock_released(&self) -> MutexGuard<'_, ReleasedClaims> {
         self.released.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts the pending repairs. `had_outage` means that the server may have changed since the
     /// previous renewal.
     pub(crate) fn on_renewal(&self, engine: &Arc<dyn Engine>, had_outage: bool) {
-        let mut released = self.released();
+        let mut released = self.lock_released();
         let previous = std::mem::take(&mut released.recent);
         let previous = std::mem::replace(&mut released.previous, previous);
         if had_outage {

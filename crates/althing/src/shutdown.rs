@@ -21,14 +21,14 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The background releases of one lease that have not finished.
 #[derive(Debug)]
 pub(crate) struct PendingReleases {
-    claims: Arc<Mutex<Claims>>,
+    claims: Arc<Mutex<ClaimsToRelease>>,
     /// An idle task that owns the [`ReleaseOnDrop`].
     sentinel: AbortHandle,
     runtime: Handle,
 }
 
 /// The engine is kept per claim, so that an idle sentinel does not keep it open.
-type Claims = BTreeMap<ClaimId, (Arc<dyn Engine>, Arc<Claim>)>;
+type ClaimsToRelease = BTreeMap<ClaimId, (Arc<dyn Engine>, Arc<Claim>)>;
 
 impl PendingReleases {
     /// Watches for the shutdown of the current runtime.
@@ -69,7 +69,7 @@ impl Drop for PendingReleases {
 }
 
 /// Sends the pending releases when dropped, and blocks until the engine responds.
-struct ReleaseOnDrop(Arc<Mutex<Claims>>);
+struct ReleaseOnDrop(Arc<Mutex<ClaimsToRelease>>);
 
 impl Drop for ReleaseOnDrop {
     fn drop(&mut self) {
@@ -83,7 +83,7 @@ impl Drop for ReleaseOnDrop {
     }
 }
 
-fn release_all_blocking(claims: &Claims) {
+fn release_all_blocking(claims: &ClaimsToRelease) {
     IS_COMPLETING.set(true);
     let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return };
     let releases = claims.values().map(async |(engine, claim)| {
@@ -96,7 +96,7 @@ fn release_all_blocking(claims: &Claims) {
     runtime.shutdown_background();
 }
 
-fn lock(claims: &Mutex<Claims>) -> MutexGuard<'_, Claims> {
+fn lock(claims: &Mutex<ClaimsToRelease>) -> MutexGuard<'_, ClaimsToRelease> {
     claims.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -86,7 +86,7 @@ pub(crate) async fn run(
         AlarmCommand::Clear(filter) => clear(&client, &filter).await?,
     };
     let names = if alarms.is_empty() { BTreeMap::new() } else { fetch_member_names(&client).await };
-    show(&alarms, &names, global.format()).map(|()| Outcome::Done)
+    print_alarms(&alarms, &names, global.format()).map(|()| Outcome::Done)
 }
 
 /// Returns member names by ID. Returns an empty map on failure, because the output also shows IDs.
@@ -142,7 +142,7 @@ async fn send_request(
 }
 
 /// Prints the listed, raised or cleared alarms.
-fn show(
+fn print_alarms(
     alarms: &[AlarmMember],
     names: &BTreeMap<u64, String>,
     format: Format,

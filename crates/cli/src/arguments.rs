@@ -172,8 +172,8 @@ impl GlobalArguments {
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let sources = [
             ("--endpoints", self.endpoints.clone()),
-            ("ALTHING_ENDPOINTS", input::env_variable("ALTHING_ENDPOINTS")),
-            ("ETCDCTL_ENDPOINTS", input::env_variable("ETCDCTL_ENDPOINTS")),
+            ("ALTHING_ENDPOINTS", input::non_blank_env_variable("ALTHING_ENDPOINTS")),
+            ("ETCDCTL_ENDPOINTS", input::non_blank_env_variable("ETCDCTL_ENDPOINTS")),
         ];
         let given = sources.into_iter().find_map(|(name, value)| Some((name, value?)));
         let (source, list) = given.unwrap_or_else(|| ("default", "127.0.0.1:2379".to_owned()));

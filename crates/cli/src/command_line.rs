@@ -10,7 +10,7 @@ use crate::help;
 /// Parses the arguments of this process.
 pub(crate) fn parse() -> Result<Arguments, clap::Error> {
     let words: Vec<OsString> = std::env::args_os().collect();
-    parse_with(allow_negative_names(help::grammar()), &words)
+    parse_with(allow_negative_names(help::root_command()), &words)
         .or_else(|error| parse_names_after_dashes(&words).ok_or(error))
 }
 
@@ -37,7 +37,7 @@ fn parse_names_after_dashes(words: &[OsString]) -> Option<Arguments> {
         // `lock -- COMMAND` lacks a name. It must not hold a lock named after the command.
         _ => return None,
     };
-    let grammar = allow_negative_names(help::grammar())
+    let grammar = allow_negative_names(help::root_command())
         .mut_subcommands(|command| command.mut_args(|argument| argument.last(false)));
     let mut arguments = parse_with(grammar, head).ok()?;
     let command = match &mut arguments.command {

@@ -8,7 +8,7 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::{Client, Effect};
 use crate::failure::Failure;
-use crate::input::Tolerant;
+use crate::input::NormalizingParser;
 use crate::kv;
 use crate::output::{Format, print_json, print_line};
 
@@ -26,11 +26,11 @@ pub(crate) struct CompactArguments {
     #[arg(
         required_unless_present = "keep",
         conflicts_with = "keep",
-        value_parser = Tolerant(clap::value_parser!(i64).range(1..))
+        value_parser = NormalizingParser(clap::value_parser!(i64).range(1..))
     )]
     revision: Option<i64>,
     /// Keep only this number of recent revisions
-    #[arg(long, value_name = "COUNT", value_parser = Tolerant(clap::value_parser!(i64).range(0..)))]
+    #[arg(long, value_name = "COUNT", value_parser = NormalizingParser(clap::value_parser!(i64).range(0..)))]
     keep: Option<i64>,
 }
 

@@ -46,7 +46,7 @@ impl Credentials {
                 .cause("other users of this machine can read the command line")
                 .hint("put the password into ALTHING_PASSWORD or --password-file FILE"));
         }
-        let login = arguments.user.clone().or_else(|| env_variable("USER"));
+        let login = arguments.user.clone().or_else(|| althing_or_etcdctl_variable("USER"));
         let Some(login) = login else { return Ok(Self::default()) };
         // `ETCDCTL_USER` can be `name:password`.
         let (name, inline_password) = match login.split_once(':') {
@@ -56,7 +56,9 @@ impl Credentials {
         let name = input::trim(&name).to_owned();
         let password = match &arguments.password_file {
             Some(path) => Some(read_password_file(path)?),
-            None => inline_password.or_else(|| env_variable("PASSWORD")).map(Zeroizing::new),
+            None => inline_password
+                .or_else(|| althing_or_etcdctl_variable("PASSWORD"))
+                .map(Zeroizing::new),
         };
         let password = match password {
             Some(password) => password,
@@ -69,8 +71,8 @@ impl Credentials {
     }
 }
 
-fn env_variable(name: &str) -> Option<String> {
-    let find = |prefix| input::env_variable(&format!("{prefix}_{name}"));
+fn althing_or_etcdctl_variable(name: &str) -> Option<String> {
+    let find = |prefix| input::non_blank_env_variable(&format!("{prefix}_{name}"));
     find("ALTHING").or_else(|| find("ETCDCTL"))
 }
 

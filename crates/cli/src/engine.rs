@@ -43,7 +43,7 @@ impl EngineArguments {
 
     /// Connects to the engine, retrying for `limit` while it is unreachable. Also returns the time
     /// that was left for the successful attempt.
-    pub(crate) async fn connect_within(
+    pub(crate) async fn connect_with_retries(
         &self,
         global: &GlobalArguments,
         limit: Duration,
@@ -99,14 +99,14 @@ impl Target {
             Self::Cluster(client) => {
                 let began = Instant::now();
                 // This URL already contains the request timeout.
-                let opened = open(client.engine_url(), limit).await;
+                let opened = connect_with_timeout(client.engine_url(), limit).await;
                 let Err(failure) = opened else { return opened };
                 let rest = limit.min(global.timeout()).saturating_sub(began.elapsed());
                 let rest = rest.max(DIAGNOSIS_TIME_MIN);
                 return Err(diagnose_cluster(client, rest).await.unwrap_or(failure));
             }
         };
-        let althing = open(url.clone(), limit.min(global.timeout())).await?;
+        let althing = connect_with_timeout(url.clone(), limit.min(global.timeout())).await?;
         if althing.guarantees().reach == Reach::Process {
             return Err(Failure::usage(
                 "an in-process engine cannot be shared with other processes",
@@ -120,7 +120,7 @@ impl Target {
 /// Minimum time for diagnosing a failed connection, even if the deadline has passed.
 const DIAGNOSIS_TIME_MIN: Duration = Duration::from_secs(1);
 
-async fn open(url: EngineUrl, limit: Duration) -> Result<Althing, Failure> {
+async fn connect_with_timeout(url: EngineUrl, limit: Duration) -> Result<Althing, Failure> {
     let opened = timeout(limit, Althing::connect_with(url)).await;
     let althing = opened.map_err(|_| {
         let message = format!("timed out after {limit:?} waiting for a server");

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::{IsTerminal as _, Write as _};
 
-use crate::output::{Format, json_text, printable, redact_arguments};
+use crate::output::{Format, escaped_json, printable, redact_argument_and_env_secrets};
 
 /// The class of a failure. The values are the exit codes, which must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,9 +67,9 @@ impl Failure {
     pub(crate) fn report(&self, format: Format) {
         let safe = Self {
             kind: self.kind,
-            message: redact_arguments(&self.message),
-            cause: self.cause.as_deref().map(redact_arguments),
-            hint: self.hint.as_deref().map(redact_arguments),
+            message: redact_argument_and_env_secrets(&self.message),
+            cause: self.cause.as_deref().map(redact_argument_and_env_secrets),
+            hint: self.hint.as_deref().map(redact_argument_and_env_secrets),
         };
         let text =
             if format == Format::Json { safe.as_json() } else { safe.as_text(uses_colour()) };
@@ -78,7 +78,7 @@ impl Failure {
     }
 
     fn as_json(&self) -> String {
-        json_text(serde_json::json!({
+        escaped_json(serde_json::json!({
             "code": self.kind as u8,
             "message": self.message,
             "cause": self.cause,

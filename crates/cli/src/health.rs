@@ -13,7 +13,7 @@ use crate::arguments::GlobalArguments;
 use crate::client::{Address, Client, Effect};
 use crate::failure::{Failure, Kind};
 use crate::kv;
-use crate::output::{self, Format, print, print_json, raw_row};
+use crate::output::{self, Format, print, print_json, tab_separated_row};
 use crate::status::fetch_status;
 
 /// Arguments of `althing health`.
@@ -134,7 +134,7 @@ fn show(all: &[EndpointHealth], format: Format) -> Result<(), Failure> {
             json!({ "endpoints": all.iter().map(EndpointHealth::as_json).collect::<Vec<_>>() }),
         ),
         Format::Raw => {
-            let lines = all.iter().map(|health| raw_row(&health.row()));
+            let lines = all.iter().map(|health| tab_separated_row(&health.row()));
             print(lines.collect::<String>().as_bytes())
         }
         Format::Table => {

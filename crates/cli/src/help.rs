@@ -5,7 +5,7 @@ use clap::{Command, CommandFactory as _};
 use crate::arguments::Arguments;
 
 /// The top-level commands under their headings, most common first.
-pub(crate) const GROUPS: [(&str, &[&str]); 6] = [
+pub(crate) const COMMAND_GROUPS: [(&str, &[&str]); 6] = [
     ("Run a server", &["dev", "serve"]),
     ("Keys and leases", &["kv", "watch", "lease", "compact"]),
     ("Coordination", &["lock", "elect", "locks", "txn"]),
@@ -46,11 +46,11 @@ pub(crate) const CHILD_EXIT_CODE_HELP: &str =
 /// Returns the command-line definition with the top-level help attached.
 ///
 /// clap cannot group subcommands, so the list is written into the help template.
-pub(crate) fn grammar() -> Command {
+pub(crate) fn root_command() -> Command {
     let grammar = Arguments::command();
     let (header, literal) = (grammar.get_styles().get_header(), grammar.get_styles().get_literal());
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
-    for (heading, names) in GROUPS {
+    for (heading, names) in COMMAND_GROUPS {
         template += &format!("\n{header}{heading}:{header:#}\n");
         for command in names.iter().filter_map(|name| grammar.find_subcommand(name)) {
             let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
@@ -76,7 +76,7 @@ mod tests {
     fn every_command_is_in_exactly_one_group() {
         let grammar = Arguments::command();
         let mut defined: Vec<_> = grammar.get_subcommands().map(Command::get_name).collect();
-        let mut grouped = GROUPS.map(|(_, names)| names).concat();
+        let mut grouped = COMMAND_GROUPS.map(|(_, names)| names).concat();
         defined.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, defined);
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn the_top_level_help_has_groups_options_and_exit_codes() {
-        let help = grammar().render_help().to_string();
+        let help = root_command().render_help().to_string();
         for expected in ["Run a server:\n  dev ", "--endpoints", "--version", "permission denied"] {
             assert!(help.contains(expected), "{expected}: {help}");
         }
@@ -92,8 +92,8 @@ mod tests {
 
     #[test]
     fn each_global_option_takes_one_line_of_a_subcommands_help() {
-        let count = grammar().get_arguments().filter(|it| it.is_global_set()).count();
-        let help = grammar().try_get_matches_from(["althing", "kv", "get", "--help"]);
+        let count = root_command().get_arguments().filter(|it| it.is_global_set()).count();
+        let help = root_command().try_get_matches_from(["althing", "kv", "get", "--help"]);
         let help = help.expect_err("clap returns the help as an error").to_string();
         let (_, section) = help.split_once("Global options:\n").expect("the heading exists");
         assert_eq!(section.lines().take_while(|line| !line.is_empty()).count(), count, "{help}");

@@ -41,7 +41,7 @@ impl Interruption {
     }
 
     /// Call this after printing the result. Returns the outcome of an interrupted computation.
-    pub(crate) fn finish_and_warn(&self) -> Option<Outcome> {
+    pub(crate) fn finish_and_warn_if_interrupted(&self) -> Option<Outcome> {
         self.is_finished.store(true, Ordering::Relaxed);
         let code = self.exit_code.get()?;
         warn("interrupted; the result covers the work done so far");

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::Failure;
-use crate::output::{Format, json_text, print_line, printable};
+use crate::output::{Format, escaped_json, print_line, printable};
 use crate::signals::Signals;
 use crate::with_lock::{AcquireOutcome, HeldLock, WaitArguments};
 use crate::{Outcome, duration};
@@ -71,7 +71,8 @@ pub(crate) async fn run(
     // Until here there is nothing to release, so signals keep their default action.
     let mut signals = Signals::listen_to_all()?;
     let request = althing.lock(&arguments.name).acquire().lease(arguments.lease);
-    let held = match HeldLock::acquire(althing, wait.apply_limit(request), &mut signals).await {
+    let held = match HeldLock::acquire(althing, wait.apply_wait_limit(request), &mut signals).await
+    {
         Ok(AcquireOutcome::Held(held)) => held,
         Ok(AcquireOutcome::Interrupted(code)) => return Ok(Outcome::Exit(code)),
         Err(failure) => return wait.apply_conflict_exit_code(failure, global.format()),
@@ -89,9 +90,9 @@ pub(crate) async fn run(
 fn format_holder(guard: &Guard, lease: &str, name: &str, format: Format) -> String {
     let (token, key) = (guard.token(), guard.key());
     match format {
-        Format::Json => {
-            json_text(json!({ "name": name, "key": key, "token": token.number(), "lease": lease }))
-        }
+        Format::Json => escaped_json(
+            json!({ "name": name, "key": key, "token": token.number(), "lease": lease }),
+        ),
         Format::Table => {
             format!("locked {}  token {token}; Ctrl-C unlocks it", printable(name.as_bytes()))
         }

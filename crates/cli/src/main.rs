@@ -116,7 +116,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Version => print_version(global),
         Command::Completions { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut help::grammar(), "althing", &mut script);
+            clap_complete::generate(shell, &mut help::root_command(), "althing", &mut script);
             print(&script).map(|()| Outcome::Done)
         }
         Command::Manual { folder } => write_man_pages(&folder),
@@ -140,7 +140,7 @@ fn write_man_pages(folder: &Path) -> Result<Outcome, Failure> {
         Failure::new(Kind::Other, format!("cannot write to {}", folder.display())).cause(error)
     };
     std::fs::create_dir_all(folder).map_err(write_error)?;
-    clap_mangen::generate_to(help::grammar(), folder).map_err(write_error)?;
+    clap_mangen::generate_to(help::root_command(), folder).map_err(write_error)?;
     Ok(Outcome::Done)
 }
 

@@ -4,10 +4,11 @@ use std::path::Path;
 
 use clap::{Arg, Command};
 
-use crate::help::{self, CHILD_EXIT_CODE_HELP, ENVIRONMENT_HELP, EXIT_CODES, GROUPS};
+use crate::help::{self, CHILD_EXIT_CODE_HELP, COMMAND_GROUPS, ENVIRONMENT_HELP, EXIT_CODES};
 
 /// The command that rewrites the generated pages.
-pub(crate) const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test -p althing-cli --bin althing";
+pub(crate) const UPDATE_COMMAND: &str =
+    "UPDATE_GOLDENFILES=1 cargo test -p althing-cli --bin althing";
 
 /// Compares `docs/{name}` with `page`. Rewrites the file first if `UPDATE_GOLDENFILES` is set.
 pub(crate) fn assert_up_to_date(name: &str, page: &str) {
@@ -16,7 +17,7 @@ pub(crate) fn assert_up_to_date(name: &str, page: &str) {
         std::fs::write(&path, page).expect("the page is writable");
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == page, "docs/{name} is out of date; run `{UPDATE}`");
+    assert!(written == page, "docs/{name} is out of date; run `{UPDATE_COMMAND}`");
 }
 
 /// Formats one row of a Markdown table.
@@ -41,14 +42,14 @@ fn escape_markdown(text: &str) -> String {
 }
 
 fn commands_page() -> String {
-    let mut grammar = help::grammar();
+    let mut grammar = help::root_command();
     grammar.build();
     let mut page = format!(
-        "# Commands\n\nGenerated from the command's help by `{UPDATE}`.\n\n\
+        "# Commands\n\nGenerated from the command's help by `{UPDATE_COMMAND}`.\n\n\
          `althing COMMAND --help` also shows examples. [The command line](command-line.md) \
          describes input\nformats, units and signals.\n\n"
     );
-    for (heading, names) in GROUPS {
+    for (heading, names) in COMMAND_GROUPS {
         let links: Vec<_> = names.iter().map(|it| format!("[{it}](#althing-{it})")).collect();
         page += &format!("- {heading}: {}\n", links.join(", "));
     }
@@ -57,7 +58,7 @@ fn commands_page() -> String {
     page += &format!("\n{ENVIRONMENT_HELP}\n\n## Exit codes\n\n| code | meaning |\n|---:|---|\n");
     page.extend(EXIT_CODES.map(|(code, meaning)| row(&[code, meaning])));
     page += &format!("\n{CHILD_EXIT_CODE_HELP}\n");
-    for name in GROUPS.iter().flat_map(|(_, names)| *names) {
+    for name in COMMAND_GROUPS.iter().flat_map(|(_, names)| *names) {
         page += &section(grammar.find_subcommand(name).expect("the command exists"), "##");
     }
     page

@@ -89,19 +89,19 @@ async fn serve(settings: Settings) -> Result<Outcome, Failure> {
     // Transfer leadership first, so that the other nodes need not wait for an election timeout.
     tokio::select! {
         _ = node.handle().resign() => {}
-        _ = stop.received() => return Err(forced_shutdown()),
+        _ = stop.received() => return Err(forced_shutdown_error()),
     }
     let stopping = tokio::task::spawn_blocking(|| node.stop());
     tokio::select! {
         // A panic has already been printed, so the result is ignored.
         _ = stopping => Ok(Outcome::Done),
-        _ = stop.received() => Err(forced_shutdown()),
+        _ = stop.received() => Err(forced_shutdown_error()),
     }
 }
 
 /// Returns the error for a second signal that aborts a graceful shutdown. Acknowledged writes are
 /// still durable.
-pub(crate) fn forced_shutdown() -> Failure {
+pub(crate) fn forced_shutdown_error() -> Failure {
     Failure::new(Kind::Other, "forced shutdown: did not wait for requests in progress")
 }
 

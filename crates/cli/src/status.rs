@@ -17,7 +17,9 @@ use crate::arguments::GlobalArguments;
 use crate::client::{Address, Client, Effect};
 use crate::duration;
 use crate::failure::{Failure, Kind};
-use crate::output::{self, Format, json_text, print, print_unless_closed, printable, raw_row};
+use crate::output::{
+    self, Format, escaped_json, print, print_unless_closed, printable, tab_separated_row,
+};
 
 /// Arguments of `althing status`.
 #[derive(Args, Debug)]
@@ -49,7 +51,7 @@ pub(crate) async fn run(
     let client = global.client()?;
     let Some(pause) = arguments.watch else {
         let cluster = ClusterStatus::fetch(&client).await?;
-        print(cluster.text(global.format()).as_bytes())?;
+        print(cluster.render(global.format()).as_bytes())?;
         return cluster.require_leader().map(|()| Outcome::Done);
     };
     loop {
@@ -58,7 +60,7 @@ pub(crate) async fn run(
             Ok(cluster) => {
                 let format = global.format();
                 let clear: &[u8] = if format == Format::Table { b"\x1b[H\x1b[2J" } else { b"" };
-                if !print_unless_closed(&[clear, cluster.text(format).as_bytes()].concat())? {
+                if !print_unless_closed(&[clear, cluster.render(format).as_bytes()].concat())? {
                     return Ok(Outcome::Done);
                 }
             }
@@ -121,7 +123,7 @@ impl ClusterStatus {
     }
 
     /// Returns the sizes of the write quorum and the election quorum, if a node reports them.
-    fn quorums(&self) -> Option<(u32, u32)> {
+    fn quorum_sizes(&self) -> Option<(u32, u32)> {
         let mut statuses = self.nodes.iter().filter_map(|node| node.status.as_ref().ok());
         let reported = statuses.find(|status| status.write_quorum > 0);
         reported.map(|status| (status.write_quorum, status.election_quorum))
@@ -134,18 +136,18 @@ impl ClusterStatus {
         let up = self.nodes.iter().filter(|node| node.status.is_ok()).count();
         let failure = Failure::new(Kind::NoLeader, "the cluster has no leader")
             .cause(format!("{up} of {} nodes are reachable", self.nodes.len()));
-        let enough = self.quorums().map_or_else(
+        let enough = self.quorum_sizes().map_or_else(
             || "more than half".to_owned(),
             |(write, elect)| write.max(elect).to_string(),
         );
         Err(failure.hint(format!("start the other nodes: {enough} must be up")))
     }
 
-    fn text(&self, format: Format) -> String {
+    fn render(&self, format: Format) -> String {
         match format {
-            Format::Json => json_text(self.as_json()) + "\n",
+            Format::Json => escaped_json(self.as_json()) + "\n",
             Format::Table => self.as_table(),
-            Format::Raw => self.rows().into_iter().map(|row| raw_row(&row)).collect(),
+            Format::Raw => self.rows().into_iter().map(|row| tab_separated_row(&row)).collect(),
         }
     }
 
@@ -157,7 +159,7 @@ impl ClusterStatus {
         (2..=6).for_each(|numeric| table.align_right(numeric));
         let mut text = output::table_text(&table);
         // Equal quorums are plain majorities and need no mention.
-        if let Some((write, elect)) = self.quorums().filter(|(write, elect)| write != elect) {
+        if let Some((write, elect)) = self.quorum_sizes().filter(|(write, elect)| write != elect) {
             text += &format!("write quorum {write}, election quorum {elect}\n");
         }
         self.alarms().into_iter().for_each(|alarm| text += &format!("{alarm}\n"));
@@ -170,8 +172,11 @@ impl ClusterStatus {
         let alarm = |error: &String| {
             let (member, kind) = error.strip_prefix("memberID:")?.split_once(" alarm:")?;
             let has_id = |node: &&NodeStatus| node.member.id.to_string() == member;
-            let name =
-                self.nodes.iter().find(has_id).map_or_else(|| member.to_owned(), NodeStatus::name);
+            let name = self
+                .nodes
+                .iter()
+                .find(has_id)
+                .map_or_else(|| member.to_owned(), NodeStatus::name_or_id);
             Some(printable(format!("{name}: alarm {}", kind.trim()).as_bytes()))
         };
         statuses.flat_map(|status| &status.errors).filter_map(alarm).collect()
@@ -187,8 +192,8 @@ impl ClusterStatus {
         json!({
             "cluster_id": format!("{:x}", self.id),
             "consensus": self.consensus(),
-            "write_quorum": self.quorums().map(|(write, _)| write),
-            "election_quorum": self.quorums().map(|(_, elect)| elect),
+            "write_quorum": self.quorum_sizes().map(|(write, _)| write),
+            "election_quorum": self.quorum_sizes().map(|(_, elect)| elect),
             "leader": leader.map(|leader| format!("{leader:x}")),
             "nodes": nodes.collect::<Vec<_>>(),
         })
@@ -221,7 +226,7 @@ impl DiscoveredMembers {
         for (endpoint, list) in requests.join_all().await {
             let Ok(list) = list else { continue };
             addresses.insert(list.header.map_or(0, |header| header.member_id), endpoint);
-            if completeness(&list) > completeness(&best) {
+            if completeness_rank(&list) > completeness_rank(&best) {
                 best = list;
             }
         }
@@ -230,7 +235,7 @@ impl DiscoveredMembers {
 }
 
 /// Ranks a member list by its number of client addresses, then by its term.
-fn completeness(list: &MemberListResponse) -> (usize, u64) {
+fn completeness_rank(list: &MemberListResponse) -> (usize, u64) {
     let has_address = |member: &&Member| !member.api_urls().is_empty();
     let term = list.header.map_or(0, |header| header.raft_term);
     (list.members.iter().filter(has_address).count(), term)
@@ -265,7 +270,7 @@ impl NodeStatus {
             self.status.as_ref().map_or_else(|_| missing(), value)
         };
         vec![
-            self.name(),
+            self.name_or_id(),
             self.role(leader).to_owned(),
             shown(&|status| status.raft_term.to_string()),
             shown(&|status| status.raft_index.to_string()),
@@ -280,7 +285,7 @@ impl NodeStatus {
     fn as_json(&self, leader: Option<u64>, commit: u64) -> Value {
         let mut node = json!({
             "id": format!("{:x}", self.member.id),
-            "name": self.name(),
+            "name": self.name_or_id(),
             "role": self.role(leader),
             "address": self.address.as_ref().map(ToString::to_string),
         });
@@ -304,7 +309,7 @@ impl NodeStatus {
     }
 
     /// Returns the member's name, or its ID if it has not started yet.
-    fn name(&self) -> String {
+    fn name_or_id(&self) -> String {
         if self.member.name.is_empty() {
             format!("{:x}", self.member.id)
         } else {

@@ -94,7 +94,7 @@ impl Transport {
     }
 
     /// Returns the library's engine URL for `servers`, with the same TLS files and user.
-    pub(crate) fn url(&self, servers: Vec<Host>) -> EngineUrl {
+    pub(crate) fn engine_url(&self, servers: Vec<Host>) -> EngineUrl {
         let scheme = if self.connector.uses_tls() { "etcds" } else { "etcd" };
         let mut url = EngineUrl::new(scheme, servers);
         for (option, file) in &self.files {

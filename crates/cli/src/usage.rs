@@ -15,7 +15,9 @@ const HINT: &str = "althing --help, or --help after a command";
 pub(crate) fn report(mut error: clap::Error) -> ExitCode {
     let format = if wants_json() { Format::Json } else { Format::Table };
     let is_help = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
-    if let Some(failure) = suggest_etcdctl_equivalent(&error).or_else(|| sanitize(&mut error)) {
+    if let Some(failure) =
+        suggest_etcdctl_equivalent(&error).or_else(|| redacted_failure(&mut error))
+    {
         failure.report(format);
     } else if error.use_stderr() && format == Format::Json && !is_help {
         Failure::usage(summary(&error)).hint(HINT).report(format);
@@ -30,7 +32,7 @@ pub(crate) fn report(mut error: clap::Error) -> ExitCode {
 fn wants_json() -> bool {
     let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let mut words = words.take_while(|word| word != "--");
-    let mut format = input::env_variable("ALTHING_OUTPUT");
+    let mut format = input::non_blank_env_variable("ALTHING_OUTPUT");
     while let Some(word) = words.next() {
         match word.strip_prefix("--output").or_else(|| word.strip_prefix("-o")) {
             Some("") => format = words.next(),
@@ -57,7 +59,7 @@ fn suggest_etcdctl_equivalent(error: &clap::Error) -> Option<Failure> {
 }
 
 /// Returns a replacement if the error quotes a secret or an unprintable character.
-fn sanitize(error: &mut clap::Error) -> Option<Failure> {
+fn redacted_failure(error: &mut clap::Error) -> Option<Failure> {
     let usage = error.get(ContextKind::Usage).map(ToString::to_string).unwrap_or_default();
     let (kind, typed, redacted) = error.context().find_map(|(kind, value)| {
         let ContextValue::String(typed) = value else { return None };

@@ -13,7 +13,7 @@ use crate::context::{CaseContext, connect};
 use crate::{Deployment, TEST_TIMEOUT, holder, table};
 
 /// The name of the test that checks `docs/engines.md`.
-const TABLE_TEST: &str = "docs::the_engine_table_is_up_to_date";
+const ENGINE_TABLE_TEST_NAME: &str = "docs::the_engine_table_is_up_to_date";
 
 /// Default number of concurrent cases. They mostly wait.
 const PARALLEL_CASES: usize = 16;
@@ -30,7 +30,7 @@ pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> Ex
     arguments.test_threads.get_or_insert(PARALLEL_CASES);
     let names =
         CASES.iter().map(|case| case.name).chain(FAULT_CASES.iter().map(|fault| fault.name));
-    let names = names.chain([TABLE_TEST]);
+    let names = names.chain([ENGINE_TABLE_TEST_NAME]);
     if arguments.list {
         let trials = names.map(|name| Trial::test(name, || Ok(()))).collect();
         return libtest_mimic::run(&arguments, trials).exit_code();
@@ -61,7 +61,7 @@ pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> Ex
         })
     });
     let reported = guarantees.clone();
-    let page = Trial::test(TABLE_TEST, move || {
+    let page = Trial::test(ENGINE_TABLE_TEST_NAME, move || {
         table::assert_row_up_to_date(&althing_testbed::test_binary_name(), &reported);
         Ok(())
     });

@@ -124,7 +124,7 @@ impl Scenario {
         } else if to == "L" {
             let Message::Accepted(accepted) = message else { return };
             let node = ACCEPTORS.iter().position(|name| *name == from).expect("an acceptor");
-            if let Some(value) = self.learner.accepted(acceptor(node), accepted) {
+            if let Some(value) = self.learner.on_accepted(acceptor(node), accepted) {
                 writeln!(output, "L learns {value:?}").expect("writing to a String");
             }
         } else {
@@ -163,12 +163,12 @@ impl Scenario {
         let proposer = self.proposers.get_mut(&number).expect("the proposer exists");
         match message {
             Message::Promise(promise) => {
-                let Ok(accept) = proposer.promised(acceptor(node), promise);
+                let Ok(accept) = proposer.on_promise(acceptor(node), promise);
                 if let Some(accept) = accept {
                     self.send_to_acceptors(to, &Message::Accept(accept), output);
                 }
             }
-            Message::Refused(refused) => proposer.refused(refused),
+            Message::Refused(refused) => proposer.on_refused(refused),
             _ => {}
         }
     }

@@ -86,7 +86,7 @@ impl<V: Clone + Ord + Hash, C> State<V, C> {
         let mut listen = |order: &mut dyn Iterator<Item = &(NodeId, Accepted<V>)>| {
             let mut learner = Learner::new(group());
             for (from, accepted) in order {
-                let heard = learner.accepted(*from, accepted.clone());
+                let heard = learner.on_accepted(*from, accepted.clone());
                 learned.extend(heard.map(|value| (accepted.ballot, value)));
             }
         };
@@ -206,12 +206,12 @@ impl<V: Clone + Ord + Hash, C: Change<V>> State<V, C> {
             Message::Promise { from, ballot, accepted } => {
                 let accepted = accepted.map(|(ballot, value)| Accept { ballot, value });
                 let promise = Promise { ballot, accepted };
-                if let Ok(Some(accept)) = self.proposers[to].promised(from, promise) {
+                if let Ok(Some(accept)) = self.proposers[to].on_promise(from, promise) {
                     self.sent.insert(Message::Accept(accept.ballot, accept.value));
                 }
             }
             Message::Refused { ballot, promised } => {
-                self.proposers[to].refused(Refused { ballot, promised });
+                self.proposers[to].on_refused(Refused { ballot, promised });
             }
             _ => {}
         }

@@ -103,7 +103,7 @@ impl<M> Outbox<M> {
     }
 
     /// Returns the number of messages that still wait for a write.
-    pub fn waiting(&self) -> usize {
+    pub fn waiting_count(&self) -> usize {
         self.waiting.len()
     }
 }
@@ -128,6 +128,6 @@ mod tests {
         assert_eq!(outbox.pop(), None);
         outbox.push(GatedMessage::new(peer, Some(Op(2)), "already durable"));
         assert_eq!(outbox.pop(), Some((peer, "already durable")));
-        assert_eq!(outbox.waiting(), 1);
+        assert_eq!(outbox.waiting_count(), 1);
     }
 }

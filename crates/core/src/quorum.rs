@@ -135,7 +135,7 @@ impl Voters {
         self.write_quorum
     }
 
-    fn count(&self, holds: &dyn Fn(NodeId) -> bool) -> usize {
+    fn count_matching(&self, holds: &dyn Fn(NodeId) -> bool) -> usize {
         self.nodes.iter().filter(|node| holds(**node)).count()
     }
 }
@@ -146,11 +146,11 @@ impl Quorum for Voters {
     }
 
     fn is_phase_one_quorum(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
-        self.count(holds) >= self.election_quorum()
+        self.count_matching(holds) >= self.election_quorum()
     }
 
     fn is_phase_two_quorum(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
-        self.count(holds) >= self.write_quorum()
+        self.count_matching(holds) >= self.write_quorum()
     }
 
     /// Returns the k-th highest value, where k is the write quorum.

@@ -7,11 +7,11 @@
 mod embedded;
 #[cfg(feature = "etcd")]
 pub mod etcd;
+#[cfg(any(feature = "etcd", feature = "zookeeper"))]
+mod member_names;
 mod memory;
 #[cfg(feature = "mysql")]
 pub mod mysql;
-#[cfg(any(feature = "etcd", feature = "zookeeper"))]
-mod names;
 #[cfg(any(feature = "etcd", feature = "mysql", feature = "postgres", feature = "redis"))]
 mod pem;
 #[cfg(feature = "postgres")]

@@ -18,14 +18,14 @@ impl RuntimeProbe {
     ///
     /// # Panics
     /// If called outside a tokio runtime.
-    pub(crate) fn here() -> Self {
+    pub(crate) fn current() -> Self {
         let resident = tokio::spawn(std::future::pending::<()>()).abort_handle();
         Self { resident, runtime: Handle::current().id() }
     }
 
     /// Returns whether the runtime has shut down, or may be blocked in its shutdown until the
     /// caller returns.
-    pub(crate) fn is_gone(&self) -> bool {
+    pub(crate) fn is_shut_down(&self) -> bool {
         self.resident.is_finished() || IS_COMPLETING.get() && self.runtime != Handle::current().id()
     }
 }
@@ -46,10 +46,10 @@ mod tests {
     fn a_probe_detects_the_shutdown_of_its_runtime() {
         for mut builder in [Builder::new_current_thread(), Builder::new_multi_thread()] {
             let runtime = builder.build().expect("a runtime");
-            let runtime_probe = runtime.block_on(async { RuntimeProbe::here() });
-            assert!(!runtime_probe.is_gone());
+            let runtime_probe = runtime.block_on(async { RuntimeProbe::current() });
+            assert!(!runtime_probe.is_shut_down());
             drop(runtime);
-            assert!(runtime_probe.is_gone());
+            assert!(runtime_probe.is_shut_down());
         }
     }
 }

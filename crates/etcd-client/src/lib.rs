@@ -34,7 +34,7 @@ pub use error::Error;
 pub use retry::Retry;
 pub use rotation::Rotation;
 pub use status::{Reason, is_permanent_stream_error, server_message, status_cause};
-pub use streams::{keep_alive, require_leader};
+pub use streams::{keep_alive_once, require_leader};
 pub use tls::{Tls, TlsFault};
 
 /// Maximum size of a response, in bytes. A larger range must be read in pages.

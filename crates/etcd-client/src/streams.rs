@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status};
 use crate::connector::Channel;
 
 /// Sends one keep-alive for the lease `id`, on a new stream.
-pub async fn keep_alive(
+pub async fn keep_alive_once(
     channel: Channel,
     id: i64,
 ) -> Result<Response<LeaseKeepAliveResponse>, Status> {

@@ -9,7 +9,8 @@ use std::time::Instant;
 
 use althing_core::{Index, Random};
 use althing_keyspace::{
-    Command, Compare, CompareResult, CompareTarget, Keyspace, Operation, Put, Range, Restore, Txn,
+    Command, Compare, CompareResult, CompareTarget, Keyspace, Operation, Put, Range,
+    SnapshotDecoder, Txn,
 };
 
 const KEYS: usize = 1_000_000;
@@ -138,7 +139,7 @@ fn stream(keyspace: &Keyspace, keys: usize) {
             Ok(())
         });
     });
-    let mut restore = Restore::new();
+    let mut restore = SnapshotDecoder::new();
     measure("restore, each key", keys, || {
         for block in &blocks {
             restore.feed(block).expect("an undamaged snapshot");

@@ -60,8 +60,8 @@ impl Keyspace {
             alarms.remove(&alarm)
         };
         self.update_hash(|digest| {
-            alarm.digest(digest);
-            digest.word(u64::from(is_raised));
+            alarm.hash_into(digest);
+            digest.write_u64(u64::from(is_raised));
         });
         Ok(Reply::Alarm { is_changed, revision: self.revision() })
     }
@@ -107,8 +107,8 @@ fn contains_put(operation: &Operation) -> bool {
 }
 
 impl Alarm {
-    pub(crate) fn digest(self, digest: &mut Digest) {
-        digest.word(self.kind as u64);
-        digest.word(self.member);
+    pub(crate) fn hash_into(self, digest: &mut Digest) {
+        digest.write_u64(self.kind as u64);
+        digest.write_u64(self.member);
     }
 }

@@ -3,7 +3,7 @@
 use althing_core::Index;
 
 use crate::txn::ReadBudget;
-use crate::{Authorized, Command, Key, Keyspace, Operation, Rejection, Reply, Txn};
+use crate::{AuthorizedCommand, Command, Key, Keyspace, Operation, Rejection, Reply, Txn};
 
 impl Keyspace {
     /// Works like [`Self::apply`] if `is_awaited`, and like [`Self::apply_without_reads`]
@@ -12,20 +12,20 @@ impl Keyspace {
     ///
     /// # Panics
     /// `index` is not greater than the last applied index.
-    pub fn apply_bounded(
+    pub fn apply_within_key_limit(
         &mut self,
         index: Index,
         command: &[u8],
         is_awaited: bool,
         keys_max: usize,
     ) -> Option<Result<Reply, Rejection>> {
-        let command = Authorized::decode(&self.state, command);
+        let command = AuthorizedCommand::decode(&self.state, command);
         if let Ok(command) = &command {
             KeyBudget { keyspace: self, left: keys_max, counts_reads: is_awaited }
                 .charge_command(command)?;
         }
         self.skip_entry(index);
-        let budget = if is_awaited { ReadBudget::default() } else { ReadBudget::none() };
+        let budget = if is_awaited { ReadBudget::default() } else { ReadBudget::exhausted() };
         Some(command.and_then(|command| self.execute(command, budget)))
     }
 }
@@ -106,10 +106,10 @@ mod tests {
         ] {
             let (mut copy, mut bytes) = (original.clone(), Vec::new());
             command.encode(&mut bytes);
-            assert_eq!(copy.apply_bounded(index, &bytes, true, 2), None, "{command:?}");
+            assert_eq!(copy.apply_within_key_limit(index, &bytes, true, 2), None, "{command:?}");
             assert_eq!(copy.hash(), hash);
             let expected = original.clone().apply(index, &bytes);
-            assert_eq!(copy.apply_bounded(index, &bytes, true, 3), Some(expected));
+            assert_eq!(copy.apply_within_key_limit(index, &bytes, true, 3), Some(expected));
             assert_eq!((copy.key_count(), original.hash()), (0, hash));
         }
     }

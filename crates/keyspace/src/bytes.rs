@@ -99,8 +99,8 @@ impl Ord for Key {
                 // Comparing two integers is faster than a variable-length comparison. The zero
                 // padding of a shorter key can equal real zeros of a longer key, and the length
                 // breaks that tie.
-                let (head, tail) = as_integers(bytes);
-                let (other_head, other_tail) = as_integers(other);
+                let (head, tail) = as_comparable_integers(bytes);
+                let (other_head, other_tail) = as_comparable_integers(other);
                 (head, tail, length).cmp(&(other_head, other_tail, other_length))
             }
             _ => self.as_bytes().cmp(other.as_bytes()),
@@ -108,7 +108,7 @@ impl Ord for Key {
     }
 }
 
-fn as_integers(bytes: &[u8; Key::INLINE_SIZE_MAX]) -> (u128, u128) {
+fn as_comparable_integers(bytes: &[u8; Key::INLINE_SIZE_MAX]) -> (u128, u128) {
     let mut tail = [0; 16];
     tail[..Key::INLINE_SIZE_MAX - 16].copy_from_slice(&bytes[16..]);
     let head = bytes.first_chunk().expect("the inline buffer is longer than 16 bytes");

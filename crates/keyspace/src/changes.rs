@@ -24,7 +24,7 @@ pub(crate) struct Change {
 pub(crate) struct Changes {
     /// No block is empty, and all but the first and the last are full.
     blocks: VecDeque<Arc<VecDeque<Change>>>,
-    /// Number of oldest changes that [`Self::next_unseen_at`] has already returned.
+    /// Number of oldest changes that [`Self::next_unswept_at`] has already returned.
     seen: usize,
 }
 
@@ -70,7 +70,7 @@ impl Changes {
 
     /// Returns each change of `revision` once, without removing it. `revision` must be the oldest
     /// stored revision.
-    pub(crate) fn next_unseen_at(&mut self, revision: i64) -> Option<Change> {
+    pub(crate) fn next_unswept_at(&mut self, revision: i64) -> Option<Change> {
         let change = self.get(self.seen).filter(|change| change.revision == revision)?.clone();
         self.seen += 1;
         Some(change)

@@ -28,7 +28,7 @@ impl Keyspace {
             return Err(Rejection::FutureRevision);
         }
         self.state.compacted = revision;
-        self.update_hash(|digest| digest.number(revision));
+        self.update_hash(|digest| digest.write_i64(revision));
         self.sweep(SWEEP_ON_COMPACTION);
         Ok(Reply::Compact { revision: self.revision() })
     }
@@ -45,7 +45,7 @@ impl Keyspace {
             if let Some(change) = self.changes.pop_before(compacted) {
                 self.size -= CHANGE_SIZE;
                 self.sweep_change(&change);
-            } else if let Some(change) = self.changes.next_unseen_at(compacted) {
+            } else if let Some(change) = self.changes.next_unswept_at(compacted) {
                 self.sweep_versions(&change, SweepBound::By((change.revision, change.sub)));
             } else {
                 return false;

@@ -24,32 +24,32 @@ impl Digest {
         self.0
     }
 
-    pub(crate) const fn word(&mut self, word: u64) {
+    pub(crate) const fn write_u64(&mut self, word: u64) {
         self.0 = folded_multiply(self.0 ^ MIX_CONSTANT_A, word ^ MIX_CONSTANT_B);
     }
 
-    pub(crate) const fn number(&mut self, number: i64) {
-        self.word(number.cast_unsigned());
+    pub(crate) const fn write_i64(&mut self, number: i64) {
+        self.write_u64(number.cast_unsigned());
     }
 
     /// Hashes the length and then the bytes, so that the boundaries between slices matter.
-    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
-        self.word(bytes.len() as u64);
+    pub(crate) fn write_bytes(&mut self, bytes: &[u8]) {
+        self.write_u64(bytes.len() as u64);
         let (pairs, rest) = bytes.as_chunks::<16>();
         for pair in pairs {
-            let [low, high] = halves(pair);
+            let [low, high] = split_into_words(pair);
             self.0 = folded_multiply(self.0 ^ low ^ MIX_CONSTANT_A, high ^ MIX_CONSTANT_B);
         }
         if !rest.is_empty() {
             let mut pair = [0; 16];
             pair[..rest.len()].copy_from_slice(rest);
-            let [low, high] = halves(&pair);
+            let [low, high] = split_into_words(&pair);
             self.0 = folded_multiply(self.0 ^ low ^ MIX_CONSTANT_A, high ^ MIX_CONSTANT_B);
         }
     }
 }
 
-fn halves(pair: &[u8; 16]) -> [u64; 2] {
+fn split_into_words(pair: &[u8; 16]) -> [u64; 2] {
     let number = u128::from_le_bytes(*pair);
     [number as u64, (number >> 64) as u64]
 }

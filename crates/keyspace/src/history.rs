@@ -31,12 +31,12 @@ impl Version {
         self.value.is_none()
     }
 
-    pub(crate) fn live(&self) -> Option<&Self> {
+    pub(crate) fn unless_tombstone(&self) -> Option<&Self> {
         (!self.is_tombstone()).then_some(self)
     }
 
     /// Returns the revision and sub-revision of the write.
-    pub(crate) const fn at(&self) -> (i64, u32) {
+    pub(crate) const fn revision_and_sub(&self) -> (i64, u32) {
         (self.mod_revision, self.sub)
     }
 }
@@ -91,13 +91,16 @@ impl History {
     /// Returns the version visible at `revision`, or `None` if the key did not exist then.
     pub(crate) fn at(&self, revision: i64) -> Option<&Version> {
         if self.latest.mod_revision <= revision {
-            return self.latest.live();
+            return self.latest.unless_tombstone();
         }
-        self.older.as_ref()?.at(revision)?.live()
+        self.older.as_ref()?.at(revision)?.unless_tombstone()
     }
 
     pub(crate) fn push(&mut self, version: Version) {
-        debug_assert!(version.at() > self.latest.at(), "versions are pushed in ascending order");
+        debug_assert!(
+            version.revision_and_sub() > self.latest.revision_and_sub(),
+            "versions are pushed in ascending order"
+        );
         let superseded = std::mem::replace(&mut self.latest, version);
         match &mut self.older {
             Some(older) => Arc::make_mut(older).push(superseded),
@@ -118,7 +121,7 @@ impl History {
 
     /// Returns the version written at exactly this revision and sub-revision.
     pub(crate) fn written_at(&self, at: (i64, u32)) -> Option<&Version> {
-        if self.latest.at() == at {
+        if self.latest.revision_and_sub() == at {
             return Some(&self.latest);
         }
         self.older.as_ref()?.written_at(at)
@@ -129,9 +132,10 @@ impl History {
         let Some(older) = &self.older else { return false };
         let oldest = older.oldest();
         match by {
-            SweepBound::By(at) => oldest.at() < at,
+            SweepBound::By(at) => oldest.revision_and_sub() < at,
             SweepBound::ByOrDelete(at) => {
-                oldest.at() < at || (oldest.is_tombstone() && oldest.at() == at)
+                oldest.revision_and_sub() < at
+                    || (oldest.is_tombstone() && oldest.revision_and_sub() == at)
             }
         }
     }
@@ -152,7 +156,7 @@ impl History {
 
     /// Returns whether only a tombstone written at or before `at` remains.
     pub(crate) fn is_only_tombstone(&self, at: (i64, u32)) -> bool {
-        self.older.is_none() && self.latest.is_tombstone() && self.latest.at() <= at
+        self.older.is_none() && self.latest.is_tombstone() && self.latest.revision_and_sub() <= at
     }
 
     /// Returns the versions that survive a compaction at `compacted`, oldest first. They include a
@@ -200,7 +204,7 @@ impl OlderVersions {
 
     fn written_at(&self, at: (i64, u32)) -> Option<&Version> {
         match self {
-            Self::One(only) => (only.at() == at).then_some(only),
+            Self::One(only) => (only.revision_and_sub() == at).then_some(only),
             Self::Many(many) => many.written_at(at),
         }
     }
@@ -227,7 +231,7 @@ impl OlderVersions {
 
 impl VersionBlocks {
     fn new(version: Version) -> Self {
-        Self { blocks: VecDeque::from([block_of(version)]) }
+        Self { blocks: VecDeque::from([new_block_with(version)]) }
     }
 
     fn at(&self, revision: i64) -> Option<&Version> {
@@ -238,9 +242,9 @@ impl VersionBlocks {
     }
 
     fn written_at(&self, at: (i64, u32)) -> Option<&Version> {
-        let after = self.blocks.partition_point(|block| block[0].at() <= at);
+        let after = self.blocks.partition_point(|block| block[0].revision_and_sub() <= at);
         let block = &self.blocks[after.checked_sub(1)?];
-        block.binary_search_by_key(&at, Version::at).ok().map(|found| &block[found])
+        block.binary_search_by_key(&at, Version::revision_and_sub).ok().map(|found| &block[found])
     }
 
     fn push(&mut self, version: Version) {
@@ -248,7 +252,7 @@ impl VersionBlocks {
             Some(block) if block.len() < BLOCK_VERSIONS_MAX => {
                 Arc::make_mut(block).push_back(version);
             }
-            _ => self.blocks.push_back(block_of(version)),
+            _ => self.blocks.push_back(new_block_with(version)),
         }
     }
 
@@ -273,6 +277,6 @@ impl VersionBlocks {
     }
 }
 
-fn block_of(version: Version) -> Arc<VecDeque<Version>> {
+fn new_block_with(version: Version) -> Arc<VecDeque<Version>> {
     Arc::new(VecDeque::from([version]))
 }

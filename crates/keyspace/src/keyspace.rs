@@ -15,7 +15,8 @@ use crate::lease::Leases;
 use crate::snapshot::Snapshot;
 use crate::txn::{ReadBudget, Transaction};
 use crate::{
-    AuthState, Authorized, Command, Key, Member, Operation, Rejection, Reply, Value, validate,
+    AuthState, AuthorizedCommand, Command, Key, Member, Operation, Rejection, Reply, Value,
+    validate,
 };
 
 /// The members that have published their name and URLs, by member ID.
@@ -43,7 +44,7 @@ pub struct Keyspace {
 }
 
 /// Memory overhead of a key in bytes: its slot in a tree whose nodes are two thirds full.
-const KEY_SIZE: u64 = (size_of::<(Key, History)>() as u64) * 3 / 2;
+const KEY_OVERHEAD: u64 = (size_of::<(Key, History)>() as u64) * 3 / 2;
 /// Memory used by one entry of the revision index, in bytes.
 pub(crate) const CHANGE_SIZE: u64 = size_of::<Change>() as u64;
 /// Overhead of an `Arc` allocation in bytes: two counters and allocator metadata.
@@ -104,7 +105,7 @@ impl Keyspace {
         index: Index,
         command: &[u8],
     ) -> Result<Reply, Rejection> {
-        self.apply_with_read_budget(index, command, ReadBudget::none())
+        self.apply_with_read_budget(index, command, ReadBudget::exhausted())
     }
 
     fn apply_with_read_budget(
@@ -114,7 +115,7 @@ impl Keyspace {
         budget: ReadBudget,
     ) -> Result<Reply, Rejection> {
         self.skip_entry(index);
-        let command = Authorized::decode(&self.state, command)?;
+        let command = AuthorizedCommand::decode(&self.state, command)?;
         self.execute(command, budget)
     }
 
@@ -210,7 +211,7 @@ impl Keyspace {
     /// As in etcd, deletes and compactions are free and a transaction costs its more expensive
     /// branch. The server checks this before proposing and responds with [`Rejection::NoSpace`].
     /// Applying never checks it, because sizes differ between nodes and replies must not.
-    pub fn would_exceed(&self, command: &Command, quota: u64) -> bool {
+    pub fn would_exceed_quota(&self, command: &Command, quota: u64) -> bool {
         let cost = command.quota_cost();
         cost > 0 && self.size + cost > quota
     }
@@ -245,9 +246,9 @@ impl Keyspace {
     /// the key exists, the create revision and version number are corrected here.
     pub(crate) fn write(&mut self, key: Key, mut version: Version) {
         let mut digest = Digest::resume(self.state.applied_hash);
-        digest.bytes(key.as_bytes());
+        digest.write_bytes(key.as_bytes());
         self.size += version_size(&version) + CHANGE_SIZE;
-        let (revision, sub) = version.at();
+        let (revision, sub) = version.revision_and_sub();
         let is_put = !version.is_tombstone();
         let new_lease = version.lease;
         let mut old_lease = 0;
@@ -309,7 +310,7 @@ impl Keyspace {
 }
 
 impl Command {
-    /// The free space that the command needs, in bytes. See [`Keyspace::would_exceed`].
+    /// The free space that the command needs, in bytes. See [`Keyspace::would_exceed_quota`].
     pub fn quota_cost(&self) -> u64 {
         match self {
             Self::Put(put) => put_quota_cost(&put.key, &put.value),
@@ -335,7 +336,7 @@ pub(crate) fn key_size(key: &Key) -> u64 {
         0 => 0,
         size => ARC_OVERHEAD + size as u64,
     };
-    KEY_SIZE + shared
+    KEY_OVERHEAD + shared
 }
 
 pub(crate) fn version_size(version: &Version) -> u64 {
@@ -344,18 +345,18 @@ pub(crate) fn version_size(version: &Version) -> u64 {
 }
 
 pub(crate) fn hash_version(digest: &mut Digest, version: &Version) {
-    digest.number(version.mod_revision);
-    digest.number(version.create_revision);
-    digest.number(version.version);
-    digest.number(version.lease);
-    digest.word(u64::from(version.sub) << 1 | u64::from(version.is_tombstone()));
-    digest.bytes(version.value.as_ref().map_or(&[], Value::as_bytes));
+    digest.write_i64(version.mod_revision);
+    digest.write_i64(version.create_revision);
+    digest.write_i64(version.version);
+    digest.write_i64(version.lease);
+    digest.write_u64(u64::from(version.sub) << 1 | u64::from(version.is_tombstone()));
+    digest.write_bytes(version.value.as_ref().map_or(&[], Value::as_bytes));
 }
 
 pub(crate) fn hash_member(digest: &mut Digest, member: &Member) {
     let mut buffer = Vec::new();
     encode_member(member, &mut Writer(&mut buffer));
-    digest.bytes(&buffer);
+    digest.write_bytes(&buffer);
 }
 
 fn put_quota_cost(key: &Key, value: &Value) -> u64 {

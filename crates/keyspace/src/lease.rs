@@ -73,9 +73,9 @@ impl Lease {
     }
 
     /// Hashes the lease without its keys, because each key's version already includes its lease ID.
-    pub(crate) fn digest(&self, id: i64, digest: &mut Digest) {
-        digest.number(id);
-        digest.number(self.ttl);
-        digest.number(self.remaining);
+    pub(crate) fn hash_into(&self, id: i64, digest: &mut Digest) {
+        digest.write_i64(id);
+        digest.write_i64(self.ttl);
+        digest.write_i64(self.remaining);
     }
 }

@@ -25,7 +25,7 @@ impl Keyspace {
         }
         let ttl = ttl.max(1);
         self.insert_lease(id, ttl, ttl);
-        self.update_hash(|digest| Lease::new(ttl, ttl, OrdSet::new()).digest(id, digest));
+        self.update_hash(|digest| Lease::new(ttl, ttl, OrdSet::new()).hash_into(id, digest));
         Ok(Reply::LeaseGrant { id, ttl, revision: self.revision() })
     }
 
@@ -49,8 +49,8 @@ impl Keyspace {
             lease.checkpoint((*seconds).clamp(1, lease.ttl()));
             let checkpointed = lease.remaining();
             self.update_hash(|digest| {
-                digest.number(*id);
-                digest.number(checkpointed);
+                digest.write_i64(*id);
+                digest.write_i64(checkpointed);
             });
         }
         Reply::LeaseCheckpoint { remaining }
@@ -67,8 +67,8 @@ impl Keyspace {
         let Some(lease) = self.state.leases.remove(&id) else { return false };
         self.size -= LEASE_SIZE;
         self.update_hash(|digest| {
-            digest.number(id);
-            digest.number(0);
+            digest.write_i64(id);
+            digest.write_i64(0);
         });
         let keys = lease.into_keys();
         self.size -= ATTACHED_KEY_SIZE * keys.len() as u64;

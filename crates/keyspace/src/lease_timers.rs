@@ -75,11 +75,11 @@ pub struct LeaseTtl {
 
 impl LeaseTimers {
     /// Starts the timers on a new leader. All entries of earlier leaders must be applied.
-    pub fn begin<'a>(&mut self, now: Time, leases: impl Iterator<Item = (i64, &'a Lease)>) {
-        self.end();
+    pub fn start_leading<'a>(&mut self, now: Time, leases: impl Iterator<Item = (i64, &'a Lease)>) {
+        self.stop_leading();
         self.is_leading = true;
         for (id, lease) in leases {
-            self.start(
+            self.start_timer(
                 now - self.idle.deductible_time(now, id),
                 id,
                 lease.ttl(),
@@ -90,12 +90,12 @@ impl LeaseTimers {
     }
 
     /// Stops the timers because this node is no longer the leader.
-    pub fn end(&mut self) {
+    pub fn stop_leading(&mut self) {
         *self = Self { idle: std::mem::take(&mut self.idle), ..Self::default() };
     }
 
     /// Records that the first entry of any leadership was applied. Every member calls this, and
-    /// passes every later reply to [`Self::applied`]. Installing a snapshot requires new timers.
+    /// passes every later reply to [`Self::on_applied`]. Installing a snapshot requires new timers.
     pub fn on_new_leadership<'a>(
         &mut self,
         now: Time,
@@ -105,12 +105,14 @@ impl LeaseTimers {
     }
 
     /// Records the effect of an applied command on the leases.
-    pub fn applied(&mut self, now: Time, reply: &Reply) {
+    pub fn on_applied(&mut self, now: Time, reply: &Reply) {
         match reply {
             Reply::LeaseGrant { id, ttl, .. } => self.on_granted(now, *id, *ttl),
             Reply::LeaseRevoke { id, .. } => self.on_removed(*id),
             Reply::LeaseExpire { ids } => ids.iter().for_each(|id| self.on_removed(*id)),
-            Reply::LeaseCheckpoint { remaining } if remaining.is_empty() => self.idle.on_marker(),
+            Reply::LeaseCheckpoint { remaining } if remaining.is_empty() => {
+                self.idle.on_leadership_marker()
+            }
             Reply::LeaseCheckpoint { remaining } => {
                 remaining.iter().for_each(|(id, seconds)| self.on_checkpoint(*id, *seconds));
             }
@@ -134,14 +136,14 @@ impl LeaseTimers {
     pub fn on_granted(&mut self, now: Time, id: i64, ttl: i64) {
         if self.is_leading {
             self.on_removed(id);
-            self.start(now, id, ttl, None);
+            self.start_timer(now, id, ttl, None);
         }
     }
 
     /// Records an applied checkpoint.
     pub fn on_checkpoint(&mut self, id: i64, seconds: i64) {
         self.idle.forget(id);
-        self.update(id, |timer| {
+        self.update_timer(id, |timer| {
             // Only a keep-alive checkpoints the full TTL. The timers' checkpoints are lower.
             if seconds < timer.ttl {
                 timer.pending_checkpoints = timer.pending_checkpoints.saturating_sub(1);
@@ -175,14 +177,14 @@ impl LeaseTimers {
     }
 
     /// Returns the TTL of a lease, or `None` in the same cases as [`Self::renew`].
-    pub fn time(&self, now: Time, id: i64) -> Option<LeaseTtl> {
+    pub fn time_to_live(&self, now: Time, id: i64) -> Option<LeaseTtl> {
         let timer = self.leases.get(&id).filter(|timer| !timer.is_expiring)?;
         Some(LeaseTtl { ttl: timer.ttl, remaining: timer.remaining(now), needs_checkpoint: false })
     }
 
     /// Returns the expire or checkpoint command that is due, if any. After appending it to the
-    /// leader's log, call [`Self::proposed`] and then this method again.
-    pub fn due(&self, now: Time) -> Option<Command> {
+    /// leader's log, call [`Self::on_proposed`] and then this method again.
+    pub fn due_command(&self, now: Time) -> Option<Command> {
         if self.marker_at.is_some() {
             return Some(Command::LeaseCheckpoint { remaining: Vec::new() });
         }
@@ -204,19 +206,19 @@ impl LeaseTimers {
         (!remaining.is_empty()).then_some(Command::LeaseCheckpoint { remaining })
     }
 
-    /// Records that the leader appended the command from [`Self::due`] to its log. Either the
-    /// command commits or the leadership ends.
-    pub fn proposed(&mut self, command: &Command) {
+    /// Records that the leader appended the command from [`Self::due_command`] to its log. Either
+    /// the command commits or the leadership ends.
+    pub fn on_proposed(&mut self, command: &Command) {
         match command {
             Command::LeaseExpire { ids } => {
                 for id in ids {
-                    self.update(*id, |timer| timer.is_expiring = true);
+                    self.update_timer(*id, |timer| timer.is_expiring = true);
                 }
             }
             Command::LeaseCheckpoint { remaining } if remaining.is_empty() => self.marker_at = None,
             Command::LeaseCheckpoint { remaining } => {
                 for (id, seconds) in remaining {
-                    self.update(*id, |timer| {
+                    self.update_timer(*id, |timer| {
                         timer.pending_checkpoints += 1;
                         timer.checkpointed = *seconds;
                     });
@@ -226,12 +228,13 @@ impl LeaseTimers {
         }
     }
 
-    /// Returns when [`Self::due`] next has a command, unless a lease is renewed or granted first.
+    /// Returns when [`Self::due_command`] next has a command, unless a lease is renewed or granted
+    /// first.
     pub fn wake_at(&self) -> Time {
         self.marker_at.or_else(|| self.due.first().map(|(at, _)| *at)).unwrap_or(Time::NEVER)
     }
 
-    fn start(&mut self, now: Time, id: i64, ttl: i64, inherited: Option<i64>) {
+    fn start_timer(&mut self, now: Time, id: i64, ttl: i64, inherited: Option<i64>) {
         let remaining = inherited.unwrap_or(ttl);
         let duration = seconds(remaining);
         let duration = if planted(Bug::ExpiresEarly) { duration / 2 } else { duration };
@@ -243,7 +246,7 @@ impl LeaseTimers {
         self.due.insert((timer.next_due_at(), id));
     }
 
-    fn update(&mut self, id: i64, change: impl FnOnce(&mut Timer)) {
+    fn update_timer(&mut self, id: i64, change: impl FnOnce(&mut Timer)) {
         let Some(timer) = self.leases.get_mut(&id) else { return };
         self.due.remove(&(timer.next_due_at(), id));
         change(timer);

@@ -21,7 +21,7 @@
 //! ```
 //!
 //! A server calls:
-//! - [`validate()`] and [`Keyspace::would_exceed`] before it proposes a command,
+//! - [`validate()`] and [`Keyspace::would_exceed_quota`] before it proposes a command,
 //! - [`Keyspace::apply`] for each committed command, and [`Keyspace::skip_entry`] for other
 //!   entries,
 //! - [`Keyspace::range`] and [`Keyspace::read_txn`] for reads,
@@ -29,8 +29,8 @@
 //! - [`Keyspace::snapshot`], and then [`Snapshot::write`] on another thread while writes continue.
 //!
 //! Watches read [`Keyspace::events_since`]. The leader runs [`LeaseTimers`] to expire leases. Users
-//! and permissions are part of the state: a server proposes an [`Authorized`] command, which only
-//! [`Keyspace::authorize`] creates, and serves reads from a [`View`].
+//! and permissions are part of the state: a server proposes an [`AuthorizedCommand`] command, which
+//! only [`Keyspace::authorize`] creates, and serves reads from a [`View`].
 
 mod alarms;
 mod auth;
@@ -58,8 +58,8 @@ mod validate;
 
 pub use alarms::{Alarm, AlarmKind};
 pub use auth::{
-    Access, AccessRequest, AuthChange, AuthState, Authorized, Grant, PasswordHash, Principal, ROOT,
-    Role, SignIn, User, View,
+    Access, AccessRequest, AuthChange, AuthState, AuthorizedCommand, Grant, PasswordHash,
+    Principal, ROOT, Role, SignIn, User, View,
 };
 pub use bytes::{Key, Value, prefix_end};
 pub use command::{
@@ -75,6 +75,6 @@ pub use rejection::{Rejection, RejectionKind};
 pub use reply::{
     DeleteRangeReply, KeyValue, OperationReply, PutReply, RangeReply, Reply, TxnReply,
 };
-pub use restore::{Restore, RestoreError};
+pub use restore::{RestoreError, SnapshotDecoder};
 pub use snapshot::{BLOCK_SIZE_MAX, HashOfKeys, Snapshot};
 pub use validate::{validate, validate_range, validate_txn};

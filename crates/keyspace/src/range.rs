@@ -107,7 +107,7 @@ impl Range {
 
     /// Returns how many matches the scan must collect: the limit plus one, to detect more results,
     /// or all if they must be sorted first.
-    fn matches_to_collect(&self) -> usize {
+    fn collect_limit(&self) -> usize {
         let is_scan_order = match (self.sort_target, self.sort_order) {
             (SortTarget::Key, _) => true,
             // etcd fetches the first keys up to the limit, and then sorts those.
@@ -222,7 +222,7 @@ impl Snapshot {
         keys: impl Iterator<Item = (&'a Key, &'a History)>,
         reply: &mut RangeReply,
     ) {
-        let collect_max = if request.count_only { 0 } else { request.matches_to_collect() };
+        let collect_max = if request.count_only { 0 } else { request.collect_limit() };
         for (key, history) in keys {
             let Some(version) = history.at(revision) else { continue };
             reply.count += 1;

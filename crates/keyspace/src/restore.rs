@@ -13,7 +13,7 @@ use crate::command::{decode_alarm, decode_member};
 use crate::digest::Digest;
 use crate::history::{History, Version};
 use crate::keyspace::{CHANGE_SIZE, Keyspace, key_size, version_size};
-use crate::snapshot::{FORMAT, FORMAT_MIN, MAGIC, Tag};
+use crate::snapshot::{FORMAT_VERSION, FORMAT_VERSION_MIN, MAGIC, Tag};
 use crate::{AuthState, Key, LEASE_SECONDS_MAX, Snapshot, Value};
 
 /// Maximum record size in bytes: the largest value plus its fields. A longer length is treated as
@@ -25,7 +25,7 @@ const RECORD_SIZE_MAX: usize = Entry::PAYLOAD_SIZE_MAX + 1024;
 /// Buffers less than one record between calls. Validates lengths, order and completeness of the
 /// stream.
 #[derive(Debug)]
-pub struct Restore {
+pub struct SnapshotDecoder {
     stage: Stage,
     /// The received part of an incomplete record.
     pending: Vec<u8>,
@@ -83,14 +83,14 @@ impl From<DecodeError> for RestoreError {
     }
 }
 
-impl Default for Restore {
+impl Default for SnapshotDecoder {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Restore {
-    /// Creates a restore that expects the start of a stream.
+impl SnapshotDecoder {
+    /// Creates a decoder that expects the start of a stream.
     pub fn new() -> Self {
         Self {
             stage: Stage::Header,
@@ -183,7 +183,7 @@ impl Restore {
 
     fn restore_record(&mut self, record: &[u8]) -> Result<(), RestoreError> {
         let hash = self.digest.value();
-        self.digest.bytes(record);
+        self.digest.write_bytes(record);
         let mut reader = Reader::new(record);
         let tag = reader.u8()?;
         match (self.stage, tag) {
@@ -211,7 +211,11 @@ impl Restore {
 
     fn restore_header(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let is_ours = reader.take(MAGIC.len()) == Ok(&MAGIC);
-        if !is_ours || !reader.u8().is_ok_and(|format| (FORMAT_MIN..=FORMAT).contains(&format)) {
+        if !is_ours
+            || !reader
+                .u8()
+                .is_ok_and(|format| (FORMAT_VERSION_MIN..=FORMAT_VERSION).contains(&format))
+        {
             return Err(RestoreError::UnknownFormat);
         }
         self.keyspace.state.revision = reader.i64()?;
@@ -315,7 +319,7 @@ impl Restore {
         }
         self.keyspace.size += version_size(&version);
         if version.mod_revision >= compacted {
-            let (revision, sub) = version.at();
+            let (revision, sub) = version.revision_and_sub();
             self.changes.push(Change { revision, sub, key: key.clone() });
         }
         match history {
@@ -361,7 +365,9 @@ impl Restore {
 /// compacted revision may come first, because watches still see it after the deleted version is
 /// gone.
 fn is_valid_successor(version: &Version, before: Option<&Version>, compacted: i64) -> bool {
-    if version.mod_revision < 2 || before.is_some_and(|before| before.at() >= version.at()) {
+    if version.mod_revision < 2
+        || before.is_some_and(|before| before.revision_and_sub() >= version.revision_and_sub())
+    {
         return false;
     }
     if version.is_tombstone() {

@@ -21,9 +21,9 @@ pub const BLOCK_SIZE_MAX: usize = 64 << 10;
 
 /// The format version that this build writes. Version 2 added leases, and version 3 added users,
 /// roles and alarms.
-pub(crate) const FORMAT: u8 = 3;
+pub(crate) const FORMAT_VERSION: u8 = 3;
 /// The oldest format that this build reads.
-pub(crate) const FORMAT_MIN: u8 = 2;
+pub(crate) const FORMAT_VERSION_MIN: u8 = 2;
 /// The first bytes of every snapshot.
 pub(crate) const MAGIC: [u8; 8] = *b"althkeys";
 
@@ -95,21 +95,21 @@ impl Snapshot {
     /// Hashes the whole readable state. See [`crate::Keyspace::hash`].
     pub fn hash(&self) -> u64 {
         let mut digest = Digest::new();
-        digest.number(self.revision);
-        digest.number(self.compacted);
-        digest.word(self.applied.0);
+        digest.write_i64(self.revision);
+        digest.write_i64(self.compacted);
+        digest.write_u64(self.applied.0);
         for member in self.members.values() {
             hash_member(&mut digest, member);
         }
-        self.auth.digest(&mut digest);
-        self.alarms.iter().for_each(|alarm| alarm.digest(&mut digest));
+        self.auth.hash_into(&mut digest);
+        self.alarms.iter().for_each(|alarm| alarm.hash_into(&mut digest));
         for (id, lease) in &self.leases {
-            lease.digest(*id, &mut digest);
+            lease.hash_into(*id, &mut digest);
         }
         for (key, history) in &self.keys {
             let mut versions = history.surviving_compaction(self.compacted).peekable();
             if versions.peek().is_some() {
-                digest.bytes(key.as_bytes());
+                digest.write_bytes(key.as_bytes());
             }
             for version in versions {
                 hash_version(&mut digest, version);
@@ -127,12 +127,12 @@ impl Snapshot {
         let revision = self.resolve_revision(revision, self.revision)?;
         let compacted = self.compacted.max(0);
         let mut digest = Digest::new();
-        digest.number(compacted);
+        digest.write_i64(compacted);
         for (key, history) in &self.keys {
             let versions = history.surviving_compaction(self.compacted);
             let mut versions = versions.filter(|it| it.mod_revision <= revision).peekable();
             if versions.peek().is_some() {
-                digest.bytes(key.as_bytes());
+                digest.write_bytes(key.as_bytes());
             }
             for version in versions {
                 hash_version(&mut digest, version);
@@ -150,7 +150,7 @@ impl Snapshot {
         let mut stream = RecordWriter { sink, buffer: Vec::new(), digest: Digest::new() };
         stream.record(Tag::Header, |writer| {
             writer.0.extend_from_slice(&MAGIC);
-            writer.u8(FORMAT);
+            writer.u8(FORMAT_VERSION);
             writer.i64(self.revision);
             writer.i64(self.compacted);
             writer.index(self.applied);
@@ -249,7 +249,7 @@ impl<E> RecordWriter<'_, E> {
         let payload_size =
             u32::try_from(payload.len()).expect("the entry size limits every record");
         *length = payload_size.to_le_bytes();
-        self.digest.bytes(payload);
+        self.digest.write_bytes(payload);
 
         let full = self.buffer.len() - self.buffer.len() % BLOCK_SIZE_MAX;
         for block in self.buffer[..full].chunks(BLOCK_SIZE_MAX) {

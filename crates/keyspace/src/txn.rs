@@ -35,13 +35,13 @@ impl Default for ReadBudget {
 }
 
 impl ReadBudget {
-    pub(crate) const fn none() -> Self {
+    pub(crate) const fn exhausted() -> Self {
         Self(0)
     }
 
     /// Reads the range unless the budget is used up. The last read may exceed the budget, just as a
     /// standalone read has no limit.
-    fn read(
+    fn read_or_skip(
         &mut self,
         state: &Snapshot,
         range: &Range,
@@ -68,7 +68,7 @@ impl ReadBudget {
 
 /// The branch that each transaction takes, in depth-first order from the outermost. Computed before
 /// the first write.
-type Branches = std::vec::IntoIter<bool>;
+type ChosenBranches = std::vec::IntoIter<bool>;
 
 impl Keyspace {
     /// Runs a read-only transaction.
@@ -104,7 +104,7 @@ impl Snapshot {
         }
         let mut budget = ReadBudget::default();
         let replies = ranges
-            .map(|range| budget.read(self, range, self.revision))
+            .map(|range| budget.read_or_skip(self, range, self.revision))
             .collect::<Result<_, _>>()?;
         Ok(TxnReply { revision: self.revision, succeeded, replies })
     }
@@ -117,7 +117,7 @@ impl Snapshot {
 
     fn holds(&self, compare: &Compare) -> bool {
         if compare.range_end.is_empty() {
-            let found = self.latest(&compare.key);
+            let found = self.live_version(&compare.key);
             if planted(Bug::MissesAbsence) && found.is_none() {
                 return false;
             }
@@ -127,7 +127,8 @@ impl Snapshot {
             return compare.holds(None);
         };
         let keys = self.keys.range::<_, [u8]>(bounds);
-        let mut found = keys.filter_map(|(_, history)| history.latest().live()).peekable();
+        let mut found =
+            keys.filter_map(|(_, history)| history.latest().unless_tombstone()).peekable();
         if found.peek().is_none() {
             return compare.holds(None);
         }
@@ -149,16 +150,16 @@ impl Snapshot {
     /// Runs etcd's up-front check of a put in a transaction.
     fn check_put(&self, put: &Put) -> Result<(), Rejection> {
         let keeps = put.ignore_value || put.ignore_lease;
-        if keeps && self.latest(&put.key).is_none() {
+        if keeps && self.live_version(&put.key).is_none() {
             return Err(Rejection::KeyNotFound);
         }
         self.check_lease(put)
     }
 
     /// Returns the latest version of `key`, unless it is missing or deleted.
-    fn latest(&self, key: &Key) -> Option<(&Key, &Version)> {
+    fn live_version(&self, key: &Key) -> Option<(&Key, &Version)> {
         let (key, history) = self.keys.get_key_value(key)?;
-        Some((key, history.latest().live()?))
+        Some((key, history.latest().unless_tombstone()?))
     }
 
     fn check_lease(&self, put: &Put) -> Result<(), Rejection> {
@@ -253,7 +254,7 @@ impl<'a> Transaction<'a> {
         let mut transaction = Self::begin(keyspace);
         match transaction.execute_chosen_branch(txn, &mut path.into_iter(), &mut budget) {
             Ok(mut reply) => {
-                reply.revision = transaction.read_revision();
+                reply.revision = transaction.visible_revision();
                 transaction.commit();
                 Ok(reply)
             }
@@ -267,7 +268,7 @@ impl<'a> Transaction<'a> {
     fn execute_chosen_branch(
         &mut self,
         txn: Txn,
-        path: &mut Branches,
+        path: &mut ChosenBranches,
         budget: &mut ReadBudget,
     ) -> Result<TxnReply, Rejection> {
         let succeeded = path.next().expect("a branch was chosen for every transaction");
@@ -276,7 +277,7 @@ impl<'a> Transaction<'a> {
         for operation in operations {
             replies.push(match operation {
                 Operation::Range(range) => {
-                    budget.read(&self.keyspace.state, &range, self.read_revision())?
+                    budget.read_or_skip(&self.keyspace.state, &range, self.visible_revision())?
                 }
                 Operation::Put(put) => OperationReply::Put(self.put(put)?),
                 Operation::DeleteRange(delete) => OperationReply::DeleteRange(self.delete(&delete)),
@@ -289,7 +290,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Returns the revision that reads see. After the first write, this is the new revision.
-    fn read_revision(&self) -> i64 {
+    fn visible_revision(&self) -> i64 {
         self.keyspace.state.revision + i64::from(self.writes > 0)
     }
 
@@ -300,7 +301,7 @@ impl<'a> Transaction<'a> {
         let Put { key, mut value, mut lease, ignore_value, ignore_lease, prev_kv } = put;
         let mut previous = None;
         if ignore_value || ignore_lease || prev_kv {
-            let latest = self.keyspace.state.latest(&key);
+            let latest = self.keyspace.state.live_version(&key);
             if (ignore_value || ignore_lease) && latest.is_none() {
                 return Err(Rejection::KeyNotFound);
             }
@@ -316,7 +317,7 @@ impl<'a> Transaction<'a> {
         }
         let previous = previous.filter(|_| prev_kv);
         self.write(key, Some(value), lease);
-        Ok(PutReply { revision: self.read_revision(), previous })
+        Ok(PutReply { revision: self.visible_revision(), previous })
     }
 
     fn delete(&mut self, delete: &DeleteRange) -> DeleteRangeReply {
@@ -329,7 +330,7 @@ impl<'a> Transaction<'a> {
             }
             self.write(key, None, 0);
         }
-        reply.revision = self.read_revision();
+        reply.revision = self.visible_revision();
         reply
     }
 
@@ -340,12 +341,13 @@ impl<'a> Transaction<'a> {
             (key.clone(), delete.prev_kv.then(|| key_value(key, version, false)))
         };
         if range_end.is_empty() {
-            let latest = self.keyspace.state.latest(&delete.key);
+            let latest = self.keyspace.state.live_version(&delete.key);
             return latest.map(|(key, version)| found(key, version)).into_iter().collect();
         }
         let Some(bounds) = bounds(key, range_end) else { return Vec::new() };
         let keys = self.keyspace.state.keys.range::<_, [u8]>(bounds);
-        keys.filter_map(|(key, history)| Some(found(key, history.latest().live()?))).collect()
+        keys.filter_map(|(key, history)| Some(found(key, history.latest().unless_tombstone()?)))
+            .collect()
     }
 
     fn write(&mut self, key: Key, value: Option<Value>, lease: i64) {
@@ -370,7 +372,7 @@ impl<'a> Transaction<'a> {
         if planted(Bug::FreezesRevision) {
             return;
         }
-        self.keyspace.state.revision = self.read_revision();
+        self.keyspace.state.revision = self.visible_revision();
     }
 
     fn undo(self) {
@@ -422,6 +424,6 @@ mod tests {
             Transaction::run(&mut keyspace, txn, ReadBudget(1)).expect("the transaction is valid");
         let read: Vec<_> = reply.replies.iter().map(|it| *it != OperationReply::Skipped).collect();
         assert_eq!((read, reply.revision), (vec![true, true, false, true], 2));
-        assert_eq!(keyspace.state.latest(&"a".into()).expect("the key exists").1.version, 2);
+        assert_eq!(keyspace.state.live_version(&"a".into()).expect("the key exists").1.version, 2);
     }
 }

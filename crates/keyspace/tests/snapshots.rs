@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use althing_core::{Index, NodeId};
 use althing_keyspace::{
     Access, AuthChange, BLOCK_SIZE_MAX, Command, DeleteRange, Grant, Keyspace, Member,
-    PasswordHash, Put, Range, Rejection, Restore, RestoreError, Snapshot,
+    PasswordHash, Put, Range, Rejection, RestoreError, Snapshot, SnapshotDecoder,
 };
 use proptest::prelude::*;
 
@@ -57,7 +57,7 @@ fn stream(snapshot: Snapshot) -> Vec<u8> {
 }
 
 fn restore(stream: &[u8]) -> Result<Keyspace, RestoreError> {
-    let mut restore = Restore::new();
+    let mut restore = SnapshotDecoder::new();
     restore.feed(stream)?;
     restore.finish()
 }
@@ -116,7 +116,7 @@ fn a_snapshot_of_the_former_format_is_read() {
 #[test]
 fn a_failed_restore_stays_failed() {
     let whole = stream(sample().snapshot());
-    let mut restore = Restore::new();
+    let mut restore = SnapshotDecoder::new();
     assert_eq!(restore.feed(b"not a snapshot at all"), Err(RestoreError::UnknownFormat));
     assert_eq!(restore.feed(&whole), Err(RestoreError::UnknownFormat));
     assert_eq!(restore.finish().map(drop), Err(RestoreError::UnknownFormat));

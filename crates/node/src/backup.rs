@@ -14,12 +14,12 @@ use std::fs;
 use std::io::{self, Read, Write};
 
 use althing_core::{Ballot, Disk as _, DiskError, LogId, Record};
-use althing_keyspace::{Keyspace, Restore, RestoreError, Snapshot};
+use althing_keyspace::{Keyspace, RestoreError, Snapshot, SnapshotDecoder};
 use althing_storage::{OpenError, Options, RealDisk, SnapshotError, Store, WalWriteError};
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
 use crate::node::random;
-use crate::recovery::{initial_configuration, store_identity};
+use crate::recovery::{expected_store_identity, initial_configuration};
 use crate::settings::{Settings, SettingsError};
 
 /// The first bytes of a backup file.
@@ -144,7 +144,7 @@ impl BackupSummary {
 /// Validates a backup incrementally, from chunks of any size.
 pub struct BackupReader {
     digest: Context,
-    restore: Restore,
+    restore: SnapshotDecoder,
     /// The bytes received so far of the header or the checksum.
     partial: Vec<u8>,
     section: Section,
@@ -164,7 +164,7 @@ impl Default for BackupReader {
     fn default() -> Self {
         Self {
             digest: Context::new(&SHA256),
-            restore: Restore::new(),
+            restore: SnapshotDecoder::new(),
             partial: Vec::new(),
             section: Section::Header,
             bytes: 0,
@@ -349,7 +349,7 @@ fn write_data_folder(
     let backup = keyspace.hash();
     Store::save_restored_from(&disk, backup)
         .map_err(|error| ReadOrRestoreError::Write(error.to_string()))?;
-    let identity = store_identity(settings, settings.identity(Some(backup)));
+    let identity = expected_store_identity(settings, settings.identity(Some(backup)));
     let opened = Store::open(disk, identity, Options::default(), random());
     let mut opened = opened.map_err(ReadOrRestoreError::Open)?;
     let configuration = initial_configuration(settings);

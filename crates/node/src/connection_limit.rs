@@ -49,7 +49,7 @@ impl ConnectionLimiter {
     /// Takes a slot, evicting an idle connection if necessary. Returns `None` if none can be
     /// evicted.
     pub(crate) fn acquire(self: &Arc<Self>) -> Option<Slot> {
-        let now = self.now();
+        let now = self.elapsed_millis();
         let mut table = self.lock();
         if table.slots.len() >= self.max {
             let before = now.checked_sub(Self::IDLE_TIME_MIN.as_millis() as u64)?;
@@ -69,7 +69,7 @@ impl ConnectionLimiter {
         Some(Slot { limiter: Arc::clone(self), id, state })
     }
 
-    fn now(&self) -> u64 {
+    fn elapsed_millis(&self) -> u64 {
         u64::try_from(self.created.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
@@ -98,7 +98,7 @@ impl SlotState {
 impl Slot {
     /// Records that the connection received bytes.
     pub(crate) fn mark_active(&self) {
-        self.state.last_active.store(self.limiter.now(), Ordering::Relaxed);
+        self.state.last_active.store(self.limiter.elapsed_millis(), Ordering::Relaxed);
     }
 
     /// Records that the connection sent a request.

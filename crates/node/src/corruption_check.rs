@@ -57,11 +57,13 @@ impl CorruptionCheck {
 
     /// Whether the hashes differ, no majority exists yet, and more responses are expected.
     pub(crate) fn is_undecided(&self) -> bool {
-        !self.is_complete() && self.majority().is_none() && !self.mismatched_members().is_empty()
+        !self.is_complete()
+            && self.majority_hash().is_none()
+            && !self.mismatched_members().is_empty()
     }
 
     /// Returns the hash that more than half of all members reported.
-    fn majority(&self) -> Option<u64> {
+    fn majority_hash(&self) -> Option<u64> {
         let mut reported = self.hashes.values().flatten();
         let count = |hash: &u64| self.hashes.values().flatten().filter(|it| *it == hash).count();
         reported.find(|hash| count(hash) * 2 > self.members).copied()
@@ -75,7 +77,7 @@ impl CorruptionCheck {
         if reported().all(|(_, hash)| first.is_some_and(|(_, first)| hash == first)) {
             return Vec::new();
         }
-        let majority = self.majority();
+        let majority = self.majority_hash();
         let differs = |hash: u64| majority != Some(hash);
         reported().filter(|(_, hash)| differs(*hash)).map(|(node, _)| node).collect()
     }

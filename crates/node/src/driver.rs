@@ -281,8 +281,8 @@ impl<R: Replica> Driver<R> {
     fn on_request(&mut self, request: Request) {
         let now = self.clock.now();
         match request {
-            Request::Propose { id, envelope, respond } => {
-                self.proposals.park(now, id, envelope, respond);
+            Request::Propose { id, payload, respond } => {
+                self.proposals.park(now, id, payload, respond);
             }
             Request::Lease { request, respond } => {
                 // A leader whose lease timers have not started yet behaves as if there were no
@@ -359,7 +359,7 @@ impl<R: Replica> Driver<R> {
             // resubmitted.
             self.apply_committed_batch(now);
             let replica = &mut self.replica;
-            self.proposals.submit_parked(|id, envelope| replica.propose(now, id, envelope));
+            self.proposals.submit_parked(|id, payload| replica.propose(now, id, payload));
             self.propose_lease_commands(now);
             if let Some(id) = self.reads.start_attempt(now, self.leader.is_some()) {
                 self.replica.read(now, id);
@@ -483,7 +483,7 @@ impl<R: Replica> Driver<R> {
         self.leases.expire_forwarded(now);
         self.member_requests.expire(now);
         self.auto_promote_learner(now);
-        self.transfer_if_installing(now);
+        self.resign_if_installing_snapshot(now);
         self.send_probes_if_due(now);
         self.start_corruption_check_if_due(now);
         self.shared.metrics.proposals_failed.add(unknown);

@@ -114,27 +114,30 @@ impl Leases {
             return None;
         }
         let LeaseRequest { lease, renews } = request;
-        let time =
-            if renews { self.timers.renew(now, lease) } else { self.timers.time(now, lease) };
+        let time = if renews {
+            self.timers.renew(now, lease)
+        } else {
+            self.timers.time_to_live(now, lease)
+        };
         Some(LeaseResponse { ballot: self.ballot, time })
     }
 
     /// Starts the timers once this node leads under `ballot` and has applied all earlier entries.
     pub(crate) fn start_timers(&mut self, now: Time, ballot: Ballot, keyspace: &Keyspace) {
         self.ballot = ballot;
-        self.timers.begin(now, keyspace.leases());
+        self.timers.start_leading(now, keyspace.leases());
     }
 
     /// Stops the timers after a leader change. Fails all forwarded requests, so that their callers
     /// retry with the new leader.
     pub(crate) fn on_leader_change(&mut self) {
-        self.timers.end();
+        self.timers.stop_leading();
         self.forwarded.expire(Time::NEVER);
     }
 
     /// Updates the timers after a command was applied.
     pub(crate) fn on_applied(&mut self, now: Time, reply: &Reply) {
-        self.timers.applied(now, reply);
+        self.timers.on_applied(now, reply);
     }
 
     /// Updates the timers after a new leader's no-op entry was applied.
@@ -158,11 +161,11 @@ impl Leases {
             return;
         }
         for _ in 0..COMMANDS_PER_STEP_MAX {
-            let Some(command) = self.timers.due(now) else { return };
+            let Some(command) = self.timers.due_command(now) else { return };
             if !propose(self.ballot, &command) {
                 break;
             }
-            self.timers.proposed(&command);
+            self.timers.on_proposed(&command);
         }
         self.pause_until = now + PROPOSAL_DELAY;
     }

@@ -111,7 +111,7 @@ impl Histogram {
     /// Records one duration.
     pub fn observe(&self, duration: Duration) {
         let nanoseconds = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
-        self.buckets[Self::bucket(nanoseconds)].fetch_add(1, Relaxed);
+        self.buckets[Self::bucket_index(nanoseconds)].fetch_add(1, Relaxed);
         self.nanoseconds.fetch_add(nanoseconds, Relaxed);
     }
 
@@ -134,7 +134,7 @@ impl Histogram {
         })
     }
 
-    fn bucket(nanoseconds: u64) -> usize {
+    fn bucket_index(nanoseconds: u64) -> usize {
         let microseconds = nanoseconds.div_ceil(1000);
         // The number of bits of `microseconds - 1` is the exponent of the next power of two.
         let exponent = u64::BITS - microseconds.saturating_sub(1).leading_zeros();

@@ -155,7 +155,7 @@ impl Node {
             None => block_on_thread(request_identity_from_cluster(&settings, &tls))??,
         };
         let recovered = RecoveredNode::recover(&settings, disk, identity)?;
-        let runtime = runtime()?;
+        let runtime = new_current_thread_runtime()?;
 
         let (stop, stopped) = watch::channel(false);
         let info = settings.node_info(identity);
@@ -219,14 +219,14 @@ impl Drop for Node {
     }
 }
 
-fn runtime() -> io::Result<Runtime> {
+fn new_current_thread_runtime() -> io::Result<Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
 
 /// Blocks on a future in a temporary runtime. It uses a new thread, because the caller may already
 /// be inside a runtime.
 fn block_on_thread<T: Send>(future: impl Future<Output = T> + Send) -> io::Result<T> {
-    let run = || runtime().map(|runtime| runtime.block_on(future));
+    let run = || new_current_thread_runtime().map(|runtime| runtime.block_on(future));
     let joined = thread::scope(|scope| scope.spawn(run).join());
     joined.map_err(|_| io::Error::other("the bootstrap thread panicked"))?
 }

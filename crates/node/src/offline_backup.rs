@@ -9,8 +9,8 @@ use althing_keyspace::Keyspace;
 use althing_storage::{OpenError, OpenedStore, Options, RealDisk, SnapshotError, Store};
 
 use crate::backup::{self, BackupSummary};
-use crate::envelope::Envelope;
 use crate::node::random;
+use crate::proposed_command::ProposedCommand;
 use crate::snapshots;
 
 /// An error from creating an offline backup.
@@ -77,9 +77,9 @@ fn replay(opened: OpenedStore<RealDisk>) -> Result<Keyspace, OfflineBackupError>
         match &entry.payload {
             Payload::Withheld => return Err(OfflineBackupError::Witness),
             Payload::Noop | Payload::Configuration(_) => keyspace.skip_entry(index),
-            Payload::Command(bytes) => match Envelope::decode(bytes) {
+            Payload::Command(bytes) => match ProposedCommand::decode(bytes) {
                 // Rejected commands are rejected again, as on the running node.
-                Ok(envelope) => drop(keyspace.apply_without_reads(index, envelope.command)),
+                Ok(proposed) => drop(keyspace.apply_without_reads(index, proposed.command)),
                 Err(_) => keyspace.skip_entry(index),
             },
         }

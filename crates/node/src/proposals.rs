@@ -24,7 +24,7 @@ use crate::handle::{Applied, RequestError};
 pub(crate) struct Proposals {
     timeout: Duration,
     waiting: HashMap<ProposalId, PendingProposal>,
-    /// Total size of the pending envelopes in bytes.
+    /// Total size of the pending payloads in bytes.
     bytes: usize,
     parked: VecDeque<ProposalId>,
     /// Sorted by deadline, because all proposals have the same timeout.
@@ -33,7 +33,7 @@ pub(crate) struct Proposals {
 
 #[derive(Debug)]
 struct PendingProposal {
-    envelope: Arc<[u8]>,
+    payload: Arc<[u8]>,
     respond: oneshot::Sender<Result<Applied, RequestError>>,
     since: Time,
     submitted: Option<Ballot>,
@@ -68,17 +68,17 @@ impl Proposals {
         &mut self,
         now: Time,
         id: ProposalId,
-        envelope: Arc<[u8]>,
+        payload: Arc<[u8]>,
         respond: oneshot::Sender<Result<Applied, RequestError>>,
     ) {
-        let bytes = self.bytes + envelope.len();
+        let bytes = self.bytes + payload.len();
         if self.waiting.len() >= Self::WAITING_MAX || bytes > Self::BYTES_MAX {
             // The client may have disconnected.
             let _ = respond.send(Err(RequestError::Overloaded));
             return;
         }
         let waiting =
-            PendingProposal { envelope, respond, since: now, submitted: None, is_in_doubt: false };
+            PendingProposal { payload, respond, since: now, submitted: None, is_in_doubt: false };
         self.bytes = bytes;
         self.waiting.insert(id, waiting);
         self.parked.push_back(id);
@@ -93,7 +93,7 @@ impl Proposals {
         while let Some(id) = self.parked.pop_front() {
             let Some(waiting) = self.waiting.get_mut(&id) else { continue };
             assert!(waiting.submitted.is_none(), "{id:?} is parked and submitted");
-            match propose(id, Arc::clone(&waiting.envelope)) {
+            match propose(id, Arc::clone(&waiting.payload)) {
                 Ok(ballot) => waiting.submitted = Some(ballot),
                 Err(ProposeError::NoLeader | ProposeError::Transferring) => {
                     self.parked.push_front(id);
@@ -146,7 +146,7 @@ impl Proposals {
     /// Removes a proposal and sends its result to the client.
     pub(crate) fn complete(&mut self, id: ProposalId, outcome: Result<Applied, RequestError>) {
         if let Some(waiting) = self.waiting.remove(&id) {
-            self.bytes -= waiting.envelope.len();
+            self.bytes -= waiting.payload.len();
             let _ = waiting.respond.send(outcome);
         }
     }

@@ -53,7 +53,7 @@ impl RecoveredNode {
     ) -> Result<Self, NodeError> {
         let mut opened = Store::open(
             disk.clone(),
-            store_identity(settings, node_identity),
+            expected_store_identity(settings, node_identity),
             Options::default(),
             random(),
         )
@@ -109,7 +109,10 @@ fn load_and_extend_lease_promise(
 }
 
 /// Returns the identity that the data folder of this node must have.
-pub(crate) fn store_identity(settings: &Settings, node_identity: NodeIdentity) -> Identity {
+pub(crate) fn expected_store_identity(
+    settings: &Settings,
+    node_identity: NodeIdentity,
+) -> Identity {
     let NodeIdentity { cluster, node } = node_identity;
     Identity { cluster, node, protocol: settings.consensus.name().to_owned() }
 }

@@ -23,7 +23,7 @@ impl Handle {
     /// See [`RequestError`]. The lease may have been renewed despite the error.
     pub async fn keep_alive(&self, lease: i64) -> Result<Option<i64>, RequestError> {
         let request = LeaseRequest { lease, renews: true };
-        let Some(time) = self.verified_request(request).await? else { return Ok(None) };
+        let Some(time) = self.request_until_verified(request).await? else { return Ok(None) };
         Ok(Some(time.remaining))
     }
 
@@ -32,11 +32,11 @@ impl Handle {
     /// # Errors
     /// See [`RequestError`].
     pub async fn lease_ttl(&self, lease: i64) -> Result<Option<LeaseTtl>, RequestError> {
-        self.verified_request(LeaseRequest { lease, renews: false }).await
+        self.request_until_verified(LeaseRequest { lease, renews: false }).await
     }
 
     /// Retries the request until a response is verified or the request times out.
-    async fn verified_request(
+    async fn request_until_verified(
         &self,
         request: LeaseRequest,
     ) -> Result<Option<LeaseTtl>, RequestError> {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use althing_consensus::{Chunk, ChunkOutcome};
 use althing_core::{Configuration, Index, LogId, NodeId};
-use althing_keyspace::{Keyspace, Restore, Snapshot};
+use althing_keyspace::{Keyspace, Snapshot, SnapshotDecoder};
 use althing_storage::{
     Chunk as StoredChunk, RealDisk, ReceiveOutcome, SnapshotError, SnapshotStore,
 };
@@ -73,7 +73,7 @@ pub(crate) fn start(
 /// Fails if the file is damaged or does not contain the state at `id`.
 pub(crate) fn restore(store: &SnapshotStore<RealDisk>, id: LogId) -> Result<Keyspace, String> {
     let failed = |error: SnapshotError| error.to_string();
-    let mut restore = Restore::new();
+    let mut restore = SnapshotDecoder::new();
     let mut reader = store.read(id).map_err(failed)?;
     while let Some(block) = reader.next_block().map_err(failed)? {
         restore.feed(block).map_err(|error| format!("snapshot {id}: {error}"))?;

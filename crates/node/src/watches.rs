@@ -70,7 +70,7 @@ impl Watches {
     ) -> Subscription {
         let range = key_bounds(range);
         let subscriber = Subscriber { mailbox: Arc::clone(mailbox), watch };
-        let mut table = self.table();
+        let mut table = self.lock_table();
         match table.subscribers.get_mut(&range) {
             Some(all) => all.push(subscriber.clone()),
             None => {
@@ -84,7 +84,7 @@ impl Watches {
     /// Notifies subscribers of the writes since the last call. The caller holds the keyspace lock
     /// until this returns.
     pub(crate) fn notify(&self, keyspace: &Keyspace) {
-        let mut table = self.table();
+        let mut table = self.lock_table();
         let since = table.notified_revision + 1;
         table.notified_revision = keyspace.revision();
         let auth = keyspace.auth().revision();
@@ -116,7 +116,7 @@ impl Watches {
     /// Works like [`Self::notify`], given the sorted keys that were written up to `revision`. The
     /// cost depends on the number of watched ranges, and hardly on the number of keys.
     pub(crate) fn notify_keys(&self, revision: i64, keys: &[Key]) {
-        let mut table = self.table();
+        let mut table = self.lock_table();
         let since = std::mem::replace(&mut table.notified_revision, revision) + 1;
         let bound = |key: &Key| KeyBound::At(key.clone(), false);
         for (range, all) in table.subscribers.iter() {
@@ -129,10 +129,10 @@ impl Watches {
 
     /// Returns the revision up to which subscribers have been notified.
     pub(crate) fn notified_revision(&self) -> i64 {
-        self.table().notified_revision
+        self.lock_table().notified_revision
     }
 
-    fn table(&self) -> MutexGuard<'_, SubscriberTable> {
+    fn lock_table(&self) -> MutexGuard<'_, SubscriberTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -146,7 +146,7 @@ impl SubscriberTable {
 
 impl Subscriber {
     fn notify(&self, revision: i64) {
-        let mut pending = self.mailbox.pending();
+        let mut pending = self.mailbox.lock_pending();
         if pending.is_empty() {
             self.mailbox.filled.notify_one();
         }
@@ -162,17 +162,17 @@ impl Mailbox {
 
     /// Removes all notifications. Returns the first possibly missed revision for each watch ID.
     pub(crate) fn take(&self) -> BTreeMap<i64, i64> {
-        std::mem::take(&mut *self.pending())
+        std::mem::take(&mut *self.lock_pending())
     }
 
-    fn pending(&self) -> MutexGuard<'_, BTreeMap<i64, i64>> {
+    fn lock_pending(&self) -> MutexGuard<'_, BTreeMap<i64, i64>> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        let mut table = self.watches.table();
+        let mut table = self.watches.lock_table();
         let Some(all) = table.subscribers.get_mut(&self.range) else { return };
         let is_this = |other: &Subscriber| {
             other.watch == self.subscriber.watch
@@ -240,7 +240,7 @@ mod tests {
         write(&mut keyspace, "b");
         watches.notify(&keyspace);
         assert_eq!(mailbox.take(), BTreeMap::new());
-        assert!(watches.table().subscribers.iter().next().is_none(), "nothing is left behind");
+        assert!(watches.lock_table().subscribers.iter().next().is_none(), "nothing is left behind");
     }
 
     #[test]

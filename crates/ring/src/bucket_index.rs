@@ -79,8 +79,8 @@ impl BucketIndex {
     fn from_starts(starts: Vec<u32>, entries: &[u64]) -> Self {
         let count = starts.len() - 1;
         let (offsets, slots) = (
-            map_padded(entries, |entry| offset_of(entry, count)),
-            map_padded(entries, slot_as_u16),
+            map_with_wraparound(entries, |entry| offset_of(entry, count)),
+            map_with_wraparound(entries, slot_as_u16),
         );
         let is_sparse = is_sparse(entries, count);
         let bucket = |bounds: &[u32]| {
@@ -242,7 +242,7 @@ fn slot_as_u16(entry: u64) -> u16 {
 
 /// Maps every entry with `of`, then appends the first entries again so that buckets can wrap
 /// around.
-fn map_padded(entries: &[u64], of: impl Fn(u64) -> u16) -> Vec<u16> {
+fn map_with_wraparound(entries: &[u64], of: impl Fn(u64) -> u16) -> Vec<u16> {
     let mut padded = Vec::with_capacity(entries.len() + BUCKET_CAPACITY);
     padded.extend(entries.iter().map(|&entry| of(entry)));
     padded.extend(entries.iter().cycle().take(BUCKET_CAPACITY).map(|&entry| of(entry)));

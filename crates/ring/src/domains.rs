@@ -42,13 +42,13 @@ impl Domains {
 /// domains.
 #[derive(Clone, Debug)]
 struct DomainNumbering<Name> {
-    numbers: BTreeMap<Name, Group>,
+    numbers: BTreeMap<Name, DomainEntry>,
     free: Vec<u32>,
     of_slot: Vec<u32>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Group {
+struct DomainEntry {
     number: u32,
     members: u32,
 }
@@ -71,7 +71,7 @@ impl<Name: Ord> DomainNumbering<Name> {
         let group = self
             .numbers
             .entry(name)
-            .or_insert_with(|| Group { number: free.pop().unwrap_or(next), members: 0 });
+            .or_insert_with(|| DomainEntry { number: free.pop().unwrap_or(next), members: 0 });
         group.members += 1;
         if self.of_slot.len() <= slot as usize {
             self.of_slot.resize(slot as usize + 1, 0);

@@ -75,7 +75,7 @@ impl<Id: Ord> NodeTable<Id> {
     where
         Id: Borrow<Q>,
     {
-        self.position(id).ok().map(|position| self.order[position])
+        self.binary_search_id(id).ok().map(|position| self.order[position])
     }
 
     /// Returns the node in an occupied slot. The caller must not change its id.
@@ -98,7 +98,7 @@ impl<Id: Ord> NodeTable<Id> {
     where
         Id: Clone,
     {
-        let position = self.position(&node.id).err()?;
+        let position = self.binary_search_id(&node.id).err()?;
         let id = node.id.clone();
         let slot = match self.free.pop() {
             Some(slot) => {
@@ -118,12 +118,12 @@ impl<Id: Ord> NodeTable<Id> {
 
     /// Frees an occupied slot. The node stays in memory until the slot is reused.
     pub(crate) fn remove(&mut self, slot: u32) {
-        let position = self.position(&self.node(slot).id).expect("the slot is occupied");
+        let position = self.binary_search_id(&self.node(slot).id).expect("the slot is occupied");
         self.order.remove(position);
         self.free.push(slot);
     }
 
-    fn position<Q: Ord + ?Sized>(&self, id: &Q) -> Result<usize, usize>
+    fn binary_search_id<Q: Ord + ?Sized>(&self, id: &Q) -> Result<usize, usize>
     where
         Id: Borrow<Q>,
     {

@@ -34,9 +34,9 @@ impl<Id, H> Placement<Id> for Ring<Id, H> {
         };
         let hash = hash & self.mask;
         if wanted <= LINEAR_SCAN_MAX && self.domains.is_single_domain() {
-            self.next_distinct(hash, slots);
+            self.fill_distinct_slots(hash, slots);
         } else {
-            self.spread_over_domains(hash, slots);
+            self.fill_slots_across_domains(hash, slots);
         }
         for (replica, &mut slot) in found.iter_mut().zip(slots) {
             *replica = Some(self.id(slot));
@@ -118,7 +118,7 @@ impl<Id, H> Ring<Id, H> {
 
     /// Fills `slots` with the next distinct nodes. At least `slots.len()` nodes must have points.
     #[inline]
-    fn next_distinct(&self, hash: u64, slots: &mut [u32]) {
+    fn fill_distinct_slots(&self, hash: u64, slots: &mut [u32]) {
         let mut count = 0;
         for slot in self.circle.walk(hash) {
             if count == slots.len() {
@@ -134,20 +134,20 @@ impl<Id, H> Ring<Id, H> {
     /// Fills `slots` with distinct nodes, preferring unused zones, then unused racks. At least
     /// `slots.len()` nodes must have points.
     #[inline(never)]
-    fn spread_over_domains(&self, hash: u64, slots: &mut [u32]) {
+    fn fill_slots_across_domains(&self, hash: u64, slots: &mut [u32]) {
         let mut count = 0;
         for (groups, group_of) in self.domains.zones_and_racks() {
             if groups > 1 {
                 let group_of = |slot: u32| group_of[slot as usize];
-                self.choose_per_group(hash, slots, &mut count, groups, group_of);
+                self.fill_one_slot_per_group(hash, slots, &mut count, groups, group_of);
             }
         }
-        self.choose_per_group(hash, slots, &mut count, self.live, |slot| slot);
+        self.fill_one_slot_per_group(hash, slots, &mut count, self.live, |slot| slot);
     }
 
     /// Appends one node from each group that has no replica yet, until `slots` is full or all
     /// groups are used.
-    fn choose_per_group(
+    fn fill_one_slot_per_group(
         &self,
         hash: u64,
         slots: &mut [u32],

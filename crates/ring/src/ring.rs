@@ -139,7 +139,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         let mut entries = Vec::with_capacity(Circle::initial_capacity(needed as usize));
         for slot in 0..self.node_table.slot_count() as u32 {
             let points = self.point_count(self.node_table.node(slot));
-            self.append_entries(slot, 0..points, &mut entries);
+            self.append_point_entries(slot, 0..points, &mut entries);
             if points > 0 {
                 self.add_to_totals(slot);
             }

@@ -13,7 +13,7 @@ use crate::point::pack;
 use crate::ring::Ring;
 
 /// Number of point names prepared per batch before hashing.
-const NAME_BATCH: usize = 16;
+const POINT_NAME_BATCH_SIZE: usize = 16;
 
 impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     /// Adds a node. Keys move only to the new node.
@@ -132,7 +132,12 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     }
 
     /// Appends the entries for a range of a node's point numbers, which must be below 2^31.
-    pub(crate) fn append_entries(&self, slot: u32, points: Range<u64>, entries: &mut Vec<u64>) {
+    pub(crate) fn append_point_entries(
+        &self,
+        slot: u32,
+        points: Range<u64>,
+        entries: &mut Vec<u64>,
+    ) {
         let node = self.node_table.node(slot);
         let (first, end) = (points.start as usize, points.end as usize);
         if let Some(explicit) = &node.points {
@@ -146,9 +151,9 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         name.extend([0; size_of::<u32>()]);
         // Reading bytes that were just written in two pieces stalls store forwarding, so write a
         // batch of names before hashing the first.
-        let mut names = name.repeat(NAME_BATCH);
-        for start in (first..end).step_by(NAME_BATCH) {
-            let count = NAME_BATCH.min(end - start);
+        let mut names = name.repeat(POINT_NAME_BATCH_SIZE);
+        for start in (first..end).step_by(POINT_NAME_BATCH_SIZE) {
+            let count = POINT_NAME_BATCH_SIZE.min(end - start);
             let names = &mut names[..count * name.len()];
             for (point, name) in (start as u32..).zip(names.chunks_exact_mut(name.len())) {
                 name[number..].copy_from_slice(&point.to_le_bytes());
@@ -161,7 +166,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     /// Inserts a range of a node's points into the circle.
     fn insert_points(&mut self, slot: u32, points: Range<u64>) {
         let mut entries = Vec::new();
-        self.append_entries(slot, points, &mut entries);
+        self.append_point_entries(slot, points, &mut entries);
         entries.sort_unstable();
         self.circle.insert(&entries, |one, other| self.node_table.compare_ids(one, other));
     }
@@ -169,7 +174,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     /// Removes a range of a node's points from the circle.
     fn remove_points(&mut self, slot: u32, points: Range<u64>) {
         let mut entries = Vec::new();
-        self.append_entries(slot, points, &mut entries);
+        self.append_point_entries(slot, points, &mut entries);
         entries.sort_unstable();
         self.circle.remove(&entries, |one, other| self.node_table.compare_ids(one, other));
     }

@@ -6,7 +6,7 @@ use althing_keyspace::{
     Put, Range, Txn,
 };
 
-use crate::convert::{key_name, value_text};
+use crate::convert::{key_name, padded_value_text};
 use crate::linearizability::Action;
 use crate::profile::Load;
 
@@ -74,7 +74,7 @@ impl Client {
             return ClientRequest { key, action: None, kind };
         }
         let name = key_name(key);
-        let put = Put::new(name.as_str(), value_text(fresh, load.value_bytes).as_str());
+        let put = Put::new(name.as_str(), padded_value_text(fresh, load.value_bytes).as_str());
         match self.random.below(10) {
             0..5 => ClientRequest {
                 key,
@@ -112,7 +112,7 @@ impl Client {
 /// otherwise.
 fn compare_and_swap_txn(key: &str, expected: Option<u64>, put: Put, bytes: usize) -> Txn {
     let target = match expected {
-        Some(value) => CompareTarget::Value(value_text(value, bytes).as_str().into()),
+        Some(value) => CompareTarget::Value(padded_value_text(value, bytes).as_str().into()),
         None => CompareTarget::CreateRevision(0),
     };
     let result = CompareResult::Equal;

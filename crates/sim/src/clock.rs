@@ -24,7 +24,7 @@ impl Clock {
     }
 
     /// Returns this clock after a forward jump.
-    pub(crate) fn jumped(self, jump: Duration) -> Self {
+    pub(crate) fn after_jump(self, jump: Duration) -> Self {
         Self { offset: self.offset + jump, ..self }
     }
 

@@ -16,7 +16,7 @@ pub(crate) fn lease_key(lease: i64) -> String {
 }
 
 /// Returns the stored text for a value: the number, padded to `bytes` bytes.
-pub(crate) fn value_text(value: u64, bytes: usize) -> String {
+pub(crate) fn padded_value_text(value: u64, bytes: usize) -> String {
     let number = format!("{value} ");
     let rest = ".".repeat(bytes.saturating_sub(number.len()));
     number + &rest
@@ -28,7 +28,7 @@ pub(crate) fn unsigned_revision(revision: i64) -> u64 {
 }
 
 /// Parses a key-value pair into its value number and modification revision.
-pub(crate) fn key_version(found: &KeyValue) -> KeyVersion {
+pub(crate) fn to_key_version(found: &KeyValue) -> KeyVersion {
     let text = std::str::from_utf8(found.value.as_bytes()).unwrap_or_default();
     let number = text.split(' ').next().and_then(|number| number.parse().ok());
     KeyVersion { value: number.unwrap_or(u64::MAX), written: unsigned_revision(found.mod_revision) }
@@ -49,7 +49,7 @@ pub(crate) fn to_client_reply(reply: KeyspaceReply) -> Reply {
         }
         KeyspaceReply::Txn(txn) => {
             let found = match txn.replies.first() {
-                Some(OperationReply::Range(range)) => range.kvs.first().map(key_version),
+                Some(OperationReply::Range(range)) => range.kvs.first().map(to_key_version),
                 _ => None,
             };
             Reply::Done(Observed::SwapFailed { revision: unsigned_revision(txn.revision), found })

@@ -33,7 +33,6 @@ mod clock;
 mod convert;
 mod coverage;
 mod disk;
-mod envelope;
 mod fault;
 mod hash;
 mod invariants;
@@ -43,6 +42,7 @@ mod network;
 mod options;
 mod outcome;
 mod profile;
+mod proposed_command;
 mod protocol;
 mod queue;
 mod schedule;
@@ -177,7 +177,7 @@ fn run_once<P: Protocol>(
         let detail = panic_message(&*panic);
         world.shared().checker.report(Invariant::Assertion, detail);
     }
-    Outcome::of(seed, nodes, world)
+    Outcome::from_world(seed, nodes, world)
 }
 
 /// Extracts the message of a panic.

@@ -31,7 +31,7 @@ pub fn minimise(seed: u64, options: &Options, runs_max: u32) -> Option<Outcome> 
         size /= 2;
     }
     let numbers: Vec<u64> = kept.iter().map(|(number, _)| *number).collect();
-    let schedule = Some(Schedule::of(&numbers));
+    let schedule = Some(Schedule::allowing_only(&numbers));
     Some(run(seed, &Options { schedule, trace_level: TraceLevel::Always, ..options.clone() }))
 }
 
@@ -53,7 +53,7 @@ impl Minimiser<'_> {
         kept: impl Iterator<Item = &'a NumberedFault>,
     ) -> Option<Vec<NumberedFault>> {
         let numbers: Vec<u64> = kept.map(|(number, _)| *number).collect();
-        self.run_trial(Some(Schedule::of(&numbers)))
+        self.run_trial(Some(Schedule::allowing_only(&numbers)))
     }
 
     /// Runs once. Returns the injected faults if the same invariant is violated.

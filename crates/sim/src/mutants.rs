@@ -117,105 +117,117 @@ pub fn catalogue() -> Vec<Mutant> {
 
 /// Consensus bugs that are tested under Raft.
 const RAFT: [Mutant; 21] = [
-    consensus(C::ForgetsVote, &[Durability, ElectionSafety], 5)
+    consensus_mutant(C::ForgetsVote, &[Durability, ElectionSafety], 5)
         .with_visible_effect(ElectionSafety, 3_000),
-    consensus(C::CommitsOldTerms, &[LeaderCompleteness], 300)
+    consensus_mutant(C::CommitsOldTerms, &[LeaderCompleteness], 300)
         .with_visible_effect(LeaderCompleteness, 8_000),
-    consensus(C::ReadsUnconfirmed, &[Linearizability], 100)
+    consensus_mutant(C::ReadsUnconfirmed, &[Linearizability], 100)
         .with_visible_effect(Linearizability, 100),
-    consensus(C::AcknowledgesEarly, &[Durability, Quorum], 10).with_visible_effect(Durability, 10),
-    consensus(
+    consensus_mutant(C::AcknowledgesEarly, &[Durability, Quorum], 10)
+        .with_visible_effect(Durability, 10),
+    consensus_mutant(
         C::KeepsConflicts,
         &[LogMatching, StateMachineSafety, ProposalOutcome, Durability],
         50,
     )
     .with_visible_effect(LogMatching, 100),
-    consensus(C::SkipsJoint, &[Membership], 20).with_visible_effect(Membership, 20),
-    consensus(C::LeavesJointEarly, &[Membership], 10).with_visible_effect(Membership, 10),
-    consensus(C::ChangesEarly, &[Membership], 50).with_visible_effect(Membership, 50),
-    consensus(C::AsksNewVotersOnly, &[Quorum, Durability, LeaderCompleteness], 20)
+    consensus_mutant(C::SkipsJoint, &[Membership], 20).with_visible_effect(Membership, 20),
+    consensus_mutant(C::LeavesJointEarly, &[Membership], 10).with_visible_effect(Membership, 10),
+    consensus_mutant(C::ChangesEarly, &[Membership], 50).with_visible_effect(Membership, 50),
+    consensus_mutant(C::AsksNewVotersOnly, &[Quorum, Durability, LeaderCompleteness], 20)
         .with_visible_effect(Durability, 300),
-    consensus(C::CountsLearners, &[Quorum, Durability], 100).with_visible_effect(Durability, 100),
-    consensus(C::CountsItself, &[Quorum, Durability], 100).with_visible_effect(Durability, 100),
-    consensus(C::KeepsConfiguration, &[Membership], 100).with_visible_effect(Membership, 100),
-    consensus(C::ForgetsConfiguration, &[Membership], 10).with_visible_effect(Membership, 10),
-    consensus(C::InstallsOldConfiguration, &[Membership], 100).with_visible_effect(Membership, 100),
-    consensus(C::StaysWhenRemoved, &[Membership], 100).with_visible_effect(Membership, 100),
-    consensus(C::LeavesSilently, &[Liveness], 8_000).with_visible_effect(Liveness, 8_000),
-    consensus(C::LearnersStand, &[Membership], 200).with_visible_effect(Membership, 200),
-    consensus(C::HandsOverBlindly, &[LeaderCompleteness], 1_000)
+    consensus_mutant(C::CountsLearners, &[Quorum, Durability], 100)
+        .with_visible_effect(Durability, 100),
+    consensus_mutant(C::CountsItself, &[Quorum, Durability], 100)
+        .with_visible_effect(Durability, 100),
+    consensus_mutant(C::KeepsConfiguration, &[Membership], 100)
+        .with_visible_effect(Membership, 100),
+    consensus_mutant(C::ForgetsConfiguration, &[Membership], 10)
+        .with_visible_effect(Membership, 10),
+    consensus_mutant(C::InstallsOldConfiguration, &[Membership], 100)
+        .with_visible_effect(Membership, 100),
+    consensus_mutant(C::StaysWhenRemoved, &[Membership], 100).with_visible_effect(Membership, 100),
+    consensus_mutant(C::LeavesSilently, &[Liveness], 8_000).with_visible_effect(Liveness, 8_000),
+    consensus_mutant(C::LearnersStand, &[Membership], 200).with_visible_effect(Membership, 200),
+    consensus_mutant(C::HandsOverBlindly, &[LeaderCompleteness], 1_000)
         .with_visible_effect(LeaderCompleteness, 1_000),
-    consensus(C::VotesBlindly, &[LeaderCompleteness, Durability], 50),
-    consensus(C::VotesTwice, &[Quorum, ElectionSafety], 20),
-    consensus(C::WitnessVotesBlindly, &[LeaderCompleteness, Durability], 500),
+    consensus_mutant(C::VotesBlindly, &[LeaderCompleteness, Durability], 50),
+    consensus_mutant(C::VotesTwice, &[Quorum, ElectionSafety], 20),
+    consensus_mutant(C::WitnessVotesBlindly, &[LeaderCompleteness, Durability], 500),
 ];
 
 /// Consensus bugs that are tested under Multi-Paxos.
 const PAXOS: [Mutant; 27] = [
-    consensus(C::ForgetsPromise, &[Durability], 5).with_visible_effect(Recovery, 5),
-    consensus(C::ReusesBallot, &[Durability], 5).with_visible_effect(Recovery, 10),
-    consensus(C::TellsNothing, &[LeaderCompleteness], 100)
+    consensus_mutant(C::ForgetsPromise, &[Durability], 5).with_visible_effect(Recovery, 5),
+    consensus_mutant(C::ReusesBallot, &[Durability], 5).with_visible_effect(Recovery, 10),
+    consensus_mutant(C::TellsNothing, &[LeaderCompleteness], 100)
         .with_visible_effect(LeaderCompleteness, 100),
-    consensus(C::LowestBallotWins, &[LeaderCompleteness, Durability], 300)
+    consensus_mutant(C::LowestBallotWins, &[LeaderCompleteness, Durability], 300)
         .with_visible_effect(LeaderCompleteness, 3_000),
-    consensus(C::KeepsOldBallots, &[Durability], 5).with_visible_effect(Durability, 3_000),
-    consensus(C::ForgetsAcceptances, &[Durability], 3_000).with_visible_effect(Durability, 3_000),
-    consensus(C::IgnoresLearnedMembers, &[Quorum, LeaderCompleteness], 300)
+    consensus_mutant(C::KeepsOldBallots, &[Durability], 5).with_visible_effect(Durability, 3_000),
+    consensus_mutant(C::ForgetsAcceptances, &[Durability], 3_000)
+        .with_visible_effect(Durability, 3_000),
+    consensus_mutant(C::IgnoresLearnedMembers, &[Quorum, LeaderCompleteness], 300)
         .with_visible_effect(LeaderCompleteness, 3_000),
-    consensus(C::NeedsOnePromise, &[Quorum, LeaderCompleteness], 5)
+    consensus_mutant(C::NeedsOnePromise, &[Quorum, LeaderCompleteness], 5)
         .with_visible_effect(LeaderCompleteness, 30),
-    consensus(C::DropsBehindSnapshot, &[Durability, Liveness], 2_000)
+    consensus_mutant(C::DropsBehindSnapshot, &[Durability, Liveness], 2_000)
         .with_visible_effect(Liveness, 2_000),
-    consensus(C::ReadsUnconfirmed, &[Linearizability], 50).with_visible_effect(Linearizability, 50),
-    consensus(C::AcknowledgesEarly, &[Durability, Quorum], 10).with_visible_effect(Durability, 10),
-    consensus(
+    consensus_mutant(C::ReadsUnconfirmed, &[Linearizability], 50)
+        .with_visible_effect(Linearizability, 50),
+    consensus_mutant(C::AcknowledgesEarly, &[Durability, Quorum], 10)
+        .with_visible_effect(Durability, 10),
+    consensus_mutant(
         C::KeepsConflicts,
         &[LogMatching, StateMachineSafety, ProposalOutcome, Durability],
         50,
     )
     .with_visible_effect(StateMachineSafety, 50),
-    consensus(C::SkipsJoint, &[Membership], 20).with_visible_effect(Membership, 20),
-    consensus(C::LeavesJointEarly, &[Membership], 10).with_visible_effect(Membership, 10),
-    consensus(C::ChangesEarly, &[Membership], 50).with_visible_effect(Membership, 50),
-    consensus(C::AsksNewVotersOnly, &[Durability, StateMachineSafety], 100)
+    consensus_mutant(C::SkipsJoint, &[Membership], 20).with_visible_effect(Membership, 20),
+    consensus_mutant(C::LeavesJointEarly, &[Membership], 10).with_visible_effect(Membership, 10),
+    consensus_mutant(C::ChangesEarly, &[Membership], 50).with_visible_effect(Membership, 50),
+    consensus_mutant(C::AsksNewVotersOnly, &[Durability, StateMachineSafety], 100)
         .with_visible_effect(Durability, 1_000),
-    consensus(C::CountsLearners, &[Durability], 50).with_visible_effect(Durability, 50),
-    consensus(C::CountsItself, &[Durability], 100).with_visible_effect(Durability, 100),
-    consensus(C::KeepsConfiguration, &[Membership], 100).with_visible_effect(Membership, 100),
-    consensus(C::ForgetsConfiguration, &[Membership], 10).with_visible_effect(Membership, 10),
-    consensus(C::InstallsOldConfiguration, &[Membership], 50).with_visible_effect(Membership, 50),
-    consensus(C::StaysWhenRemoved, &[Membership], 100).with_visible_effect(Membership, 100),
-    consensus(C::LeavesSilently, &[Liveness], 3_000).with_visible_effect(Liveness, 3_000),
-    consensus(C::LearnersStand, &[Membership], 100).with_visible_effect(Membership, 100),
-    consensus(C::AnswersUnpromised, &[Durability], 20),
-    consensus(C::FillsWithheld, &[LogMatching], 5_000),
-    consensus(C::LeadsWithholding, &[Assertion], 5_000),
+    consensus_mutant(C::CountsLearners, &[Durability], 50).with_visible_effect(Durability, 50),
+    consensus_mutant(C::CountsItself, &[Durability], 100).with_visible_effect(Durability, 100),
+    consensus_mutant(C::KeepsConfiguration, &[Membership], 100)
+        .with_visible_effect(Membership, 100),
+    consensus_mutant(C::ForgetsConfiguration, &[Membership], 10)
+        .with_visible_effect(Membership, 10),
+    consensus_mutant(C::InstallsOldConfiguration, &[Membership], 50)
+        .with_visible_effect(Membership, 50),
+    consensus_mutant(C::StaysWhenRemoved, &[Membership], 100).with_visible_effect(Membership, 100),
+    consensus_mutant(C::LeavesSilently, &[Liveness], 3_000).with_visible_effect(Liveness, 3_000),
+    consensus_mutant(C::LearnersStand, &[Membership], 100).with_visible_effect(Membership, 100),
+    consensus_mutant(C::AnswersUnpromised, &[Durability], 20),
+    consensus_mutant(C::FillsWithheld, &[LogMatching], 5_000),
+    consensus_mutant(C::LeadsWithholding, &[Assertion], 5_000),
 ];
 
 /// Bugs in the shared replication code, tested under both protocols.
 const REPLICATION: [Mutant; 17] = [
-    consensus(C::LosesReads, &[Liveness], 10).with_visible_effect(Liveness, 10),
-    consensus(
+    consensus_mutant(C::LosesReads, &[Liveness], 10).with_visible_effect(Liveness, 10),
+    consensus_mutant(
         C::CommitsUnmatched,
         &[ProposalOutcome, StateMachineSafety, Durability, LeaderCompleteness],
         20,
     ),
-    consensus(C::MiscountsQuorum, &[Durability], 5),
-    consensus(C::CountsUnwritten, &[Durability], 10),
-    consensus(C::ReadsTooEarly, &[Linearizability], 50),
-    consensus(C::ReusesRounds, &[Linearizability], 8_000),
-    consensus(C::TruncatesAlways, &[Assertion], 20),
-    consensus(C::ObeysOldEpochs, &[Assertion, Quorum, Monotonic], 20),
-    consensus(C::TakesRepeats, &[ProposalOutcome], 20),
-    consensus(C::ElectsByMajority, &[Quorum, LeaderCompleteness, Durability], 1_000)
+    consensus_mutant(C::MiscountsQuorum, &[Durability], 5),
+    consensus_mutant(C::CountsUnwritten, &[Durability], 10),
+    consensus_mutant(C::ReadsTooEarly, &[Linearizability], 50),
+    consensus_mutant(C::ReusesRounds, &[Linearizability], 8_000),
+    consensus_mutant(C::TruncatesAlways, &[Assertion], 20),
+    consensus_mutant(C::ObeysOldEpochs, &[Assertion, Quorum, Monotonic], 20),
+    consensus_mutant(C::TakesRepeats, &[ProposalOutcome], 20),
+    consensus_mutant(C::ElectsByMajority, &[Quorum, LeaderCompleteness, Durability], 1_000)
         .with_visible_effect(LeaderCompleteness, 5_000),
-    consensus(C::LeaseFromAnswer, &[ReadLease, Linearizability], 1_500),
-    consensus(C::LeaseIgnoresDrift, &[ReadLease, Linearizability], 3_000),
-    consensus(C::LeaseDuringHandover, &[ReadLease, Linearizability], 4_000),
-    consensus(C::ForgetsLoyalty, &[ReadLease, Linearizability], 3_000),
-    consensus(C::WitnessStands, &[Assertion, Membership], 100),
-    consensus(C::TellsWitnessAll, &[Durability], 100),
-    consensus(C::CountsWitnessBlindly, &[Durability], 100),
+    consensus_mutant(C::LeaseFromAnswer, &[ReadLease, Linearizability], 1_500),
+    consensus_mutant(C::LeaseIgnoresDrift, &[ReadLease, Linearizability], 3_000),
+    consensus_mutant(C::LeaseDuringHandover, &[ReadLease, Linearizability], 4_000),
+    consensus_mutant(C::ForgetsLoyalty, &[ReadLease, Linearizability], 3_000),
+    consensus_mutant(C::WitnessStands, &[Assertion, Membership], 100),
+    consensus_mutant(C::TellsWitnessAll, &[Durability], 100),
+    consensus_mutant(C::CountsWitnessBlindly, &[Durability], 100),
 ];
 
 /// Bugs in the log and the snapshot store, tested under both protocols.
@@ -237,35 +249,35 @@ const STORAGE: [Mutant; 13] = [
 
 /// Bugs in the state machine, tested under both protocols.
 const KEYSPACE: [Mutant; 11] = [
-    keyspace(K::FreezesRevision, &[Assertion, Linearizability, Watch], 20),
-    keyspace(K::DeletesNothing, &[Linearizability, Watch], 10),
-    keyspace(K::ComparesNothing, &[Linearizability], 10),
-    keyspace(K::MissesAbsence, &[Linearizability], 10),
-    keyspace(K::SweepsTheLiving, &[Linearizability, Assertion, Watch], 50),
-    keyspace(K::WatchesSkip, &[Watch], 10),
-    keyspace(K::WatchesMissCompaction, &[Watch], 300),
-    keyspace(K::ExpiresEarly, &[Lease], 1_000),
-    keyspace(K::SkipsNotes, &[Lease], 300).under_steady_load(),
-    keyspace(K::KeepsLeasedKeys, &[Lease, Watch, Assertion], 1_000),
-    keyspace(K::SnapshotsForgetCreation, &[Recovery], 50),
+    keyspace_mutant(K::FreezesRevision, &[Assertion, Linearizability, Watch], 20),
+    keyspace_mutant(K::DeletesNothing, &[Linearizability, Watch], 10),
+    keyspace_mutant(K::ComparesNothing, &[Linearizability], 10),
+    keyspace_mutant(K::MissesAbsence, &[Linearizability], 10),
+    keyspace_mutant(K::SweepsTheLiving, &[Linearizability, Assertion, Watch], 50),
+    keyspace_mutant(K::WatchesSkip, &[Watch], 10),
+    keyspace_mutant(K::WatchesMissCompaction, &[Watch], 300),
+    keyspace_mutant(K::ExpiresEarly, &[Lease], 1_000),
+    keyspace_mutant(K::SkipsNotes, &[Lease], 300).under_steady_load(),
+    keyspace_mutant(K::KeepsLeasedKeys, &[Lease, Watch, Assertion], 1_000),
+    keyspace_mutant(K::SnapshotsForgetCreation, &[Recovery], 50),
 ];
 
 /// Bugs in the driver of a replica, tested under both protocols.
 const SERVER: [Mutant; 11] = [
-    server(ServerBug::SendsEarly, &[Durability, Quorum], 10),
-    server(ServerBug::PersistsEarly, &[Durability, Quorum], 10),
-    server(ServerBug::ReadsEarly, &[Linearizability], 50),
-    server(ServerBug::ReusesNumbers, &[ProposalOutcome], 10),
-    server(ServerBug::RefusesUnknown, &[Linearizability, ProposalOutcome], 100),
-    server(ServerBug::TimesEarly, &[Lease], 500).under_steady_load(),
-    server(ServerBug::RenewsUnconfirmed, &[Lease], 2_000).under_steady_load(),
-    server(ServerBug::InstallsNothing, &[EqualState], 50),
-    server(ServerBug::ForgetsLoyalty, &[ReadLease, Linearizability], 3_000),
-    server(ServerBug::TellsUndurable, &[Recovery], 3_000),
-    server(ServerBug::IgnoresHoldings, &[Recovery], 300),
+    server_mutant(ServerBug::SendsEarly, &[Durability, Quorum], 10),
+    server_mutant(ServerBug::PersistsEarly, &[Durability, Quorum], 10),
+    server_mutant(ServerBug::ReadsEarly, &[Linearizability], 50),
+    server_mutant(ServerBug::ReusesNumbers, &[ProposalOutcome], 10),
+    server_mutant(ServerBug::RefusesUnknown, &[Linearizability, ProposalOutcome], 100),
+    server_mutant(ServerBug::TimesEarly, &[Lease], 500).under_steady_load(),
+    server_mutant(ServerBug::RenewsUnconfirmed, &[Lease], 2_000).under_steady_load(),
+    server_mutant(ServerBug::InstallsNothing, &[EqualState], 50),
+    server_mutant(ServerBug::ForgetsLoyalty, &[ReadLease, Linearizability], 3_000),
+    server_mutant(ServerBug::TellsUndurable, &[Recovery], 3_000),
+    server_mutant(ServerBug::IgnoresHoldings, &[Recovery], 300),
 ];
 
-const fn consensus(bug: C, violates: &'static [Invariant], seeds_max: u64) -> Mutant {
+const fn consensus_mutant(bug: C, violates: &'static [Invariant], seeds_max: u64) -> Mutant {
     mutant(Bug::Consensus(bug), violates, seeds_max)
 }
 
@@ -273,11 +285,11 @@ const fn storage_mutant(bug: S, violates: &'static [Invariant], seeds_max: u64) 
     mutant(Bug::Storage(bug), violates, seeds_max)
 }
 
-const fn keyspace(bug: K, violates: &'static [Invariant], seeds_max: u64) -> Mutant {
+const fn keyspace_mutant(bug: K, violates: &'static [Invariant], seeds_max: u64) -> Mutant {
     mutant(Bug::Keyspace(bug), violates, seeds_max)
 }
 
-const fn server(bug: ServerBug, violates: &'static [Invariant], seeds_max: u64) -> Mutant {
+const fn server_mutant(bug: ServerBug, violates: &'static [Invariant], seeds_max: u64) -> Mutant {
     mutant(Bug::Server(bug), violates, seeds_max)
 }
 

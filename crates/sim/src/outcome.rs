@@ -42,8 +42,8 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    pub(crate) fn of<P: Protocol>(seed: u64, nodes: usize, world: World<P>) -> Self {
-        let (shared, requests) = world.into_shared();
+    pub(crate) fn from_world<P: Protocol>(seed: u64, nodes: usize, world: World<P>) -> Self {
+        let (shared, requests) = world.into_shared_and_request_count();
         let elections = shared.checker.election_count();
         let commits = shared.checker.commit_index().0;
         Self {

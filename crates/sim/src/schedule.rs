@@ -21,7 +21,7 @@ impl Schedule {
     }
 
     /// Creates a schedule that injects only the faults with these numbers.
-    pub(crate) fn of(numbers: &[u64]) -> Self {
+    pub(crate) fn allowing_only(numbers: &[u64]) -> Self {
         let last = numbers.iter().max().map_or(0, |last| last / 8 + 1);
         let mut bytes = vec![0; usize::try_from(last).expect("the schedule fits into memory")];
         for number in numbers {
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_schedule_allows_exactly_its_set_bits() {
-        let schedule = Schedule::of(&[0, 3, 17]);
+        let schedule = Schedule::allowing_only(&[0, 3, 17]);
         assert_eq!(schedule, Schedule::from_bytes(&[0b1001, 0, 0b10]));
         let happens: Vec<u64> = (0..1_000).filter(|number| schedule.allows(*number)).collect();
         assert_eq!(happens, [0, 3, 17]);
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn a_disabled_fault_is_numbered_but_not_injected() {
-        let schedule = Schedule::of(&[1, 2]);
+        let schedule = Schedule::allowing_only(&[1, 2]);
         let mut injector =
             FaultInjector::new(FaultSet::NONE.with(Fault::Loss), Some(schedule), true);
         let mut should_inject =

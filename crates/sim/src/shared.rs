@@ -304,7 +304,7 @@ impl Shared {
         let delivery = self.network.route(now, from, to, should_inject);
         self.messages += 1;
         self.log_to_timeline(from, || {
-            format!("→ n{} {message} {}", to + 1, ShowDelivery(delivery))
+            format!("→ n{} {message} {}", to + 1, DeliveryDisplay(delivery))
         });
         let (first, second) = match delivery {
             Delivery::Cut => return self.mark(Mark::MessageCut),
@@ -340,9 +340,9 @@ impl Shared {
     }
 }
 
-struct ShowDelivery(Delivery);
+struct DeliveryDisplay(Delivery);
 
-impl std::fmt::Display for ShowDelivery {
+impl std::fmt::Display for DeliveryDisplay {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
             Delivery::Cut => f.write_str("(cut)"),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use althing_consensus::RecoveredState;
 use althing_core::{ClusterId, Configuration, Entry, Index, LogId};
-use althing_keyspace::{Keyspace, Restore};
+use althing_keyspace::{Keyspace, SnapshotDecoder};
 use althing_storage::{
     Identity, OpenError, OpenedStore, Options as StorageOptions, SnapshotStore, Store,
 };
@@ -88,7 +88,7 @@ impl Startup {
         };
         let restart =
             RecoveredState { promise, configuration, begin, entries, acceptances, no_vote_for };
-        mark_start(shared, &opened);
+        mark_startup_coverage(shared, &opened);
         if is_corrupted {
             shared.mark(Mark::DamageHarmless);
         }
@@ -120,7 +120,7 @@ fn recover_and_extend_lease_promise(
     Ok(earlier)
 }
 
-fn mark_start(shared: &mut Shared, opened: &OpenedStore<SimDisk>) {
+fn mark_startup_coverage(shared: &mut Shared, opened: &OpenedStore<SimDisk>) {
     shared.mark(if opened.is_new { Mark::FirstStart } else { Mark::Restart });
     if opened.snapshot.is_some() {
         shared.mark(Mark::SnapshotRestored);
@@ -138,7 +138,7 @@ pub(crate) fn read_snapshot(
     let configuration = snapshots.configuration(id).map_err(|error| error.to_string())?;
     let configuration = configuration.ok_or("the snapshot has no configuration")?;
     let mut reader = snapshots.read(id).map_err(|error| error.to_string())?;
-    let mut restore = Restore::new();
+    let mut restore = SnapshotDecoder::new();
     while let Some(block) = reader.next_block().map_err(|error| error.to_string())? {
         restore.feed(block).map_err(|error| error.to_string())?;
     }

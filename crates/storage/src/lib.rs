@@ -24,7 +24,7 @@ mod error;
 mod frame;
 mod identity;
 mod lease_promise;
-mod log_index;
+mod log_metadata;
 mod peer_positions;
 pub mod planted;
 mod preallocated;

@@ -15,11 +15,11 @@ pub struct SpareSegment {
 }
 
 impl SpareSegment {
-    pub(crate) fn name(number: u64) -> String {
+    pub(crate) fn file_name(number: u64) -> String {
         format!("spare-{number:016x}")
     }
 
-    pub(crate) fn number(name: &str) -> Option<u64> {
+    pub(crate) fn parse_file_name(name: &str) -> Option<u64> {
         parse_hex_suffix("spare-", name)
     }
 }

@@ -70,7 +70,7 @@ pub(crate) fn recover<D: Disk>(disk: &D) -> Result<WalResumeState<D::File>, Open
     let mut numbers: Vec<SegmentNumber> =
         names.iter().filter_map(|name| SegmentNumber::from_file_name(name)).collect();
     numbers.sort_unstable();
-    let newest = *numbers.last().ok_or_else(|| missing(SegmentNumber::FIRST))?;
+    let newest = *numbers.last().ok_or_else(|| missing_segment_error(SegmentNumber::FIRST))?;
     let last = SegmentScan::read(disk, newest)?;
     last.check_no_frame_after_end()?;
     let oldest = oldest_needed_segment(&last)?;
@@ -78,7 +78,7 @@ pub(crate) fn recover<D: Disk>(disk: &D) -> Result<WalResumeState<D::File>, Open
     let mut expected = oldest;
     for number in &needed {
         if *number != expected {
-            return Err(missing(expected));
+            return Err(missing_segment_error(expected));
         }
         expected = expected.next();
     }
@@ -111,7 +111,7 @@ pub(crate) fn recover<D: Disk>(disk: &D) -> Result<WalResumeState<D::File>, Open
     })
 }
 
-fn missing(number: SegmentNumber) -> OpenError {
+fn missing_segment_error(number: SegmentNumber) -> OpenError {
     OpenError::Damaged { file: number.file_name(), offset: 0, why: "the file is missing" }
 }
 
@@ -191,7 +191,7 @@ impl SegmentReplay {
             replay
                 .apply_frame(position.kind, scan.body(position))
                 .map_err(|why| damaged(position.offset, why))?;
-            if !replay.is_pending() {
+            if !replay.has_unfinished_commit() {
                 self.pending = None;
             }
         }
@@ -200,7 +200,7 @@ impl SegmentReplay {
             number: scan.header.number,
             size: scan.header.size,
             max_index: replay.take_max_index(),
-            has_unfinished_commit: replay.is_pending(),
+            has_unfinished_commit: replay.has_unfinished_commit(),
         });
         Ok(())
     }

@@ -48,7 +48,7 @@ impl Replay {
     }
 
     /// Returns whether a multi-frame commit is incomplete.
-    pub(crate) const fn is_pending(&self) -> bool {
+    pub(crate) const fn has_unfinished_commit(&self) -> bool {
         self.pending.is_some()
     }
 

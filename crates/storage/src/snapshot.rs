@@ -16,14 +16,14 @@ use crate::transfer::IncomingSnapshot;
 pub(crate) const BLOCK_SIZE: usize = 64 << 10;
 /// Bytes written between syncs, so that a log sync on the same disk never waits for a whole
 /// snapshot.
-pub(crate) const SYNC_EVERY: u64 = 256 << 10;
+pub(crate) const SYNC_INTERVAL_BYTES: u64 = 256 << 10;
 
 /// The format version that is written. Version 1 had no configuration, and is still readable.
 const FORMAT_VERSION: u32 = 2;
 const MAGIC: &[u8; 8] = b"ALTHSNAP";
 /// The size of the header up to and including the configuration's length. A version 1 header ends
 /// there, with the checksum in place of the length.
-const HEADER_START_SIZE: usize = 40;
+const HEADER_PREFIX_SIZE: usize = 40;
 /// Maximum size of an encoded configuration, in bytes.
 const CONFIGURATION_SIZE_MAX: usize = 512 << 10;
 const BLOCK_HEADER_SIZE: usize = 8;
@@ -40,7 +40,7 @@ pub struct SnapshotStore<D: Disk> {
 impl<D: Disk + Clone> SnapshotStore<D> {
     /// Opens the store and removes unfinished snapshot files.
     pub(crate) fn open(disk: D) -> Result<Self, DiskError> {
-        for name in disk.list()?.iter().filter(|name| is_partial(name)) {
+        for name in disk.list()?.iter().filter(|name| is_partial_snapshot_file(name)) {
             disk.remove(name)?;
         }
         Ok(Self { disk, receiving: None })
@@ -66,7 +66,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
     ) -> Result<SnapshotWriter<D>, SnapshotError> {
         let name = format!("{PARTIAL_FILE_PREFIX}written-{}", snapshot_file_name(id));
         let file = self.disk.create(&name, 0)?;
-        let header = header(id, configuration);
+        let header = encode_header(id, configuration);
         let mut buffer = Vec::with_capacity(BLOCK_HEADER_SIZE + BLOCK_SIZE);
         buffer.resize(BLOCK_HEADER_SIZE, 0);
         let mut writer = SnapshotWriter {
@@ -109,7 +109,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
     /// # Errors
     /// The disk failed.
     pub fn remove_older_than(&self, id: LogId) -> Result<(), SnapshotError> {
-        self.remove(|other| other.index < id.index)
+        self.remove_where(|other| other.index < id.index)
     }
 
     /// Removes all snapshots with an index strictly between those of `older` and `newer`.
@@ -117,10 +117,10 @@ impl<D: Disk + Clone> SnapshotStore<D> {
     /// # Errors
     /// The disk failed.
     pub fn remove_between(&self, older: LogId, newer: LogId) -> Result<(), SnapshotError> {
-        self.remove(|other| older.index < other.index && other.index < newer.index)
+        self.remove_where(|other| older.index < other.index && other.index < newer.index)
     }
 
-    fn remove(&self, should_remove: impl Fn(&LogId) -> bool) -> Result<(), SnapshotError> {
+    fn remove_where(&self, should_remove: impl Fn(&LogId) -> bool) -> Result<(), SnapshotError> {
         for id in self.ids()?.into_iter().filter(should_remove) {
             self.disk.remove(&snapshot_file_name(id))?;
         }
@@ -184,7 +184,7 @@ impl<D: Disk> SnapshotWriter<D> {
             self.buffer.extend_from_slice(now);
             bytes = rest;
             if self.buffer.len() == BLOCK_HEADER_SIZE + BLOCK_SIZE {
-                self.poison_on_error(Self::flush)?;
+                self.poison_on_error(Self::flush_block)?;
             }
         }
         Ok(())
@@ -197,9 +197,9 @@ impl<D: Disk> SnapshotWriter<D> {
     pub fn finish(mut self) -> Result<(), SnapshotError> {
         self.poison_on_error(|writer| {
             if writer.buffer.len() > BLOCK_HEADER_SIZE {
-                writer.flush()?;
+                writer.flush_block()?;
             }
-            let trailer = trailer(writer.seed, writer.total, writer.count);
+            let trailer = encode_trailer(writer.seed, writer.total, writer.count);
             writer.file.write_at(writer.offset, &trailer)?;
             writer.sync_content()?;
             writer.disk.rename(&writer.name, &snapshot_file_name(writer.id))?;
@@ -239,10 +239,10 @@ impl<D: Disk> SnapshotWriter<D> {
         })
     }
 
-    fn flush(&mut self) -> Result<(), DiskError> {
+    fn flush_block(&mut self) -> Result<(), DiskError> {
         let content = self.buffer.len() - BLOCK_HEADER_SIZE;
         let length = u32::try_from(content).expect("a block is at most 64 KiB").to_le_bytes();
-        let checksum = checksum(self.seed, self.count, &self.buffer[BLOCK_HEADER_SIZE..]);
+        let checksum = block_checksum(self.seed, self.count, &self.buffer[BLOCK_HEADER_SIZE..]);
         self.buffer[..4].copy_from_slice(&length);
         self.buffer[4..8].copy_from_slice(&checksum.to_le_bytes());
         self.file.write_at(self.offset, &self.buffer)?;
@@ -250,7 +250,7 @@ impl<D: Disk> SnapshotWriter<D> {
         self.total += content as u64;
         self.count += 1;
         self.buffer.truncate(BLOCK_HEADER_SIZE);
-        if self.offset - self.synced >= SYNC_EVERY {
+        if self.offset - self.synced >= SYNC_INTERVAL_BYTES {
             self.file.sync()?;
             self.synced = self.offset;
         }
@@ -318,18 +318,18 @@ impl<F: DiskFile> SnapshotReader<F> {
         let read = self.file.read_at(self.offset, &mut self.buffer)?;
         let mut reader = Reader::new(&self.buffer[..read]);
         let (Ok(length), Ok(stored)) = (reader.u32(), reader.u32()) else {
-            return Err(self.damaged("the file ends before its trailer"));
+            return Err(self.damaged_error("the file ends before its trailer"));
         };
         let length = length as usize;
         if length == 0 {
             return self.check_trailer(read).map(|()| None);
         }
         if length > BLOCK_SIZE || read < BLOCK_HEADER_SIZE + length {
-            return Err(self.damaged("a block is truncated or has an invalid length"));
+            return Err(self.damaged_error("a block is truncated or has an invalid length"));
         }
         let content = BLOCK_HEADER_SIZE..BLOCK_HEADER_SIZE + length;
-        if checksum(self.seed, self.count, &self.buffer[content.clone()]) != stored {
-            return Err(self.damaged("block checksum mismatch"));
+        if block_checksum(self.seed, self.count, &self.buffer[content.clone()]) != stored {
+            return Err(self.damaged_error("block checksum mismatch"));
         }
         self.offset += content.end as u64;
         self.total += length as u64;
@@ -338,14 +338,14 @@ impl<F: DiskFile> SnapshotReader<F> {
     }
 
     fn check_trailer(&mut self, read: usize) -> Result<(), SnapshotError> {
-        if self.buffer[..read] != trailer(self.seed, self.total, self.count) {
-            return Err(self.damaged("the trailer is invalid or followed by extra bytes"));
+        if self.buffer[..read] != encode_trailer(self.seed, self.total, self.count) {
+            return Err(self.damaged_error("the trailer is invalid or followed by extra bytes"));
         }
         self.is_finished = true;
         Ok(())
     }
 
-    fn damaged(&self, why: &'static str) -> SnapshotError {
+    fn damaged_error(&self, why: &'static str) -> SnapshotError {
         SnapshotError::Damaged { file: self.name.clone(), offset: self.offset, why }
     }
 }
@@ -365,7 +365,7 @@ pub(crate) fn parse_snapshot_file_name(name: &str) -> Option<LogId> {
     parts.next().is_none().then_some(id)
 }
 
-pub(crate) fn is_partial(name: &str) -> bool {
+pub(crate) fn is_partial_snapshot_file(name: &str) -> bool {
     name.starts_with(PARTIAL_FILE_PREFIX)
 }
 
@@ -374,7 +374,7 @@ pub(crate) fn receiving_file_name(id: LogId) -> String {
     format!("{PARTIAL_FILE_PREFIX}received-{}", snapshot_file_name(id))
 }
 
-fn header(id: LogId, configuration: &Configuration) -> Vec<u8> {
+fn encode_header(id: LogId, configuration: &Configuration) -> Vec<u8> {
     let mut encoded = Vec::new();
     configuration.encode(&mut Writer(&mut encoded));
     let mut bytes = MAGIC.to_vec();
@@ -389,20 +389,20 @@ fn header(id: LogId, configuration: &Configuration) -> Vec<u8> {
 
 /// Reads the header according to its own length field, without validating it.
 pub(crate) fn read_header<F: DiskFile>(file: &F) -> Result<Vec<u8>, DiskError> {
-    let mut bytes = vec![0; HEADER_START_SIZE];
+    let mut bytes = vec![0; HEADER_PREFIX_SIZE];
     let read = file.read_at(0, &mut bytes)?;
     bytes.truncate(read);
     let mut reader = Reader::new(&bytes);
     let lengths = reader.take(MAGIC.len()).and_then(|_| {
         let version = reader.u32()?;
-        reader.take(HEADER_START_SIZE - MAGIC.len() - 8)?;
+        reader.take(HEADER_PREFIX_SIZE - MAGIC.len() - 8)?;
         Ok((version, reader.u32()? as usize))
     });
     if let Ok((2.., length)) = lengths
         && length <= CONFIGURATION_SIZE_MAX
     {
         let mut rest = vec![0; length + 4];
-        let read = file.read_at(HEADER_START_SIZE as u64, &mut rest)?;
+        let read = file.read_at(HEADER_PREFIX_SIZE as u64, &mut rest)?;
         bytes.extend_from_slice(&rest[..read]);
     }
     Ok(bytes)
@@ -410,16 +410,16 @@ pub(crate) fn read_header<F: DiskFile>(file: &F) -> Result<Vec<u8>, DiskError> {
 
 /// Validates the header of the snapshot `id` and returns its configuration.
 fn check_header(bytes: &[u8], id: LogId) -> Result<Option<Configuration>, DecodeError> {
-    const OTHER: DecodeError = DecodeError::Invalid { what: "invalid snapshot header" };
+    const INVALID_HEADER: DecodeError = DecodeError::Invalid { what: "invalid snapshot header" };
     let (body, checksum) = bytes.split_last_chunk::<4>().ok_or(DecodeError::EndOfInput)?;
     if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
-        return Err(OTHER);
+        return Err(INVALID_HEADER);
     }
     let mut reader = Reader::new(body);
     let begins = reader.take(MAGIC.len())? == MAGIC;
     let version = reader.u32()?;
     if !begins || reader.log_id()? != id {
-        return Err(OTHER);
+        return Err(INVALID_HEADER);
     }
     let configuration = match version {
         1 => None,
@@ -429,25 +429,25 @@ fn check_header(bytes: &[u8], id: LogId) -> Result<Option<Configuration>, Decode
             reader.finish()?;
             Some(configuration)
         }
-        _ => return Err(OTHER),
+        _ => return Err(INVALID_HEADER),
     };
     reader.finish()?;
     Ok(configuration)
 }
 
-pub(crate) fn trailer(seed: u32, total: u64, count: u64) -> [u8; TRAILER_SIZE] {
+pub(crate) fn encode_trailer(seed: u32, total: u64, count: u64) -> [u8; TRAILER_SIZE] {
     let mut bytes = vec![0; BLOCK_HEADER_SIZE];
     let mut writer = Writer(&mut bytes);
     writer.u64(total);
     writer.u64(count);
-    let checksum = checksum(seed, count, &bytes[BLOCK_HEADER_SIZE..]);
+    let checksum = block_checksum(seed, count, &bytes[BLOCK_HEADER_SIZE..]);
     bytes[4..8].copy_from_slice(&checksum.to_le_bytes());
     bytes.try_into().expect("the trailer has a fixed size")
 }
 
 /// Returns a block's checksum, which ties its content to its file and position. The length is
 /// covered implicitly, because extra or missing bytes change the checksum.
-fn checksum(seed: u32, count: u64, content: &[u8]) -> u32 {
+fn block_checksum(seed: u32, count: u64, content: &[u8]) -> u32 {
     let position = crc32c::crc32c_append(seed, &count.to_le_bytes());
     crc32c::crc32c_append(position, content)
 }

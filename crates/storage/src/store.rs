@@ -17,7 +17,7 @@ use crate::recovery::recover;
 use crate::restored_from;
 use crate::scan::SEGMENT_SIZE_MAX;
 use crate::segment_header::SegmentNumber;
-use crate::snapshot::{is_partial, parse_snapshot_file_name, snapshot_file_name};
+use crate::snapshot::{is_partial_snapshot_file, parse_snapshot_file_name, snapshot_file_name};
 use crate::{Identity, OpenError, RecoveredLog, SnapshotStore, Wal, WalWriteError};
 
 /// The file sizes of a store.
@@ -159,9 +159,9 @@ impl Store {
 /// Returns whether `name` is a segment, a spare or a snapshot.
 fn is_data_file(name: &str) -> bool {
     SegmentNumber::from_file_name(name).is_some()
-        || SpareSegment::number(name).is_some()
+        || SpareSegment::parse_file_name(name).is_some()
         || parse_snapshot_file_name(name).is_some()
-        || is_partial(name)
+        || is_partial_snapshot_file(name)
 }
 
 /// Checks the folder's identity, or writes it if the folder is new.

@@ -3,7 +3,9 @@
 use althing_core::{Disk, DiskError, DiskFile, LogId};
 
 use crate::planted::{Bug, planted};
-use crate::snapshot::{SYNC_EVERY, read_header, receiving_file_name, snapshot_file_name, trailer};
+use crate::snapshot::{
+    SYNC_INTERVAL_BYTES, encode_trailer, read_header, receiving_file_name, snapshot_file_name,
+};
 use crate::{SnapshotError, SnapshotReader, SnapshotStore};
 
 /// A byte range of a snapshot file, for sending to a peer.
@@ -68,7 +70,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         self.read(id)?;
         let mut bytes = read_header(&self.open_file(id)?)?;
         let seed = crc32c::crc32c(&bytes);
-        bytes.extend_from_slice(&trailer(seed, 0, 0));
+        bytes.extend_from_slice(&encode_trailer(seed, 0, 0));
         Ok(Chunk { bytes, last: true })
     }
 
@@ -137,7 +139,7 @@ impl<F: DiskFile> IncomingSnapshot<F> {
     fn write_chunk(&mut self, bytes: &[u8], last: bool) -> Result<(), DiskError> {
         self.file.write_at(self.offset, bytes)?;
         self.offset += bytes.len() as u64;
-        if last || self.offset - self.synced >= SYNC_EVERY {
+        if last || self.offset - self.synced >= SYNC_INTERVAL_BYTES {
             self.file.sync()?;
             self.synced = self.offset;
         }

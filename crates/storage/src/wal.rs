@@ -7,7 +7,7 @@ use althing_core::codec::Writer;
 use althing_core::{Ballot, Disk, DiskError, DiskFile, Index, LogId, Record};
 
 use crate::frame::{self, BLOCK, FRAME_SIZE_MAX, HEADER_SIZE, Kind};
-use crate::log_index::LogIndex;
+use crate::log_metadata::LogMetadata;
 use crate::planted::{Bug, planted};
 use crate::preallocated::{SpareSegment, SpareSegmentMaker, write_zeros};
 use crate::recovery::{RecoveredLog, SegmentInfo, WalResumeState};
@@ -42,7 +42,7 @@ pub struct Wal<D: Disk> {
     spares: Vec<SpareSegment>,
     next_spare: u64,
     /// The log's metadata, including the commit in progress.
-    log_index: LogIndex,
+    log_metadata: LogMetadata,
     /// The state for the next segment header, as of the last completed commit.
     header_state: HeaderState,
     buffer: Vec<u8>,
@@ -60,8 +60,12 @@ struct HeaderState {
 }
 
 impl HeaderState {
-    const fn of(log_index: &LogIndex) -> Self {
-        Self { promise: log_index.promise(), begin: log_index.begin(), last: log_index.last() }
+    const fn of(log_metadata: &LogMetadata) -> Self {
+        Self {
+            promise: log_metadata.promise(),
+            begin: log_metadata.begin(),
+            last: log_metadata.last(),
+        }
     }
 }
 
@@ -83,7 +87,7 @@ impl<D: Disk> Wal<D> {
         self.poison_on_error(|wal| {
             frame::start(&mut wal.buffer);
             for record in records {
-                let kept = wal.log_index.apply(record);
+                let kept = wal.log_metadata.apply(record);
                 let mut writer = Writer(&mut wal.buffer);
                 record.encode(&mut writer);
                 if matches!(record, Record::Begin(_)) {
@@ -99,7 +103,7 @@ impl<D: Disk> Wal<D> {
                 };
                 wal.current.max_index = wal.current.max_index.max(max_index.unwrap_or_default());
             }
-            wal.header_state = HeaderState::of(&wal.log_index);
+            wal.header_state = HeaderState::of(&wal.log_metadata);
             wal.buffer.shrink_to(FRAME_SIZE_MAX);
             Ok(())
         })
@@ -152,7 +156,7 @@ impl<D: Disk> Wal<D> {
     where
         D: Clone,
     {
-        let name = SpareSegment::name(self.next_spare);
+        let name = SpareSegment::file_name(self.next_spare);
         self.next_spare += 1;
         SpareSegmentMaker { disk: self.disk.clone(), name, size: self.options.segment_size }
     }
@@ -175,19 +179,19 @@ impl<D: Disk> Wal<D> {
     pub(crate) fn create(disk: D, options: Options, seed: u64) -> Result<Self, DiskError> {
         for name in disk.list()? {
             if SegmentNumber::from_file_name(&name).is_some()
-                || SpareSegment::number(&name).is_some()
+                || SpareSegment::parse_file_name(&name).is_some()
             {
                 disk.remove(&name)?;
             }
         }
         let number = SegmentNumber::FIRST;
         let size = options.first_segment_size.min(options.segment_size);
-        let log_index = LogIndex::new(Ballot::ZERO, LogId::ZERO, &[]);
-        let header_state = HeaderState::of(&log_index);
-        let spare = SpareSegment { name: SpareSegment::name(0) };
+        let log_metadata = LogMetadata::new(Ballot::ZERO, LogId::ZERO, &[]);
+        let header_state = HeaderState::of(&log_metadata);
+        let spare = SpareSegment { name: SpareSegment::file_name(0) };
         write_zeros(&mut disk.create(&spare.name, size)?, size)?;
         let mut frame = Vec::new();
-        let header = header_state.header(number, size, number);
+        let header = header_state.to_segment_header(number, size, number);
         let file = activate_segment(&disk, &spare, &header, number.salt(seed), 1, &mut frame)?;
         Ok(Self {
             disk,
@@ -206,7 +210,7 @@ impl<D: Disk> Wal<D> {
             sequence: 2,
             spares: Vec::new(),
             next_spare: 1,
-            log_index,
+            log_metadata,
             header_state,
             buffer: Vec::new(),
             frame,
@@ -232,8 +236,8 @@ impl<D: Disk> Wal<D> {
             needs_mark,
             purged_files,
         } = recovery;
-        let log_index = LogIndex::new(recovered.promise, recovered.begin, &recovered.entries);
-        let header_state = HeaderState::of(&log_index);
+        let log_metadata = LogMetadata::new(recovered.promise, recovered.begin, &recovered.entries);
+        let header_state = HeaderState::of(&log_metadata);
         let mut wal = Self {
             disk,
             options,
@@ -246,7 +250,7 @@ impl<D: Disk> Wal<D> {
             sequence,
             spares: Vec::new(),
             next_spare: 0,
-            log_index,
+            log_metadata,
             header_state,
             buffer: Vec::new(),
             frame: Vec::new(),
@@ -265,7 +269,7 @@ impl<D: Disk> Wal<D> {
 
     /// Returns whether the log has an entry with this id, counting its start.
     pub(crate) fn contains(&self, id: LogId) -> bool {
-        self.log_index.contains(id)
+        self.log_metadata.contains(id)
     }
 
     fn poison_on_error(
@@ -361,7 +365,7 @@ impl<D: Disk> Wal<D> {
             None => {
                 // No spare is ready. Skip the zero fill: it would delay this commit more than it
                 // would speed up later ones.
-                let spare = SpareSegment { name: SpareSegment::name(self.next_spare) };
+                let spare = SpareSegment { name: SpareSegment::file_name(self.next_spare) };
                 self.next_spare += 1;
                 self.disk.create(&spare.name, size)?;
                 spare
@@ -370,7 +374,7 @@ impl<D: Disk> Wal<D> {
         let number = self.current.number.next();
         let oldest =
             self.sealed_segments.front().map_or(self.current.number, |segment| segment.number);
-        let mut header = self.header_state.header(number, size, oldest);
+        let mut header = self.header_state.to_segment_header(number, size, oldest);
         if planted(Bug::ForgetsPromise) {
             header.promise = Ballot::ZERO;
         }
@@ -403,7 +407,7 @@ impl<D: Disk> Wal<D> {
         if self.spares.len() >= SPARES_MAX || size != self.options.segment_size {
             return self.disk.remove(&number.file_name());
         }
-        let spare = SpareSegment { name: SpareSegment::name(self.next_spare) };
+        let spare = SpareSegment { name: SpareSegment::file_name(self.next_spare) };
         self.next_spare += 1;
         self.disk.rename(&number.file_name(), &spare.name)?;
         self.spares.push(spare);
@@ -413,7 +417,7 @@ impl<D: Disk> Wal<D> {
     /// Keeps the usable spares of an earlier run and removes the others.
     fn adopt_or_remove_spares(&mut self) -> Result<(), DiskError> {
         for name in self.disk.list()? {
-            let Some(number) = SpareSegment::number(&name) else { continue };
+            let Some(number) = SpareSegment::parse_file_name(&name) else { continue };
             self.next_spare = self.next_spare.max(number.saturating_add(1));
             let mut file = self.disk.open(&name)?;
             if file.length()? == self.options.segment_size && self.spares.len() < SPARES_MAX {
@@ -442,7 +446,7 @@ impl<D: Disk> fmt::Debug for Wal<D> {
 }
 
 impl HeaderState {
-    const fn header(
+    const fn to_segment_header(
         &self,
         number: SegmentNumber,
         size: u64,

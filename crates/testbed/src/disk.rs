@@ -38,7 +38,7 @@ impl SmallDisk {
 
     /// Uses up all free space with a ballast file.
     pub fn fill(&self) {
-        let mut ballast = File::create(self.ballast()).expect("the ballast file is created");
+        let mut ballast = File::create(self.ballast_path()).expect("the ballast file is created");
         let mut block = &[7; 1 << 20][..];
         // Halve the block size until not even one byte fits.
         while !block.is_empty() {
@@ -54,10 +54,10 @@ impl SmallDisk {
 
     /// Deletes the ballast file.
     pub fn clear(&self) {
-        remove_file(self.ballast()).expect("the disk was filled");
+        remove_file(self.ballast_path()).expect("the disk was filled");
     }
 
-    fn ballast(&self) -> PathBuf {
+    fn ballast_path(&self) -> PathBuf {
         self.path().join("ballast")
     }
 }

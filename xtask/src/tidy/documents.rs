@@ -16,7 +16,7 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     findings.extend(check_required_documents(files));
     for translation in files.iter().filter(|file| file.path.ends_with(TRANSLATION_SUFFIX)) {
         let original = translation.path.replace(TRANSLATION_SUFFIX, ".md");
-        match find(files, &original) {
+        match find_file(files, &original) {
             Some(original) => findings.extend(check_translation_structure(original, translation)),
             None => {
                 let message = format!("the original {original} is missing");
@@ -27,19 +27,19 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     findings
 }
 
-fn find<'a>(files: &'a [File], path: &str) -> Option<&'a File> {
+fn find_file<'a>(files: &'a [File], path: &str) -> Option<&'a File> {
     files.iter().find(|file| file.path == path)
 }
 
 fn check_required_documents(files: &[File]) -> Vec<Finding> {
     const REQUIRED: [&str; 5] =
         ["README.md", "README.zh-CN.md", ARCHITECTURE, "CONTRIBUTING.md", "CHANGELOG.md"];
-    let missing = REQUIRED.into_iter().filter(|path| find(files, path).is_none());
+    let missing = REQUIRED.into_iter().filter(|path| find_file(files, path).is_none());
     missing.map(|path| Finding::new(path, 0, "is missing; write it")).collect()
 }
 
 fn check_architecture(files: &[File]) -> Vec<Finding> {
-    let Some(map) = find(files, ARCHITECTURE) else { return Vec::new() };
+    let Some(map) = find_file(files, ARCHITECTURE) else { return Vec::new() };
     let mut findings = Vec::new();
     let lines = map.text.lines().count();
     if lines > ARCHITECTURE_LINES_MAX {

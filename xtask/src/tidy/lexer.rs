@@ -22,21 +22,21 @@ impl Lexer<'_> {
         let is_after_word = self.out.ends_with(|c: char| c.is_alphanumeric() || c == '_');
         if self.rest.starts_with("//") {
             let length = self.rest.find('\n').unwrap_or(self.rest.len());
-            self.replace(length, ' ');
+            self.blank_out(length, ' ');
         } else if self.rest.starts_with("/*") {
             let length = block_comment_length(self.rest);
-            self.replace(length, ' ');
+            self.blank_out(length, ' ');
         } else if let Some((open, hashes)) =
             raw_string_opening(self.rest).filter(|_| !is_after_word)
         {
             let close = format!("\"{}", "#".repeat(hashes));
             let inside = self.rest[open..].find(&close).unwrap_or(self.rest.len() - open);
-            self.replace((open + inside + close.len()).min(self.rest.len()), '.');
+            self.blank_out((open + inside + close.len()).min(self.rest.len()), '.');
         } else if self.rest.starts_with('"') {
             let length = string_literal_length(self.rest);
-            self.replace(length, '.');
+            self.blank_out(length, '.');
         } else if let Some(length) = char_literal_length(self.rest) {
-            self.replace(length, '.');
+            self.blank_out(length, '.');
         } else {
             let first = self.rest.chars().next().expect("the rest is not empty");
             self.out.push(first);
@@ -44,7 +44,7 @@ impl Lexer<'_> {
         }
     }
 
-    fn replace(&mut self, length: usize, filler: char) {
+    fn blank_out(&mut self, length: usize, filler: char) {
         let (gone, rest) = self.rest.split_at(length);
         self.out.extend(gone.chars().map(|c| if c == '\n' { '\n' } else { filler }));
         self.rest = rest;
@@ -107,19 +107,19 @@ fn char_literal_length(text: &str) -> Option<usize> {
 /// Removes inline `#[cfg(test)]` modules from the output of [`blank_comments_and_literals`]. Line
 /// breaks stay.
 pub(crate) fn strip_test_modules(blanked: &str) -> String {
-    const MARK: &str = "#[cfg(test)]";
+    const CFG_TEST_ATTRIBUTE: &str = "#[cfg(test)]";
     let mut out = String::with_capacity(blanked.len());
     let mut rest = blanked;
-    while let Some(mark) = rest.find(MARK) {
-        let after = &rest[mark + MARK.len()..];
+    while let Some(mark) = rest.find(CFG_TEST_ATTRIBUTE) {
+        let after = &rest[mark + CFG_TEST_ATTRIBUTE.len()..];
         let is_module = after.trim_start().starts_with("mod ");
         let body = after.find(['{', ';']).filter(|at| is_module && after[*at..].starts_with('{'));
         let Some(open) = body else {
-            out.push_str(&rest[..mark + MARK.len()]);
+            out.push_str(&rest[..mark + CFG_TEST_ATTRIBUTE.len()]);
             rest = after;
             continue;
         };
-        let end = open + end_of_braced_block(&after[open..]);
+        let end = open + braced_block_len(&after[open..]);
         out.push_str(&rest[..mark]);
         out.extend(after[..end].chars().filter(|c| *c == '\n'));
         rest = &after[end..];
@@ -129,7 +129,7 @@ pub(crate) fn strip_test_modules(blanked: &str) -> String {
 }
 
 /// Returns the offset just after the brace that closes the one at the start of `text`.
-fn end_of_braced_block(text: &str) -> usize {
+fn braced_block_len(text: &str) -> usize {
     let mut depth = 0_usize;
     for (at, c) in text.char_indices() {
         match c {
@@ -163,7 +163,7 @@ pub(crate) fn functions(blanked: &str) -> Vec<Function> {
         let after = &blanked[at + 3..];
         let name: String = after.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
         let Some(open) = body_offset(after).filter(|_| !name.is_empty()) else { continue };
-        let end = open + end_of_braced_block(&after[open..]);
+        let end = open + braced_block_len(&after[open..]);
         let count = |text: &str| text.matches('\n').count();
         functions.push(Function {
             name,

@@ -93,7 +93,7 @@ fn collect_files(root: &Path, folder: &Path, files: &mut Vec<File>) -> Result<()
             if !is_hidden && name != "target" {
                 collect_files(root, &path, files)?;
             }
-        } else if kind.is_file() && is_checked(&path) {
+        } else if kind.is_file() && should_check_file(&path) {
             let relative = path.strip_prefix(root).expect("found below the root");
             let text = std::fs::read_to_string(&path)
                 .with_context(|| format!("cannot read {} as text", path.display()))?;
@@ -103,7 +103,7 @@ fn collect_files(root: &Path, folder: &Path, files: &mut Vec<File>) -> Result<()
     Ok(())
 }
 
-fn is_checked(path: &Path) -> bool {
+fn should_check_file(path: &Path) -> bool {
     let extension = path.extension().and_then(|extension| extension.to_str());
     let folder = path.parent().and_then(Path::file_name);
     let is_script = folder.is_some_and(|folder| folder == ".ci");

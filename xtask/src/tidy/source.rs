@@ -66,7 +66,7 @@ fn check_unfinished_macros(file: &File, blanked: &str) -> Vec<Finding> {
 
 /// Checks that a source file starts with a `//!` header. Test files are exempt.
 fn check_module_header(file: &File) -> Option<Finding> {
-    let is_source = file.path.contains("/src/") && !is_test(&file.path);
+    let is_source = file.path.contains("/src/") && !is_test_file(&file.path);
     let has_header = file.text.trim_start().starts_with("//!");
     (is_source && !has_header).then(|| {
         Finding::new(
@@ -79,7 +79,7 @@ fn check_module_header(file: &File) -> Option<Finding> {
 
 /// Checks that no function outside tests is longer than [`FUNCTION_LINES_MAX`].
 fn check_function_lengths(file: &File, code: &str) -> Vec<Finding> {
-    if is_test(&file.path) {
+    if is_test_file(&file.path) {
         return Vec::new();
     }
     let long = functions(code).into_iter().filter(|function| function.lines > FUNCTION_LINES_MAX);
@@ -92,7 +92,7 @@ fn check_function_lengths(file: &File, code: &str) -> Vec<Finding> {
 }
 
 /// Returns whether `path` is a test file. Table-driven tests may be long.
-fn is_test(path: &str) -> bool {
+fn is_test_file(path: &str) -> bool {
     path.contains("/tests/") || path.ends_with("/tests.rs")
 }
 

@@ -85,7 +85,7 @@ impl Barrier {
         operation: &str,
     ) -> Result<bool, StatementError> {
         let id = format!("{}/{operation}", self.name);
-        let rows = connection.run(&C::DIALECT.insert_barrier(&id)).await?;
+        let rows = connection.run(&C::DIALECT.insert_barrier_sql(&id)).await?;
         Ok(C::DIALECT.was_barrier_inserted(&rows))
     }
 }

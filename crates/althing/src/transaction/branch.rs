@@ -79,12 +79,12 @@ impl<C: Connection> SqlBranch<C> {
     ) -> Result<Self, Error> {
         let id = BranchId { transaction, branch: number, decider: None };
         let statements = match is_read_only {
-            true => C::DIALECT.begin_read_only().to_owned(),
-            false => C::DIALECT.begin(&id, database.0.is_dedicated()),
+            true => C::DIALECT.begin_read_only_sql().to_owned(),
+            false => C::DIALECT.begin_sql(&id, database.0.is_dedicated()),
         };
         let inner = &database.0;
         let begin = async || {
-            let (mut connection, is_alive) = inner.connection().await?;
+            let (mut connection, is_alive) = inner.take_connection().await?;
             let can_pipeline = is_alive && !is_read_only && inner.is_dedicated();
             let is_sent = can_pipeline && connection.send(&statements);
             let (inner, id, connection) = (inner.clone(), id.clone(), Some(connection));
@@ -106,7 +106,7 @@ impl<C: Connection> SqlBranch<C> {
     }
 
     async fn run(&mut self, statements: &str) -> Result<(), StatementError> {
-        let response = timeout(REQUEST_TIMEOUT, self.open_connection()?.run(statements)).await;
+        let response = timeout(REQUEST_TIMEOUT, self.connection_or_error()?.run(statements)).await;
         let response = response.unwrap_or_else(|_| Err(StatementError::timed_out()));
         let response = response.map_err(|error| C::DIALECT.strip_code_if_outcome_unknown(error));
         if response
@@ -118,7 +118,7 @@ impl<C: Connection> SqlBranch<C> {
         response.map(|_| ())
     }
 
-    fn open_connection(&mut self) -> Result<&mut C, StatementError> {
+    fn connection_or_error(&mut self) -> Result<&mut C, StatementError> {
         let closed =
             || StatementError { code: None, message: "the connection is closed".to_owned() };
         self.connection.as_mut().ok_or_else(closed)
@@ -127,7 +127,7 @@ impl<C: Connection> SqlBranch<C> {
     /// Verifies the connection, on which the application may have cancelled a statement. A
     /// connection that is out of sync is closed, and the server rolls the branch back.
     async fn verify_in_sync_or_discard(&mut self) -> Result<(), StatementError> {
-        let checked = timeout(REQUEST_TIMEOUT, check_in_sync(self.open_connection()?)).await;
+        let checked = timeout(REQUEST_TIMEOUT, check_in_sync(self.connection_or_error()?)).await;
         checked
             .unwrap_or_else(|_| Err(StatementError::timed_out()))
             .inspect_err(|_| self.discard_connection())
@@ -160,8 +160,8 @@ impl<C: Connection> SqlBranch<C> {
     async fn rollback(&mut self) {
         self.is_open = false;
         let statements = match self.is_read_only {
-            true => vec![C::DIALECT.end_read_only().to_owned()],
-            false => C::DIALECT.rollback(&self.id),
+            true => vec![C::DIALECT.end_read_only_sql().to_owned()],
+            false => C::DIALECT.rollback_sql(&self.id),
         };
         let mut rolled_back = self.verify_in_sync_or_discard().await;
         for statement in statements {
@@ -200,7 +200,7 @@ impl<C: Connection> Participant for SqlBranch<C> {
 
     async fn prepare(&mut self, decider: Option<String>) -> BranchResult {
         if self.is_read_only {
-            return self.run_final_statements(C::DIALECT.end_read_only()).await;
+            return self.run_final_statements(C::DIALECT.end_read_only_sql()).await;
         }
         if !self.can_prepare() {
             self.rollback().await;
@@ -212,18 +212,19 @@ impl<C: Connection> Participant for SqlBranch<C> {
             return BranchResult::Refused(error.with_hint(C::DIALECT.cannot_prepare_hint()));
         }
         self.id.decider = decider;
-        self.run_final_statements(&C::DIALECT.prepare(&self.id, self.inner.is_dedicated())).await
+        self.run_final_statements(&C::DIALECT.prepare_sql(&self.id, self.inner.is_dedicated()))
+            .await
     }
 
     async fn commit_as_last_agent(&mut self) -> BranchResult {
         self.run_final_statements(
-            &C::DIALECT.commit_as_last_agent(&self.id, self.inner.is_dedicated()),
+            &C::DIALECT.commit_as_last_agent_sql(&self.id, self.inner.is_dedicated()),
         )
         .await
     }
 
     async fn finish_prepared(&mut self, is_commit: bool) -> bool {
-        let finished = self.run(&C::DIALECT.finish_prepared(&self.id, is_commit)).await;
+        let finished = self.run(&C::DIALECT.finish_prepared_sql(&self.id, is_commit)).await;
         // After an error the prepared branch may still be attached to the connection.
         finished.inspect_err(|_| self.discard_connection()).is_ok()
     }

@@ -86,12 +86,12 @@ impl<C: Connection> DiscardOnDrop<C> {
     }
 
     pub(super) const fn connection(&mut self) -> &mut C {
-        self.0.as_mut().expect("only `finish` and `drop` take it")
+        self.0.as_mut().expect("only `into_inner` and `drop` take it")
     }
 
     /// Returns the connection after its last response has arrived.
-    pub(super) fn finish(mut self) -> C {
-        self.0.take().expect("only `finish` and `drop` take it")
+    pub(super) fn into_inner(mut self) -> C {
+        self.0.take().expect("only `into_inner` and `drop` take it")
     }
 }
 
@@ -121,11 +121,11 @@ impl LastResultSet {
     }
 
     /// Marks the end of one statement's rows.
-    pub(super) const fn end(&mut self) {
+    pub(super) const fn end_statement(&mut self) {
         self.has_ended = true;
     }
 
-    pub(super) fn last(self) -> Vec<Vec<String>> {
+    pub(super) fn into_rows(self) -> Vec<Vec<String>> {
         self.rows
     }
 }
@@ -239,10 +239,10 @@ mod postgres {
                 let text = |column| row.get(column).unwrap_or_default().to_owned();
                 rows.push((0..row.len()).map(text).collect());
             } else {
-                rows.end();
+                rows.end_statement();
             }
         }
-        Ok(rows.last())
+        Ok(rows.into_rows())
     }
 }
 
@@ -279,7 +279,8 @@ mod mysql {
                 let is_last = results.is_empty();
                 let found: Vec<mysql_async::Row> = results.collect().await.map_err(convert)?;
                 if !found.is_empty() {
-                    let row = |row: mysql_async::Row| row.unwrap().iter().map(text).collect();
+                    let row =
+                        |row: mysql_async::Row| row.unwrap().iter().map(value_to_string).collect();
                     rows = found.into_iter().map(row).collect();
                 }
                 if is_last {
@@ -300,7 +301,7 @@ mod mysql {
     }
 
     /// Converts a value of the text protocol, in which every value except NULL is bytes.
-    fn text(value: &Value) -> String {
+    fn value_to_string(value: &Value) -> String {
         match value {
             Value::Bytes(bytes) => String::from_utf8_lossy(bytes).into_owned(),
             _ => String::new(),

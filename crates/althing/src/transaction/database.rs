@@ -129,10 +129,11 @@ impl<C: Connection> Database<C> {
     /// # Errors
     /// No prepared transaction has this name, or the database is unreachable.
     pub async fn resolve(&self, name: &str, is_commit: bool) -> Result<(), StatementError> {
-        let statement = C::DIALECT.finish_named(name, is_commit).ok_or_else(|| StatementError {
-            code: None,
-            message: format!("`{name}` is not a valid name of a prepared transaction"),
-        })?;
+        let statement =
+            C::DIALECT.finish_named_sql(name, is_commit).ok_or_else(|| StatementError {
+                code: None,
+                message: format!("`{name}` is not a valid name of a prepared transaction"),
+            })?;
         self.0.run(&statement).await.map(|_| ())
     }
 }
@@ -141,7 +142,7 @@ impl<C: Connection> DatabaseState<C> {
     /// Creates the marker table if it is missing. Returns the capabilities and the non-durable
     /// settings.
     async fn create_table_and_probe(&self) -> Result<(Capabilities, Vec<String>), Error> {
-        let mut in_flight = DiscardOnDrop::new(self.connection().await?.0);
+        let mut in_flight = DiscardOnDrop::new(self.take_connection().await?.0);
         let connection = in_flight.connection();
         let failed = |error: StatementError| {
             let message = format!("{} cannot take part in transactions: {error}", self.name);
@@ -159,15 +160,16 @@ impl<C: Connection> DatabaseState<C> {
             Dialect::Sqlite => Capabilities::default(),
         };
         // A user who may not create tables can still use an existing one.
-        if run_autocommitted(connection, &C::DIALECT.find_marker(&[])).await.is_err() {
-            let created = connection.run(&C::DIALECT.allow_writes(C::DIALECT.create_table())).await;
+        if run_autocommitted(connection, &C::DIALECT.find_marker_sql(&[])).await.is_err() {
+            let created =
+                connection.run(&C::DIALECT.allow_writes_sql(C::DIALECT.create_table_sql())).await;
             if let Err(error) = created {
                 // Creation fails if another client creates the table concurrently.
-                run_autocommitted(connection, &C::DIALECT.find_marker(&[])).await.map_err(
+                run_autocommitted(connection, &C::DIALECT.find_marker_sql(&[])).await.map_err(
                     |_| {
                         let hint = format!(
                             "run this as the database owner: {}",
-                            C::DIALECT.create_table()
+                            C::DIALECT.create_table_sql()
                         );
                         failed(error).with_hint(hint)
                     },
@@ -176,12 +178,15 @@ impl<C: Connection> DatabaseState<C> {
         }
         // Recovery needs the privilege to list prepared transactions.
         connection
-            .run(C::DIALECT.list_prepared())
+            .run(C::DIALECT.list_prepared_sql())
             .await
             .map_err(|error| failed(error).with_hint("grant the user XA_RECOVER_ADMIN"))?;
-        let non_durable =
-            connection.run(C::DIALECT.list_non_durable_settings()).await.map_err(failed)?.concat();
-        let connection = in_flight.finish();
+        let non_durable = connection
+            .run(C::DIALECT.list_non_durable_settings_sql())
+            .await
+            .map_err(failed)?
+            .concat();
+        let connection = in_flight.into_inner();
         // A dedicated session needs setup, which this one skipped because it needs the table.
         if !capabilities.is_dedicated {
             self.return_connection(connection);
@@ -199,9 +204,9 @@ impl<C: Connection> DatabaseState<C> {
 
     /// Returns an idle or new connection, and whether it was used recently enough to assume that it
     /// is alive.
-    pub(super) async fn connection(&self) -> Result<(C, bool), Error> {
+    pub(super) async fn take_connection(&self) -> Result<(C, bool), Error> {
         loop {
-            let idle = self.idle().pop();
+            let idle = self.lock_idle().pop();
             match idle {
                 Some((connection, _)) if connection.is_closed() => {}
                 Some((connection, since)) => {
@@ -214,13 +219,15 @@ impl<C: Connection> DatabaseState<C> {
             let mut in_flight = self.dial_in_sync().await?;
             let connection = in_flight.connection();
             if self.capabilities.is_dedicated {
-                connection.run(&C::DIALECT.init_dedicated_session()).await.map_err(|error| {
-                    let message =
-                        format!("cannot open a dedicated session on {}: {error}", self.name);
-                    Error::new(ErrorKind::Server, message).with_source(error)
-                })?;
+                connection.run(&C::DIALECT.init_dedicated_session_sql()).await.map_err(
+                    |error| {
+                        let message =
+                            format!("cannot open a dedicated session on {}: {error}", self.name);
+                        Error::new(ErrorKind::Server, message).with_source(error)
+                    },
+                )?;
             }
-            Ok((in_flight.finish(), true))
+            Ok((in_flight.into_inner(), true))
         };
         timeout(REQUEST_TIMEOUT, dialed).await.unwrap_or_else(|_| {
             let message = format!("timed out connecting to {}", self.name);
@@ -245,25 +252,25 @@ impl<C: Connection> DatabaseState<C> {
 
     /// Closes all idle connections. Called after one of them turns out to be dead.
     pub(super) fn close_idle(&self) {
-        self.idle().clear();
+        self.lock_idle().clear();
     }
 
     /// Returns a connection without an open transaction to the pool.
     pub(super) fn return_connection(&self, connection: C) {
-        let mut idle = self.idle();
+        let mut idle = self.lock_idle();
         if idle.len() < self.idle_max && !connection.is_closed() {
             idle.push((connection, Instant::now()));
         }
     }
 
-    fn idle(&self) -> MutexGuard<'_, Vec<(C, Instant)>> {
+    fn lock_idle(&self) -> MutexGuard<'_, Vec<(C, Instant)>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Kills the MySQL session that still owns a prepared branch after its coordinator crashed or
     /// was fenced.
     async fn kill_owning_session(&self, branch: &BranchId) {
-        let Some(select_decider) = C::DIALECT.select_decider(branch) else { return };
+        let Some(select_decider) = C::DIALECT.select_decider_sql(branch) else { return };
         let found = self.run(&select_decider).await.unwrap_or_default();
         if let Some(session) = found.first().and_then(|row| row.get(1)) {
             // The kill is asynchronous, so a later attempt resolves the branch.
@@ -280,9 +287,9 @@ impl<C: Connection> DatabaseState<C> {
         markers: &[String],
     ) -> Result<bool, StatementError> {
         let (fence_last_agent, find) =
-            (C::DIALECT.fence_last_agent(transaction), C::DIALECT.find_marker(markers));
+            (C::DIALECT.fence_last_agent_sql(transaction), C::DIALECT.find_marker_sql(markers));
         Ok(!self
-            .run(&C::DIALECT.allow_writes(&format!("{fence_last_agent}; {find}")))
+            .run(&C::DIALECT.allow_writes_sql(&format!("{fence_last_agent}; {find}")))
             .await?
             .is_empty())
     }
@@ -292,7 +299,7 @@ impl<C: Connection> DatabaseState<C> {
         let broken = |message| StatementError { code: None, message };
         // An idle connection may be dead, so a connection error is retried once.
         for attempt in 0.. {
-            let connection = self.connection().await;
+            let connection = self.take_connection().await;
             let (connection, _) = connection.map_err(|error| broken(error.to_string()))?;
             let mut in_flight = DiscardOnDrop::new(connection);
             let response = run_autocommitted(in_flight.connection(), statements);
@@ -304,7 +311,7 @@ impl<C: Connection> DatabaseState<C> {
                 Err(StatementError { code: None, .. }) if attempt == 0 => self.close_idle(),
                 Err(StatementError { code: None, message }) => return Err(broken(message)),
                 response => {
-                    self.return_connection(in_flight.finish());
+                    self.return_connection(in_flight.into_inner());
                     return response;
                 }
             }
@@ -404,7 +411,7 @@ impl<C: Connection> Resolver for DatabaseState<C> {
     }
 
     async fn prepared(&self) -> Result<Vec<Prepared>, StatementError> {
-        let rows = self.run(C::DIALECT.list_prepared()).await?;
+        let rows = self.run(C::DIALECT.list_prepared_sql()).await?;
         let prepared = rows.iter().map(|row| {
             let (branch, age) = C::DIALECT.parse_prepared(row);
             Prepared { branch, age: age.map(Duration::from_millis) }
@@ -413,7 +420,7 @@ impl<C: Connection> Resolver for DatabaseState<C> {
     }
 
     async fn decider(&self, branch: &BranchId) -> Result<Option<Decider>, StatementError> {
-        let name = match C::DIALECT.select_decider(branch) {
+        let name = match C::DIALECT.select_decider_sql(branch) {
             // The marker row, written before the prepare, names the decider.
             Some(select_decider) => self.run(&select_decider).await?.into_iter().flatten().next(),
             None => Some(branch.decider.clone().unwrap_or_default()),
@@ -426,7 +433,7 @@ impl<C: Connection> Resolver for DatabaseState<C> {
         branch: &BranchId,
         is_commit: bool,
     ) -> Result<bool, StatementError> {
-        match self.run(&C::DIALECT.finish_prepared(branch, is_commit)).await {
+        match self.run(&C::DIALECT.finish_prepared_sql(branch, is_commit)).await {
             Ok(_) => Ok(true),
             Err(error) if C::DIALECT.is_not_found(&error) => {
                 // MariaDB also reports "not found" while the branch's original connection is open.
@@ -441,7 +448,7 @@ impl<C: Connection> Resolver for DatabaseState<C> {
     }
 
     async fn has_any_marker(&self, markers: &[String]) -> Result<bool, StatementError> {
-        Ok(!self.run(&C::DIALECT.find_marker(markers)).await?.is_empty())
+        Ok(!self.run(&C::DIALECT.find_marker_sql(markers)).await?.is_empty())
     }
 
     async fn fence_and_check_any_committed(
@@ -460,7 +467,7 @@ impl<C: Connection> Resolver for DatabaseState<C> {
 
     async fn delete_old_markers(&self, days: u32) -> Result<bool, StatementError> {
         let count = self
-            .run(&C::DIALECT.allow_writes(&C::DIALECT.delete_old_markers(days)))
+            .run(&C::DIALECT.allow_writes_sql(&C::DIALECT.delete_old_markers_sql(days)))
             .await?
             .concat();
         Ok(count.first().is_some_and(|count| *count == DELETE_BATCH_SIZE.to_string()))

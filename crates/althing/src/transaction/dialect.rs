@@ -36,7 +36,7 @@ pub(super) const ONE_UNPREPARED_WRITER_HINT: &str =
 
 impl Dialect {
     /// Initializes a dedicated PostgreSQL session. The statements fail in any other session.
-    pub(super) fn init_dedicated_session(self) -> String {
+    pub(super) fn init_dedicated_session_sql(self) -> String {
         format!(
             "SELECT current_setting('althing.session'); \
              PREPARE althing_witness(text) AS INSERT INTO {TABLE} (id) VALUES ({})",
@@ -50,11 +50,11 @@ impl Dialect {
     /// whether the application has ended it. `DEFERRABLE` serves the same purpose: it has no effect
     /// on a read-write transaction and costs less than a setting. However, it survives `COMMIT AND
     /// CHAIN`.
-    pub(super) fn begin(self, branch: &BranchId, is_dedicated: bool) -> String {
+    pub(super) fn begin_sql(self, branch: &BranchId, is_dedicated: bool) -> String {
         match self {
             Self::Postgres if is_dedicated => "BEGIN READ WRITE, DEFERRABLE".to_owned(),
             Self::Postgres => "BEGIN; SET LOCAL althing.branch = 'open'".to_owned(),
-            Self::MySql => format!("XA START {}", xid(branch)),
+            Self::MySql => format!("XA START {}", xid_literal(branch)),
             // Other branches depend on this commit, so `extra` also syncs the directory.
             Self::Sqlite => {
                 "PRAGMA synchronous = extra; BEGIN IMMEDIATE; SAVEPOINT althing".to_owned()
@@ -63,7 +63,7 @@ impl Dialect {
     }
 
     /// Begins a read-only branch.
-    pub(super) const fn begin_read_only(self) -> &'static str {
+    pub(super) const fn begin_read_only_sql(self) -> &'static str {
         match self {
             Self::Postgres => "BEGIN READ ONLY",
             Self::MySql => "START TRANSACTION READ ONLY",
@@ -72,7 +72,7 @@ impl Dialect {
     }
 
     /// Ends a read-only branch.
-    pub(super) const fn end_read_only(self) -> &'static str {
+    pub(super) const fn end_read_only_sql(self) -> &'static str {
         match self {
             Self::Postgres | Self::MySql => "COMMIT",
             Self::Sqlite => "PRAGMA query_only = off; COMMIT",
@@ -85,27 +85,29 @@ impl Dialect {
     /// TRANSACTION` rolls back but reports success; the insert fails there instead. The insert also
     /// fails if the application has ended the transaction: the marker is then NULL, or the session
     /// is read-only.
-    pub(super) fn prepare(self, branch: &BranchId, is_dedicated: bool) -> String {
-        let marker = self.insert_marker(branch, &branch.marker(), is_dedicated);
+    pub(super) fn prepare_sql(self, branch: &BranchId, is_dedicated: bool) -> String {
+        let marker = self.insert_marker_sql(branch, &branch.marker(), is_dedicated);
         match self {
             Self::Postgres => format!("{marker}; PREPARE TRANSACTION '{}'", branch.gid()),
-            Self::MySql => format!("{marker}; XA END {0}; XA PREPARE {0}", xid(branch)),
+            Self::MySql => format!("{marker}; XA END {0}; XA PREPARE {0}", xid_literal(branch)),
             Self::Sqlite => unreachable!("it is never asked to prepare"),
         }
     }
 
     /// Inserts the last agent's commit marker and commits in one phase.
-    pub(super) fn commit_as_last_agent(self, branch: &BranchId, is_dedicated: bool) -> String {
+    pub(super) fn commit_as_last_agent_sql(self, branch: &BranchId, is_dedicated: bool) -> String {
         let marker =
-            self.insert_marker(branch, &branch.transaction.last_agent_marker(), is_dedicated);
+            self.insert_marker_sql(branch, &branch.transaction.last_agent_marker(), is_dedicated);
         match self {
             Self::Postgres => format!("{marker}; COMMIT"),
-            Self::MySql => format!("{marker}; XA END {0}; XA COMMIT {0} ONE PHASE", xid(branch)),
+            Self::MySql => {
+                format!("{marker}; XA END {0}; XA COMMIT {0} ONE PHASE", xid_literal(branch))
+            }
             Self::Sqlite => format!("RELEASE althing; {marker}; COMMIT"),
         }
     }
 
-    fn insert_marker(self, branch: &BranchId, marker: &str, is_dedicated: bool) -> String {
+    fn insert_marker_sql(self, branch: &BranchId, marker: &str, is_dedicated: bool) -> String {
         match self {
             Self::Postgres if is_dedicated => format!("EXECUTE althing_witness('{marker}')"),
             Self::Postgres => {
@@ -125,7 +127,7 @@ impl Dialect {
     /// have to be killed. An XA name is fixed before the decider is known, so only the uncommitted
     /// marker row has it. Returns `None` for other dialects: PostgreSQL has the decider in the
     /// branch name.
-    pub(super) fn select_decider(self, branch: &BranchId) -> Option<String> {
+    pub(super) fn select_decider_sql(self, branch: &BranchId) -> Option<String> {
         let marker = branch.marker();
         (self == Self::MySql).then(|| {
             format!(
@@ -136,28 +138,31 @@ impl Dialect {
     }
 
     /// Commits or rolls back a prepared branch.
-    pub(super) fn finish_prepared(self, branch: &BranchId, is_commit: bool) -> String {
+    pub(super) fn finish_prepared_sql(self, branch: &BranchId, is_commit: bool) -> String {
         let verb = if is_commit { "COMMIT" } else { "ROLLBACK" };
         match self {
             Self::Postgres => format!("{verb} PREPARED {}", postgres_literal(&branch.gid())),
-            Self::MySql => format!("XA {verb} {}", xid(branch)),
+            Self::MySql => format!("XA {verb} {}", xid_literal(branch)),
             // SQLite has no prepared branches. This fails with the code that means "not found".
             Self::Sqlite => "ROLLBACK".to_owned(),
         }
     }
 
     /// Rolls back an unprepared branch. Run the statements separately, because the first may fail.
-    pub(super) fn rollback(self, branch: &BranchId) -> Vec<String> {
+    pub(super) fn rollback_sql(self, branch: &BranchId) -> Vec<String> {
         match self {
             Self::Postgres | Self::Sqlite => vec!["ROLLBACK".to_owned()],
             Self::MySql => {
-                vec![format!("XA END {}", xid(branch)), format!("XA ROLLBACK {}", xid(branch))]
+                vec![
+                    format!("XA END {}", xid_literal(branch)),
+                    format!("XA ROLLBACK {}", xid_literal(branch)),
+                ]
             }
         }
     }
 
     /// Lists the settings that let a machine crash undo a prepared or committed branch.
-    pub(super) const fn list_non_durable_settings(self) -> &'static str {
+    pub(super) const fn list_non_durable_settings_sql(self) -> &'static str {
         match self {
             Self::Postgres => {
                 "SELECT name FROM pg_settings WHERE name = 'fsync' AND setting = 'off'"
@@ -174,7 +179,7 @@ impl Dialect {
 
     /// Lists all prepared transactions. PostgreSQL's list is filtered to the current database,
     /// because a session cannot resolve those of other databases.
-    pub(super) const fn list_prepared(self) -> &'static str {
+    pub(super) const fn list_prepared_sql(self) -> &'static str {
         match self {
             Self::Postgres => {
                 "SELECT gid, floor(1000 * extract(epoch FROM clock_timestamp() - prepared)) \
@@ -185,7 +190,7 @@ impl Dialect {
         }
     }
 
-    /// Parses a row of `list_prepared` into the branch ID (or the raw name, if another program
+    /// Parses a row of `list_prepared_sql` into the branch ID (or the raw name, if another program
     /// prepared it) and its age in milliseconds, if known.
     pub(super) fn parse_prepared(self, row: &[String]) -> (Result<BranchId, String>, Option<u64>) {
         let column = |index: usize| row.get(index).map_or("", String::as_str);
@@ -202,7 +207,7 @@ impl Dialect {
     }
 
     /// Selects one of these commit markers, if any exists.
-    pub(super) fn find_marker(self, markers: &[String]) -> String {
+    pub(super) fn find_marker_sql(self, markers: &[String]) -> String {
         let names = markers.join("', '");
         let select = format!(
             "SELECT id FROM {TABLE} WHERE id IN ('{names}') AND outcome = 'commit' LIMIT 1"
@@ -217,7 +222,7 @@ impl Dialect {
     /// Inserts an abort marker, which prevents the last agent from committing unless it already
     /// has. A commit in progress blocks the insert. The wait is limited, so that an abandoned query
     /// does not occupy a connection; the caller retries.
-    pub(super) fn fence_last_agent(self, transaction: TransactionId) -> String {
+    pub(super) fn fence_last_agent_sql(self, transaction: TransactionId) -> String {
         let id = transaction.last_agent_marker();
         let insert = format!(
             "INSERT INTO {TABLE} (id, outcome) VALUES ('{id}', 'abort') ON CONFLICT DO NOTHING"
@@ -233,7 +238,7 @@ impl Dialect {
 
     /// Inserts a barrier row unless it exists. The row is postdated to outlast commit markers by
     /// eleven months, because a compensation can arrive for as long as it is retried.
-    pub(super) fn insert_barrier(self, id: &str) -> String {
+    pub(super) fn insert_barrier_sql(self, id: &str) -> String {
         const EXTRA_RETENTION_DAYS: u32 = 335;
         let written = match self {
             Self::Postgres => format!("now() + interval '{EXTRA_RETENTION_DAYS} days'"),
@@ -249,7 +254,7 @@ impl Dialect {
         }
     }
 
-    /// Returns whether the result of `insert_barrier` shows a new row.
+    /// Returns whether the result of `insert_barrier_sql` shows a new row.
     pub(super) fn was_barrier_inserted(self, rows: &[Vec<String>]) -> bool {
         let first = rows.first().and_then(|row| row.first());
         first.is_some_and(|first| self != Self::MySql || first == "1")
@@ -257,9 +262,9 @@ impl Dialect {
 
     /// Commits or rolls back a prepared transaction by its listed name. Returns `None` if the name
     /// is invalid in this dialect.
-    pub(super) fn finish_named(self, name: &str, is_commit: bool) -> Option<String> {
+    pub(super) fn finish_named_sql(self, name: &str, is_commit: bool) -> Option<String> {
         if let Some(branch) = BranchId::parse(name) {
-            return Some(self.finish_prepared(&branch, is_commit));
+            return Some(self.finish_prepared_sql(&branch, is_commit));
         }
         let verb = if is_commit { "COMMIT" } else { "ROLLBACK" };
         match self {
@@ -275,7 +280,7 @@ impl Dialect {
     }
 
     /// Lets statements write outside an explicit transaction, even in a read-only session.
-    pub(super) fn allow_writes(self, statements: &str) -> String {
+    pub(super) fn allow_writes_sql(self, statements: &str) -> String {
         match self {
             Self::Postgres => format!("SET transaction_read_only = off; {statements}"),
             Self::MySql | Self::Sqlite => statements.to_owned(),
@@ -283,7 +288,7 @@ impl Dialect {
     }
 
     /// Creates the table of commit markers.
-    pub(super) const fn create_table(self) -> &'static str {
+    pub(super) const fn create_table_sql(self) -> &'static str {
         match self {
             Self::Postgres => {
                 "CREATE TABLE IF NOT EXISTS althing_transactions (\
@@ -311,21 +316,23 @@ impl Dialect {
     }
 
     /// Deletes one batch of markers older than `days`, and selects their count.
-    pub(super) fn delete_old_markers(self, days: u32) -> String {
-        const MAX: usize = DELETE_BATCH_SIZE;
+    pub(super) fn delete_old_markers_sql(self, days: u32) -> String {
         match self {
             Self::Postgres => format!(
                 "WITH gone AS (DELETE FROM {TABLE} WHERE id IN (SELECT id FROM {TABLE} \
-                 WHERE written < now() - interval '{days} days' LIMIT {MAX}) RETURNING id) \
+                 WHERE written < now() - interval '{days} days' LIMIT {DELETE_BATCH_SIZE}) \
+                 RETURNING id) \
                  SELECT count(*) FROM gone"
             ),
             Self::MySql => format!(
-                "DELETE FROM {TABLE} WHERE written < NOW() - INTERVAL {days} DAY LIMIT {MAX}; \
+                "DELETE FROM {TABLE} WHERE written < NOW() - INTERVAL {days} DAY \
+                 LIMIT {DELETE_BATCH_SIZE}; \
                  SELECT ROW_COUNT()"
             ),
             Self::Sqlite => format!(
                 "DELETE FROM {TABLE} WHERE id IN (SELECT id FROM {TABLE} \
-                 WHERE written < datetime('now', '-{days} days') LIMIT {MAX}); SELECT changes()"
+                 WHERE written < datetime('now', '-{days} days') LIMIT {DELETE_BATCH_SIZE}); \
+                 SELECT changes()"
             ),
         }
     }
@@ -420,6 +427,6 @@ fn postgres_literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
-fn xid(branch: &BranchId) -> String {
+fn xid_literal(branch: &BranchId) -> String {
     format!("'{}','{}',{FORMAT_ID}", branch.transaction, branch.branch)
 }

@@ -153,7 +153,7 @@ impl Transaction {
         number: u64,
         is_read_only: bool,
     ) -> Result<SqlBranch<C>, Error> {
-        self.active.shared().check_registered(database.name())?;
+        self.active.manager().check_registered(database.name())?;
         SqlBranch::begin(database, self.id, number, is_read_only).await
     }
 
@@ -164,7 +164,7 @@ impl Transaction {
     /// transaction already has 64 branches.
     #[cfg(feature = "etcd")]
     pub fn on_keys(&mut self, keyspace: &Keyspace) -> Result<BranchHandle<Keys>, Error> {
-        self.active.shared().check_registered(keyspace.name())?;
+        self.active.manager().check_registered(keyspace.name())?;
         let number = self.next_branch_number(1)?;
         Ok(self.add_participant(keyspace::KeyspaceBranch::begin(keyspace, self.id, number)))
     }
@@ -223,9 +223,9 @@ impl Transaction {
             response: Some(response),
             first_error: None,
         };
-        let commit_permit = active.shared().commit_permit().await;
+        let commit_permit = active.manager().acquire_commit_permit().await;
         tokio::spawn(async move {
-            let CommitResult { is_complete, unreported_error } = driver.run(active.shared()).await;
+            let CommitResult { is_complete, unreported_error } = driver.run(active.manager()).await;
             active.end(is_complete);
             drop(commit_permit);
             // The caller may have stopped waiting.

@@ -85,7 +85,7 @@ impl Transactions {
     pub fn begin(&self, protocol: Protocol) -> Transaction {
         let number = self.shared.next.fetch_add(1, Ordering::Relaxed);
         let id = TransactionId { log_id: self.shared.log.log_id(), run: self.shared.run, number };
-        self.shared.active().insert(id, false);
+        self.shared.lock_active().insert(id, false);
         Transaction::new(protocol, ActiveTransactionGuard { id, shared: self.shared.clone() })
     }
 
@@ -102,7 +102,7 @@ impl Transactions {
             let message = format!("transaction {id} belongs to another decision log");
             return Err(Error::new(ErrorKind::Input, message));
         }
-        if let Some(is_committed) = self.shared.active().get(&id) {
+        if let Some(is_committed) = self.shared.lock_active().get(&id) {
             return Ok(if *is_committed { Outcome::Committed } else { Outcome::Undecided });
         }
         if self.shared.log.unfinished().await?.contains_key(&id) {
@@ -150,7 +150,7 @@ impl Transactions {
     /// did. Use it for graceful shutdown.
     pub async fn wait_idle(&self, at_most: Duration) -> bool {
         let settled = async {
-            while !self.shared.active().is_empty() {
+            while !self.shared.lock_active().is_empty() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
@@ -254,13 +254,13 @@ impl ManagerState {
         &self.databases
     }
 
-    pub(super) fn active(&self) -> MutexGuard<'_, BTreeMap<TransactionId, bool>> {
+    pub(super) fn lock_active(&self) -> MutexGuard<'_, BTreeMap<TransactionId, bool>> {
         self.active.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Marks an active transaction as committed, for [`Transactions::outcome`].
     pub(super) fn mark_committed(&self, id: TransactionId) {
-        if let Some(is_committed) = self.active().get_mut(&id) {
+        if let Some(is_committed) = self.lock_active().get_mut(&id) {
             *is_committed = true;
         }
     }
@@ -270,14 +270,14 @@ impl ManagerState {
     }
 
     /// Waits for any running sweep to finish, and returns the branches that it left unresolved.
-    pub(super) async fn last_unresolved(
+    pub(super) async fn lock_last_unresolved(
         &self,
     ) -> tokio::sync::MutexGuard<'_, Option<Vec<InDoubt>>> {
         self.last_unresolved.lock().await
     }
 
     /// Waits until the limit on concurrent commits allows another one.
-    pub(super) async fn commit_permit(&self) -> Option<OwnedSemaphorePermit> {
+    pub(super) async fn acquire_commit_permit(&self) -> Option<OwnedSemaphorePermit> {
         self.commit_permits.clone().acquire_owned().await.ok()
     }
 
@@ -318,7 +318,7 @@ impl ActiveTransactionGuard {
         self.id
     }
 
-    pub(super) fn shared(&self) -> &ManagerState {
+    pub(super) fn manager(&self) -> &ManagerState {
         &self.shared
     }
 
@@ -335,6 +335,6 @@ impl ActiveTransactionGuard {
 
 impl Drop for ActiveTransactionGuard {
     fn drop(&mut self) {
-        self.shared.active().remove(&self.id);
+        self.shared.lock_active().remove(&self.id);
     }
 }

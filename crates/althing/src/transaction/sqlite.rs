@@ -69,7 +69,7 @@ impl SqliteConnection {
         slot.as_mut().expect("no call of `run` was cancelled")
     }
 
-    fn slot(&self) -> MutexGuard<'_, Option<File>> {
+    fn lock_connection(&self) -> MutexGuard<'_, Option<File>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -81,19 +81,19 @@ impl Connection for SqliteConnection {
     async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
         let gone = || StatementError { code: None, message: "the file was closed".to_owned() };
         // If this future is cancelled, the file is closed, which rolls back its transaction.
-        let file = self.slot().take().ok_or_else(gone)?;
+        let file = self.lock_connection().take().ok_or_else(gone)?;
         let statements = statements.to_owned();
         let ran = tokio::task::spawn_blocking(move || {
             let rows = run(&file, &statements);
             (file, rows)
         });
         let (file, rows) = ran.await.map_err(|_| gone())?;
-        *self.slot() = Some(file);
+        *self.lock_connection() = Some(file);
         rows.map_err(|error| statement_error(&error))
     }
 
     fn is_closed(&self) -> bool {
-        self.slot().is_none()
+        self.lock_connection().is_none()
     }
 }
 
@@ -114,13 +114,13 @@ fn query_rows(statement: &mut Statement<'_>) -> rusqlite::Result<Vec<Vec<String>
     let mut found = Vec::new();
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
-        let texts = (0..columns).map(|column| row.get_ref(column).map(text));
+        let texts = (0..columns).map(|column| row.get_ref(column).map(value_to_string));
         found.push(texts.collect::<rusqlite::Result<_>>()?);
     }
     Ok(found)
 }
 
-fn text(value: ValueRef<'_>) -> String {
+fn value_to_string(value: ValueRef<'_>) -> String {
     match value {
         ValueRef::Null => String::new(),
         ValueRef::Integer(number) => number.to_string(),

@@ -109,7 +109,7 @@ where
     let mut responses = sqlx::raw_sql(AssertSqlSafe(statements)).fetch_many(connection);
     while let Some(response) = responses.next().await {
         match response.map_err(convert)? {
-            Either::Left(_) => rows.end(),
+            Either::Left(_) => rows.end_statement(),
             Either::Right(row) => {
                 let text = |column| {
                     let value: Option<T> = row.try_get_unchecked(column).map_err(convert)?;
@@ -120,5 +120,5 @@ where
             }
         }
     }
-    Ok(rows.last())
+    Ok(rows.into_rows())
 }

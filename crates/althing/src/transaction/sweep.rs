@@ -74,15 +74,15 @@ const CONCURRENCY: usize = 16;
 /// Runs one sweep over all databases.
 pub(super) async fn sweep(shared: &ManagerState) -> Result<SweepReport, Error> {
     // Concurrent sweeps would mistake each other's work for that of a crashed coordinator.
-    let mut previous = shared.last_unresolved().await;
+    let mut previous = shared.lock_last_unresolved().await;
     let mut sweep =
         Sweep { shared, unresponsive: Mutex::default(), report: SweepReport::default() };
     // The order of these reads matters: see the module documentation.
     let prepared = sweep.list_prepared().await;
-    let mut active: BTreeSet<TransactionId> = shared.active().keys().copied().collect();
+    let mut active: BTreeSet<TransactionId> = shared.lock_active().keys().copied().collect();
     let mut committed = shared.log().unfinished().await?;
     // A transaction can begin and be decided while the log is read.
-    active.extend(shared.active().keys());
+    active.extend(shared.lock_active().keys());
     committed.retain(|id, _| !active.contains(id));
     let mut orphans = Vec::new();
     for (database, found) in prepared {
@@ -145,7 +145,7 @@ struct Sweep<'a> {
 type Orphan = (Arc<dyn Resolver>, BranchId, Option<Duration>);
 
 /// Concurrent per-branch operations. Each returns its branch and its result.
-type Tasks<'a, P, T> = Vec<BoxFuture<'a, (P, Result<T, InDoubtReason>)>>;
+type BranchTasks<'a, P, T> = Vec<BoxFuture<'a, (P, Result<T, InDoubtReason>)>>;
 
 impl Sweep<'_> {
     /// Lists the prepared transactions of all databases.
@@ -188,7 +188,7 @@ impl Sweep<'_> {
     /// Resolves branches that have no record in the log. They are aborted unless a last agent or
     /// another branch has committed.
     async fn resolve_orphans(&mut self, orphans: Vec<Orphan>) {
-        let mut tasks: Tasks<'_, Orphan, Option<bool>> = Vec::new();
+        let mut tasks: BranchTasks<'_, Orphan, Option<bool>> = Vec::new();
         for (database, branch, age) in orphans {
             let this = &*self;
             tasks.push(Box::pin(async move {
@@ -278,7 +278,7 @@ impl Sweep<'_> {
         &mut self,
         committed: &BTreeMap<TransactionId, BranchDatabases>,
     ) -> Vec<TransactionId> {
-        let mut tasks: Tasks<'_, (BranchId, &str), bool> = Vec::new();
+        let mut tasks: BranchTasks<'_, (BranchId, &str), bool> = Vec::new();
         for (transaction, databases) in committed {
             for (branch, database_name) in databases {
                 let branch = BranchId { transaction: *transaction, branch: *branch, decider: None };

@@ -69,12 +69,12 @@ impl Participant {
         if self.state == State::Working {
             self.state = State::Decided(Decision::Abort);
         }
-        self.send_decision()
+        self.fence_and_send_decision()
     }
 
     /// Reports the local outcome. A participant that reports "not committed" must never commit
     /// later.
-    fn send_decision(&mut self) -> Step<Self> {
+    fn fence_and_send_decision(&mut self) -> Step<Self> {
         if self.state == State::Working {
             if planted(Bug::AnswersUnfenced) {
                 return send(self.to_coordinator(Message::Decide(Decision::Abort)));
@@ -129,7 +129,7 @@ impl Party for Participant {
         match message {
             Message::Prepare => self.prepare(),
             Message::Delegate => self.decide_as_last_agent(),
-            Message::Ask => self.send_decision(),
+            Message::Ask => self.fence_and_send_decision(),
             Message::Decide(decision) => self.apply_decision(decision),
             Message::Vote(_) | Message::Done => send(Vec::new()),
         }

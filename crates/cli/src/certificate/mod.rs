@@ -120,8 +120,8 @@ pub(crate) fn run(command: &CertificateCommand, format: Format) -> Result<Outcom
     Ok(Outcome::Done)
 }
 
-fn days_parser() -> input::Tolerant<RangedI64ValueParser> {
-    input::Tolerant(clap::value_parser!(i64).range(1..=36_500))
+fn days_parser() -> input::NormalizingParser<RangedI64ValueParser> {
+    input::NormalizingParser(clap::value_parser!(i64).range(1..=36_500))
 }
 
 fn parse_hosts(text: &str) -> Result<Box<[String]>, String> {

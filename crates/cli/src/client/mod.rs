@@ -57,7 +57,7 @@ impl Client {
     pub(crate) fn engine_url(&self) -> EngineUrl {
         let host = |address: &Address| address.to_string().parse().expect("an address has a host");
         let hosts = self.endpoints.iter().map(host).collect();
-        self.transport.url(hosts).with("timeout_ms", self.timeout().as_millis().to_string())
+        self.transport.engine_url(hosts).with("timeout_ms", self.timeout().as_millis().to_string())
     }
 
     /// Returns a connection for streams, which starts at the first endpoint. Does not connect.

@@ -6,7 +6,7 @@ use althing_node::TlsFiles;
 
 use crate::certificate::{Authority, CertificateFiles, LOOPBACK_HOSTS, Subject};
 use crate::failure::Failure;
-use crate::output::shell_word;
+use crate::output::shell_quote;
 
 /// The TLS files of a development cluster.
 pub(super) struct Certificates {
@@ -44,8 +44,9 @@ impl Certificates {
 
     /// Returns the shell `export` lines that configure TLS for `etcdctl` and `althing`.
     pub(super) fn shell_exports(&self) -> String {
-        let (authority, certificate) = (quoted(&self.authority), quoted(&self.client.certificate));
-        let key = quoted(&self.client.key);
+        let (authority, certificate) =
+            (shell_quote_path(&self.authority), shell_quote_path(&self.client.certificate));
+        let key = shell_quote_path(&self.client.key);
         let lines = ["ETCDCTL", "ALTHING"].map(|prefix| {
             format!(
                 "export {prefix}_CACERT={authority} \\\n    \
@@ -57,6 +58,6 @@ impl Certificates {
 }
 
 /// Quotes a path for the shell.
-fn quoted(path: &Path) -> String {
-    shell_word(&path.to_string_lossy())
+fn shell_quote_path(path: &Path) -> String {
+    shell_quote(&path.to_string_lossy())
 }

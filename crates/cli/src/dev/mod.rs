@@ -161,7 +161,7 @@ async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome
         tokio::select! {
             // A panic has already been printed, so the result is ignored.
             _ = node => {}
-            _ = stop.received() => return Err(serve::forced_shutdown()),
+            _ = stop.received() => return Err(serve::forced_shutdown_error()),
         }
     }
     if format != Format::Json {
@@ -229,8 +229,8 @@ fn prepare_nodes(count: u16, ports: Ports, folder: &Path) -> Result<Vec<Prepared
             Ok(PreparedNode {
                 data: folder.join(&name),
                 name,
-                client: address(&client)?,
-                peer: address(&peer)?,
+                client: local_address(&client)?,
+                peer: local_address(&peer)?,
                 listeners: Listeners { client, peer },
             })
         })
@@ -245,7 +245,7 @@ fn bind(port: u16) -> Result<TcpListener, Failure> {
     })
 }
 
-fn address(listener: &TcpListener) -> Result<String, Failure> {
+fn local_address(listener: &TcpListener) -> Result<String, Failure> {
     let address = listener.local_addr();
     address.map(|address| address.to_string()).map_err(|error| {
         Failure::new(Kind::Other, "cannot get the local address of a socket").cause(error)

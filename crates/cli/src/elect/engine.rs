@@ -7,9 +7,9 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::Failure;
-use crate::output::{Format, json_bytes, json_text, print_unless_closed, printable};
+use crate::output::{Format, escaped_json, json_bytes, print_unless_closed, printable};
 
-use super::observe::no_leader;
+use super::observe::no_leader_error;
 
 /// Prints the current leader and, unless `is_once` is set, every later change of leader.
 pub(crate) async fn run(
@@ -40,18 +40,18 @@ pub(crate) async fn run(
         match (is_once, leader) {
             (false, _) => is_first = false,
             (true, Some(_)) => return Ok(Outcome::Done),
-            (true, None) => return Err(no_leader(name)),
+            (true, None) => return Err(no_leader_error(name)),
         }
     }
 }
 
 fn format_leader(leader: Option<&Member>, format: Format) -> Vec<u8> {
     let mut line = match (format, leader) {
-        (Format::Json, Some(member)) => json_text(
+        (Format::Json, Some(member)) => escaped_json(
             json!({ "leader": json_bytes(&member.payload), "token": member.token.number() }),
         )
         .into_bytes(),
-        (Format::Json, None) => json_text(json!({ "leader": Value::Null })).into_bytes(),
+        (Format::Json, None) => escaped_json(json!({ "leader": Value::Null })).into_bytes(),
         (Format::Table, Some(member)) => {
             format!("{}  is the leader, token {}", printable(&member.payload), member.token)
                 .into_bytes()

@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::Failure;
-use crate::output::{Format, json_bytes, json_text, print_line, printable};
+use crate::output::{Format, escaped_json, json_bytes, print_line, printable};
 use crate::signals::Signals;
 use crate::with_lock::{AcquireOutcome, HeldLock, WaitArguments};
 use crate::{Outcome, duration};
@@ -85,7 +85,8 @@ pub(crate) async fn run(
     let mut signals = Signals::listen_to_all()?;
     let request =
         althing.election(&arguments.name).campaign(value.as_bytes()).lease(arguments.lease);
-    let held = match HeldLock::acquire(althing, wait.apply_limit(request), &mut signals).await {
+    let held = match HeldLock::acquire(althing, wait.apply_wait_limit(request), &mut signals).await
+    {
         Ok(AcquireOutcome::Held(held)) => held,
         Ok(AcquireOutcome::Interrupted(code)) => return Ok(Outcome::Exit(code)),
         Err(failure) => return wait.apply_conflict_exit_code(failure, global.format()),
@@ -106,7 +107,7 @@ fn format_leader(guard: &Guard, lease: &str, name: &str, value: &[u8], format: F
     match format {
         Format::Json => {
             let (value, token) = (json_bytes(value), token.number());
-            json_text(
+            escaped_json(
                 json!({ "name": name, "value": value, "key": key, "token": token, "lease": lease }),
             )
         }

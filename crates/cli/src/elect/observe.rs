@@ -12,7 +12,7 @@ use crate::kv::keys::KeyRange;
 use crate::kv::show::revision;
 use crate::kv::stub;
 use crate::output::{
-    Format, json_bytes, json_text, print, print_unless_closed, printable, shell_word,
+    Format, escaped_json, json_bytes, print, print_unless_closed, printable, shell_quote,
 };
 use crate::watch;
 use crate::watch::follow::{ResumingWatch, WatchError, WatchUpdate};
@@ -24,14 +24,14 @@ pub(crate) async fn print_leader(
     format: Format,
 ) -> Result<Outcome, Failure> {
     let (candidates, _) = read_candidates(client, &candidate_range(name)?).await?;
-    let Some(leader) = candidates.leader() else { return Err(no_leader(name)) };
+    let Some(leader) = candidates.leader() else { return Err(no_leader_error(name)) };
     print(&format_leader(Some(leader), format)).map(|()| Outcome::Done)
 }
 
 /// Returns the error for an election without a leader.
-pub(super) fn no_leader(name: &str) -> Failure {
+pub(super) fn no_leader_error(name: &str) -> Failure {
     let message = format!("the election `{name}` has no leader");
-    let hint = format!("`althing elect --observe {}` waits for a leader", shell_word(name));
+    let hint = format!("`althing elect --observe {}` waits for a leader", shell_quote(name));
     Failure::new(Kind::NotFound, message).hint(hint)
 }
 
@@ -53,7 +53,7 @@ pub(crate) async fn observe(
         };
         let mut watch = ResumingWatch::new(client, create).log_reconnects();
         if last.is_none() {
-            watch.open().await.map_err(watch::failure)?;
+            watch.open().await.map_err(watch::to_failure)?;
         }
         if last.as_ref().map(Option::as_ref) != Some(candidates.leader()) {
             // Print nothing if there is no leader at the start.
@@ -104,14 +104,14 @@ async fn read_candidates(client: &Client, keys: &KeyRange) -> Result<(Candidates
 /// Formats the leader, or its absence, as one line of output.
 fn format_leader(leader: Option<&KeyValue>, format: Format) -> Vec<u8> {
     let mut line = match (format, leader) {
-        (Format::Json, Some(pair)) => json_text(json!({
+        (Format::Json, Some(pair)) => escaped_json(json!({
             "leader": json_bytes(&pair.value),
             "key": json_bytes(&pair.key),
             "token": pair.create_revision,
             "revision": pair.mod_revision,
         }))
         .into_bytes(),
-        (Format::Json, None) => json_text(json!({ "leader": Value::Null })).into_bytes(),
+        (Format::Json, None) => escaped_json(json!({ "leader": Value::Null })).into_bytes(),
         (Format::Table, Some(pair)) => {
             let (value, key) = (printable(&pair.value), printable(&pair.key));
             format!("{value}  is the leader, key {key}  token {}", pair.create_revision)

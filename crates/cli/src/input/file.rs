@@ -13,18 +13,18 @@ const BYTES_MAX: u64 = 64 << 20;
 
 /// Reads UTF-8 without its byte order mark. Lines of the result end with LF or CR LF.
 pub(crate) fn read_file(path: &Path) -> io::Result<String> {
-    decode(&read(File::open(path)?)?)
+    decode(&read_bytes(File::open(path)?)?)
 }
 
 /// Reads certificates or a key. Text between the blocks may have any 8-bit encoding.
 pub(crate) fn read_pem(path: &Path) -> io::Result<String> {
     // A bundle of concatenated files has a byte order mark before each part.
-    Ok(String::from_utf8_lossy(&read(File::open(path)?)?).replace(BOM, ""))
+    Ok(String::from_utf8_lossy(&read_bytes(File::open(path)?)?).replace(BOM, ""))
 }
 
 /// Reads a file, or the standard input if the path is `-`.
 pub(crate) fn read_file_or_stdin(path: &Path) -> io::Result<String> {
-    if path.as_os_str() == "-" { decode(&read(io::stdin().lock())?) } else { read_file(path) }
+    if path.as_os_str() == "-" { decode(&read_bytes(io::stdin().lock())?) } else { read_file(path) }
 }
 
 /// Whether the bytes are UTF-16 with a byte order mark. Binary data can start with the same two
@@ -33,7 +33,7 @@ pub(crate) fn is_utf16(bytes: &[u8]) -> bool {
     matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) && bytes.contains(&0)
 }
 
-fn read(source: impl Read) -> io::Result<Zeroizing<Vec<u8>>> {
+fn read_bytes(source: impl Read) -> io::Result<Zeroizing<Vec<u8>>> {
     let mut bytes = Zeroizing::new(Vec::new());
     source.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > BYTES_MAX {

@@ -4,7 +4,7 @@ use super::{CURLY_QUOTES_ERROR, is_comment, is_curly_quote};
 
 /// Removes comments, Markdown fences and trailing commas. Everything else keeps its spelling and
 /// position, so numbers stay exact and parse errors name the right place.
-pub(crate) fn strict_json(text: &str) -> Result<String, String> {
+pub(crate) fn to_strict_json(text: &str) -> Result<String, String> {
     let mut strict = String::with_capacity(text.len());
     for (number, line) in (1..).zip(text.lines().map(str::trim_end)) {
         let (mut is_quoted, mut is_escaped) = (false, false);

@@ -5,8 +5,8 @@ mod json;
 mod option;
 
 pub(crate) use file::{is_utf16, read_file, read_file_or_stdin, read_pem};
-pub(crate) use json::strict_json;
-pub(crate) use option::{Tolerant, enum_parser, one_of, parse_normalized};
+pub(crate) use json::to_strict_json;
+pub(crate) use option::{NormalizingParser, enum_parser, one_of, parse_normalized};
 
 /// The byte order mark that Windows programs put at the start of a file.
 pub(crate) const BOM: &str = "\u{feff}";
@@ -58,7 +58,7 @@ pub(crate) fn is_comment(line: &str) -> bool {
 }
 
 /// Returns an environment variable without a trailing line end. A blank variable counts as unset.
-pub(crate) fn env_variable(name: &str) -> Option<String> {
+pub(crate) fn non_blank_env_variable(name: &str) -> Option<String> {
     let value = std::env::var(name).ok().filter(|value| !trim(value).is_empty())?;
     Some(value.trim_end_matches(['\r', '\n']).to_owned())
 }

@@ -8,9 +8,9 @@ use clap::{Arg, Command, Error, ValueEnum};
 
 /// Applies [`super::normalize`] before another parser.
 #[derive(Clone)]
-pub(crate) struct Tolerant<P>(pub(crate) P);
+pub(crate) struct NormalizingParser<P>(pub(crate) P);
 
-impl<P: TypedValueParser> TypedValueParser for Tolerant<P> {
+impl<P: TypedValueParser> TypedValueParser for NormalizingParser<P> {
     type Value = P::Value;
 
     fn parse_ref(
@@ -31,13 +31,13 @@ impl<P: TypedValueParser> TypedValueParser for Tolerant<P> {
 }
 
 /// A parser for one of these keywords.
-pub(crate) fn one_of(words: &[&'static str]) -> Tolerant<PossibleValuesParser> {
-    Tolerant(PossibleValuesParser::new(words.iter().copied()))
+pub(crate) fn one_of(words: &[&'static str]) -> NormalizingParser<PossibleValuesParser> {
+    NormalizingParser(PossibleValuesParser::new(words.iter().copied()))
 }
 
 /// A parser for the variants of an enum.
-pub(crate) fn enum_parser<E: ValueEnum + Send + Sync>() -> Tolerant<EnumValueParser<E>> {
-    Tolerant(EnumValueParser::new())
+pub(crate) fn enum_parser<E: ValueEnum + Send + Sync>() -> NormalizingParser<EnumValueParser<E>> {
+    NormalizingParser(EnumValueParser::new())
 }
 
 /// Parses a keyword or a number with its `FromStr`.

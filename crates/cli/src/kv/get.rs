@@ -13,8 +13,8 @@ use crate::arguments::GlobalArguments;
 use crate::client::Effect;
 use crate::failure::{Failure, Kind};
 use crate::input;
-use crate::input::Tolerant;
-use crate::output::{Format, print, print_json, print_line, shell_word};
+use crate::input::NormalizingParser;
+use crate::output::{Format, print, print_json, print_line, shell_quote};
 
 /// Arguments of `althing kv get`.
 #[derive(Args, Debug)]
@@ -40,14 +40,14 @@ pub(crate) struct GetArguments {
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct RangeOptions {
     /// Maximum number of keys; 0 for no limit
-    #[arg(long, default_value_t = 0, value_parser = Tolerant(clap::value_parser!(i64).range(0..)))]
+    #[arg(long, default_value_t = 0, value_parser = NormalizingParser(clap::value_parser!(i64).range(0..)))]
     pub(crate) limit: i64,
     /// Read at this revision; 0 for the latest
     #[arg(
         long,
         visible_alias = "rev",
         default_value_t = 0,
-        value_parser = Tolerant(clap::value_parser!(i64).range(0..))
+        value_parser = NormalizingParser(clap::value_parser!(i64).range(0..))
     )]
     pub(crate) revision: i64,
     /// Omit the values
@@ -137,7 +137,7 @@ pub(crate) async fn run(
     let is_single = arguments.keys.is_single();
     if is_single && response.count == 0 && !arguments.options.count_only {
         let key = &arguments.keys.key;
-        let word = shell_word(key);
+        let word = shell_quote(key);
         return Err(Failure::new(Kind::NotFound, format!("there is no key `{key}`")).hint(
             format!("`althing kv get --prefix --keys-only -- {word}` lists keys with this prefix"),
         ));

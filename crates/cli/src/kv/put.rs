@@ -46,7 +46,11 @@ pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: PutArguments,
 ) -> Result<Outcome, Failure> {
-    let value = if arguments.value == "-" { read_value()? } else { arguments.value.into_bytes() };
+    let value = if arguments.value == "-" {
+        read_value_from_stdin()?
+    } else {
+        arguments.value.into_bytes()
+    };
     let request = PutRequest {
         key: arguments.key.clone().into_bytes().into(),
         value: value.into(),
@@ -79,7 +83,7 @@ pub(crate) async fn run(
     Ok(Outcome::Done)
 }
 
-fn read_value() -> Result<Vec<u8>, Failure> {
+fn read_value_from_stdin() -> Result<Vec<u8>, Failure> {
     let mut value = Vec::new();
     let mut input = std::io::stdin().lock().take(VALUE_BYTES_MAX + 1);
     input.read_to_end(&mut value).map_err(|error| {

@@ -40,7 +40,7 @@ pub(crate) async fn run(
     let id = arguments.id;
     let mut renewer = Renewer::new(client, id);
     let term = renew_first(client, &mut renewer, id).await;
-    let mut term = detect_denial(client, id, term).await?;
+    let mut term = not_found_to_denied_if_lease_exists(client, id, term).await?;
     print(&show::kept_alive(id, term.ttl(), format))?;
     if arguments.once {
         return Ok(Outcome::Done);
@@ -52,8 +52,8 @@ pub(crate) async fn run(
     });
     loop {
         clock::wait_until(term.renew_at()).await;
-        let renewed = renew_again(&mut renewer, term, id).await;
-        term = detect_denial(client, id, renewed).await?;
+        let renewed = renew_with_retries(&mut renewer, term, id).await;
+        term = not_found_to_denied_if_lease_exists(client, id, renewed).await?;
         let _ = lines.try_send(show::kept_alive(id, term.ttl(), format));
     }
 }
@@ -63,7 +63,7 @@ const PENDING_LINES_MAX: usize = 16;
 
 /// Turns "not found" into a denial if the lease exists. A keep-alive reports both cases alike, but
 /// a TTL request does not.
-async fn detect_denial(
+async fn not_found_to_denied_if_lease_exists(
     client: &Client,
     id: i64,
     renewed: Result<Term, Failure>,
@@ -98,7 +98,7 @@ async fn renew_first(client: &Client, renewer: &mut Renewer, id: i64) -> Result<
 }
 
 /// Renews the lease. Retries until the current `term` has ended.
-async fn renew_again(renewer: &mut Renewer, term: Term, id: i64) -> Result<Term, Failure> {
+async fn renew_with_retries(renewer: &mut Renewer, term: Term, id: i64) -> Result<Term, Failure> {
     loop {
         match renewer.renew(term.answer_max()).await {
             Ok(Renewal::Renewed { sent, ttl }) => return Ok(Term::new(sent, ttl)),

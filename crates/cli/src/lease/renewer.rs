@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use althing::clock;
-use althing_etcd_client::{Rotation, keep_alive};
+use althing_etcd_client::{Rotation, keep_alive_once};
 use tokio::time::timeout;
 use tonic::{Code, Response};
 
@@ -60,7 +60,7 @@ impl Renewer {
         let channel = self.rotation.channel().await;
         let channel = channel.map_err(|error| rotation_failure(&error, &self.rotation))?;
         let sent = clock::now();
-        match keep_alive(channel, self.lease).await.map(Response::into_inner) {
+        match keep_alive_once(channel, self.lease).await.map(Response::into_inner) {
             Ok(response) if response.ttl > 0 => {
                 Ok(Renewal::Renewed { sent, ttl: Duration::from_secs(response.ttl.unsigned_abs()) })
             }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::id;
 use crate::kv::show::{KEY_COLUMNS_MAX, revision};
-use crate::output::{Format, json_bytes, json_text, printable_truncated};
+use crate::output::{Format, escaped_json, json_bytes, printable_truncated};
 
 /// Formats a granted lease.
 pub(crate) fn granted(response: &LeaseGrantResponse, format: Format) -> Vec<u8> {
@@ -59,7 +59,7 @@ pub(crate) fn time_to_live(
             let keys = if with_keys { json!(keys) } else { Value::Null };
             let lease =
                 json!({ "id": number, "ttl": left, "granted_ttl": granted_ttl, "keys": keys });
-            line(json_text(lease))
+            line(escaped_json(lease))
         }
         Format::Raw => {
             let mut out = line(left);

@@ -14,7 +14,7 @@ use crate::Outcome;
 use crate::client::{Address, Client, Effect, HTTPS};
 use crate::duration;
 use crate::failure::{Failure, Kind};
-use crate::output::{Format, print, print_json, print_line, shell_word};
+use crate::output::{Format, print, print_json, print_line, shell_quote};
 use crate::status::fetch_status;
 
 /// Arguments of `althing member add`.
@@ -86,7 +86,7 @@ pub(super) async fn run(
             print_json(json!({ "member": show::as_json(&added), "command": command }))?;
         }
         Format::Raw => {
-            let words: Vec<String> = command.iter().map(|word| shell_word(word)).collect();
+            let words: Vec<String> = command.iter().map(|word| shell_quote(word)).collect();
             print_line(format!("{}\t{}", show::id(&added), words.join(" ")))?;
         }
         Format::Table => {
@@ -152,7 +152,7 @@ fn format_for_shell(command: &[String]) -> String {
         if word.starts_with("--") && word != "--name" {
             text.push_str(" \\\n     ");
         }
-        text.push_str(&format!(" {}", shell_word(word)));
+        text.push_str(&format!(" {}", shell_quote(word)));
     }
     text
 }

@@ -112,10 +112,10 @@ where
     F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 {
     let outcome = client.call(Effect::Write, |channel| request(ClusterClient::new(channel))).await;
-    outcome.map_err(hint_if_unknown)
+    outcome.map_err(hint_if_outcome_unknown)
 }
 
-fn hint_if_unknown(failure: Failure) -> Failure {
+fn hint_if_outcome_unknown(failure: Failure) -> Failure {
     match failure.kind {
         Kind::Unknown => failure.hint("`althing member list` shows whether the change was applied"),
         _ => failure,
@@ -141,7 +141,7 @@ async fn transfer_leadership(client: &Client, members: &Members, id: u64) -> Res
     let moved = leader.call(Effect::Write, |channel| async move {
         MaintenanceClient::new(channel).move_leader(request).await
     });
-    moved.await.map(|_| ()).map_err(hint_if_unknown)
+    moved.await.map(|_| ()).map_err(hint_if_outcome_unknown)
 }
 
 /// Returns the failure kind and the hint for one of etcd's membership error texts.

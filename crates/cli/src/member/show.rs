@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::client::{Client, Effect, HTTPS};
 use crate::failure::{Failure, Kind};
-use crate::output::{self, Format, print, print_json, raw_row};
+use crate::output::{self, Format, print, print_json, tab_separated_row};
 
 /// All members, sorted by name.
 pub(super) struct Members(Vec<pb::Member>);
@@ -62,7 +62,7 @@ impl Members {
         match format {
             Format::Json => print_json(json!({ "members": self.as_json() })),
             Format::Raw => {
-                let lines = self.0.iter().map(|member| raw_row(&row(member)));
+                let lines = self.0.iter().map(|member| tab_separated_row(&row(member)));
                 print(lines.collect::<String>().as_bytes())
             }
             Format::Table => {

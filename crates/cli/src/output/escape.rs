@@ -8,12 +8,13 @@ use unicode_properties::{GeneralCategory, UnicodeGeneralCategory as _};
 pub(crate) fn is_unprintable(c: char) -> bool {
     use GeneralCategory::{Control, Format, LineSeparator, ParagraphSeparator};
     /// Unicode classifies these as letters or marks, but they have no glyph.
-    const FILLERS: [char; 5] = ['\u{34f}', '\u{115f}', '\u{1160}', '\u{3164}', '\u{ffa0}'];
+    const INVISIBLE_FILLERS: [char; 5] =
+        ['\u{34f}', '\u{115f}', '\u{1160}', '\u{3164}', '\u{ffa0}'];
     if c.is_ascii() {
         return c.is_ascii_control();
     }
     matches!(c.general_category(), Control | Format | LineSeparator | ParagraphSeparator)
-        || FILLERS.contains(&c)
+        || INVISIBLE_FILLERS.contains(&c)
 }
 
 /// Converts bytes to text, escaping invalid UTF-8 and unprintable characters.
@@ -45,7 +46,7 @@ pub(crate) fn printable_truncated(bytes: &[u8], columns_max: usize) -> String {
 }
 
 /// Compact JSON with unprintable characters as `\u` escapes. The decoded value is the same.
-pub(crate) fn json_text(document: impl Display) -> String {
+pub(crate) fn escaped_json(document: impl Display) -> String {
     let mut text = String::new();
     for c in document.to_string().chars() {
         if is_unprintable(c) {
@@ -58,7 +59,7 @@ pub(crate) fn json_text(document: impl Display) -> String {
 }
 
 /// Quotes text as one word of a shell command.
-pub(crate) fn shell_word(text: &str) -> String {
+pub(crate) fn shell_quote(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:,".contains(&byte);
     if !text.is_empty() && text.bytes().all(is_plain) {
         text.to_owned()

@@ -12,10 +12,10 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 pub(crate) use self::escape::{
-    is_unprintable, json_text, printable, printable_truncated, shell_word,
+    escaped_json, is_unprintable, printable, printable_truncated, shell_quote,
 };
-pub(crate) use self::redaction::{redact, redact_arguments, redact_login};
-pub(crate) use self::table::{raw_row, table, table_text};
+pub(crate) use self::redaction::{redact, redact_argument_and_env_secrets, redact_login};
+pub(crate) use self::table::{tab_separated_row, table, table_text};
 use crate::failure::{Failure, Kind};
 
 /// The format of standard output.
@@ -60,7 +60,7 @@ pub(crate) fn print_line(text: impl std::fmt::Display) -> Result<(), Failure> {
 
 /// Writes a JSON document as one line.
 pub(crate) fn print_json(document: impl std::fmt::Display) -> Result<(), Failure> {
-    print_line(json_text(document))
+    print_line(escaped_json(document))
 }
 
 /// Writes one line of untrusted text, escaping unprintable characters.

@@ -34,7 +34,7 @@ pub(crate) fn redact_login(text: &str) -> String {
 
 /// Redacts each argument and variable of this process that a message repeats. A secret can land
 /// in any option by mistake, for example a key in place of its file name.
-pub(crate) fn redact_arguments(message: &str) -> String {
+pub(crate) fn redact_argument_and_env_secrets(message: &str) -> String {
     let variables = std::env::vars_os().map(|(_, value)| value);
     let mut message = message.to_owned();
     for given in std::env::args_os().chain(variables) {

@@ -41,7 +41,7 @@ pub(crate) fn table_text(table: &Table) -> String {
 }
 
 /// Formats a tab-separated line. Cells are escaped, so they cannot add a row or a column.
-pub(crate) fn raw_row(cells: &[String]) -> String {
+pub(crate) fn tab_separated_row(cells: &[String]) -> String {
     let cells: Vec<String> = cells.iter().map(|cell| printable(cell.as_bytes())).collect();
     cells.join("\t") + "\n"
 }

@@ -12,9 +12,9 @@ use crate::input;
 use crate::output::{is_unprintable, redact};
 
 /// Column headings of exported lists.
-const HEADINGS: [&str; 6] = ["address", "host", "hostname", "name", "node", "server"];
+const CSV_HEADINGS: [&str; 6] = ["address", "host", "hostname", "name", "node", "server"];
 
-const HINT: &str =
+const SYNTAX_HINT: &str =
     "write host:port, host:port=weight or name@host:port=weight, separated by commas";
 
 /// The two alternative sources of the node list.
@@ -52,8 +52,11 @@ pub(super) fn parse(text: &str, source: &str) -> Result<Server, Failure> {
         let (word, separator) = part.split_at(part.trim_end_matches(['=', '@']).len());
         [word.trim(), separator]
     });
-    let server = parts.collect::<String>().parse().map_err(|cause| invalid(text, source, cause))?;
-    syntax_problem(&server).map_or(Ok(server), |cause| Err(invalid(text, source, cause)))
+    let server = parts
+        .collect::<String>()
+        .parse()
+        .map_err(|cause| invalid_node_error(text, source, cause))?;
+    syntax_problem(&server).map_or(Ok(server), |cause| Err(invalid_node_error(text, source, cause)))
 }
 
 fn parse_list(text: &str, source: &str) -> Result<Vec<Server>, Failure> {
@@ -61,7 +64,7 @@ fn parse_list(text: &str, source: &str) -> Result<Vec<Server>, Failure> {
         input::split_list(text).map(|item| parse(item, source)).collect::<Result<_, _>>()?;
     let Some(first) = nodes.first().map(Server::address) else {
         let failure = Failure::usage(format!("there are no nodes in {source}"));
-        return Err(failure.cause("a ring needs at least one node").hint(HINT));
+        return Err(failure.cause("a ring needs at least one node").hint(SYNTAX_HINT));
     };
     // A number is a valid name. After another name in a row of a table, it is a column.
     let is_number = |text: &&str| text.bytes().all(|byte| byte.is_ascii_digit());
@@ -70,16 +73,24 @@ fn parse_list(text: &str, source: &str) -> Result<Vec<Server>, Failure> {
     if (has_hosts || text.trim().contains('\n'))
         && let Some(number) = text.lines().find_map(column)
     {
-        return Err(invalid(number, source, "it looks like a weight or a port in a CSV column"));
+        return Err(invalid_node_error(
+            number,
+            source,
+            "it looks like a weight or a port in a CSV column",
+        ));
     }
     let first_line = text.lines().find(|line| input::split_list(line).next().is_some());
     let is_heading =
         |word: &&str| first.trim_end_matches('s').eq_ignore_ascii_case(word.trim_end_matches('s'));
-    if HEADINGS.iter().any(is_heading)
+    if CSV_HEADINGS.iter().any(is_heading)
         && first_line.is_some_and(|line| !line.contains([':', '.', '=']))
         && has_hosts
     {
-        return Err(invalid(first, source, "it looks like a column heading; put # before it"));
+        return Err(invalid_node_error(
+            first,
+            source,
+            "it looks like a column heading; put # before it",
+        ));
     }
     Ok(nodes)
 }
@@ -115,9 +126,9 @@ fn syntax_problem(server: &Server) -> Option<&'static str> {
     }
 }
 
-fn invalid(text: &str, source: &str, cause: impl std::fmt::Display) -> Failure {
+fn invalid_node_error(text: &str, source: &str, cause: impl std::fmt::Display) -> Failure {
     let text = crate::output::printable_truncated(redact(text).as_bytes(), 60);
-    Failure::usage(format!("invalid node `{text}` in {source}")).cause(cause).hint(HINT)
+    Failure::usage(format!("invalid node `{text}` in {source}")).cause(cause).hint(SYNTAX_HINT)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use super::nodes::NodeArguments;
 use crate::Outcome;
 use crate::failure::{Failure, Kind};
 use crate::input;
-use crate::output::{Format, json_bytes, json_text, printable, warn};
+use crate::output::{Format, escaped_json, json_bytes, printable, warn};
 
 /// Maximum key length in bytes. A longer line suggests a file without line ends.
 const KEY_BYTES_MAX: usize = 1 << 20;
@@ -35,7 +35,7 @@ pub(crate) struct OwnerArguments {
     nodes: NodeArguments,
     /// Points per unit of weight, for --format althing [default: 160]
     #[arg(long, value_name = "COUNT")]
-    #[arg(value_parser = input::Tolerant(clap::value_parser!(u32).range(1..=100_000)))]
+    #[arg(value_parser = input::NormalizingParser(clap::value_parser!(u32).range(1..=100_000)))]
     points: Option<u32>,
 }
 
@@ -170,7 +170,7 @@ fn write_owners<R: io::Read>(
 fn write_owner(out: &mut impl Write, key: &[u8], owner: &str, format: Format) -> io::Result<()> {
     match format {
         Format::Json => {
-            writeln!(out, "{}", json_text(json!({ "key": json_bytes(key), "owner": owner })))
+            writeln!(out, "{}", escaped_json(json!({ "key": json_bytes(key), "owner": owner })))
         }
         Format::Table => writeln!(out, "{} {owner}", printable(key)),
         Format::Raw => {

@@ -221,7 +221,7 @@ impl Settings {
             }
             let hint =
                 "set --advertise-peer HOST:PORT to the address given to `althing member add`";
-            return require_reachable(&self.advertise_peer, hint);
+            return reject_wildcard_address(&self.advertise_peer, hint);
         }
         if !self.initial_cluster.contains_key(&self.name) {
             let names = Vec::from_iter(self.initial_cluster.keys().cloned());
@@ -233,7 +233,7 @@ impl Settings {
         for address in self.initial_cluster.values() {
             let hint = "set a reachable address with --advertise-peer HOST:PORT, or for each \
                         node in --initial-cluster";
-            require_reachable(address, hint)?;
+            reject_wildcard_address(address, hint)?;
         }
         let nodes = self.initial_cluster.len();
         if let Some(count) = self
@@ -259,7 +259,7 @@ impl Settings {
 }
 
 /// Rejects a wildcard peer address, because the cluster stores it for other members to connect to.
-fn require_reachable(address: &Address, hint: &str) -> Result<(), Failure> {
+fn reject_wildcard_address(address: &Address, hint: &str) -> Result<(), Failure> {
     if !address.is_unspecified() {
         return Ok(());
     }

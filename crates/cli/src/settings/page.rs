@@ -1,7 +1,7 @@
 //! Generates `docs/server/configuration.md` from the table of settings.
 
 use super::table::{SETTINGS, Setting};
-use crate::pages::{self, UPDATE, row, split_default};
+use crate::pages::{self, UPDATE_COMMAND, row, split_default};
 
 const INTRODUCTION: &str = "\
 Flags override environment variables, which override the config file, which overrides the defaults.
@@ -24,7 +24,7 @@ const LOGS_AND_TRACES: &str = "
 
 fn configuration_page() -> String {
     let mut page = format!(
-        "# Configuration\n\nGenerated from the settings of `althing serve` by `{UPDATE}`.\n\n\
+        "# Configuration\n\nGenerated from the settings of `althing serve` by `{UPDATE_COMMAND}`.\n\n\
          {INTRODUCTION}"
     );
     let mut headings: Vec<&str> = Vec::new();

@@ -79,7 +79,7 @@ impl SecuritySettings {
     /// Checks that the TLS settings are complete. Unless `--insecure` is set, also requires TLS and
     /// authentication on addresses beyond loopback.
     pub(super) fn check(&self, client: &Address, peer: &Address) -> Result<(), Failure> {
-        self.check_pairs()?;
+        self.check_tls_is_complete()?;
         if self.is_insecure {
             return Ok(());
         }
@@ -115,7 +115,7 @@ impl SecuritySettings {
         Ok(())
     }
 
-    fn check_pairs(&self) -> Result<(), Failure> {
+    fn check_tls_is_complete(&self) -> Result<(), Failure> {
         let has_identity = self.certificate.is_some() && self.key.is_some();
         let has_peer_identity = self.peer_certificate.is_some() && self.peer_key.is_some();
         let missing = |what: &str, required_by: &str| {

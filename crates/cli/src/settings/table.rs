@@ -23,11 +23,11 @@ pub(super) struct Setting {
     pub(super) heading: &'static str,
 }
 
-const NODE: &str = "Node";
-const CLUSTER: &str = "Cluster";
-const STORAGE: &str = "Storage";
-const ACCESS: &str = "Access control";
-const TLS: &str = "TLS";
+const NODE_HEADING: &str = "Node";
+const CLUSTER_HEADING: &str = "Cluster";
+const STORAGE_HEADING: &str = "Storage";
+const ACCESS_HEADING: &str = "Access control";
+const TLS_HEADING: &str = "TLS";
 
 /// All settings, in the order in which `--check` prints them.
 pub(super) const SETTINGS: [Setting; 31] = [
@@ -71,7 +71,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
             peers.map(|(name, at)| format!("{name}={at}")).collect::<Vec<_>>().join(",")
         },
     )
-    .with_heading(CLUSTER),
+    .with_heading(CLUSTER_HEADING),
     setting(
         "join",
         "HOST:PORT,..",
@@ -79,7 +79,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
          restarts; initial members keep --initial-cluster instead",
         |it| join_addresses(&it.join),
     )
-    .with_heading(CLUSTER),
+    .with_heading(CLUSTER_HEADING),
     setting(
         "advertise-peer",
         "HOST:PORT",
@@ -93,7 +93,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
         |it| it.cluster_token.clone(),
     )
     .with_default("althing-cluster")
-    .with_heading(CLUSTER),
+    .with_heading(CLUSTER_HEADING),
     setting(
         "consensus",
         "raft|paxos",
@@ -102,7 +102,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
         |it| it.consensus.to_string(),
     )
     .with_default("raft")
-    .with_heading(CLUSTER),
+    .with_heading(CLUSTER_HEADING),
     setting(
         "write-quorum",
         "majority|COUNT",
@@ -112,7 +112,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
         |it| it.write_quorum.map_or_else(|| "majority".to_owned(), |count| count.to_string()),
     )
     .with_default("majority")
-    .with_heading(CLUSTER),
+    .with_heading(CLUSTER_HEADING),
     setting(
         "election-timeout",
         "TIME",
@@ -121,12 +121,12 @@ pub(super) const SETTINGS: [Setting; 31] = [
         |it| duration::show(it.election_timeout),
     )
     .with_default("1s")
-    .with_heading(CLUSTER),
+    .with_heading(CLUSTER_HEADING),
     setting("heartbeat-interval", "TIME", "Interval between the leader's heartbeats", |it| {
         duration::show(it.heartbeat_interval)
     })
     .with_default("100ms")
-    .with_heading(CLUSTER),
+    .with_heading(CLUSTER_HEADING),
     setting(
         "read-lease",
         "off|on|DRIFT",
@@ -136,12 +136,12 @@ pub(super) const SETTINGS: [Setting; 31] = [
         |it| read_lease::show(it.lease_drift),
     )
     .with_default("off")
-    .with_heading(CLUSTER),
+    .with_heading(CLUSTER_HEADING),
     setting("quota", "SIZE", "Store size above which writes are rejected", |it| {
         it.quota.to_string()
     })
     .with_default("2GiB")
-    .with_heading(STORAGE),
+    .with_heading(STORAGE_HEADING),
     setting(
         "retention",
         "TIME|COUNT|all",
@@ -149,7 +149,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
         |it| retention::show(it.retention),
     )
     .with_default("1h")
-    .with_heading(STORAGE),
+    .with_heading(STORAGE_HEADING),
     setting(
         "snapshot-entries",
         "COUNT",
@@ -157,12 +157,12 @@ pub(super) const SETTINGS: [Setting; 31] = [
         |it| it.snapshot_entries.to_string(),
     )
     .with_default("1000000")
-    .with_heading(STORAGE),
+    .with_heading(STORAGE_HEADING),
     setting("corrupt-check-time", "TIME", "How often nodes compare their data", |it| {
         duration::show(it.corrupt_check_time)
     })
     .with_default("10m")
-    .with_heading(STORAGE),
+    .with_heading(STORAGE_HEADING),
     setting(
         "auth-token",
         "KIND[,PART=..]",
@@ -172,55 +172,57 @@ pub(super) const SETTINGS: [Setting; 31] = [
         |it| it.tokens.show(),
     )
     .with_default("simple,ttl=5m")
-    .with_heading(ACCESS),
+    .with_heading(ACCESS_HEADING),
     setting(
         "root-password-file",
         "FILE",
         "Enable authentication from the first start. The first line of this file is the \
          password of the user `root`",
-        |it| path(&it.security.root_password),
+        |it| format_path(&it.security.root_password),
     )
-    .with_heading(ACCESS),
+    .with_heading(ACCESS_HEADING),
     setting(
         "audit-log",
         "FILE",
         "File that gets one JSON line for each administrative call and each denied request",
-        |it| path(&it.audit_log),
+        |it| format_path(&it.audit_log),
     )
-    .with_heading(ACCESS),
+    .with_heading(ACCESS_HEADING),
     setting(
         "cors",
         "ORIGIN,..",
         "Browser origins that may call the client API, or * for all [default: none]",
         |it| it.cors.to_string(),
     )
-    .with_heading(ACCESS),
-    tls(
+    .with_heading(ACCESS_HEADING),
+    tls_setting(
         "tls-cert",
         "Certificate of this node in PEM format. Enables TLS; reloaded when the file changes",
-        |it| path(&it.security.certificate),
+        |it| format_path(&it.security.certificate),
     ),
-    tls("tls-key", "Private key of --tls-cert", |it| path(&it.security.key)),
-    tls("client-ca", "Require client certificates signed by a CA in this file", |it| {
-        path(&it.security.client_authorities)
+    tls_setting("tls-key", "Private key of --tls-cert", |it| format_path(&it.security.key)),
+    tls_setting("client-ca", "Require client certificates signed by a CA in this file", |it| {
+        format_path(&it.security.client_authorities)
     }),
-    tls("crl", "Certificate revocation list for clients and peers", |it| {
-        path(&it.security.revoked)
+    tls_setting("crl", "Certificate revocation list for clients and peers", |it| {
+        format_path(&it.security.revoked)
     }),
-    tls(
+    tls_setting(
         "peer-ca",
         "Use TLS between nodes, and require peer certificates signed by a CA in this file",
-        |it| path(&it.security.peer_authorities),
+        |it| format_path(&it.security.peer_authorities),
     ),
-    tls("peer-cert", "Certificate presented to peers [default: same as --tls-cert]", |it| {
-        path(&it.security.peer_certificate)
-    }),
-    tls("peer-key", "Private key of --peer-cert [default: same as --tls-key]", |it| {
-        path(&it.security.peer_key)
+    tls_setting(
+        "peer-cert",
+        "Certificate presented to peers [default: same as --tls-cert]",
+        |it| format_path(&it.security.peer_certificate),
+    ),
+    tls_setting("peer-key", "Private key of --peer-cert [default: same as --tls-key]", |it| {
+        format_path(&it.security.peer_key)
     }),
     Setting {
         value: "true|false",
-        ..tls(
+        ..tls_setting(
             "insecure",
             "Allow listening beyond loopback without TLS or client authentication",
             |it| it.security.is_insecure.to_string(),
@@ -235,15 +237,19 @@ const fn setting(
     help: &'static str,
     show: fn(&Settings) -> String,
 ) -> Setting {
-    Setting { key, default: None, show, value, help, heading: NODE }
+    Setting { key, default: None, show, value, help, heading: NODE_HEADING }
 }
 
 /// Defines a TLS setting whose value is a file.
-const fn tls(key: &'static str, help: &'static str, show: fn(&Settings) -> String) -> Setting {
-    setting(key, "FILE", help, show).with_heading(TLS)
+const fn tls_setting(
+    key: &'static str,
+    help: &'static str,
+    show: fn(&Settings) -> String,
+) -> Setting {
+    setting(key, "FILE", help, show).with_heading(TLS_HEADING)
 }
 
-fn path(path: &Option<PathBuf>) -> String {
+fn format_path(path: &Option<PathBuf>) -> String {
     path.as_ref().map(|path| path.display().to_string()).unwrap_or_default()
 }
 

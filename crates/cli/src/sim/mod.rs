@@ -154,7 +154,7 @@ pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<CommandOut
 
     let cpu = cpu_time();
     show(&report, &options, cpu, format)?;
-    let interrupted = interruption.finish_and_warn();
+    let interrupted = interruption.finish_and_warn_if_interrupted();
     if !report.summary.failed.is_empty() {
         return Err(report_failures(&report, &options, interrupted.is_none()));
     }
@@ -221,7 +221,7 @@ fn run_seeds(
     bar: &ProgressBar,
     interruption: &Interruption,
 ) -> Report {
-    const POLL: Duration = Duration::from_millis(100);
+    const POLL_INTERVAL: Duration = Duration::from_millis(100);
     let taken = Arc::new(AtomicU64::new(0));
     let (sender, outcomes) = mpsc::sync_channel(jobs);
     let spawn = |sender: mpsc::SyncSender<_>| {
@@ -238,7 +238,7 @@ fn run_seeds(
     let workers: Vec<_> = std::iter::repeat_n(sender, jobs).map(spawn).collect();
     let mut report = Report::default();
     while !interruption.is_requested() {
-        let (seed, outcome) = match outcomes.recv_timeout(POLL) {
+        let (seed, outcome) = match outcomes.recv_timeout(POLL_INTERVAL) {
             Ok(finished) => finished,
             Err(RecvTimeoutError::Timeout) => continue,
             Err(RecvTimeoutError::Disconnected) => {

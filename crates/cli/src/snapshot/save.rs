@@ -61,7 +61,7 @@ pub(super) async fn run(
         let message = format!("the folder {} does not exist", folder.display());
         return Err(Failure::new(Kind::Other, message).hint("create it, or choose another file"));
     }
-    remove_stale_parts(&file);
+    remove_stale_temporary_files(&file);
     // The process ID keeps the name unique if an earlier backup is still running.
     let temporary = file.with_added_extension(format!("{}.part", std::process::id()));
     let saved = match &arguments.data {
@@ -69,7 +69,7 @@ pub(super) async fn run(
         None => {
             let (client, mut signals) = (global.client()?, Signals::listen()?);
             tokio::select! {
-                saved = fetch(&client, &temporary) => saved,
+                saved = download(&client, &temporary) => saved,
                 signal = signals.received() => {
                     let _ = fs::remove_file(&temporary);
                     return Ok(Outcome::Exit(exit_code(signal)));
@@ -78,7 +78,7 @@ pub(super) async fn run(
         }
     };
     let persisted = saved.and_then(|summary| {
-        persist(&temporary, &file).map_err(|error| cannot_write(&file, &error))?;
+        persist(&temporary, &file).map_err(|error| write_error(&file, &error))?;
         Ok(summary)
     });
     if persisted.is_err() {
@@ -90,7 +90,7 @@ pub(super) async fn run(
 
 /// Removes temporary files of crashed backups to `file`, because they contain keys. A file must
 /// also be a day old, because its writer may run on another machine.
-fn remove_stale_parts(file: &Path) {
+fn remove_stale_temporary_files(file: &Path) {
     const STALE_AFTER: Duration = Duration::from_secs(86_400);
     let is_stale = |part: &Path| {
         let begun = part.file_name().map(Path::new)?.with_extension("");
@@ -121,18 +121,18 @@ fn create_private_file(path: &Path) -> io::Result<File> {
 
 /// Writes a backup to `path` from the data folder of a stopped node.
 fn save_offline(folder: &Path, path: &Path) -> Result<BackupSummary, Failure> {
-    let mut file = create_private_file(path).map_err(|error| cannot_write(path, &error))?;
+    let mut file = create_private_file(path).map_err(|error| write_error(path, &error))?;
     let summary = backup_offline(folder, &mut file).map_err(|error| {
         Failure::new(Kind::Other, format!("cannot read the data folder {}", folder.display()))
             .cause(error)
             .hint("pass the data folder of a stopped node")
     })?;
-    file.sync_all().map_err(|error| cannot_write(path, &error))?;
+    file.sync_all().map_err(|error| write_error(path, &error))?;
     Ok(summary)
 }
 
 /// Downloads a backup to `path` from a running node.
-async fn fetch(client: &Client, path: &Path) -> Result<BackupSummary, Failure> {
+async fn download(client: &Client, path: &Path) -> Result<BackupSummary, Failure> {
     let stream = client
         .call(Effect::Read, |channel| async move {
             MaintenanceClient::new(channel)
@@ -152,7 +152,7 @@ async fn receive(
     address: &Address,
     idle_timeout: Duration,
 ) -> Result<BackupSummary, Failure> {
-    let mut file = create_private_file(path).map_err(|error| cannot_write(path, &error))?;
+    let mut file = create_private_file(path).map_err(|error| write_error(path, &error))?;
     let mut reader = BackupReader::default();
     let progress = ProgressBar::hidden();
     if io::stderr().is_terminal() {
@@ -172,10 +172,10 @@ async fn receive(
         progress.set_length(progress.position() + length + response.remaining_bytes);
         progress.inc(length);
         reader.feed(&response.blob).map_err(|error| backup_failure(path, &error))?;
-        file.write_all(&response.blob).map_err(|error| cannot_write(path, &error))?;
+        file.write_all(&response.blob).map_err(|error| write_error(path, &error))?;
     }
     progress.finish_and_clear();
-    file.sync_all().map_err(|error| cannot_write(path, &error))?;
+    file.sync_all().map_err(|error| write_error(path, &error))?;
     reader.finish().map_err(|error| backup_failure(path, &error))
 }
 
@@ -185,7 +185,7 @@ fn persist(temporary: &Path, file: &Path) -> io::Result<()> {
     File::open(parent.unwrap_or_else(|| Path::new(".")))?.sync_all()
 }
 
-fn cannot_write(path: &Path, error: &io::Error) -> Failure {
+fn write_error(path: &Path, error: &io::Error) -> Failure {
     Failure::new(Kind::Other, format!("cannot write {}", path.display()))
         .cause(error)
         .hint("free disk space, or choose another file")

@@ -59,7 +59,7 @@ fn step_json(step: protocol::Step) -> Result<String, Status> {
     Ok(format!(r#"{{"do":{action},"undo":{undo},"after":{after},"body":{body}}}"#))
 }
 
-fn to_message(found: &TransactionStatus) -> Transaction {
+fn transaction_to_proto(found: &TransactionStatus) -> Transaction {
     let (id, state) = (found.id.clone(), found.state.to_owned());
     Transaction { id, state, json: found.to_json() }
 }
@@ -103,12 +103,14 @@ impl Transactions for Service {
     async fn get(&self, request: Request<Name>) -> ApiResult<Transaction> {
         let id = request.into_inner().id;
         let found = self.0.status(&id).await.map_err(to_status)?;
-        Ok(Response::new(to_message(&found.ok_or_else(|| not_found(&id))?)))
+        Ok(Response::new(transaction_to_proto(&found.ok_or_else(|| not_found(&id))?)))
     }
 
     async fn list(&self, _: Request<()>) -> ApiResult<ListResponse> {
         let found = self.0.list().await.map_err(to_status)?;
-        Ok(Response::new(ListResponse { transactions: found.iter().map(to_message).collect() }))
+        Ok(Response::new(ListResponse {
+            transactions: found.iter().map(transaction_to_proto).collect(),
+        }))
     }
 
     async fn forget(&self, request: Request<Name>) -> ApiResult<()> {

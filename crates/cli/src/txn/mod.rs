@@ -113,7 +113,7 @@ pub(crate) async fn run(global: &GlobalArguments, command: TxnCommand) -> Result
         }
         TxnCommand::Show(IdArguments { id, engine }) => {
             let found = coordinator(global, &engine).await?.status(&id).await?;
-            show::one(global.format(), &found.ok_or_else(|| not_found(&id))?)
+            show::details(global.format(), &found.ok_or_else(|| not_found(&id))?)
         }
         TxnCommand::Cancel(IdArguments { id, engine }) => {
             let coordinator = coordinator(global, &engine).await?;
@@ -173,7 +173,7 @@ fn read_saga(id: &str, file: &Path) -> Result<String, Failure> {
     if is_stdin && text.trim().is_empty() {
         return Err(absent());
     }
-    input::strict_json(&text).map_err(invalid_saga)
+    input::to_strict_json(&text).map_err(invalid_saga)
 }
 
 fn invalid_saga(cause: impl std::fmt::Display) -> Failure {

@@ -148,7 +148,7 @@ impl Database {
             Self::Postgres(database) => database.prepared().await,
             Self::MySql(database) => database.prepared().await,
         };
-        found.map_err(|refusal| refused(self.name(), &refusal))
+        found.map_err(|refusal| statement_failure(self.name(), &refusal))
     }
 
     async fn resolve(&self, name: &str, is_commit: bool) -> Result<(), StatementError> {
@@ -159,7 +159,7 @@ impl Database {
     }
 }
 
-fn refused(database: &str, refusal: &StatementError) -> Failure {
+fn statement_failure(database: &str, refusal: &StatementError) -> Failure {
     let kind = if refusal.code.is_none() { Kind::Unreachable } else { Kind::Other };
     Failure::new(kind, format!("{database} refused: {refusal}"))
 }
@@ -231,7 +231,7 @@ pub(super) async fn resolve(
         }
         [(database, name)] => {
             let done = database.resolve(name, commit).await;
-            done.map_err(|refusal| refused(database.name(), &refusal))?;
+            done.map_err(|refusal| statement_failure(database.name(), &refusal))?;
             let ending = if commit { "committed" } else { "rolled_back" };
             super::print_if_json(global, &json!({ ending: name, "database": database.name() }))
         }

@@ -34,7 +34,7 @@ pub(super) fn list(format: Format, found: &[Status]) -> Result<Outcome, Failure>
 }
 
 /// Prints one transaction with the state of each step or reservation.
-pub(super) fn one(format: Format, status: &Status) -> Result<Outcome, Failure> {
+pub(super) fn details(format: Format, status: &Status) -> Result<Outcome, Failure> {
     if format == Format::Json {
         print_json(status.to_json())?;
         return Ok(Outcome::Done);

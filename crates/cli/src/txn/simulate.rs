@@ -92,7 +92,7 @@ pub(super) fn run(
         print_line(format!("{runs} transactions, {committed} committed, {failed} failed"))?;
         print_line(format!("{messages} messages, {faults} faults"))?;
     }
-    let ending = interruption.finish_and_warn().unwrap_or(Outcome::Done);
+    let ending = interruption.finish_and_warn_if_interrupted().unwrap_or(Outcome::Done);
     let Some(first) = failed.first() else { return Ok(ending) };
     let message = format!("{} of {runs} transactions failed", failed.len());
     Err(Failure::new(Kind::Other, message).cause(first.to_string().replace('\n', "; ")))

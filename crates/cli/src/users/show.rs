@@ -4,23 +4,25 @@ use althing_etcd_api::authpb::Permission;
 use serde_json::{Value, json};
 
 use super::permission::{Access, format_range};
-use crate::output::{self, Format, json_bytes, json_text, printable};
+use crate::output::{self, Format, escaped_json, json_bytes, printable};
 
 /// Formats a completed change: `text` for a table, `name` for raw output, `document` for JSON.
 pub(crate) fn confirmation(format: Format, text: &str, name: &str, document: Value) -> Vec<u8> {
     match format {
-        Format::Json => line(json_text(document)),
-        Format::Raw => escaped(name),
-        Format::Table => escaped(text),
+        Format::Json => line(escaped_json(document)),
+        Format::Raw => escaped_line(name),
+        Format::Table => escaped_line(text),
     }
 }
 
 /// Formats a list of names, one per line. A table has `heading` above them.
 pub(crate) fn names(format: Format, heading: &str, names: &[String]) -> Vec<u8> {
     match format {
-        Format::Json => line(json_text(json!({ heading: names }))),
-        Format::Raw => names.iter().flat_map(escaped).collect(),
-        Format::Table => [heading.to_uppercase()].iter().chain(names).flat_map(escaped).collect(),
+        Format::Json => line(escaped_json(json!({ heading: names }))),
+        Format::Raw => names.iter().flat_map(escaped_line).collect(),
+        Format::Table => {
+            [heading.to_uppercase()].iter().chain(names).flat_map(escaped_line).collect()
+        }
     }
 }
 
@@ -33,7 +35,9 @@ pub(crate) fn permissions(format: Format, role: &str, permissions: &[Permission]
                 let (key, end) = (json_bytes(&permission.key), json_bytes(&permission.range_end));
                 json!({ "access": Access::name(permission), "key": key, "range_end": end })
             });
-            line(json_text(json!({ "role": role, "permissions": permissions.collect::<Vec<_>>() })))
+            line(escaped_json(
+                json!({ "role": role, "permissions": permissions.collect::<Vec<_>>() }),
+            ))
         }
         Format::Raw => permissions
             .iter()
@@ -54,7 +58,7 @@ pub(crate) fn permissions(format: Format, role: &str, permissions: &[Permission]
     }
 }
 
-fn escaped(text: impl AsRef<str>) -> Vec<u8> {
+fn escaped_line(text: impl AsRef<str>) -> Vec<u8> {
     line(printable(text.as_ref().as_bytes()))
 }
 

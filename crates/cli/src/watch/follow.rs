@@ -86,7 +86,7 @@ impl ResumingWatch {
         let mut causes = Vec::new();
         let mut kind = Kind::Unreachable;
         for _ in 0..self.rotation.client().endpoints().len() {
-            match self.start().await {
+            match self.start_on_current_endpoint().await {
                 Ok(()) => return Ok(()),
                 Err(StartError::Permanent(end)) => return Err(end),
                 Err(StartError::Transient(lost, cause)) => {
@@ -116,7 +116,7 @@ impl ResumingWatch {
                     continue;
                 }
                 Err(status) if is_permanent_stream_error(&status) => {
-                    return Err(self.refused(&status));
+                    return Err(self.refusal_error(&status));
                 }
                 Err(status) => {
                     self.on_disconnect(&status_cause(&status));
@@ -136,7 +136,7 @@ impl ResumingWatch {
     /// Tries the endpoints in turn, with backoff, until one accepts the watch.
     async fn resume(&mut self) -> Result<(), WatchError> {
         loop {
-            match self.start().await {
+            match self.start_on_current_endpoint().await {
                 Ok(()) => {
                     let (address, from) = (self.rotation.endpoint(), self.create.start_revision);
                     self.log(&format!("resumed on {address} from revision {from}"));
@@ -153,7 +153,7 @@ impl ResumingWatch {
     }
 
     /// Starts the watch on the current endpoint.
-    async fn start(&mut self) -> Result<(), StartError> {
+    async fn start_on_current_endpoint(&mut self) -> Result<(), StartError> {
         let deadline = Instant::now() + self.timeout;
         let channel = self.rotation.channel().await;
         let channel = channel.map_err(|error| rotation_failure(&error, &self.rotation));
@@ -175,7 +175,7 @@ impl ResumingWatch {
         let (responses, first) = match responses.await {
             Ok(Ok(responses)) => responses,
             Ok(Err(status)) if is_permanent_stream_error(&status) => {
-                return Err(StartError::Permanent(self.refused(&status)));
+                return Err(StartError::Permanent(self.refusal_error(&status)));
             }
             Ok(Err(status)) => {
                 let failure = status_failure(&status, self.rotation.endpoint());
@@ -217,7 +217,7 @@ impl ResumingWatch {
             let cause = response.cancel_reason;
             let status = Status::aborted(&cause);
             if Reason::of(&status).is_denial() {
-                return Err(self.refused(&status));
+                return Err(self.refusal_error(&status));
             }
             let failure = Failure::new(Kind::Other, format!("{address} cancelled the watch"));
             let failure = if cause.is_empty() { failure } else { failure.cause(cause) };
@@ -252,7 +252,7 @@ impl ResumingWatch {
         self.rotation.fail_over();
     }
 
-    fn refused(&self, status: &Status) -> WatchError {
+    fn refusal_error(&self, status: &Status) -> WatchError {
         WatchError::Refused(status_failure(status, self.rotation.endpoint()))
     }
 

@@ -15,7 +15,7 @@ use tokio::process::Command;
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::{Failure, Kind};
-use crate::input::Tolerant;
+use crate::input::NormalizingParser;
 use crate::kv::keys::KeyArguments;
 use crate::output::{Format, print_unless_closed};
 use crate::signals::exit_status_code;
@@ -44,7 +44,7 @@ pub(crate) struct WatchArguments {
     keys: KeyArguments,
     /// Start at this revision; by default only new changes are shown
     #[arg(long, visible_alias = "rev")]
-    #[arg(value_parser = Tolerant(clap::value_parser!(i64).range(1..)))]
+    #[arg(value_parser = NormalizingParser(clap::value_parser!(i64).range(1..)))]
     revision: Option<i64>,
     /// Include the previous value of each changed key
     #[arg(long, visible_alias = "prev")]
@@ -59,7 +59,7 @@ pub(crate) struct WatchArguments {
     #[arg(long, conflicts_with = "command")]
     progress: bool,
     /// Exit after this number of changes
-    #[arg(long, value_name = "COUNT", value_parser = Tolerant(clap::value_parser!(u64).range(1..)))]
+    #[arg(long, value_name = "COUNT", value_parser = NormalizingParser(clap::value_parser!(u64).range(1..)))]
     events: Option<u64>,
     /// A command to run for each change
     #[arg(last = true, value_name = "COMMAND")]
@@ -94,14 +94,14 @@ pub(crate) async fn run(
     let mut watch = ResumingWatch::new(&client, arguments.request()?).log_reconnects();
     let keys = &arguments.keys;
     let denied =
-        |end| client.describe_denial(failure(end), &keys.describe_access("read"), &keys.key);
+        |end| client.describe_denial(to_failure(end), &keys.describe_access("read"), &keys.key);
     watch.open().await.map_err(denied)?;
     if format == Format::Table && arguments.command.is_empty() {
         print_unless_closed(show::heading().as_bytes())?;
     }
     let mut left = arguments.events.unwrap_or(u64::MAX);
     loop {
-        let is_output_open = match watch.next().await.map_err(failure)? {
+        let is_output_open = match watch.next().await.map_err(to_failure)? {
             WatchUpdate::Progress(revision) if arguments.progress => {
                 print_unless_closed(show::progress(revision, format).as_bytes())?
             }
@@ -182,7 +182,7 @@ async fn run_command(
 }
 
 /// Converts the error of a watch to a message and an exit code.
-pub(crate) fn failure(end: WatchError) -> Failure {
+pub(crate) fn to_failure(end: WatchError) -> Failure {
     match end {
         WatchError::Refused(failure) => failure,
         WatchError::Compacted { wanted, compacted } => {

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::kv::show::{KEY_COLUMNS_MAX, VALUE_COLUMNS_MAX, pair_json};
 use crate::lease;
-use crate::output::{Format, json_bytes, json_text, printable_truncated};
+use crate::output::{Format, escaped_json, json_bytes, printable_truncated};
 
 /// Returns `PUT` or `DELETE`.
 pub(crate) fn type_name(event: &Event) -> &'static str {
@@ -25,7 +25,7 @@ pub(crate) fn heading() -> String {
 pub(crate) fn event(event: &Event, format: Format) -> Vec<u8> {
     let pair = event.kv.clone().unwrap_or_default();
     match format {
-        Format::Table => table(event, &pair).into_bytes(),
+        Format::Table => event_row(event, &pair).into_bytes(),
         Format::Json => {
             let mut object = json!({
                 "type": type_name(event),
@@ -41,7 +41,7 @@ pub(crate) fn event(event: &Event, format: Format) -> Vec<u8> {
             if let Some(previous) = &event.prev_kv {
                 object["previous"] = pair_json(previous);
             }
-            (json_text(object) + "\n").into_bytes()
+            (escaped_json(object) + "\n").into_bytes()
         }
         Format::Raw => {
             let mut out = format!("{}\n", type_name(event)).into_bytes();
@@ -65,7 +65,7 @@ pub(crate) fn progress(revision: i64, format: Format) -> String {
     }
 }
 
-fn table(event: &Event, pair: &KeyValue) -> String {
+fn event_row(event: &Event, pair: &KeyValue) -> String {
     let mut value = printable_truncated(&pair.value, VALUE_COLUMNS_MAX);
     if let Some(previous) = &event.prev_kv {
         let former = printable_truncated(&previous.value, VALUE_COLUMNS_MAX);

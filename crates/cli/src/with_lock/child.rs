@@ -82,26 +82,26 @@ impl ChildCommand {
     }
 
     /// Forwards a signal, except for a Ctrl-C that the terminal has already delivered.
-    pub(crate) fn forward(&mut self, signal: Signal) {
+    pub(crate) fn forward_signal(&mut self, signal: Signal) {
         self.is_signalled = true;
         if !is_shutdown(signal) && self.child.id().is_some() {
             // Such a signal would kill children that have no handler for it. It cannot be sent to a
             // command of another user, which then keeps running under the lock.
             let _ = kill_process(self.id, signal);
         } else if self.has_group || signal != Signal::INT || !is_foreground() {
-            self.send(signal);
+            self.send_signal(signal);
         }
         // A stopped command, such as one that waits for the terminal, must resume to handle the
         // signal.
-        self.send(Signal::CONT);
+        self.send_signal(Signal::CONT);
     }
 
     /// Sends SIGTERM, then SIGKILL once the command has exited or `grace` has passed. `grace` may
     /// be zero. Both signals go to the process group if there is one.
     pub(crate) async fn terminate(&mut self, grace: Duration) {
         let deadline = clock::now() + grace;
-        self.send(Signal::TERM);
-        self.send(Signal::CONT);
+        self.send_signal(Signal::TERM);
+        self.send_signal(Signal::CONT);
         tokio::select! {
             _ = self.child.wait() => {}
             () = clock::wait_until(deadline) => {}
@@ -109,7 +109,7 @@ impl ChildCommand {
         while self.has_group && clock::now() < deadline && process_group::is_running(self.id) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        if self.send(Signal::KILL) {
+        if self.send_signal(Signal::KILL) {
             // SIGKILL cannot be caught, so this wait ends.
             let _ = self.child.wait().await;
         } else {
@@ -124,7 +124,7 @@ impl ChildCommand {
     }
 
     /// Sends `signal` to the command or its group. Returns `false` if permission is denied.
-    fn send(&self, signal: Signal) -> bool {
+    fn send_signal(&self, signal: Signal) -> bool {
         let sent = if self.has_group {
             kill_process_group(self.id, signal)
         } else if self.child.id().is_some() {

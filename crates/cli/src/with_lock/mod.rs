@@ -38,7 +38,7 @@ async fn print_waiting_notice() -> Infallible {
 }
 
 /// Signals within this time of starting the release are ignored, as they were meant for the child.
-const SIGNAL_GRACE: Duration = Duration::from_secs(1);
+const IGNORE_SIGNALS_FOR: Duration = Duration::from_secs(1);
 
 /// The result of waiting for a lock or leadership.
 #[derive(Debug)]
@@ -141,7 +141,7 @@ impl HeldLock {
                 tokio::select! {
                     code = child_command.wait() => break Some(code),
                     _ = &mut loss => break None,
-                    signal = signals.received() => child_command.forward(signal),
+                    signal = signals.received() => child_command.forward_signal(signal),
                 }
             }
         };
@@ -179,7 +179,7 @@ impl HeldLock {
                     signals.received().await;
                 }
             };
-            let _: Result<(), _> = timeout(SIGNAL_GRACE, ignore_signals).await;
+            let _: Result<(), _> = timeout(IGNORE_SIGNALS_FOR, ignore_signals).await;
             signals.received().await
         };
         let released = tokio::select! {

@@ -52,13 +52,13 @@ pub(crate) fn run_if_wrapper() -> Option<ExitCode> {
     let registered = set_parent_process_death_signal(Some(Signal::KILL));
     // If the parent exited before the signal was set, the signal would never arrive.
     if registered.is_err() || getppid() != parent.and_then(Pid::from_raw) {
-        return Some(ExitCode::from(CANNOT_RUN));
+        return Some(ExitCode::from(EXIT_CANNOT_RUN));
     }
     let error = std::process::Command::new(&program).args(arguments).exec();
     let is_missing = error.kind() == std::io::ErrorKind::NotFound;
     let message = format!("cannot run `{}`", program.display());
     Failure::new(Kind::Other, message).cause(error).report(Format::Table);
-    Some(ExitCode::from(if is_missing { NOT_FOUND } else { CANNOT_RUN }))
+    Some(ExitCode::from(if is_missing { EXIT_NOT_FOUND } else { EXIT_CANNOT_RUN }))
 }
 
 /// Returns `None`, because the wrapper is used only on Linux.
@@ -73,6 +73,6 @@ const WRAPPER_FLAG: &str = "--become-a-command-that-dies-with";
 
 /// The shell's exit codes for a command that cannot be run and for one that does not exist.
 #[cfg(target_os = "linux")]
-const CANNOT_RUN: u8 = 126;
+const EXIT_CANNOT_RUN: u8 = 126;
 #[cfg(target_os = "linux")]
-const NOT_FOUND: u8 = 127;
+const EXIT_NOT_FOUND: u8 = 127;

@@ -34,13 +34,13 @@ impl WaitArguments {
         engine: &EngineArguments,
     ) -> Result<Althing, Failure> {
         let Some(limit) = self.wait else { return engine.connect(global).await };
-        let (althing, rest) = engine.connect_within(global, limit).await?;
+        let (althing, rest) = engine.connect_with_retries(global, limit).await?;
         self.wait = Some(rest);
         Ok(althing)
     }
 
     /// Applies `--wait` or `--no-wait` to a request.
-    pub(crate) fn apply_limit(self, acquire: Acquire) -> Acquire {
+    pub(crate) fn apply_wait_limit(self, acquire: Acquire) -> Acquire {
         match self.wait {
             Some(limit) => acquire.wait(limit),
             None if self.no_wait => acquire.no_wait(),

@@ -16,7 +16,7 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 
-use super::{Bank, Decider, builder, retry, transfer};
+use super::{Bank, Decider, retry, transactions_builder, transfer};
 use crate::TEST_TIMEOUT;
 
 /// Holds the child's parameters, one per line: both database URLs, the decision log, the decider,
@@ -135,7 +135,8 @@ pub fn run_coordinator_if_child() -> Option<ExitCode> {
 async fn run_transfers(postgres: &str, mysql: &str, log: &str, decider: Decider, clients: u32) {
     let postgres = retry(async || Postgres::connect("east", postgres).await).await;
     let mysql = retry(async || MySql::connect("west", mysql).await).await;
-    let transactions = retry(async || builder(log, &postgres, &mysql).open().await).await;
+    let transactions =
+        retry(async || transactions_builder(log, &postgres, &mysql).open().await).await;
     print_line("open");
     let is_over = Arc::new(AtomicBool::new(false));
     let counts = Arc::new([const { AtomicU64::new(0) }; 3]);

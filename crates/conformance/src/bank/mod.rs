@@ -35,7 +35,7 @@ pub struct Bank {
 
 /// The schema, valid in both dialects. Each transfer has a journal row in both databases or in
 /// neither.
-const TABLES: [&str; 2] = [
+const CREATE_TABLES: [&str; 2] = [
     "CREATE TABLE accounts (id INT PRIMARY KEY, sum BIGINT NOT NULL)",
     "CREATE TABLE journal (id VARCHAR(64) PRIMARY KEY, amount BIGINT NOT NULL)",
 ];
@@ -50,7 +50,7 @@ impl Bank {
         let bank = Self { postgres, mysql, postgres_url, mysql_url, folder };
         let rows: Vec<String> = (0..ACCOUNTS).map(|id| format!("({id}, 0)")).collect();
         let accounts = format!("INSERT INTO accounts VALUES {}", rows.join(", "));
-        for statement in TABLES.into_iter().chain([&*accounts]) {
+        for statement in CREATE_TABLES.into_iter().chain([&*accounts]) {
             bank.in_postgres(statement).await;
             bank.in_mysql(statement).await;
         }
@@ -72,7 +72,10 @@ impl Bank {
     /// Opens a coordinator for both databases on the decision log `log`.
     pub async fn transactions(&self, log: &str) -> Transactions {
         let (postgres, mysql) = self.databases().await;
-        builder(log, &postgres, &mysql).open().await.unwrap_or_else(|error| panic!("{error}"))
+        transactions_builder(log, &postgres, &mysql)
+            .open()
+            .await
+            .unwrap_or_else(|error| panic!("{error}"))
     }
 
     /// Sweeps until no branch is prepared or in doubt. Returns the last report.
@@ -119,9 +122,9 @@ impl Bank {
     /// # Errors
     /// Describes the violated invariant.
     pub async fn check(&self) -> Result<usize, String> {
-        const JOURNAL: &str = "SELECT CONCAT(id, ' ', amount) FROM journal";
-        let east: BTreeSet<String> = self.in_postgres(JOURNAL).await.into_iter().collect();
-        let west: BTreeSet<String> = self.in_mysql(JOURNAL).await.into_iter().collect();
+        const SELECT_JOURNAL: &str = "SELECT CONCAT(id, ' ', amount) FROM journal";
+        let east: BTreeSet<String> = self.in_postgres(SELECT_JOURNAL).await.into_iter().collect();
+        let west: BTreeSet<String> = self.in_mysql(SELECT_JOURNAL).await.into_iter().collect();
         let half: Vec<&String> = east.symmetric_difference(&west).take(10).collect();
         if !half.is_empty() {
             return Err(format!("half done: {half:?}"));
@@ -135,8 +138,8 @@ impl Bank {
 
     /// Returns the sum of all balances in PostgreSQL and in MariaDB.
     pub async fn totals(&self) -> [i64; 2] {
-        const TOTAL: &str = "SELECT CONCAT(SUM(sum), '') FROM accounts";
-        let totals = [self.in_postgres(TOTAL).await, self.in_mysql(TOTAL).await];
+        const SELECT_TOTAL: &str = "SELECT CONCAT(SUM(sum), '') FROM accounts";
+        let totals = [self.in_postgres(SELECT_TOTAL).await, self.in_mysql(SELECT_TOTAL).await];
         totals.map(|total| total.concat().parse().expect("a number"))
     }
 
@@ -166,7 +169,7 @@ impl Bank {
     }
 }
 
-fn builder(log: &str, postgres: &Postgres, mysql: &MySql) -> TransactionsBuilder {
+fn transactions_builder(log: &str, postgres: &Postgres, mysql: &MySql) -> TransactionsBuilder {
     Transactions::with_log(log)
         .database(postgres)
         .database(mysql)

@@ -32,7 +32,7 @@ pub fn postgres_on(parent: &Path, settings: &[&str]) -> Option<Deployment> {
         skip("postgres is not installed (Debian: apt-get install postgresql)");
         return None;
     }
-    let folder = postgres_folder_in(parent);
+    let folder = postgres_owned_temp_folder_in(parent);
     let mut command = unprivileged_command(&program("initdb"));
     let options = ["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8"];
     run(command.args(options).arg("--locale=C").arg("-D").arg(data_folder(&folder)));
@@ -41,7 +41,7 @@ pub fn postgres_on(parent: &Path, settings: &[&str]) -> Option<Deployment> {
 
 /// Starts a read-only streaming standby of `primary`.
 pub fn postgres_standby(primary: &Deployment) -> Deployment {
-    let folder = postgres_folder();
+    let folder = postgres_owned_temp_folder();
     let address = &primary.addresses()[0];
     let mut command = unprivileged_command(&program("pg_basebackup"));
     let options = ["--write-recovery-conf", "--checkpoint=fast", "--no-sync", "--pgdata"];
@@ -53,7 +53,7 @@ pub fn postgres_standby(primary: &Deployment) -> Deployment {
 /// configuration line.
 pub fn pgbouncer(deployment: &Deployment, setting: &str) -> Option<Deployment> {
     let program = tool("pgbouncer", "pgbouncer")?;
-    let folder = postgres_folder();
+    let folder = postgres_owned_temp_folder();
     let port = free_port();
     let address = &deployment.addresses()[0];
     let (host, target) = address.rsplit_once(':').expect("an address");
@@ -80,7 +80,10 @@ fn url(address: &str) -> String {
 fn start(folder: TempDir, settings: &[&str]) -> Deployment {
     let port = free_port();
     let mut server = unprivileged_command(Path::new("/bin/sh"));
-    server.args(["-c", WAIT_FOR_BACKENDS]).arg(data_folder(&folder)).arg(program("postgres"));
+    server
+        .args(["-c", WAIT_FOR_OLD_BACKENDS_SCRIPT])
+        .arg(data_folder(&folder))
+        .arg(program("postgres"));
     server.arg("-D").arg(data_folder(&folder)).args(["-p", &port.to_string()]);
     let own = ["listen_addresses=127.0.0.1", "unix_socket_directories=", "max_connections=400"];
     for setting in own.iter().chain(settings) {
@@ -93,7 +96,7 @@ fn start(folder: TempDir, settings: &[&str]) -> Deployment {
 /// A shell script that waits for the backends of a killed server, then runs its arguments. The
 /// backends exit shortly after the postmaster, and a new server cannot start until then. They are
 /// found by their working directory.
-const WAIT_FOR_BACKENDS: &str = r#"
+const WAIT_FOR_OLD_BACKENDS_SCRIPT: &str = r#"
     while [ -n "$(find /proc -maxdepth 2 -name cwd -lname "$0" 2>/dev/null)" ]; do sleep 0.05; done
     exec "$@""#;
 
@@ -103,11 +106,11 @@ fn data_folder(folder: &TempDir) -> PathBuf {
 
 /// Returns a temporary folder owned by the account that the servers run as, because they refuse to
 /// run as root.
-fn postgres_folder() -> TempDir {
-    postgres_folder_in(&std::env::temp_dir())
+fn postgres_owned_temp_folder() -> TempDir {
+    postgres_owned_temp_folder_in(&std::env::temp_dir())
 }
 
-fn postgres_folder_in(parent: &Path) -> TempDir {
+fn postgres_owned_temp_folder_in(parent: &Path) -> TempDir {
     let folder = TempDir::new_in(parent).expect("a temporary folder");
     if let Some((user, group)) = account_ids_if_root("postgres") {
         chown(folder.path(), Some(user), Some(group)).expect("root has permission");

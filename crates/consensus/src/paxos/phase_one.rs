@@ -9,7 +9,7 @@ use althing_core::{
 
 use super::PaxosRules;
 use super::message::{ElectionMessage, LogSummary, Promise};
-use crate::replication::{Body, Bug, Candidate, Machine, Role, Stage, batch};
+use crate::replication::{Body, Bug, Candidate, Machine, Role, Stage, take_fitting_entries};
 
 /// A candidate's state after it has sent `Prepare`.
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ pub struct ReceivedPromise {
 }
 
 impl ReceivedPromise {
-    fn last(&self) -> Index {
+    fn last_index(&self) -> Index {
         self.previous.plus(self.entries.len() as u64)
     }
 
@@ -77,7 +77,7 @@ impl Machine<PaxosRules> {
         self.promise = Ballot::new(before.round + 1, self.id);
         let record = self.promise;
         let record = if self.planted(Bug::ReusesBallot) { before } else { record };
-        self.journal.promise(record);
+        self.journal.record_promise(record);
         let prepared: BTreeSet<NodeId> = self.other_voters().into_iter().collect();
         let phase =
             CandidatePhase::Collecting { prepared: prepared.clone(), promises: BTreeMap::new() };
@@ -174,7 +174,7 @@ impl Machine<PaxosRules> {
             (Vec::new(), false)
         } else {
             let rest = self.log.entries_from(previous.next());
-            let (entries, _) = batch(rest, self.options.append_bytes_max);
+            let (entries, _) = take_fitting_entries(rest, self.options.append_bytes_max);
             let reported = previous.plus(entries.len() as u64);
             (entries, reported < self.log.last().index)
         };
@@ -200,7 +200,7 @@ impl Machine<PaxosRules> {
         };
         let Promise { previous, entries, more, commit, acceptances } = promise;
         match promises.get_mut(&from) {
-            Some(known) if known.last() == previous && !entries.is_empty() => {
+            Some(known) if known.last_index() == previous && !entries.is_empty() => {
                 known.entries.extend(entries);
                 known.commit = commit;
                 known.acceptances = Acceptances::new(acceptances);
@@ -212,7 +212,7 @@ impl Machine<PaxosRules> {
                 promises.insert(from, ReceivedPromise { previous, entries, commit, acceptances });
             }
         }
-        let after = promises[&from].last();
+        let after = promises[&from].last_index();
         // Restart the election timer while phase 1 makes progress.
         let deadline = self.election_deadline(now);
         if let Role::Candidate(candidate) = &mut self.role {
@@ -296,7 +296,7 @@ impl Machine<PaxosRules> {
     }
 
     /// Handles a completed write on a candidate.
-    pub(super) fn candidate_persisted(&mut self, now: Time, op: Op) {
+    pub(super) fn on_candidate_persisted(&mut self, now: Time, op: Op) {
         let Role::Candidate(candidate) = &self.role else { return };
         match &candidate.stage {
             Stage::Election { phase: CandidatePhase::Recovered { written }, .. } => {
@@ -334,8 +334,10 @@ impl Machine<PaxosRules> {
     fn recover_entries(&self, promises: &BTreeMap<NodeId, ReceivedPromise>) -> Vec<Entry> {
         let mut recovered: Vec<Entry> = Vec::new();
         let mut own_log_matches = true;
-        let mut matching: Vec<&ReceivedPromise> =
-            promises.values().filter(|promised| self.has_last_committed_entry(promised)).collect();
+        let mut matching: Vec<&ReceivedPromise> = promises
+            .values()
+            .filter(|promised| self.acceptor_has_last_committed_entry(promised))
+            .collect();
         loop {
             let index = self.commit.plus(recovered.len() as u64).next();
             let own = own_log_matches.then(|| self.own_entry(index)).flatten();
@@ -378,7 +380,7 @@ impl Machine<PaxosRules> {
     }
 
     /// Returns whether the acceptor's log contains the entry at the local commit index.
-    fn has_last_committed_entry(&self, promised: &ReceivedPromise) -> bool {
+    fn acceptor_has_last_committed_entry(&self, promised: &ReceivedPromise) -> bool {
         let last = promised.entry(self.commit).map(|entry| entry.id);
         promised.previous >= self.commit || last.is_some_and(|last| self.log.contains(last))
     }

@@ -68,7 +68,7 @@ impl Protocol for PaxosRules {
     }
 
     fn persisted(machine: &mut Machine<Self>, now: Time, op: Op) {
-        machine.candidate_persisted(now, op);
+        machine.on_candidate_persisted(now, op);
     }
 
     /// Accepts the entries that the follower already has under the leader's ballot.
@@ -96,6 +96,6 @@ impl Machine<PaxosRules> {
         }
         let acceptance = Acceptance { ballot, through };
         self.acceptances.accept(acceptance);
-        self.journal.accept(acceptance);
+        self.journal.record_acceptance(acceptance);
     }
 }

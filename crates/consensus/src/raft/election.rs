@@ -64,7 +64,7 @@ impl Protocol for RaftRules {
     /// Increments the term, votes for itself and requests the other votes.
     fn start_election(machine: &mut Machine<Self>, now: Time, is_transfer: bool) {
         machine.promise = Ballot::new(machine.promise.round + 1, machine.id);
-        machine.journal.promise(machine.promise);
+        machine.journal.record_promise(machine.promise);
         machine.start_candidacy(now, ());
         let last = machine.log.last();
         for peer in machine.other_voters() {
@@ -135,7 +135,7 @@ fn cast_vote(machine: &mut Machine<RaftRules>, candidate: NodeId) {
     if machine.planted(Bug::ForgetsVote) {
         return;
     }
-    machine.journal.promise(machine.promise);
+    machine.journal.record_promise(machine.promise);
 }
 
 /// Handles RequestVote for the current term (5.2, 5.4.1).

@@ -32,7 +32,7 @@ impl<P: Protocol> crate::Message for Message<P> {
                 writer.u8(6);
                 writer.u64(*round);
                 writer.u32(*no_vote_for);
-                encode_outcome(*outcome, writer);
+                encode_append_outcome(*outcome, writer);
             }
             Body::Commit { commit } => {
                 writer.u8(7);
@@ -77,7 +77,7 @@ impl<P: Protocol> crate::Message for Message<P> {
             6 => Body::AppendReply {
                 round: reader.u64()?,
                 no_vote_for: reader.u32()?,
-                outcome: decode_outcome(reader)?,
+                outcome: decode_append_outcome(reader)?,
             },
             7 => Body::Commit { commit: reader.log_id()? },
             8 => Body::Snapshot(decode_chunk(reader)?),
@@ -94,7 +94,7 @@ impl<P: Protocol> crate::Message for Message<P> {
     }
 }
 
-fn encode_outcome(outcome: AppendOutcome, writer: &mut Writer<'_>) {
+fn encode_append_outcome(outcome: AppendOutcome, writer: &mut Writer<'_>) {
     match outcome {
         AppendOutcome::Accepted { matched } => {
             writer.u8(1);
@@ -108,7 +108,7 @@ fn encode_outcome(outcome: AppendOutcome, writer: &mut Writer<'_>) {
     }
 }
 
-fn decode_outcome(reader: &mut Reader<'_>) -> Result<AppendOutcome, DecodeError> {
+fn decode_append_outcome(reader: &mut Reader<'_>) -> Result<AppendOutcome, DecodeError> {
     Ok(match reader.u8()? {
         1 => AppendOutcome::Accepted { matched: reader.index()? },
         2 => AppendOutcome::Rejected { previous: reader.index()?, hint: reader.log_id()? },

@@ -41,7 +41,7 @@ impl Configurations {
     }
 
     /// Returns the index of the current configuration.
-    pub(super) fn index(&self) -> Index {
+    pub(super) fn current_index(&self) -> Index {
         self.last().0
     }
 
@@ -60,7 +60,11 @@ impl Configurations {
     }
 
     pub(super) fn append(&mut self, index: Index, configuration: Arc<Configuration>) {
-        assert!(index > self.index(), "a configuration at {index} after one at {}", self.index());
+        assert!(
+            index > self.current_index(),
+            "a configuration at {index} after one at {}",
+            self.current_index()
+        );
         self.0.push_back((index, configuration));
     }
 
@@ -68,7 +72,7 @@ impl Configurations {
     /// one changed.
     pub(super) fn truncate_from(&mut self, from: Index) -> bool {
         let before = self.0.len();
-        while self.0.len() > 1 && self.index() >= from {
+        while self.0.len() > 1 && self.current_index() >= from {
             self.0.pop_back();
         }
         self.0.len() < before
@@ -114,7 +118,7 @@ mod tests {
         assert_eq!([2, 3, 4, 5, 9, 10].map(since), [3, 3, 3, 2, 1, 1]);
         assert!(configurations.truncate_from(Index(9)));
         assert!(!configurations.truncate_from(Index(6)));
-        assert_eq!((configurations.index(), at(&configurations, 20)), (Index(5), Some(2)));
+        assert_eq!((configurations.current_index(), at(&configurations, 20)), (Index(5), Some(2)));
         configurations.compact_to(Index(4));
         assert_eq!(at(&configurations, 4), Some(1), "it is needed for a snapshot at 4");
         configurations.compact_to(Index(5));

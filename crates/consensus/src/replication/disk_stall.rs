@@ -31,7 +31,7 @@ impl<P: Protocol> Machine<P> {
             return;
         }
         let timeout = self.options.election_timeout;
-        let durable = self.journal.durable();
+        let durable = self.journal.durable_index();
         let Role::Leader(leader) = &mut self.role else { return };
         let current = self.configurations.current();
         let can_lead = |node| current.voters().contains(node) && !current.is_witness(node);

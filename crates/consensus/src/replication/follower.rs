@@ -87,7 +87,7 @@ impl<P: Protocol> Machine<P> {
             let outcome = AppendOutcome::Rejected { previous: previous.index, hint };
             let no_vote_for = self.lease_promise_millis();
             let reply = Body::AppendReply { round, no_vote_for, outcome };
-            self.send_after(from, self.journal.promise_write(), reply);
+            self.send_after(from, self.journal.last_promise_write(), reply);
             return;
         }
         let matched = previous.index.plus(entries.len() as u64).max(begin.index);
@@ -161,15 +161,16 @@ impl<P: Protocol> Machine<P> {
             no_vote_for,
             outcome: AppendOutcome::Accepted { matched },
         };
-        let durable = self.journal.durable();
-        let promise_write = self.journal.promise_write();
-        let promise_write = promise_write.filter(|_| !self.planted(Bug::AnswersUnpromised));
+        let durable = self.journal.durable_index();
+        let last_promise_write = self.journal.last_promise_write();
+        let last_promise_write =
+            last_promise_write.filter(|_| !self.planted(Bug::AnswersUnpromised));
         if matched <= durable {
-            self.send_after(leader, promise_write, reply(matched));
+            self.send_after(leader, last_promise_write, reply(matched));
             return;
         }
         if read_waits || heartbeat {
-            self.send_after(leader, promise_write, reply(durable));
+            self.send_after(leader, last_promise_write, reply(durable));
         }
         self.send_durably(leader, reply(matched));
     }

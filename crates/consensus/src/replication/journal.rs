@@ -22,7 +22,7 @@ pub(crate) struct Journal {
     last_truncation: Op,
     /// The write with the current promise or the latest acceptance. `None` if there was none since
     /// startup.
-    promise_write: Option<Op>,
+    last_promise_write: Option<Op>,
 }
 
 /// An in-flight write.
@@ -41,7 +41,7 @@ impl Journal {
     }
 
     /// Returns the last index that is durable on the local disk.
-    pub(super) const fn durable(&self) -> Index {
+    pub(super) const fn durable_index(&self) -> Index {
         self.durable
     }
 
@@ -56,17 +56,17 @@ impl Journal {
 
     /// Returns the write that makes the current promise and its acceptances durable, or `None` if
     /// they have not changed since startup.
-    pub(crate) const fn promise_write(&self) -> Option<Op> {
-        self.promise_write
+    pub(crate) const fn last_promise_write(&self) -> Option<Op> {
+        self.last_promise_write
     }
 
-    pub(crate) fn promise(&mut self, ballot: Ballot) {
-        self.promise_write = Some(self.next);
+    pub(crate) fn record_promise(&mut self, ballot: Ballot) {
+        self.last_promise_write = Some(self.next);
         self.pending.push(Record::Promise(ballot));
     }
 
-    pub(crate) fn accept(&mut self, acceptance: Acceptance) {
-        self.promise_write = Some(self.next);
+    pub(crate) fn record_acceptance(&mut self, acceptance: Acceptance) {
+        self.last_promise_write = Some(self.next);
         self.pending.push(Record::Accept(acceptance));
     }
 

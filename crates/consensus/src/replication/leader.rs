@@ -40,7 +40,7 @@ pub(crate) struct Leader {
 
 impl Leader {
     /// Returns each follower's match index.
-    pub(super) fn matched(&self) -> impl Iterator<Item = (NodeId, Index)> {
+    pub(super) fn match_indexes(&self) -> impl Iterator<Item = (NodeId, Index)> {
         self.progress.iter().map(|(node, progress)| (*node, progress.matched))
     }
 }
@@ -190,7 +190,7 @@ impl<P: Protocol> Machine<P> {
             // The requester may not know yet that it is the witness and has no state. Raise the
             // read index so that it learns this first.
             Some(from) if self.configurations.current().is_witness(from) => {
-                let index = index.max(self.configurations.index());
+                let index = index.max(self.configurations.current_index());
                 self.send(from, Body::ReadReply { id, index });
             }
             Some(from) => self.send(from, Body::ReadReply { id, index }),
@@ -249,7 +249,7 @@ impl<P: Protocol> Machine<P> {
         if self.commit == self.log.last().index {
             return;
         }
-        let durable = self.journal.durable();
+        let durable = self.journal.durable_index();
         let durable =
             if self.planted(Bug::CountsUnwritten) { self.log.last().index } else { durable };
         let Role::Leader(leader) = &self.role else { return };
@@ -343,7 +343,8 @@ impl<P: Protocol> Machine<P> {
                     }
                     let entries = self.log.entries_from(progress.next);
                     let entries = entries.take_while(|entry| entry.id.index <= last);
-                    let (mut entries, bytes) = batch(entries, options.append_bytes_max);
+                    let (mut entries, bytes) =
+                        take_fitting_entries(entries, options.append_bytes_max);
                     if is_witness {
                         entries.iter_mut().for_each(Entry::withhold);
                     }
@@ -428,16 +429,16 @@ impl<P: Protocol> Machine<P> {
 }
 
 /// Returns the entries that fit into `bytes_max`, but at least one, and their size.
-pub(crate) fn batch<'a>(
+pub(crate) fn take_fitting_entries<'a>(
     entries: impl Iterator<Item = &'a Entry>,
     bytes_max: usize,
 ) -> (Vec<Entry>, usize) {
     /// Approximate bytes per entry in addition to its payload.
-    const OVERHEAD: usize = 32;
+    const ENTRY_OVERHEAD_BYTES: usize = 32;
     let mut bytes = 0;
     let mut batch = Vec::new();
     for entry in entries {
-        let size = OVERHEAD + entry.payload.size();
+        let size = ENTRY_OVERHEAD_BYTES + entry.payload.size();
         if !batch.is_empty() && bytes + size > bytes_max {
             break;
         }

@@ -57,7 +57,7 @@ impl<P: Protocol> Machine<P> {
             return Err(ReconfigureError::NotYet);
         }
         let current = self.configurations.current();
-        let index = self.configurations.index();
+        let index = self.configurations.current_index();
         if current.is_joint() || !is_committed(index) {
             return Err(ReconfigureError::UnderWay(index));
         }
@@ -137,7 +137,7 @@ impl<P: Protocol> Machine<P> {
     pub(super) fn advance_membership_change(&mut self, now: Time) {
         let current = self.configurations.current();
         if current.is_joint() {
-            let is_committed = self.configurations.index() <= self.commit;
+            let is_committed = self.configurations.current_index() <= self.commit;
             let is_committed = is_committed || self.planted(Bug::LeavesJointEarly);
             if is_committed {
                 self.append_configuration(now, current.leave_joint());
@@ -146,7 +146,7 @@ impl<P: Protocol> Machine<P> {
         }
         let Role::Leader(leader) = &mut self.role else { return };
         let nothing_to_do = leader.removed_peers.is_empty() && !leader.is_leaving;
-        if nothing_to_do || self.configurations.index() > self.commit {
+        if nothing_to_do || self.configurations.current_index() > self.commit {
             return;
         }
         let is_leaving = leader.is_leaving;

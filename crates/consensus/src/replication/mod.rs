@@ -46,7 +46,7 @@ use configurations::Configurations;
 use follower::Follower;
 use journal::Journal;
 use leader::Leader;
-pub(crate) use leader::batch;
+pub(crate) use leader::take_fitting_entries;
 use leadership_transfer::LeadershipTransfer;
 pub use message::{AppendOutcome, Body, Message};
 pub use options::{Bug, Options};
@@ -162,7 +162,7 @@ impl<P: Protocol> Machine<P> {
         if self.planted(Bug::ForgetsPromise) && epoch.node.is_some() {
             return;
         }
-        self.journal.promise(epoch);
+        self.journal.record_promise(epoch);
     }
 
     /// Becomes a follower of `leader` in `epoch`, which must not be below the current epoch.
@@ -273,7 +273,7 @@ impl<P: Protocol> Machine<P> {
         }
         let before = std::mem::replace(&mut self.reported.configuration, Arc::clone(current));
         if before != *current {
-            let index = self.configurations.index();
+            let index = self.configurations.current_index();
             outputs.push(Output::Configured { index, configuration: Arc::clone(current) });
         }
     }
@@ -473,16 +473,16 @@ impl<P: Protocol> Replica for Machine<P> {
             promise: self.promise,
             leader: self.leader(),
             last: self.log.last(),
-            durable: self.journal.durable(),
+            durable: self.journal.durable_index(),
             commit: self.commit,
             begin: self.log.begin(),
             matched: match &self.role {
-                Role::Leader(leader) => leader.matched().collect(),
+                Role::Leader(leader) => leader.match_indexes().collect(),
                 Role::Follower(_) | Role::Candidate(_) => Vec::new(),
             },
             membership: self.membership(),
             configuration: Arc::clone(self.configurations.current()),
-            configured: self.configurations.index(),
+            configured: self.configurations.current_index(),
             transferring: self.leadership_transfer.as_ref().map(LeadershipTransfer::to),
             lease_until: self.lease_until(),
         }

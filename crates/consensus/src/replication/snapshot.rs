@@ -218,7 +218,7 @@ impl<P: Protocol> Machine<P> {
             ChunkOutcome::Complete { configuration } => {
                 assert!(last, "snapshot {snapshot} is complete before its last chunk");
                 self.receiving = None;
-                self.install(now, snapshot, configuration);
+                self.install_snapshot(now, snapshot, configuration);
                 return;
             }
             // Do not respond: the leader retries after a timeout, and an immediate retry would fail
@@ -240,7 +240,7 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Resets the log and the state machine to a received snapshot (7).
-    fn install(&mut self, now: Time, snapshot: LogId, configuration: Arc<Configuration>) {
+    fn install_snapshot(&mut self, now: Time, snapshot: LogId, configuration: Arc<Configuration>) {
         let leads = matches!(self.role, Role::Leader(_));
         if snapshot.index <= self.commit || leads {
             return;

@@ -75,7 +75,7 @@ impl<P: Protocol> Machine<P> {
     fn quorum_indexes_without_and_with_witness(&self, witness: NodeId) -> (Index, Index) {
         let Role::Leader(leader) = &self.role else { return (Index::ZERO, Index::ZERO) };
         let held = |node| match leader.progress.get(&node) {
-            _ if node == self.id => self.journal.durable(),
+            _ if node == self.id => self.journal.durable_index(),
             Some(progress) => progress.matched,
             None => Index::ZERO,
         };

@@ -296,9 +296,9 @@ impl<P: Protocol> Member<P> {
             }
             Output::Send(gated) => {
                 let held = format!("{me} holds {gated}");
-                let waiting = self.outbox.waiting();
+                let waiting = self.outbox.waiting_count();
                 self.outbox.push(gated);
-                if self.outbox.waiting() > waiting {
+                if self.outbox.waiting_count() > waiting {
                     effects.print(held);
                 }
             }

@@ -154,7 +154,7 @@ impl Configuration {
     }
 
     /// Returns the old voters of a joint configuration.
-    pub const fn outgoing(&self) -> Option<&Voters> {
+    pub const fn outgoing_voters(&self) -> Option<&Voters> {
         self.outgoing.as_ref()
     }
 

@@ -40,8 +40,8 @@ impl Connection {
 }
 
 fn runtime_liveness_check() -> RuntimeAliveCheck {
-    let probe = RuntimeProbe::here();
-    Box::new(move || !probe.is_gone())
+    let probe = RuntimeProbe::current();
+    Box::new(move || !probe.is_shut_down())
 }
 
 /// Builds the client for a URL. Consumes the timeout and TLS options, and rejects any that remain.

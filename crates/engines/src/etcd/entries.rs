@@ -12,7 +12,7 @@ use async_trait::async_trait;
 
 use super::Etcd;
 use super::keys::{self, prefix_end, prefix_start};
-use super::leases::lease_id;
+use super::leases::parse_lease_id;
 use super::store::{create_revision_is, delete, get_key_only, get_prefix, mod_revision_is, put};
 
 #[async_trait]
@@ -50,13 +50,13 @@ impl Entries for Etcd {
         let written =
             self.store.transact(Retry::Never, condition, vec![before, change], Vec::new()).await?;
         if !written.succeeded {
-            self.revoke_unused(lease).await;
+            self.revoke_unused_lease(lease).await;
             return Ok(Written::Refused);
         }
         let before = written.ranges.first().and_then(|range| range.kvs.first());
         let old = before.map_or(0, |pair| pair.lease);
         if old != lease && is_entry_lease(old, &key) {
-            self.revoke_unused(old).await;
+            self.revoke_unused_lease(old).await;
         }
         Ok(Written::Done(u64::try_from(written.revision).unwrap_or(0)))
     }
@@ -100,14 +100,14 @@ impl Etcd {
             match self.leases.grant(ttl, id).await {
                 // With a chance of one in a million, the ID is that of the entry's previous lease.
                 Err(error) if error.message().contains("lease already exists") => {}
-                granted => return lease_id(&granted?),
+                granted => return parse_lease_id(&granted?),
             }
         }
     }
 
     /// Revokes a lease that has no keys left. A failure is harmless, because the lease expires
     /// later.
-    async fn revoke_unused(&self, lease: i64) {
+    async fn revoke_unused_lease(&self, lease: i64) {
         if lease != 0
             && let Err(error) = self.leases.revoke(lease).await
         {

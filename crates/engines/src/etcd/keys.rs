@@ -1,7 +1,7 @@
 //! The key layout of wait queues.
 //!
 //! A member of a lock or an election has the key `NAME/LEASE.KIND.CLAIM`. `etcdctl lock`, `etcdctl
-//! elect` and etcd's own services write `NAME/LEASE` and wait for all older keys get_prefix
+//! elect` and etcd's own services write `NAME/LEASE` and wait for all older keys under
 //! `NAME/`, so both share one queue. Other kinds use the same layout under `\u{1}KIND/NAME/`. These
 //! keys cannot collide, because resource names and entry keys contain no control characters.
 

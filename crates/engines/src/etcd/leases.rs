@@ -7,7 +7,7 @@ use althing_engine_api::engine::Lease;
 use althing_engine_api::{Error, ErrorKind};
 use althing_etcd_api::etcdserverpb::lease_client::LeaseClient;
 use althing_etcd_api::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
-use althing_etcd_client::{Client, Retry, keep_alive};
+use althing_etcd_client::{Client, Retry, keep_alive_once};
 
 use super::connection::Connection;
 
@@ -48,7 +48,7 @@ impl Leases {
         let in_flight = InFlightRenewal::start(&self.in_flight);
         let position =
             (self.last_good.load(Ordering::Relaxed) + in_flight.before) % self.renewals.len();
-        let send = |channel| keep_alive(channel, id);
+        let send = |channel| keep_alive_once(channel, id);
         let renewed = self.renewals[position].call(Retry::Safe, send).await;
         match renewed {
             Ok(response) => {
@@ -105,7 +105,7 @@ pub(super) async fn grant(connection: &Connection, ttl: Duration, id: i64) -> Re
 }
 
 /// Parses the ID of a lease. It is hexadecimal, as in `etcdctl`.
-pub(super) fn lease_id(lease: &Lease) -> Result<i64, Error> {
+pub(super) fn parse_lease_id(lease: &Lease) -> Result<i64, Error> {
     let invalid =
         |_| Error::new(ErrorKind::Input, format!("`{}` is not an etcd lease ID", lease.id));
     i64::from_str_radix(&lease.id, 16).map_err(invalid)

@@ -37,7 +37,7 @@ use althing_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use althing_etcd_api::etcdserverpb::{MemberListRequest, StatusRequest, StatusResponse};
 use althing_etcd_client::{Client, Retry};
 
-use super::names::MemberNames;
+use super::member_names::MemberNameCache;
 use connection::client_from_url;
 use errors::none_if_denied;
 use leases::{Leases, TTL_SECONDS_MAX};
@@ -52,7 +52,7 @@ struct Etcd {
     prefix: String,
     store: Store,
     leases: Leases,
-    names: MemberNames,
+    names: MemberNameCache,
     guarantees: Guarantees,
     /// The node of the embedded engine. It stops when this engine is dropped.
     #[cfg(feature = "embedded")]
@@ -102,7 +102,7 @@ async fn connect(url: &mut EngineUrl) -> Result<Etcd, Error> {
     let guarantees =
         query_guarantees(&store, &client).await.map_err(errors::unknown_to_unreachable)?;
     let leases = Leases::new(&client);
-    let names = MemberNames::default();
+    let names = MemberNameCache::default();
     Ok(Etcd {
         prefix,
         store,

@@ -15,7 +15,7 @@ use althing_etcd_api::etcdserverpb::{Compare, RangeRequest};
 use althing_etcd_client::Retry;
 
 use super::connection::client_from_url;
-use super::leases::{grant, lease_id};
+use super::leases::{grant, parse_lease_id};
 use super::store::{
     Store, create_revision_is, delete, get_key, get_prefix, mod_revision_is, put, sort_by_creation,
 };
@@ -116,7 +116,7 @@ impl OptimisticStore {
         let is_unchanged =
             mod_revision_is(&milestone, started.map_or(0, |milestone| milestone.mod_revision));
         let Some(started) = started.filter(|_| elapsed_hours >= hours) else {
-            let lease = lease_id(&grant(&self.store.connection, HOUR, 0).await?)?;
+            let lease = parse_lease_id(&grant(&self.store.connection, HOUR, 0).await?)?;
             let elapsed_hours = elapsed_hours.to_string();
             let next_hour =
                 vec![put(&hourglass, b"", lease), put(&milestone, elapsed_hours.as_bytes(), 0)];

@@ -24,7 +24,7 @@ use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use super::Etcd;
 use super::errors::none_if_denied;
 use super::keys::{self, MemberMetadata, QueueKeys, prefix_end, prefix_start};
-use super::leases::lease_id;
+use super::leases::parse_lease_id;
 use super::store::{
     create_revision_is, get_key, get_key_only, get_prefix, mod_revision_is, none_created_since,
     put, sort_by_creation,
@@ -98,7 +98,7 @@ impl Etcd {
             let before = &front.members[..index];
             let nearest = before.iter().rev().map(|(seen, _)| (seen.token, seen.is_shared));
             let ahead = claim_keys.claim.access.ahead(nearest);
-            self.cache_keys(&ahead, before);
+            self.cache_blocker_keys(&ahead, before);
             return Ok(Some(QueuePosition { token, ahead }));
         }
         if front.is_complete {
@@ -141,7 +141,7 @@ impl Etcd {
             members.retain(|(member, _)| member.token.number() < before);
             seen.extend(members.iter().map(|(member, _)| (member.token, member.is_shared)));
             let ahead = access.ahead(seen.iter().copied());
-            self.cache_keys(&ahead, &members);
+            self.cache_blocker_keys(&ahead, &members);
             let is_enough =
                 access.permits().is_none_or(|permits| ahead.len() >= permits.get() as usize);
             last = found.kvs.last().map_or(0, |pair| pair.create_revision);
@@ -192,7 +192,7 @@ impl Etcd {
         } else {
             self.blockers(claim_keys, last, false, None).await?.unwrap_or_default()
         };
-        let token = Token::new(last).ok_or_else(invalid_revision)?;
+        let token = Token::new(last).ok_or_else(invalid_revision_error)?;
         Ok(QueuePosition { token, ahead }.is_admitted(access))
     }
 }
@@ -207,11 +207,11 @@ impl WaitQueues for Etcd {
     }
 
     async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
-        self.leases.renew(lease_id(lease)?).await
+        self.leases.renew(parse_lease_id(lease)?).await
     }
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
-        self.leases.revoke(lease_id(lease)?).await
+        self.leases.revoke(parse_lease_id(lease)?).await
     }
 
     /// Enqueues with one transaction. A claim that does not wait is enqueued only if no member has
@@ -221,7 +221,7 @@ impl WaitQueues for Etcd {
     /// could arrive after that. The caller cleans up after an unknown outcome.
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let claim_keys = self.claim_keys(claim);
-        let lease = lease_id(&claim.lease)?;
+        let lease = parse_lease_id(&claim.lease)?;
         let mut seen_at = 0;
         let mut tries = 0;
         loop {
@@ -255,7 +255,7 @@ impl WaitQueues for Etcd {
             })?;
             if outcome.succeeded {
                 let token = u64::try_from(outcome.revision).ok().and_then(Token::new);
-                let token = token.ok_or_else(invalid_revision)?;
+                let token = token.ok_or_else(invalid_revision_error)?;
                 let ahead =
                     self.blockers(&claim_keys, token.number(), true, Some(first_range)).await?;
                 let position = QueuePosition { token, ahead: ahead.ok_or_else(gone)? };
@@ -333,7 +333,7 @@ impl WaitQueues for Etcd {
 
     /// Updates the payload with compare-and-swap, so that a delayed earlier update has no effect.
     async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        let (key, lease) = (self.claim_keys(claim).key, lease_id(&claim.lease)?);
+        let (key, lease) = (self.claim_keys(claim).key, parse_lease_id(&claim.lease)?);
         loop {
             let range = self.store.range(get_key(&key)).await?;
             let Some(current) = range.kvs.first() else { return Ok(false) };
@@ -445,7 +445,7 @@ impl Etcd {
     }
 
     /// Caches the keys of the blocking members, which a wait for their deletion needs.
-    fn cache_keys(&self, ahead: &[Token], seen: &[(MemberMetadata, String)]) {
+    fn cache_blocker_keys(&self, ahead: &[Token], seen: &[(MemberMetadata, String)]) {
         for (member, key) in seen.iter().filter(|(member, _)| ahead.contains(&member.token)) {
             self.names.insert(member.token, key);
         }
@@ -462,6 +462,6 @@ fn to_revision(revision: u64) -> i64 {
     i64::try_from(revision).unwrap_or(i64::MAX)
 }
 
-fn invalid_revision() -> Error {
+fn invalid_revision_error() -> Error {
     Error::new(ErrorKind::Server, "the cluster reported a revision that is not positive")
 }

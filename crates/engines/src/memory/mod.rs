@@ -72,7 +72,7 @@ impl Memory {
     async fn lock_state(&self) -> MutexGuard<'_, State> {
         coop::consume_budget().await;
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.advance(clock::now());
+        state.advance_time(clock::now());
         state
     }
 
@@ -109,11 +109,11 @@ impl WaitQueues for Memory {
     }
 
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        self.lock_state().await.enter(claim)
+        self.lock_state().await.enqueue_claim(claim)
     }
 
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        Ok(self.lock_state().await.look(claim))
+        Ok(self.lock_state().await.current_position(claim))
     }
 
     async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
@@ -137,23 +137,23 @@ impl WaitQueues for Memory {
     }
 
     async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        Ok(self.lock_state().await.say(claim, payload))
+        Ok(self.lock_state().await.set_payload(claim, payload))
     }
 
     async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
-        Ok(self.lock_state().await.places(resource))
+        Ok(self.lock_state().await.list_members(resource))
     }
 
     async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
         let mut changes = self.lock_state().await.subscribe_to_resource(resource);
-        while Member::are_as_known(&self.lock_state().await.places(resource), known) {
+        while Member::are_as_known(&self.lock_state().await.list_members(resource), known) {
             self.wait_for_change_or_expiry(&mut changes).await;
         }
         Ok(())
     }
 
     async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        Ok(self.lock_state().await.lines())
+        Ok(self.lock_state().await.list_resources())
     }
 }
 

@@ -56,7 +56,7 @@ struct StoredEntry {
 
 impl State {
     /// Advances the time to `now` and removes expired leases and entries.
-    pub(super) fn advance(&mut self, now: Duration) {
+    pub(super) fn advance_time(&mut self, now: Duration) {
         self.now = now;
         if now < self.next_expiry {
             return;
@@ -97,11 +97,11 @@ impl State {
         self.remove_lease(&lease.id);
     }
 
-    pub(super) fn enter(&mut self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
+    pub(super) fn enqueue_claim(&mut self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         if !self.leases.contains_key(&claim.lease.id) {
             return Err(Error::new(ErrorKind::Lost, "the lease has expired"));
         }
-        if let Some(position) = self.look(claim) {
+        if let Some(position) = self.current_position(claim) {
             return Ok(Some(position));
         }
         let token = Token::new(next_global_id()).expect("the counter stays below 2^63");
@@ -122,18 +122,18 @@ impl State {
         Ok(Some(position))
     }
 
-    pub(super) fn look(&self, claim: &Claim) -> Option<QueuePosition> {
-        self.find(claim).map(|token| self.position(claim, token))
+    pub(super) fn current_position(&self, claim: &Claim) -> Option<QueuePosition> {
+        self.find_token(claim).map(|token| self.position(claim, token))
     }
 
     pub(super) fn leave(&mut self, claim: &Claim) -> bool {
-        let Some(token) = self.find(claim) else { return false };
+        let Some(token) = self.find_token(claim) else { return false };
         self.remove_members(&claim.line, |members| drop(members.remove(&token)));
         true
     }
 
-    pub(super) fn say(&mut self, claim: &Claim, payload: &[u8]) -> bool {
-        let Some(token) = self.find(claim) else { return false };
+    pub(super) fn set_payload(&mut self, claim: &Claim, payload: &[u8]) -> bool {
+        let Some(token) = self.find_token(claim) else { return false };
         let member =
             self.resources.get_mut(&claim.line).and_then(|members| members.get_mut(&token));
         member.expect("the member was just found").payload = payload.to_vec();
@@ -141,7 +141,7 @@ impl State {
         true
     }
 
-    pub(super) fn places(&self, resource: &Resource) -> Vec<Member> {
+    pub(super) fn list_members(&self, resource: &Resource) -> Vec<Member> {
         let members = self.resources.get(resource).into_iter().flatten();
         let show = |(token, member): (&Token, &StoredMember)| Member {
             token: *token,
@@ -152,7 +152,7 @@ impl State {
         members.map(show).collect()
     }
 
-    pub(super) fn lines(&self) -> Vec<Resource> {
+    pub(super) fn list_resources(&self) -> Vec<Resource> {
         self.resources.keys().cloned().collect()
     }
 
@@ -174,7 +174,7 @@ impl State {
     }
 
     pub(super) fn read(&self, key: &str) -> Option<Entry> {
-        self.entries.get(key).map(|stored| entry(key, stored))
+        self.entries.get(key).map(|stored| to_entry(key, stored))
     }
 
     pub(super) fn list(&self, prefix: &str) -> Vec<Entry> {
@@ -182,7 +182,7 @@ impl State {
         let under = self.entries.range::<str, _>(from);
         under
             .take_while(|(key, _)| key.starts_with(prefix))
-            .map(|(key, stored)| entry(key, stored))
+            .map(|(key, stored)| to_entry(key, stored))
             .collect()
     }
 
@@ -221,7 +221,7 @@ impl State {
         end
     }
 
-    fn find(&self, claim: &Claim) -> Option<Token> {
+    fn find_token(&self, claim: &Claim) -> Option<Token> {
         let mut members = self.resources.get(&claim.line)?.iter();
         members.find(|(_, member)| member.claim == claim.id).map(|(token, _)| *token)
     }
@@ -274,6 +274,6 @@ impl State {
     }
 }
 
-fn entry(key: &str, stored: &StoredEntry) -> Entry {
+fn to_entry(key: &str, stored: &StoredEntry) -> Entry {
     Entry { key: key.to_owned(), value: stored.value.clone(), revision: stored.revision }
 }

@@ -56,7 +56,7 @@ pub(super) async fn check_server(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, 
         reach: Reach::Network,
         durability: Durability::Restart,
         is_fair: true,
-        wakes: Wakes::Asks(super::POLL_INTERVAL.1),
+        wakes: Wakes::Asks(super::POLL_INTERVAL_RANGE.1),
         lease: LEASE_RANGE,
         has_expiring_entries: true,
         ends_with_connection: false,
@@ -82,8 +82,9 @@ async fn is_semi_synchronous(pool: &Arc<Pool<MySql>>) -> Result<bool, Error> {
 
 /// Counts the readers of the binary log. A user without the PROCESS privilege sees none.
 async fn count_replicas(pool: &Arc<Pool<MySql>>) -> Result<usize, Error> {
-    const COMMAND: usize = 4;
-    let is_replica = |row: &&Row| row.text(COMMAND).is_ok_and(|it| it.starts_with("Binlog Dump"));
+    const COMMAND_COLUMN: usize = 4;
+    let is_replica =
+        |row: &&Row| row.text(COMMAND_COLUMN).is_ok_and(|it| it.starts_with("Binlog Dump"));
     Ok(pool.run("SHOW PROCESSLIST").await?.iter().filter(is_replica).count())
 }
 
@@ -110,10 +111,10 @@ fn weaknesses(is_unsynced: bool, replicas: usize) -> Vec<Weakness> {
 }
 
 /// Creates the tables and procedures if they are missing or outdated.
-pub(super) async fn install(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<(), Error> {
+pub(super) async fn install_schema(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<(), Error> {
     /// Error codes for a procedure or column that a concurrent client has already created.
-    const EXISTS: [u16; 2] = [1304, 1060];
-    const DENIED: [u16; 4] = [1044, 1142, 1227, 1370];
+    const ALREADY_EXISTS_CODES: [u16; 2] = [1304, 1060];
+    const ACCESS_DENIED_CODES: [u16; 4] = [1044, 1142, 1227, 1370];
     if has_schema(pool, prefix, 2).await? {
         return Ok(());
     }
@@ -127,8 +128,8 @@ pub(super) async fn install(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<(),
         }
         let Err(error) = pool.run(statement).await else { continue };
         match failure::code(&error) {
-            Some(code) if EXISTS.contains(&code) => {}
-            Some(code) if DENIED.contains(&code) => {
+            Some(code) if ALREADY_EXISTS_CODES.contains(&code) => {}
+            Some(code) if ACCESS_DENIED_CODES.contains(&code) => {
                 let message =
                     "permission denied: the user cannot create Althing's tables and procedures";
                 let hint = format!(

@@ -36,11 +36,12 @@ use crate::sql::Driver as _;
 use driver::MySql;
 
 /// The initial and maximum polling interval of a waiter.
-const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(200));
+const POLL_INTERVAL_RANGE: (Duration, Duration) =
+    (Duration::from_millis(2), Duration::from_millis(200));
 
 /// The stored procedures with one prefix in one database.
 #[derive(Debug)]
-struct Procedures {
+struct StoredProcedures {
     pool: Arc<Pool<MySql>>,
     prefix: String,
     guarantees: Guarantees,
@@ -52,9 +53,9 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     let prefix = take_prefix(url)?;
     let pool = Pool::new(MySql::new(url)?);
     let guarantees = checks::check_server(&pool).await?;
-    checks::install(&pool, &prefix).await?;
+    checks::install_schema(&pool, &prefix).await?;
     let subscriptions = Arc::default();
-    Ok(Arc::new(Database(Procedures { pool, prefix, guarantees, subscriptions })))
+    Ok(Arc::new(Database(StoredProcedures { pool, prefix, guarantees, subscriptions })))
 }
 
 /// Returns a function that opens a connection with the server's default session settings, for
@@ -70,7 +71,7 @@ pub fn connector(
 }
 
 #[async_trait]
-impl Server for Procedures {
+impl Server for StoredProcedures {
     type ChangeWaiter = Subscription;
 
     fn guarantees(&self) -> &Guarantees {
@@ -88,6 +89,7 @@ impl Server for Procedures {
     }
 
     fn listen(&self, topic: Topic) -> Subscription {
-        self.subscriptions.subscribe(topic, Backoff::new(POLL_INTERVAL.0, POLL_INTERVAL.1))
+        self.subscriptions
+            .subscribe(topic, Backoff::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1))
     }
 }

@@ -90,7 +90,7 @@ pub(super) async fn check_server(
         wakes: if can_listen {
             Wakes::Told
         } else {
-            Wakes::Asks(super::listener::POLL_INTERVALS.1)
+            Wakes::Asks(super::listener::POLL_INTERVAL_RANGE.1)
         },
         lease: LEASE_RANGE,
         has_expiring_entries: true,

@@ -14,7 +14,7 @@ use super::errors;
 use crate::sql::{Backoff, Pool, Subscription, Subscriptions, Topic};
 
 /// Initial and maximum polling interval if notifications are unavailable.
-pub(super) const POLL_INTERVALS: (Duration, Duration) =
+pub(super) const POLL_INTERVAL_RANGE: (Duration, Duration) =
     (Duration::from_millis(5), Duration::from_millis(250));
 
 /// Keeps a `LISTEN` connection open while there are subscribers.
@@ -34,8 +34,9 @@ impl Listener {
     }
 
     pub(super) fn subscribe(&self, topic: Topic) -> Subscription {
-        let subscription =
-            self.subscriptions.subscribe(topic, Backoff::new(POLL_INTERVALS.0, POLL_INTERVALS.1));
+        let subscription = self
+            .subscriptions
+            .subscribe(topic, Backoff::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1));
         if let Some(channel) = &self.channel {
             let mut task = self.task.lock().unwrap_or_else(PoisonError::into_inner);
             if task.as_ref().is_none_or(AbortHandle::is_finished) {

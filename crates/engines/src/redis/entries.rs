@@ -11,12 +11,12 @@ use super::queues::microseconds;
 impl Entries for Redis {
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
         let found: Vec<RawEntry> = self.server.run_script("read", key).await?;
-        Ok(found.into_iter().next().map(entry))
+        Ok(found.into_iter().next().map(to_entry))
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
         let found: Vec<RawEntry> = self.server.run_script("list", prefix).await?;
-        Ok(found.into_iter().map(entry).collect())
+        Ok(found.into_iter().map(to_entry).collect())
     }
 
     async fn write(&self, write: &Write) -> Result<Written, Error> {
@@ -34,12 +34,12 @@ impl Entries for Redis {
     }
 
     async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
-        let listener = self.server.listen(["entries".to_owned()], prefix);
+        let listener = self.server.register_listener(["entries".to_owned()], prefix);
         loop {
             self.server.subscribe(&listener).await?;
             let found: Vec<RawEntry> = self.server.run_script("list", prefix).await?;
             let last_us = found.iter().filter_map(|found| u64::try_from(found.3).ok()).min();
-            let is_as_known = found.into_iter().map(entry).eq(known.iter().cloned());
+            let is_as_known = found.into_iter().map(to_entry).eq(known.iter().cloned());
             if !is_as_known || self.wait_for_wakeup(&listener, last_us).await {
                 return Ok(());
             }
@@ -51,6 +51,6 @@ impl Entries for Redis {
 /// -1.
 type RawEntry = (String, Vec<u8>, u64, i64);
 
-fn entry((key, value, revision, _): RawEntry) -> Entry {
+fn to_entry((key, value, revision, _): RawEntry) -> Entry {
     Entry { key, value, revision }
 }

@@ -23,9 +23,9 @@
 //! queue order, on the last permit of a semaphore or on a conditional write, and one that restarts
 //! empty breaks the majority. Use `etcd:` for replication.
 
+mod checks;
 mod entries;
 mod failure;
-mod inspection;
 mod pubsub;
 mod queues;
 mod server;
@@ -55,9 +55,9 @@ struct Redis {
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let server = Server::new(url)?;
     url.finish()?;
-    let guarantees = inspection::check_server(&server).await?;
+    let guarantees = checks::check_server(&server).await?;
     // Detect missing permissions now instead of during the first wait.
-    server.subscribe(&server.listen(["greeting".to_owned()], "")).await?;
+    server.subscribe(&server.register_listener(["greeting".to_owned()], "")).await?;
     server.run_script::<u64>("greet", None::<&str>).await?;
     Ok(Arc::new(Redis { server, guarantees }))
 }

@@ -37,7 +37,11 @@ pub(super) struct Listener {
 
 impl PubSub {
     /// Registers a listener for messages that start with `prefix`.
-    pub(super) fn listen(self: &Arc<Self>, channels: Vec<String>, prefix: &str) -> Listener {
+    pub(super) fn register_listener(
+        self: &Arc<Self>,
+        channels: Vec<String>,
+        prefix: &str,
+    ) -> Listener {
         let wakeup = Arc::new(Wakeup { prefix: prefix.to_owned(), notify: Notify::new() });
         let mut all = self.lock();
         // Keep these channels subscribed: the `UNSUBSCRIBE` would wake the new listener.
@@ -49,8 +53,11 @@ impl PubSub {
     }
 
     /// Takes the channels that have no listener, to unsubscribe from them.
-    pub(super) fn take_unused(self: &Arc<Self>) -> Unsubscribe {
-        Unsubscribe { pubsub: self.clone(), channels: std::mem::take(&mut self.lock().unused) }
+    pub(super) fn take_unused(self: &Arc<Self>) -> PendingUnsubscribe {
+        PendingUnsubscribe {
+            pubsub: self.clone(),
+            channels: std::mem::take(&mut self.lock().unused),
+        }
     }
 
     /// Wakes the listeners that a push message concerns.
@@ -86,12 +93,12 @@ impl PubSub {
 /// Channels to unsubscribe from. If dropped before [`Self::confirm`], the channels are left for the
 /// next attempt.
 #[derive(Debug)]
-pub(super) struct Unsubscribe {
+pub(super) struct PendingUnsubscribe {
     pubsub: Arc<PubSub>,
     channels: Vec<String>,
 }
 
-impl Unsubscribe {
+impl PendingUnsubscribe {
     pub(super) fn channels(&self) -> &[String] {
         &self.channels
     }
@@ -102,7 +109,7 @@ impl Unsubscribe {
     }
 }
 
-impl Drop for Unsubscribe {
+impl Drop for PendingUnsubscribe {
     fn drop(&mut self) {
         let mut all = self.pubsub.lock();
         let Channels { listeners, unused } = &mut *all;
@@ -149,8 +156,8 @@ mod tests {
     #[test]
     fn a_message_wakes_only_matching_listeners() {
         let pubsub = Arc::new(PubSub::default());
-        let one = pubsub.listen(vec!["a".into(), "b".into()], "");
-        let other = pubsub.listen(vec!["b".into()], "x/");
+        let one = pubsub.register_listener(vec!["a".into(), "b".into()], "");
+        let other = pubsub.register_listener(vec!["b".into()], "x/");
         let notified =
             || (one.notified().now_or_never().is_some(), other.notified().now_or_never().is_some());
         pubsub.dispatch(&message("a", ""));
@@ -168,7 +175,7 @@ mod tests {
     fn a_channel_is_unused_after_its_last_listener_is_dropped() {
         let pubsub = Arc::new(PubSub::default());
         let (one, other) =
-            (pubsub.listen(vec!["a".into()], ""), pubsub.listen(vec!["a".into()], ""));
+            (pubsub.register_listener(vec!["a".into()], ""), pubsub.listen(vec!["a".into()], ""));
         let unused = || pubsub.take_unused().channels().to_vec();
         drop(one);
         assert!(unused().is_empty());
@@ -182,7 +189,7 @@ mod tests {
     #[test]
     fn a_channel_with_a_listener_stays_subscribed() {
         let pubsub = Arc::new(PubSub::default());
-        let listen = || pubsub.listen(vec!["a".into()], "");
+        let listen = || pubsub.register_listener(vec!["a".into()], "");
         drop(listen());
         let listener = listen();
         assert!(pubsub.take_unused().channels().is_empty());

@@ -32,7 +32,12 @@ impl WaitQueues for Redis {
     }
 
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let who = (claim.id.to_string(), resource_key(&claim.line), role(claim), permits(claim));
+        let who = (
+            claim.id.to_string(),
+            resource_key(&claim.line),
+            rwlock_role(claim),
+            permits_or_zero(claim),
+        );
         let how = (&*claim.lease.id, u8::from(claim.waits), &*claim.payload);
         match &self.server.run_script::<Vec<u64>>("enter", (who, how)).await?[..] {
             [0] => Err(Error::new(ErrorKind::Lost, "the lease has expired")),
@@ -41,7 +46,12 @@ impl WaitQueues for Redis {
     }
 
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let who = (claim.id.to_string(), resource_key(&claim.line), role(claim), permits(claim));
+        let who = (
+            claim.id.to_string(),
+            resource_key(&claim.line),
+            rwlock_role(claim),
+            permits_or_zero(claim),
+        );
         parse_position(&self.server.run_script::<Vec<u64>>("look", who).await?)
     }
 
@@ -49,7 +59,8 @@ impl WaitQueues for Redis {
         if members.is_empty() {
             return Ok(());
         }
-        let listener = self.server.listen(members.iter().map(|token| format!("gone:{token}")), "");
+        let listener =
+            self.server.register_listener(members.iter().map(|token| format!("gone:{token}")), "");
         let tokens: Vec<u64> = members.iter().map(|token| token.number()).collect();
         loop {
             self.server.subscribe(&listener).await?;
@@ -74,7 +85,8 @@ impl WaitQueues for Redis {
     }
 
     async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
-        let listener = self.server.listen([format!("line:{}", resource_key(resource))], "");
+        let listener =
+            self.server.register_listener([format!("line:{}", resource_key(resource))], "");
         loop {
             self.server.subscribe(&listener).await?;
             let (members, remaining_us) = self.read_members(resource).await?;
@@ -105,7 +117,7 @@ impl Redis {
         let member = |(token, role, payload, age_us, _): (u64, String, Vec<u8>, i64, i64)| {
             Ok(Member {
                 token: parse_token(token)?,
-                is_shared: role == READER,
+                is_shared: role == READER_ROLE,
                 payload,
                 age: Some(Duration::from_micros(age_us.try_into().unwrap_or_default())),
             })
@@ -129,19 +141,19 @@ fn parse_resource_key(resource_key: &str) -> Result<Resource, Error> {
     Resource::new(kind.parse()?, name)
 }
 
-const READER: &str = "reader";
+const READER_ROLE: &str = "reader";
 
 /// Returns the role that the script stores for a claim. Only read-write locks need one.
-fn role(claim: &Claim) -> &'static str {
+fn rwlock_role(claim: &Claim) -> &'static str {
     match (claim.access, claim.line.kind()) {
-        (Access::Shared, _) => READER,
+        (Access::Shared, _) => READER_ROLE,
         (_, Kind::ReadWriteLock) => "writer",
         _ => "",
     }
 }
 
 /// Returns the number of blockers at which the claim must wait, or 0 if it never waits.
-fn permits(claim: &Claim) -> u32 {
+fn permits_or_zero(claim: &Claim) -> u32 {
     claim.access.permits().map_or(0, |permits| permits.get())
 }
 

@@ -66,7 +66,7 @@ impl Connection {
     fn is_usable(&self, breaks: u64) -> bool {
         self.breaks == breaks
             && !self.is_retired.load(Ordering::Relaxed)
-            && !self.runtime_probe.is_gone()
+            && !self.runtime_probe.is_shut_down()
     }
 
     fn last_response(&self) -> Instant {
@@ -190,13 +190,13 @@ impl Server {
 
     /// Registers a listener for messages on these channels that start with `prefix`. Sends no
     /// request.
-    pub(super) fn listen(
+    pub(super) fn register_listener(
         &self,
         channels: impl IntoIterator<Item = String>,
         prefix: &str,
     ) -> Listener {
         let channels = channels.into_iter().map(|channel| format!("{}:{channel}", self.root));
-        self.pubsub.listen(channels.collect(), prefix)
+        self.pubsub.register_listener(channels.collect(), prefix)
     }
 
     /// Subscribes to the listener's channels and unsubscribes from unused ones. Afterwards the
@@ -251,7 +251,7 @@ impl Server {
         }
         let breaks = self.breaks();
         let (last_response, runtime_probe) =
-            (Arc::new(Instant::now().into()), Arc::new(RuntimeProbe::here()));
+            (Arc::new(Instant::now().into()), Arc::new(RuntimeProbe::current()));
         Ok(current
             .insert(Connection { connection, is_retired, last_response, runtime_probe, breaks })
             .clone())

@@ -105,7 +105,7 @@ pub(super) fn parse_lease_id(lease: &Lease) -> Result<i64, Error> {
 }
 
 /// Returns the number of blockers at which a claim must wait, or 0 if it never waits.
-pub(super) fn permits(access: Access) -> i64 {
+pub(super) fn permits_or_zero(access: Access) -> i64 {
     access.permits().map_or(0, |permits| i64::from(permits.get()))
 }
 
@@ -226,7 +226,7 @@ impl<S: Server> WaitQueues for Database<S> {
             claim.id.to_string().into(),
             parse_lease_id(&claim.lease)?.into(),
             Value::Flag(claim.access.is_shared()),
-            permits(claim.access).into(),
+            permits_or_zero(claim.access).into(),
             Value::Flag(claim.waits),
             claim.payload.to_vec().into(),
         ];
@@ -234,19 +234,19 @@ impl<S: Server> WaitQueues for Database<S> {
         if matches!(&rows[..], [only] if only.number(0)? == 0) {
             return Err(lease_expired_error());
         }
-        let parse_position = parse_position(&rows)?;
+        let position = parse_position(&rows)?;
         // A claim that cannot be refused and is missing from the result was removed with its lease.
-        let may_be_refused = !claim.waits && permits(claim.access) > 0;
-        if parse_position.is_none() && !may_be_refused {
+        let may_be_refused = !claim.waits && permits_or_zero(claim.access) > 0;
+        if position.is_none() && !may_be_refused {
             Err(lease_expired_error())
         } else {
-            Ok(parse_position)
+            Ok(position)
         }
     }
 
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let (id, access) = (claim.id.to_string(), claim.access);
-        let more = [id.into(), Value::Flag(access.is_shared()), permits(access).into()];
+        let more = [id.into(), Value::Flag(access.is_shared()), permits_or_zero(access).into()];
         parse_position(&self.call_on_resource("look", &claim.line, more).await?)
     }
 

@@ -119,7 +119,7 @@ impl<D: Driver> Pool<D> {
         query: &str,
         arguments: &[Value],
     ) -> Result<Vec<Row>, Error> {
-        let lent = timeout(REQUEST_TIMEOUT, self.connection()).await;
+        let lent = timeout(REQUEST_TIMEOUT, self.get_or_connect()).await;
         let mut open = lent.map_err(|_| self.unreachable_error())??;
         // A connection that times out is dropped, which closes it.
         let response = self.query_with_timeout(&mut open.connection, query, arguments).await;
@@ -167,18 +167,18 @@ impl<D: Driver> Pool<D> {
     }
 
     /// Returns the most recently used connection, so that surplus ones age out, or opens a new one.
-    async fn connection(&self) -> Result<PooledConnection<D>, Error> {
+    async fn get_or_connect(&self) -> Result<PooledConnection<D>, Error> {
         loop {
             let idle = {
                 let mut idle = self.idle();
                 idle.retain(|(open, since)| {
-                    since.elapsed() < Self::IDLE_MAX && !open.runtime_probe.is_gone()
+                    since.elapsed() < Self::IDLE_MAX && !open.runtime_probe.is_shut_down()
                 });
                 idle.pop()
             };
             let Some((mut open, since)) = idle else {
                 let connection = self.driver.connect().await?;
-                return Ok(PooledConnection { connection, runtime_probe: RuntimeProbe::here() });
+                return Ok(PooledConnection { connection, runtime_probe: RuntimeProbe::current() });
             };
             let is_open = self.driver.is_open(&mut open.connection, since.elapsed());
             match timeout(STALL_TIMEOUT, is_open).await {

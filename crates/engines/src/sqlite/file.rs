@@ -96,18 +96,18 @@ impl File {
         arguments: &[Value],
     ) -> Result<Option<Vec<Row>>, Error> {
         let mut reader = self.reader();
-        let transaction = reader.transaction().map_err(failure)?;
-        if routines::has_expired_rows(&transaction, &self.prefix).map_err(failure)? {
+        let transaction = reader.transaction().map_err(query_error)?;
+        if routines::has_expired_rows(&transaction, &self.prefix).map_err(query_error)? {
             return Ok(None);
         }
         let response = routines::run(&transaction, &self.prefix, routine, arguments);
-        response.map(Some).map_err(failure)
+        response.map(Some).map_err(query_error)
     }
 
     /// Returns SQLite's `data_version`, which changes when another connection commits.
     pub(super) fn data_version(&self) -> Result<i64, Error> {
         let version = self.reader().pragma_query_value(None, "data_version", |row| row.get(0));
-        version.map_err(failure)
+        version.map_err(query_error)
     }
 
     fn reader(&self) -> MutexGuard<'_, Connection> {
@@ -183,11 +183,11 @@ fn write_batch(
     calls: &[QueuedCall],
 ) -> Result<Vec<Response>, Error> {
     let behavior = TransactionBehavior::Immediate;
-    let mut transaction = connection.transaction_with_behavior(behavior).map_err(failure)?;
-    routines::delete_expired_rows(&transaction, prefix).map_err(failure)?;
+    let mut transaction = connection.transaction_with_behavior(behavior).map_err(query_error)?;
+    routines::delete_expired_rows(&transaction, prefix).map_err(query_error)?;
     let mut responses = Vec::new();
     for call in calls {
-        let response = write_one(&mut transaction, prefix, call).map_err(failure);
+        let response = write_one(&mut transaction, prefix, call).map_err(query_error);
         // On a full disk SQLite rolls back the whole transaction, and the next call would run
         // outside it.
         if transaction.is_autocommit()
@@ -199,7 +199,7 @@ fn write_batch(
     }
     transaction.commit().map_err(|error| {
         if error.sqlite_error_code() == Some(ErrorCode::DiskFull) {
-            return failure(error);
+            return query_error(error);
         }
         let message = format!("the outcome of the SQLite commit is unknown: {error}");
         Error::new(ErrorKind::Unknown, message).with_source(error)
@@ -270,7 +270,7 @@ fn is_busy(error: &rusqlite::Error) -> bool {
 }
 
 /// Maps an SQLite error. The operation had no effect.
-fn failure(error: rusqlite::Error) -> Error {
+fn query_error(error: rusqlite::Error) -> Error {
     let message = format!("SQLite error: {error}");
     map_error(error, message)
 }

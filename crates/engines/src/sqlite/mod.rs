@@ -31,7 +31,7 @@ use watcher::Watcher;
 
 /// The tables with one prefix in one file.
 #[derive(Debug)]
-struct Tables {
+struct SqliteServer {
     file: Arc<File>,
     watcher: Watcher,
     guarantees: Guarantees,
@@ -70,7 +70,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     });
     let (file, guarantees) = opened.await.map_err(|_| file::shutting_down_error())??;
     let watcher = Watcher::new(file.clone());
-    Ok(Arc::new(Database(Tables { file, watcher, guarantees })))
+    Ok(Arc::new(Database(SqliteServer { file, watcher, guarantees })))
 }
 
 fn guarantees(path: &str, is_on_network_fs: bool) -> Guarantees {
@@ -97,7 +97,7 @@ fn guarantees(path: &str, is_on_network_fs: bool) -> Guarantees {
 }
 
 #[async_trait]
-impl Server for Tables {
+impl Server for SqliteServer {
     type ChangeWaiter = Subscription;
 
     fn guarantees(&self) -> &Guarantees {

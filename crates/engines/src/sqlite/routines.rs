@@ -29,19 +29,19 @@ pub(super) fn has_expired_rows(connection: &Connection, prefix: &str) -> rusqlit
     let call = RoutineContext { connection, prefix, arguments: &[] };
     let leases = "SELECT 1 FROM {prefix}_leases WHERE ends <= ?1 OR begins > ?1 LIMIT 1";
     let entries = "SELECT 1 FROM {prefix}_entries WHERE ends <= ?1 LIMIT 1";
-    Ok(!call.query_at(lease_clock_micros(), leases)?.is_empty()
-        || !call.query_at(unix_micros(), entries)?.is_empty())
+    Ok(!call.query_at_time(lease_clock_micros(), leases)?.is_empty()
+        || !call.query_at_time(unix_micros(), entries)?.is_empty())
 }
 
 /// Deletes expired leases and entries, and leases whose start time shows that they predate a
 /// reboot.
 pub(super) fn delete_expired_rows(connection: &Connection, prefix: &str) -> rusqlite::Result<()> {
     let call = RoutineContext { connection, prefix, arguments: &[] };
-    call.query_at(
+    call.query_at_time(
         lease_clock_micros(),
         "DELETE FROM {prefix}_leases WHERE ends <= ?1 OR begins > ?1",
     )?;
-    call.query_at(unix_micros(), "DELETE FROM {prefix}_entries WHERE ends <= ?1").map(|_| ())
+    call.query_at_time(unix_micros(), "DELETE FROM {prefix}_entries WHERE ends <= ?1").map(|_| ())
 }
 
 /// Runs a routine. Expired rows must already be deleted.
@@ -53,10 +53,10 @@ pub(super) fn run(
 ) -> rusqlite::Result<Vec<Row>> {
     let call = RoutineContext { connection, prefix, arguments };
     let statement = match routine {
-        "enter" => return enter(&call),
-        "look" => return look(&call),
-        "list" => return call.query_at(unix_micros(), SELECT_ENTRIES),
-        "write" => return write(&call),
+        "enter" => return enqueue_claim(&call),
+        "look" => return read_claim_position(&call),
+        "list" => return call.query_at_time(unix_micros(), SELECT_ENTRIES),
+        "write" => return write_entry(&call),
         "grant" => "INSERT INTO {prefix}_leases VALUES (?2, ?1, ?1 + ?3)",
         "renew" => {
             "UPDATE {prefix}_leases SET begins = ?1, ends = ?1 + ?3 WHERE id = ?2 RETURNING id"
@@ -76,7 +76,7 @@ pub(super) fn run(
         "tokens" => "SELECT token FROM {prefix}_places",
         other => unreachable!("there is no routine `{other}`"),
     };
-    call.query_at(lease_clock_micros(), statement)
+    call.query_at_time(lease_clock_micros(), statement)
 }
 
 const SELECT_REMAINING_TIME: &str = "
@@ -95,27 +95,31 @@ const SELECT_ENTRIES: &str = "
 
 /// Appends a claim to its queue. Returns its token and its blockers, no rows if it is refused, or 0
 /// if its lease is gone.
-fn enter(call: &RoutineContext<'_>) -> rusqlite::Result<Vec<Row>> {
+fn enqueue_claim(call: &RoutineContext<'_>) -> rusqlite::Result<Vec<Row>> {
     let [kind, name, claim, lease, shares, permits, waits, payload] = call.arguments else {
         unreachable!("`enter` takes eight arguments")
     };
-    if call.query_with(&[lease], "SELECT id FROM {prefix}_leases WHERE id = ?2")?.is_empty() {
+    if call
+        .query_with_arguments(&[lease], "SELECT id FROM {prefix}_leases WHERE id = ?2")?
+        .is_empty()
+    {
         return Ok(vec![Row(vec![Value::Number(0)])]);
     }
     let key = [kind, name, claim, shares, permits].map(Clone::clone);
-    let there = look(&RoutineContext { arguments: &key, ..*call })?;
+    let there = read_claim_position(&RoutineContext { arguments: &key, ..*call })?;
     if !there.is_empty() {
         return Ok(there);
     }
     let below = Value::Number(i64::MAX);
-    let ahead = call.query_with(&[kind, name, &below, shares, permits], SELECT_BLOCKERS)?;
+    let ahead =
+        call.query_with_arguments(&[kind, name, &below, shares, permits], SELECT_BLOCKERS)?;
     let admits = |permits: i64| permits == 0 || ahead.len() < usize::try_from(permits).unwrap_or(0);
     if *waits == Value::Flag(false) && !matches!(permits, Value::Number(most) if admits(*most)) {
         return Ok(Vec::new());
     }
-    let mut rows = call.query_with(&[], NEXT_NUMBER)?;
+    let mut rows = call.query_with_arguments(&[], INCREMENT_SEQUENCE)?;
     let own = &rows[0].0[0];
-    call.query_with(
+    call.query_with_arguments(
         &[kind, name, own, claim, lease, shares, payload],
         "INSERT INTO {prefix}_places VALUES (?2, ?3, ?4, ?5, ?6, ?7, ?8, ?1)",
     )?;
@@ -123,40 +127,45 @@ fn enter(call: &RoutineContext<'_>) -> rusqlite::Result<Vec<Row>> {
     Ok(rows)
 }
 
-const NEXT_NUMBER: &str = "UPDATE {prefix}_numbers SET last = last + 1 RETURNING last";
+const INCREMENT_SEQUENCE: &str = "UPDATE {prefix}_numbers SET last = last + 1 RETURNING last";
 
 /// Returns a claim's token and its blockers, or no rows if it is not in the queue.
-fn look(call: &RoutineContext<'_>) -> rusqlite::Result<Vec<Row>> {
+fn read_claim_position(call: &RoutineContext<'_>) -> rusqlite::Result<Vec<Row>> {
     let [kind, name, claim, shares, permits] = call.arguments else {
         unreachable!("`look` takes five arguments")
     };
     let own = "SELECT token FROM {prefix}_places WHERE claim = ?4 AND kind = ?2 AND name = ?3";
-    let mut rows = call.query_with(&[kind, name, claim], own)?;
+    let mut rows = call.query_with_arguments(&[kind, name, claim], own)?;
     if let [own] = &rows[..] {
-        rows.extend(
-            call.query_with(&[kind, name, &own.0[0].clone(), shares, permits], SELECT_BLOCKERS)?,
-        );
+        rows.extend(call.query_with_arguments(
+            &[kind, name, &own.0[0].clone(), shares, permits],
+            SELECT_BLOCKERS,
+        )?);
     }
     Ok(rows)
 }
 
 /// Applies a conditional write. Returns the new revision, or no rows if the condition fails.
-fn write(call: &RoutineContext<'_>) -> rusqlite::Result<Vec<Row>> {
+fn write_entry(call: &RoutineContext<'_>) -> rusqlite::Result<Vec<Row>> {
     let [key, expected, value, ttl] = call.arguments else {
         unreachable!("`write` takes four arguments")
     };
-    let found = call.query_with(&[key], "SELECT revision FROM {prefix}_entries WHERE key = ?2")?;
+    let found =
+        call.query_with_arguments(&[key], "SELECT revision FROM {prefix}_entries WHERE key = ?2")?;
     let found = found.first().map_or(&Value::Number(0), |row| &row.0[0]);
     if *expected != Value::Number(-1) && expected != found {
         return Ok(Vec::new());
     }
-    let next = call.query_with(&[], NEXT_NUMBER)?;
+    let next = call.query_with_arguments(&[], INCREMENT_SEQUENCE)?;
     if *value == Value::Null {
-        call.query_with(&[key], "DELETE FROM {prefix}_entries WHERE key = ?2")?;
+        call.query_with_arguments(&[key], "DELETE FROM {prefix}_entries WHERE key = ?2")?;
     } else {
         let arguments = [key, value, &next[0].0[0], ttl].map(Clone::clone);
         let call = RoutineContext { arguments: &arguments, ..*call };
-        call.query_at(unix_micros(), "REPLACE INTO {prefix}_entries VALUES (?2, ?3, ?4, ?1 + ?5)")?;
+        call.query_at_time(
+            unix_micros(),
+            "REPLACE INTO {prefix}_entries VALUES (?2, ?3, ?4, ?1 + ?5)",
+        )?;
     }
     Ok(next)
 }
@@ -171,13 +180,18 @@ struct RoutineContext<'a> {
 
 impl RoutineContext<'_> {
     /// Runs a statement with the lease clock's time and these arguments.
-    fn query_with(&self, arguments: &[&Value], statement: &str) -> rusqlite::Result<Vec<Row>> {
+    fn query_with_arguments(
+        &self,
+        arguments: &[&Value],
+        statement: &str,
+    ) -> rusqlite::Result<Vec<Row>> {
         let arguments: Vec<Value> = arguments.iter().map(|value| (*value).clone()).collect();
-        RoutineContext { arguments: &arguments, ..*self }.query_at(lease_clock_micros(), statement)
+        RoutineContext { arguments: &arguments, ..*self }
+            .query_at_time(lease_clock_micros(), statement)
     }
 
     /// Runs a statement with `time` and all of the call's arguments.
-    fn query_at(&self, time: i64, statement: &str) -> rusqlite::Result<Vec<Row>> {
+    fn query_at_time(&self, time: i64, statement: &str) -> rusqlite::Result<Vec<Row>> {
         let statement = statement.replace("{prefix}", self.prefix);
         let mut statement = self.connection.prepare_cached(&statement)?;
         let time = Value::Number(time);

@@ -80,35 +80,35 @@ impl Ensemble {
             match timeout(REQUEST_TIMEOUT / 5, self.connect(length, connection_timeout, true)).await
             {
                 Ok(Ok(client)) => return Ok(client),
-                _ => self.close_unleased(),
+                _ => self.close_unleased_session(),
             }
         }
         self.connect(length, connection_timeout, false).await
     }
 
     /// Sends this runtime's requests through the session of a lease, until that is dropped.
-    pub(super) fn use_lease_session(&self, client: &Arc<Client>) {
-        let mut leased = self.leased();
+    pub(super) fn share_lease_session(&self, client: &Arc<Client>) {
+        let mut leased = self.lock_lease_sessions();
         leased.retain(|(client, _)| client.strong_count() > 0);
         leased.push((Arc::downgrade(client), Handle::current().id()));
-        self.close_unleased();
+        self.close_unleased_session();
     }
 
     /// Closes the session that has no lease. Requests in flight complete first. Watches fire, and
     /// their owners set them again.
-    fn close_unleased(&self) {
+    fn close_unleased_session(&self) {
         if let Ok(mut session) = self.unleased.try_lock() {
             *session = None;
         }
     }
 
-    fn leased(&self) -> MutexGuard<'_, Vec<LeaseSession>> {
+    fn lock_lease_sessions(&self) -> MutexGuard<'_, Vec<LeaseSession>> {
         self.leased.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the newest live session of a lease on this runtime.
     fn lease_session(&self) -> Option<Client> {
-        let (leased, here) = (self.leased(), Handle::current().id());
+        let (leased, here) = (self.lock_lease_sessions(), Handle::current().id());
         let local = leased.iter().rev().filter(|(_, home)| *home == here);
         let mut clients = local.filter_map(|(client, _)| client.upgrade());
         clients.find(|client| !client.state().is_terminated()).map(Arc::unwrap_or_clone)
@@ -156,13 +156,13 @@ impl Ensemble {
         let mut shared = self.unleased.lock().await;
         if let Some((client, runtime_probe)) = shared.as_ref()
             && !client.state().is_terminated()
-            && !runtime_probe.is_gone()
+            && !runtime_probe.is_shut_down()
         {
             return Ok(client.clone());
         }
         let client = self.connect(SESSION_TIMEOUT_MAX, Some(CONNECTION_TIMEOUT_MAX), true).await?;
         // A lease may have been granted in the meantime.
-        *shared = self.lease_session().is_none().then(|| (client.clone(), RuntimeProbe::here()));
+        *shared = self.lease_session().is_none().then(|| (client.clone(), RuntimeProbe::current()));
         Ok(client)
     }
 

@@ -84,7 +84,7 @@ impl Entries for ZooKeeper {
     }
 
     async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
-        let changes = self.paths.changes();
+        let changes = self.paths.change_counter();
         let watch = |client: Client| {
             let changes = changes.clone();
             async move { Ok(client.check_and_watch_stat(&changes).await?.1) }
@@ -100,7 +100,7 @@ impl Entries for ZooKeeper {
 impl ZooKeeper {
     /// Reads the entry and writes it if it is unchanged. Repeats after a concurrent change.
     async fn write_with_retry(&self, client: &Client, write: &Write) -> Result<Written, ZkError> {
-        let (path, deletions) = (self.paths.entry(&write.key), self.paths.deletions());
+        let (path, deletions) = (self.paths.entry(&write.key), self.paths.deletion_counter());
         loop {
             // The requests are pipelined in this order. The sync makes all acknowledged writes
             // visible, and reading the deletion counter first detects a recreated key.
@@ -142,7 +142,7 @@ impl ZooKeeper {
         found: Option<&Stat>,
         deletion_counter: &Stat,
     ) -> Result<u64, ZkError> {
-        let (path, deletions) = (self.paths.entry(&write.key), self.paths.deletions());
+        let (path, deletions) = (self.paths.entry(&write.key), self.paths.deletion_counter());
         let mut writer = client.new_multi_writer();
         let is_same = matches!(write.condition, Condition::Revision(_));
         let version = found.map(|stat| stat.version).filter(|_| is_same);
@@ -163,7 +163,7 @@ impl ZooKeeper {
                 writer.add_set_data(&deletions, b"", None)?;
             }
         }
-        writer.add_set_data(&self.paths.changes(), b"", None)?;
+        writer.add_set_data(&self.paths.change_counter(), b"", None)?;
         match writer.commit().await?.pop() {
             Some(MultiWriteResult::SetData { stat }) => Ok(revision(&stat)),
             _ => Err(ZkError::UnexpectedError("incomplete response to a multi request".to_owned())),
@@ -172,7 +172,9 @@ impl ZooKeeper {
 
     /// Creates the parent node of the entries and the two counter nodes.
     async fn create_parent_and_counters(&self, client: &Client) -> Result<(), ZkError> {
-        for path in [self.paths.entries(), self.paths.changes(), self.paths.deletions()] {
+        for path in
+            [self.paths.entries(), self.paths.change_counter(), self.paths.deletion_counter()]
+        {
             client.mkdir(&path, &self.ensemble.create_options(CreateMode::Persistent)).await?;
         }
         Ok(())

@@ -72,7 +72,7 @@ impl Leases {
         let client =
             ensemble.open_session((ttl + self.shortest / 4) * 5 / 4).await.map_err(to_error)?;
         let client = Arc::new(client);
-        ensemble.use_lease_session(&client);
+        ensemble.share_lease_session(&client);
         let session = client.session_timeout();
         let lease = Lease {
             id: client.session_id().to_string().into(),
@@ -80,7 +80,7 @@ impl Leases {
         };
         let handle = Arc::new(SessionHandle {
             client,
-            runtime_probe: RuntimeProbe::here(),
+            runtime_probe: RuntimeProbe::current(),
             ends_at: Mutex::new(sent + session),
             claims: Mutex::default(),
         });
@@ -148,7 +148,7 @@ impl SessionHandle {
         lock(&self.claims).insert(claim.id, claim_state);
     }
 
-    pub(super) fn forget(&self, claim: &Claim) {
+    pub(super) fn remove_claim_state(&self, claim: &Claim) {
         lock(&self.claims).remove(&claim.id);
     }
 }

@@ -28,7 +28,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use super::names::MemberNames;
+use super::member_names::MemberNameCache;
 use ensemble::{Ensemble, REQUEST_TIMEOUT, to_error, with_timeout};
 use leases::Leases;
 use nodes::{Paths, encode};
@@ -46,7 +46,7 @@ struct ZooKeeper {
     ensemble: Ensemble,
     paths: Paths,
     leases: Leases,
-    names: MemberNames,
+    names: MemberNameCache,
     guarantees: Guarantees,
 }
 
@@ -100,7 +100,13 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
         weaknesses: Vec::new(),
     };
     let paths = Paths::new(&root);
-    Ok(Arc::new(ZooKeeper { ensemble, paths, leases, names: MemberNames::default(), guarantees }))
+    Ok(Arc::new(ZooKeeper {
+        ensemble,
+        paths,
+        leases,
+        names: MemberNameCache::default(),
+        guarantees,
+    }))
 }
 
 /// Returns the first version that a server reports to `srvr`, as text and as numbers. Servers that

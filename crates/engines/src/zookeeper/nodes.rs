@@ -27,11 +27,11 @@ impl Paths {
     }
 
     pub(super) fn resource(&self, resource: &Resource) -> String {
-        format!("{}/{}", self.kind(resource.kind()), encode(resource.name()))
+        format!("{}/{}", self.kind_parent(resource.kind()), encode(resource.name()))
     }
 
     /// Returns the parent node of all queues of one kind.
-    pub(super) fn kind(&self, kind: Kind) -> String {
+    pub(super) fn kind_parent(&self, kind: Kind) -> String {
         format!("{}/{kind}", self.root)
     }
 
@@ -43,11 +43,11 @@ impl Paths {
         format!("{}/entries/{}", self.root, encode(key))
     }
 
-    pub(super) fn deletions(&self) -> String {
+    pub(super) fn deletion_counter(&self) -> String {
         format!("{}/deletions", self.root)
     }
 
-    pub(super) fn changes(&self) -> String {
+    pub(super) fn change_counter(&self) -> String {
         format!("{}/changes", self.root)
     }
 }

@@ -60,7 +60,7 @@ impl WaitQueues for ZooKeeper {
             claim,
             ClaimState { node: Some(own.clone()), delete_may_have_run: false },
         );
-        let position = self.position(&handle.client, claim, own, nodes).await?;
+        let position = self.position_among_nodes(&handle.client, claim, own, nodes).await?;
         let position = position.ok_or_else(|| {
             Error::new(ErrorKind::Lost, "the claim was removed right after its creation")
         })?;
@@ -155,7 +155,7 @@ impl WaitQueues for ZooKeeper {
     async fn lines(&self) -> Result<Vec<Resource>, Error> {
         let mut resources = Vec::new();
         for kind in Kind::ALL {
-            let dir = self.paths.kind(kind);
+            let dir = self.paths.kind_parent(kind);
             let read = |client: Client| {
                 let dir = dir.clone();
                 async move {
@@ -206,7 +206,7 @@ impl ZooKeeper {
                 None => return Ok(None),
             },
         };
-        self.position(&handle.client, claim, own, nodes).await
+        self.position_among_nodes(&handle.client, claim, own, nodes).await
     }
 
     async fn delete_node(&self, claim: &Claim) -> Result<bool, Error> {
@@ -214,7 +214,7 @@ impl ZooKeeper {
         let Some(claim_state) = handle.claim_state(claim) else { return Ok(false) };
         let resource = self.paths.resource(&claim.line);
         // A session outlives the runtime of its client, and another session can delete its nodes.
-        let client = match handle.runtime_probe.is_gone() {
+        let client = match handle.runtime_probe.is_shut_down() {
             true => self
                 .ensemble
                 .shared_session(Instant::now() + REQUEST_TIMEOUT)
@@ -230,7 +230,7 @@ impl ZooKeeper {
             }
         };
         let Some((node, _)) = &own else {
-            handle.forget(claim);
+            handle.remove_claim_state(claim);
             return Ok(claim_state.delete_may_have_run);
         };
         let path = format!("{resource}/{}", node.name);
@@ -244,7 +244,7 @@ impl ZooKeeper {
                 return Err(to_error(if is_closed { ZkError::ConnectionLoss } else { zk_error }));
             }
         };
-        handle.forget(claim);
+        handle.remove_claim_state(claim);
         Ok(was_there)
     }
 
@@ -292,7 +292,7 @@ impl ZooKeeper {
                 Err(zk_error) => return Err(zk_error),
                 Ok((stat, sequence)) => {
                     let read = MemberNode::parse(format!("{name_prefix}{sequence}"))
-                        .zip(creation_token(&stat));
+                        .zip(token_from_czxid(&stat));
                     let own = read.ok_or_else(|| {
                         ZkError::UnexpectedError(
                             "the created node has an unexpected name".to_owned(),
@@ -329,7 +329,7 @@ impl ZooKeeper {
     }
 
     /// Computes a claim's position among these nodes. Returns `None` if its node is missing.
-    async fn position(
+    async fn position_among_nodes(
         &self,
         client: &Client,
         claim: &Claim,
@@ -442,9 +442,9 @@ pub(super) async fn wait_for_any(watchers: Vec<OneshotWatcher>) {
 /// Returns a node's fencing token: the zxid of its creation.
 fn token(stat: &Stat) -> Result<Token, Error> {
     let message = "ZooKeeper returned a node without a creation zxid";
-    creation_token(stat).ok_or_else(|| Error::new(ErrorKind::Server, message))
+    token_from_czxid(stat).ok_or_else(|| Error::new(ErrorKind::Server, message))
 }
 
-fn creation_token(stat: &Stat) -> Option<Token> {
+fn token_from_czxid(stat: &Stat) -> Option<Token> {
     u64::try_from(stat.czxid).ok().and_then(Token::new)
 }

@@ -47,12 +47,12 @@ pub enum AccessRequest<'a> {
 
 /// A command with the principal that is authorized to issue it. Servers propose only these.
 #[derive(Clone, Copy, Debug)]
-pub struct Authorized<'a> {
+pub struct AuthorizedCommand<'a> {
     principal: &'a Principal,
     command: &'a Command,
 }
 
-impl Authorized<'_> {
+impl AuthorizedCommand<'_> {
     /// Appends the principal and the command to `buffer`. [`Keyspace::apply`] checks the permission
     /// again.
     pub fn encode(&self, buffer: &mut Vec<u8>) {
@@ -81,9 +81,9 @@ impl Keyspace {
         &self,
         principal: &'a Principal,
         command: &'a Command,
-    ) -> Result<Authorized<'a>, Rejection> {
+    ) -> Result<AuthorizedCommand<'a>, Rejection> {
         authorize(&self.state, principal, AccessRequest::Command(command))?;
-        Ok(Authorized { principal, command })
+        Ok(AuthorizedCommand { principal, command })
     }
 }
 

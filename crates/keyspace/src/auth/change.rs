@@ -103,7 +103,7 @@ impl Keyspace {
         let mut auth = AuthState::clone(&self.state.auth);
         if auth.change(change)? {
             auth.revision += 1;
-            self.update_hash(|digest| digest.bytes(&buffer));
+            self.update_hash(|digest| digest.write_bytes(&buffer));
             self.state.auth = Arc::new(auth);
         }
         Ok(Reply::Auth { revision: self.revision() })

@@ -17,7 +17,7 @@ mod spans;
 mod state;
 mod view;
 
-pub use authorize::{AccessRequest, Authorized};
+pub use authorize::{AccessRequest, AuthorizedCommand};
 pub use change::{AuthChange, SignIn};
 pub(crate) use codec::{
     decode_change, decode_principal, decode_role, decode_sign_in, decode_user, encode_change,

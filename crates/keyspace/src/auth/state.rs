@@ -97,12 +97,12 @@ impl AuthState {
     }
 
     /// Returns all user names in ascending order.
-    pub fn users(&self) -> impl ExactSizeIterator<Item = &str> {
+    pub fn user_names(&self) -> impl ExactSizeIterator<Item = &str> {
         self.users.iter().map(|(name, _)| name.as_ref())
     }
 
     /// Returns all role names in ascending order.
-    pub fn roles(&self) -> impl ExactSizeIterator<Item = &str> {
+    pub fn role_names(&self) -> impl ExactSizeIterator<Item = &str> {
         self.roles.iter().map(|(name, _)| name.as_ref())
     }
 
@@ -159,21 +159,21 @@ impl AuthState {
     }
 
     /// Hashes the state. The default state adds nothing to the hash.
-    pub(crate) fn digest(&self, digest: &mut Digest) {
+    pub(crate) fn hash_into(&self, digest: &mut Digest) {
         if *self == Self::default() {
             return;
         }
-        digest.word(self.revision << 1 | u64::from(self.is_enabled));
+        digest.write_u64(self.revision << 1 | u64::from(self.is_enabled));
         let mut buffer = Vec::new();
         for (name, user) in &self.users {
             encode_user(name, user, &mut Writer(&mut buffer));
         }
-        digest.bytes(&buffer);
+        digest.write_bytes(&buffer);
         buffer.clear();
         for (name, role) in &self.roles {
             encode_role(name, role, &mut Writer(&mut buffer));
         }
-        digest.bytes(&buffer);
+        digest.write_bytes(&buffer);
     }
 }
 

@@ -33,8 +33,8 @@ const URL_SIZE_MAX: usize = 2048;
 
 impl Command {
     /// Appends the command to `buffer` with the anonymous principal, which has no permissions while
-    /// authentication is enabled. Servers propose an [`Authorized`](crate::Authorized) command
-    /// instead.
+    /// authentication is enabled. Servers propose an
+    /// [`AuthorizedCommand`](crate::AuthorizedCommand) command instead.
     pub fn encode(&self, buffer: &mut Vec<u8>) {
         self.encode_with_principal(&Principal::Anonymous, buffer);
     }

@@ -32,7 +32,7 @@ impl IdleTimes {
         self.since = leases.map(|id| (id, self.since.get(&id).copied().unwrap_or(now))).collect();
     }
 
-    pub(super) const fn on_marker(&mut self) {
+    pub(super) const fn on_leadership_marker(&mut self) {
         self.is_marked = true;
     }
 

@@ -9,7 +9,7 @@ fn at(seconds: u64) -> Time {
 /// Returns timers that lead since time zero and track lease 7.
 fn timers(ttl: i64) -> LeaseTimers {
     let mut timers = LeaseTimers::default();
-    timers.begin(at(0), std::iter::empty());
+    timers.start_leading(at(0), std::iter::empty());
     timers.on_granted(at(0), 7, ttl);
     timers
 }
@@ -17,8 +17,8 @@ fn timers(ttl: i64) -> LeaseTimers {
 /// Proposes and applies all commands that are due.
 fn run_due(timers: &mut LeaseTimers, now: Time) -> Vec<Command> {
     let mut commands = Vec::new();
-    while let Some(command) = timers.due(now) {
-        timers.proposed(&command);
+    while let Some(command) = timers.due_command(now) {
+        timers.on_proposed(&command);
         match &command {
             Command::LeaseCheckpoint { remaining } => {
                 remaining.iter().for_each(|(id, seconds)| timers.on_checkpoint(*id, *seconds));
@@ -56,25 +56,25 @@ fn a_renewal_restores_the_full_ttl() {
     let renewed = timers.renew(at(1), 7);
     assert_eq!(renewed, Some(LeaseTtl { ttl: 4, remaining: 4, needs_checkpoint: false }));
     assert_eq!(run_due(&mut timers, at(4)), [checkpoint(7, 1)]);
-    assert_eq!(timers.time(at(4), 7).map(|timed| timed.remaining), Some(1));
+    assert_eq!(timers.time_to_live(at(4), 7).map(|timed| timed.remaining), Some(1));
     assert_eq!(run_due(&mut timers, at(5)), [expire(7)]);
 }
 
 #[test]
 fn a_lease_cannot_be_renewed_after_its_expiry_is_proposed() {
     let mut timers = timers(4);
-    let command = timers.due(at(4)).expect("the lease has expired");
-    timers.proposed(&command);
+    let command = timers.due_command(at(4)).expect("the lease has expired");
+    timers.on_proposed(&command);
     assert_eq!(timers.renew(at(4), 7), None);
-    assert_eq!(timers.time(at(4), 7), None);
-    assert_eq!(timers.due(at(9)), None, "an expiry is proposed only once");
+    assert_eq!(timers.time_to_live(at(4), 7), None);
+    assert_eq!(timers.due_command(at(9)), None, "an expiry is proposed only once");
 }
 
 #[test]
 fn a_command_stays_due_until_it_is_proposed() {
     let timers = timers(4);
-    assert_eq!(timers.due(at(4)), Some(expire(7)));
-    assert_eq!(timers.due(at(5)), Some(expire(7)));
+    assert_eq!(timers.due_command(at(4)), Some(expire(7)));
+    assert_eq!(timers.due_command(at(5)), Some(expire(7)));
 }
 
 #[test]
@@ -112,8 +112,8 @@ fn a_renewal_after_a_checkpoint_needs_a_new_checkpoint() {
 #[test]
 fn a_pending_checkpoint_counts_like_an_applied_one() {
     let mut timers = timers(100);
-    let mine = timers.due(at(50)).expect("half of the TTL has passed");
-    timers.proposed(&mine);
+    let mine = timers.due_command(at(50)).expect("half of the TTL has passed");
+    timers.on_proposed(&mine);
     timers.on_checkpoint(7, 100);
     assert!(
         timers.renew(at(51), 7).expect("the lease exists").needs_checkpoint,
@@ -129,19 +129,19 @@ fn a_new_leader_starts_from_the_last_checkpoint() {
     let leases = [(7, Lease::new(100, 25, Default::default()))];
     let mut timers = LeaseTimers::default();
     assert_eq!(timers.renew(at(0), 7), None, "only the leader renews");
-    timers.begin(at(1000), leases.iter().map(|(id, lease)| (*id, lease)));
-    let timed = timers.time(at(1000), 7);
+    timers.start_leading(at(1000), leases.iter().map(|(id, lease)| (*id, lease)));
+    let timed = timers.time_to_live(at(1000), 7);
     assert_eq!(timed, Some(LeaseTtl { ttl: 100, remaining: 25, needs_checkpoint: false }));
     assert!(timers.renew(at(1010), 7).expect("the lease exists").needs_checkpoint);
-    timers.end();
-    assert_eq!((timers.is_leading(), timers.due(Time::NEVER)), (false, None));
+    timers.stop_leading();
+    assert_eq!((timers.is_leading(), timers.due_command(Time::NEVER)), (false, None));
     assert_eq!(timers.wake_at(), Time::NEVER);
 }
 
 #[test]
 fn many_leases_expire_in_commands_of_bounded_size() {
     let mut timers = LeaseTimers::default();
-    timers.begin(at(0), std::iter::empty());
+    timers.start_leading(at(0), std::iter::empty());
     (1..=2500).for_each(|id| timers.on_granted(at(0), id, 3));
     let counts: Vec<usize> = run_due(&mut timers, at(3))
         .iter()
@@ -159,9 +159,9 @@ fn many_leases_expire_in_commands_of_bounded_size() {
 #[test]
 fn the_longest_lease_fits_the_clock() {
     let mut timers = timers(crate::LEASE_SECONDS_MAX);
-    assert_eq!(timers.due(at(1_000_000)), None);
+    assert_eq!(timers.due_command(at(1_000_000)), None);
     let longest = crate::LEASE_SECONDS_MAX - 1_000_000;
-    assert_eq!(timers.time(at(1_000_000), 7).map(|timed| timed.remaining), Some(longest));
+    assert_eq!(timers.time_to_live(at(1_000_000), 7).map(|timed| timed.remaining), Some(longest));
     assert!(timers.renew(at(1_000_000), 7).is_some());
 }
 
@@ -176,7 +176,7 @@ fn a_checkpoint_never_shortens_a_lease() {
     let begins = late + Duration::from_millis(500);
     let mut next = LeaseTimers::default();
     let leases = [(7, Lease::new(10, 5, Default::default()))];
-    next.begin(begins, leases.iter().map(|(id, lease)| (*id, lease)));
+    next.start_leading(begins, leases.iter().map(|(id, lease)| (*id, lease)));
     let ends = next.leases[&7].deadline;
     assert!(ends >= at(10), "expires at {ends:?}, before its TTL of 10 s");
 }
@@ -184,11 +184,11 @@ fn a_checkpoint_never_shortens_a_lease() {
 #[test]
 fn the_second_of_two_pending_checkpoints_also_counts() {
     let mut timers = timers(100);
-    let first = timers.due(at(50)).expect("half of the TTL has passed");
-    timers.proposed(&first);
+    let first = timers.due_command(at(50)).expect("half of the TTL has passed");
+    timers.on_proposed(&first);
     // Nothing is committed for a while.
-    let second = timers.due(at(75)).expect("half of the rest has passed");
-    timers.proposed(&second);
+    let second = timers.due_command(at(75)).expect("half of the rest has passed");
+    timers.on_proposed(&second);
     // Checkpoints in the log: 50, then 100 from an earlier keep-alive, then 25.
     timers.on_checkpoint(7, 50);
     timers.on_checkpoint(7, 100);

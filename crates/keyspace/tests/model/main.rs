@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use althing_core::Index;
 use althing_keyspace::{
-    Command, Key, KeyValue, Keyspace, Put, Rejection, Restore, Snapshot, validate_txn,
+    Command, Key, KeyValue, Keyspace, Put, Rejection, Snapshot, SnapshotDecoder, validate_txn,
 };
 use naive::{Change, Model};
 use proptest::prelude::*;
@@ -19,7 +19,7 @@ fn restored(snapshot: Snapshot, piece: usize) -> Keyspace {
         stream.extend_from_slice(block);
         Ok(())
     });
-    let mut restore = Restore::new();
+    let mut restore = SnapshotDecoder::new();
     for piece in stream.chunks(piece) {
         restore.feed(piece).expect("the snapshot is valid");
     }

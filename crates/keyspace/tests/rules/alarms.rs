@@ -3,7 +3,7 @@
 use althing_core::Index;
 use althing_keyspace::{
     Alarm, AlarmKind, Command, DeleteRange, Keyspace, Operation, Put, Range, Rejection, Reply,
-    Restore, Txn,
+    SnapshotDecoder, Txn,
 };
 
 fn apply(keyspace: &mut Keyspace, command: Command) -> Result<Reply, Rejection> {
@@ -75,7 +75,7 @@ fn alarms_are_in_the_snapshot_and_in_the_hash() {
     set(&mut keyspace, AlarmKind::Corrupt, true);
     other.skip_entry(Index(2));
     assert_ne!(keyspace.hash(), other.hash());
-    let mut restore = Restore::new();
+    let mut restore = SnapshotDecoder::new();
     keyspace.snapshot().write(&mut |block| restore.feed(block)).expect("the snapshot is valid");
     let restored = restore.finish().expect("the snapshot is valid");
     assert_eq!(restored.alarms(), keyspace.alarms());

@@ -32,22 +32,22 @@ impl Cluster {
     fn apply(&mut self, command: Command) {
         let index = self.keyspace.applied().next();
         let reply = self.keyspace.apply_command(index, command).expect("a valid command");
-        self.members.iter_mut().for_each(|member| member.applied(self.now, &reply));
+        self.members.iter_mut().for_each(|member| member.on_applied(self.now, &reply));
     }
 
     fn change_leader(&mut self) {
         for member in &mut self.members {
-            member.end();
+            member.stop_leading();
             member.on_new_leadership(self.now, self.keyspace.leases());
         }
         self.leader = (self.leader + 1) % self.members.len();
-        self.members[self.leader].begin(self.now, self.keyspace.leases());
+        self.members[self.leader].start_leading(self.now, self.keyspace.leases());
     }
 
     fn tick(&mut self) {
         self.now = self.now + TICK;
-        while let Some(command) = self.members[self.leader].due(self.now) {
-            self.members[self.leader].proposed(&command);
+        while let Some(command) = self.members[self.leader].due_command(self.now) {
+            self.members[self.leader].on_proposed(&command);
             self.apply(command);
         }
     }

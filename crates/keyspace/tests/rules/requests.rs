@@ -139,11 +139,11 @@ fn the_quota_blocks_only_commands_that_add_data() {
         (Command::Compact { revision: 3 }, false),
     ];
     for (command, exceeds) in cases {
-        assert_eq!(keyspace.would_exceed(&command, quota), exceeds, "{command:?}");
+        assert_eq!(keyspace.would_exceed_quota(&command, quota), exceeds, "{command:?}");
     }
     // Commands that free space pass even if the store is over its quota.
     write(&mut keyspace, "big", &"x".repeat(1000));
-    assert!(keyspace.would_exceed(&Command::Put(small()), quota));
-    assert!(!keyspace.would_exceed(&Command::DeleteRange(delete("big", "")), quota));
+    assert!(keyspace.would_exceed_quota(&Command::Put(small()), quota));
+    assert!(!keyspace.would_exceed_quota(&Command::DeleteRange(delete("big", "")), quota));
     assert_eq!(validate(&Command::Put(small())), Ok(()));
 }

@@ -328,7 +328,7 @@ impl Api {
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         let response = call.await;
-        self.handle.metrics.requests.record(method, code(&response));
+        self.handle.metrics.requests.record(method, response_code(&response));
         response
     }
 }
@@ -352,7 +352,7 @@ fn count_keys(reply: &TxnReply) -> usize {
     reply.replies.iter().map(keys).sum()
 }
 
-fn code<T>(response: &Result<T, Status>) -> Code {
+fn response_code<T>(response: &Result<T, Status>) -> Code {
     response.as_ref().err().map_or(Code::Ok, Status::code)
 }
 

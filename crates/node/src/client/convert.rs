@@ -228,7 +228,7 @@ pub(super) fn event(event: Event) -> mvccpb::Event {
 }
 
 /// Converts a key to `Bytes` without copying it.
-pub(super) fn bytes(key: &Key) -> Bytes {
+pub(super) fn key_to_bytes(key: &Key) -> Bytes {
     Bytes::from_owner(key.clone())
 }
 

@@ -31,7 +31,7 @@ impl Api {
             let (entry, revision) = entry.wait_until_first().await?;
             let header = Some(self.header(revision, self.handle.term()));
             let (key, rev, lease) =
-                (convert::bytes(&entry.key), entry.create_revision, entry.lease);
+                (convert::key_to_bytes(&entry.key), entry.create_revision, entry.lease);
             let leader = Some(pb::LeaderKey { name, key, rev, lease });
             Ok(pb::CampaignResponse { header, leader })
         })

@@ -12,14 +12,14 @@ use tonic::{Request, Response, Status};
 
 use super::Api;
 use super::credentials::Credentials;
-use super::response_memory::LargeResponse;
+use super::response_memory::LargeResponseMarker;
 
 /// Wraps a message in a response, and marks a large one for encoding on a blocking thread.
 fn response_marked_if_large<T: Message>(message: T) -> Response<T> {
-    let is_large = LargeResponse::is_large(&message);
+    let is_large = LargeResponseMarker::is_large(&message);
     let mut response = Response::new(message);
     if is_large {
-        response.extensions_mut().insert(LargeResponse);
+        response.extensions_mut().insert(LargeResponseMarker);
     }
     response
 }

@@ -16,12 +16,13 @@ use tonic::body::Body;
 
 /// A gRPC message starts with a compression flag and a 32-bit length.
 const PREFIX_BYTES: usize = 5;
-const COMPRESSED: u8 = 1;
+const COMPRESSED_FLAG: u8 = 1;
 
 /// Removes `grpc-encoding: gzip` from the headers. Returns whether it was present.
 pub(super) fn remove_gzip_header(headers: &mut HeaderMap) -> bool {
-    const NAME: &str = "grpc-encoding";
-    headers.get(NAME).is_some_and(|value| value == "gzip") && headers.remove(NAME).is_some()
+    const ENCODING_HEADER: &str = "grpc-encoding";
+    headers.get(ENCODING_HEADER).is_some_and(|value| value == "gzip")
+        && headers.remove(ENCODING_HEADER).is_some()
 }
 
 /// A request body that yields one uncompressed message per frame.
@@ -45,7 +46,7 @@ impl DecompressedBody {
             return Ok(None);
         }
         let message = self.received.split_to(end);
-        if flag != COMPRESSED {
+        if flag != COMPRESSED_FLAG {
             return Ok(Some(message.freeze()));
         }
         let mut plain = vec![0; PREFIX_BYTES];

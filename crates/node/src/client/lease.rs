@@ -34,7 +34,7 @@ impl Api {
             let ttl = message.ttl.max(self.handle.limits.lease_seconds_min);
             for _ in 0..ID_ATTEMPTS_MAX {
                 let id = if message.id == 0 { self.new_lease_id() } else { message.id };
-                match self.grant(&caller, id, ttl).await {
+                match self.propose_lease_grant(&caller, id, ttl).await {
                     Err(RequestError::Rejected(Rejection::LeaseExists)) if message.id == 0 => {}
                     response => return response.map_err(status::from_request_error),
                 }
@@ -44,7 +44,7 @@ impl Api {
         .await
     }
 
-    async fn grant(
+    async fn propose_lease_grant(
         &self,
         caller: &Principal,
         id: i64,
@@ -66,7 +66,7 @@ impl Api {
     ) -> Result<i64, Status> {
         let ttl = ttl.max(self.handle.limits.lease_seconds_min);
         for _ in 0..ID_ATTEMPTS_MAX {
-            match self.grant(caller, self.new_lease_id(), ttl).await {
+            match self.propose_lease_grant(caller, self.new_lease_id(), ttl).await {
                 Err(RequestError::Rejected(Rejection::LeaseExists)) => {}
                 response => {
                     return response.map(|granted| granted.id).map_err(status::from_request_error);
@@ -116,7 +116,7 @@ impl Api {
                 false => Some(Vec::new()),
             };
             let Some(keys) = keys else { return Ok(gone) };
-            let keys = keys.iter().map(super::convert::bytes).collect();
+            let keys = keys.iter().map(super::convert::key_to_bytes).collect();
             Ok(pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys })
         })
         .await

@@ -129,7 +129,7 @@ impl Server {
         let Ok(ReadyConnection { protocol, stream, certificate }) = opened else {
             return;
         };
-        let response_memory = self.services.response_memory();
+        let response_memory = self.services.new_response_memory();
         let streams = self.limits.streams_per_connection;
         let client = ClientInfo { certificate, address };
         let mut services =
@@ -240,9 +240,9 @@ async fn accept_tls(tls: &ClientTls, mut stream: TcpStream) -> io::Result<TlsStr
 /// system discard the last response (RFC 9112 section 9.6).
 async fn close_gracefully(mut stream: TcpStream) {
     const LINGER_MAX: Duration = Duration::from_secs(1);
-    const BYTES_MAX: u64 = 64 << 10;
+    const DRAIN_BYTES_MAX: u64 = 64 << 10;
     if stream.shutdown().await.is_ok() {
-        let mut rest = stream.take(BYTES_MAX);
+        let mut rest = stream.take(DRAIN_BYTES_MAX);
         // The connection closes regardless of the result.
         let _ = timeout(LINGER_MAX, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
     }

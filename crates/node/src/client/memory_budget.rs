@@ -34,21 +34,21 @@ impl MemoryBudget {
 
     /// Takes `bytes` if that much is left.
     fn take(&self, bytes: usize) -> bool {
-        self.take_if_at_least(bytes as i64, bytes)
+        self.take_if_available_at_least(bytes as i64, bytes)
     }
 
     /// Takes `bytes` if anything is left. This admits an item that is larger than the whole budget.
     pub(super) fn take_overdrawing(&self, bytes: usize) -> bool {
-        self.take_if_at_least(1, bytes)
+        self.take_if_available_at_least(1, bytes)
     }
 
     /// Takes `bytes`, using the reserve for small responses if necessary. The reserve is an extra
     /// three quarters of the budget. One large response can overdraw half of the budget.
     pub(super) fn take_using_reserve(&self, bytes: usize) -> bool {
-        self.take_if_at_least(bytes as i64 - self.capacity as i64 / 4 * 3, bytes)
+        self.take_if_available_at_least(bytes as i64 - self.capacity as i64 / 4 * 3, bytes)
     }
 
-    fn take_if_at_least(&self, available_min: i64, bytes: usize) -> bool {
+    fn take_if_available_at_least(&self, available_min: i64, bytes: usize) -> bool {
         let take = |available: i64| (available >= available_min).then(|| available - bytes as i64);
         self.available.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }

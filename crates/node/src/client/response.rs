@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use http::Response;
 use tonic::body::Body;
 
-use super::response_memory::{InFlightRequest, LargeResponse};
+use super::response_memory::{InFlightRequest, LargeResponseMarker};
 use super::status::remap_oversized_message_status;
 use super::watch;
 
@@ -42,9 +42,9 @@ impl Future for ResponseFuture {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let Ok(mut response) = ready!(self.response.as_mut().poll(context));
-        if response.extensions_mut().remove::<LargeResponse>().is_some() {
+        if response.extensions_mut().remove::<LargeResponseMarker>().is_some() {
             self.response =
-                Box::pin(async move { Ok(LargeResponse::encode_off_thread(response).await) });
+                Box::pin(async move { Ok(LargeResponseMarker::encode_off_thread(response).await) });
             let Ok(written) = ready!(self.response.as_mut().poll(context));
             response = written;
         }

@@ -172,9 +172,9 @@ impl Drop for InFlightRequest {
 
 /// A response extension that requests encoding on a blocking thread.
 #[derive(Clone, Copy)]
-pub(super) struct LargeResponse;
+pub(super) struct LargeResponseMarker;
 
-impl LargeResponse {
+impl LargeResponseMarker {
     /// From this size in bytes, encoding takes longer than the thread switch.
     const BYTES_MIN: usize = 64 << 10;
 
@@ -379,13 +379,12 @@ mod tests {
     fn requests_in_flight_are_limited() {
         let (bytes, call_budget) = (MemoryBudget::new(1), MemoryBudget::new(2));
         let client = ResponseMemory::new(&bytes, &bytes, &call_budget);
-        let [one, trailers_frame] =
-            [(); 2].map(|()| client.begin_request(false).expect("there is room"));
+        let [one, other] = [(); 2].map(|()| client.begin_request(false).expect("there is room"));
         assert!(client.begin_request(false).is_err());
         drop(client.begin_request(true).expect("monitoring requests are exempt"));
         drop(one);
         let again = client.begin_request(false).expect("one has ended");
-        drop((trailers_frame, again));
+        drop((other, again));
         assert!(call_budget.is_unused());
     }
 
@@ -411,19 +410,13 @@ mod tests {
     #[tokio::test]
     async fn a_slow_reader_leaves_half_of_the_room_for_others() {
         let response_budget = MemoryBudget::new(2 * CHUNK_BYTES);
-        let [slow, trailers_frame, third] = [0; 3].map(|_| connection(&response_budget));
-        let (kept, mut read) = (send(&slow, BYTES), send(&trailers_frame, BYTES));
-        assert_eq!(
-            [&slow, &trailers_frame, &third].map(|it| send(it, BYTES).status()),
-            [REFUSED; 3]
-        );
+        let [slow, other, third] = [0; 3].map(|_| connection(&response_budget));
+        let (kept, mut read) = (send(&slow, BYTES), send(&other, BYTES));
+        assert_eq!([&slow, &other, &third].map(|it| send(it, BYTES).status()), [REFUSED; 3]);
         while let Some(chunk) = read.frame().await {
             chunk.expect("a chunk");
         }
-        assert_eq!(
-            [&slow, &trailers_frame].map(|it| send(it, BYTES).status()),
-            [REFUSED, StatusCode::OK]
-        );
+        assert_eq!([&slow, &other].map(|it| send(it, BYTES).status()), [REFUSED, StatusCode::OK]);
         drop(kept);
         assert!(response_budget.is_unused(), "the whole budget was released");
     }
@@ -432,11 +425,11 @@ mod tests {
     async fn off_thread_encoding_preserves_the_response() {
         let response = Response::builder().header("who", "me");
         let response = response.body(Body::new(Full::new(Bytes::from_static(b"all of it"))));
-        let written = LargeResponse::encode_off_thread(response.expect("good headers")).await;
+        let written = LargeResponseMarker::encode_off_thread(response.expect("good headers")).await;
         assert_eq!(written.headers()["who"], "me");
         let whole = written.collect().await.expect("all of it").to_bytes();
         assert_eq!(whole, "all of it");
-        let silent = LargeResponse::encode_off_thread(Response::new(Body::empty())).await;
+        let silent = LargeResponseMarker::encode_off_thread(Response::new(Body::empty())).await;
         assert!(silent.collect().await.expect("nothing").to_bytes().is_empty());
     }
 

@@ -89,7 +89,7 @@ fn write_status_metrics(handle: &AuthorizedHandle, page: &mut MetricWriter<'_, '
         "Size of keys, values and their history in bytes. The quota limits this size.",
         status.database_bytes,
     )?;
-    let (leases, attached) = handle.lease_and_key_counts();
+    let (leases, attached) = handle.lease_and_attached_key_counts();
     page.gauge("lease_count", "Number of active leases.", leases as u64)?;
     page.gauge("lease_keys", "Number of keys attached to a lease.", attached as u64)?;
     page.gauge(
@@ -130,7 +130,7 @@ fn write_recorded_metrics(metrics: &Metrics, page: &mut MetricWriter<'_, '_>) ->
         "Time to apply one batch of committed entries.",
         &metrics.apply,
     )?;
-    page.round_trips(&metrics.round_trips)?;
+    page.round_trip_histograms(&metrics.round_trips)?;
     page.gauge(
         "server_client_connections",
         "Number of open client connections.",
@@ -163,7 +163,7 @@ fn write_recorded_metrics(metrics: &Metrics, page: &mut MetricWriter<'_, '_>) ->
     )?;
     page.gauge("mvcc_watcher_total", "Number of active watches.", metrics.watchers.get())?;
     page.counter("mvcc_events", "Number of events sent to watches.", metrics.watch_events.get())?;
-    page.requests(metrics)
+    page.request_counters(metrics)
 }
 
 /// Writes metrics to the page, one at a time.
@@ -194,7 +194,7 @@ impl MetricWriter<'_, '_> {
         metric.encode_histogram::<NoLabelSet>(durations.sum(), count, &buckets, None)
     }
 
-    fn round_trips(&mut self, round_trips: &RoundTripHistograms) -> fmt::Result {
+    fn round_trip_histograms(&mut self, round_trips: &RoundTripHistograms) -> fmt::Result {
         let mut family = self.0.encode_descriptor(
             "network_peer_round_trip_time",
             "Round-trip time to each peer, including the delay in both consensus loops.",
@@ -210,7 +210,7 @@ impl MetricWriter<'_, '_> {
         })
     }
 
-    fn requests(&mut self, metrics: &Metrics) -> fmt::Result {
+    fn request_counters(&mut self, metrics: &Metrics) -> fmt::Result {
         let mut family = self.0.encode_descriptor(
             "grpc_server_handled",
             "Number of completed client API requests, over gRPC and the JSON gateway.",

@@ -130,7 +130,7 @@ impl Services {
     }
 
     /// Creates the response memory accounting for a new connection.
-    pub(super) fn response_memory(&self) -> Arc<ResponseMemory> {
+    pub(super) fn new_response_memory(&self) -> Arc<ResponseMemory> {
         ResponseMemory::new(&self.response_budget, &self.stream_budget, &self.call_budget)
     }
 }

@@ -39,7 +39,7 @@ impl Api {
         let (messages, stream) = mpsc::channel(BUFFERED_MESSAGES_MAX);
         let api = self.clone();
         tokio::spawn(async move {
-            if let Err(status) = api.send_snapshot(&credentials, &messages).await {
+            if let Err(status) = api.authenticate_and_send_snapshot(&credentials, &messages).await {
                 // The client may have disconnected.
                 let _ = messages.send(Err(status)).await;
             }
@@ -47,16 +47,16 @@ impl Api {
         Ok(ReceiverStream::new(stream))
     }
 
-    async fn send_snapshot(
+    async fn authenticate_and_send_snapshot(
         &self,
         credentials: &Credentials,
         messages: &mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
     ) -> Result<(), Status> {
-        let send = |caller| self.send_snapshot_to(caller, messages);
+        let send = |caller| self.send_snapshot_as(caller, messages);
         self.run_authenticated(Method::Snapshot, credentials, send).await
     }
 
-    async fn send_snapshot_to(
+    async fn send_snapshot_as(
         &self,
         caller: Principal,
         messages: &mpsc::Sender<Result<pb::SnapshotResponse, Status>>,

@@ -18,10 +18,10 @@ use tonic::{Code, Status};
 
 use super::status::remap_oversized_message_status;
 use super::*;
-use crate::envelope::Envelope;
 use crate::handle::{
     Applied, Handle, NodeInfo, Request as DriverRequest, RequestError, Shared, TimeLimits,
 };
+use crate::proposed_command::ProposedCommand;
 
 /// A server under test.
 struct Server {
@@ -140,9 +140,9 @@ async fn fake_driver(
             DriverRequest::Transfer { respond, .. } => {
                 let _ = respond.send(Err(RequestError::Stopped.into()));
             }
-            DriverRequest::Propose { envelope, respond, .. } => {
+            DriverRequest::Propose { payload, respond, .. } => {
                 index = index.next();
-                let command = Envelope::decode(&envelope).expect("a valid envelope").command;
+                let command = ProposedCommand::decode(&payload).expect("a valid envelope").command;
                 let applied = shared.keyspace_mut().apply(index, command);
                 let applied = applied.map(|reply| Applied { reply, term: 3, index });
                 drop(respond.send(applied.map_err(Into::into)));

@@ -43,7 +43,7 @@ pub(super) fn prefix(name: &[u8]) -> Vec<u8> {
     [name, b"/"].concat()
 }
 
-fn range_by_create_revision(prefix: &[u8]) -> Range {
+fn one_by_create_revision(prefix: &[u8]) -> Range {
     Range { limit: 1, sort_target: SortTarget::CreateRevision, ..Range::prefix(prefix) }
 }
 
@@ -54,7 +54,7 @@ impl Api {
         caller: &Principal,
         prefix: &[u8],
     ) -> Result<Option<KeyValue>, Status> {
-        let range = Range { sort_order: SortOrder::Ascend, ..range_by_create_revision(prefix) };
+        let range = Range { sort_order: SortOrder::Ascend, ..one_by_create_revision(prefix) };
         self.handle.read_range(caller, range, |reply| reply.kvs.into_iter().next()).await
     }
 
@@ -66,7 +66,7 @@ impl Api {
         create_revision: i64,
     ) -> Result<Option<KeyValue>, Status> {
         let (sort_order, max_create_revision) = (SortOrder::Descend, create_revision - 1);
-        let range = Range { sort_order, max_create_revision, ..range_by_create_revision(prefix) };
+        let range = Range { sort_order, max_create_revision, ..one_by_create_revision(prefix) };
         self.handle.read_range(caller, range, |reply| reply.kvs.into_iter().next()).await
     }
 
@@ -139,7 +139,8 @@ impl Api {
                 // The entry is first, and no later entry can overtake it. A linearizable read
                 // confirms that it still exists.
                 self.handle.linearizable_barrier().await?;
-                let (create_revision, revision) = self.create_revision(caller, &entry.key)?;
+                let (create_revision, revision) =
+                    self.create_and_current_revision(caller, &entry.key)?;
                 return if create_revision == Some(entry.create_revision) {
                     Ok(revision)
                 } else {
@@ -148,10 +149,10 @@ impl Api {
             };
             let _ahead = self.watch_key(&ahead.key, &mailbox);
             // Either key may have been deleted before its watch started.
-            let is_queued =
-                self.create_revision(caller, &entry.key)?.0 == Some(entry.create_revision);
-            let is_behind =
-                self.create_revision(caller, &ahead.key)?.0 == Some(ahead.create_revision);
+            let is_queued = self.create_and_current_revision(caller, &entry.key)?.0
+                == Some(entry.create_revision);
+            let is_behind = self.create_and_current_revision(caller, &ahead.key)?.0
+                == Some(ahead.create_revision);
             if is_behind && is_queued {
                 tokio::select! {
                     () = mailbox.filled() => drop(mailbox.take()),
@@ -166,7 +167,11 @@ impl Api {
     }
 
     /// Returns the create revision of the key, if it exists, and the current revision.
-    fn create_revision(&self, caller: &Principal, key: &Key) -> Result<(Option<i64>, i64), Status> {
+    fn create_and_current_revision(
+        &self,
+        caller: &Principal,
+        key: &Key,
+    ) -> Result<(Option<i64>, i64), Status> {
         let found = self.handle.with_view(caller, |view| view.range(&Range::key(key.clone())))?;
         Ok((found.kvs.first().map(|kv| kv.create_revision), found.revision))
     }

@@ -9,10 +9,10 @@ use althing_keyspace::{Alarm, AlarmKind, Command, Keyspace, Principal, Rejection
 
 use super::Driver;
 use super::long_command::{INLINE_KEYS_MAX, LongCommand};
-use crate::envelope::Envelope;
 use crate::handle::{Applied, RequestError, Shared};
 use crate::leases::Leases;
 use crate::proposals::Proposals;
+use crate::proposed_command::ProposedCommand;
 
 /// Approximate number of entry bytes to apply before the driver checks its inputs again.
 const APPLY_BYTES_MAX: usize = 1 << 20;
@@ -114,8 +114,8 @@ impl<R: Replica> Driver<R> {
             let id = shared.next_proposal_id();
             let authorized = shared.keyspace().authorize(&Principal::Server, command);
             let authorized = authorized.expect("the server may expire leases");
-            let envelope = Envelope::encode(shared.node, id, authorized);
-            replica.propose(now, id, envelope).is_ok()
+            let payload = ProposedCommand::encode(shared.node, id, authorized);
+            replica.propose(now, id, payload).is_ok()
         });
     }
 
@@ -137,7 +137,7 @@ fn apply_command(
     now: Time,
 ) -> Option<LongCommand> {
     let index = entry.id.index;
-    let Ok(Envelope { origin, proposal, command }) = Envelope::decode(bytes) else {
+    let Ok(ProposedCommand { origin, proposal, command }) = ProposedCommand::decode(bytes) else {
         // No node writes a malformed entry. All nodes skip it, so their states stay equal.
         keyspace.skip_entry(index);
         return None;
@@ -148,7 +148,8 @@ fn apply_command(
         shared.watches.notify(keyspace);
     }
     let has_local_client = origin == Some(shared.node) && proposals.age(now, proposal).is_some();
-    let Some(outcome) = keyspace.apply_bounded(index, command, has_local_client, INLINE_KEYS_MAX)
+    let Some(outcome) =
+        keyspace.apply_within_key_limit(index, command, has_local_client, INLINE_KEYS_MAX)
     else {
         let (copy, proposal) = (keyspace.clone(), has_local_client.then_some(proposal));
         return Some(LongCommand::start(copy, entry.clone(), command.to_vec(), proposal, now));

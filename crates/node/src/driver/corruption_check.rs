@@ -11,7 +11,7 @@ use althing_keyspace::{Alarm, AlarmKind, Command, Principal, Snapshot};
 
 use super::Driver;
 use crate::corruption_check::{CorruptionCheck, StateHashMessage};
-use crate::envelope::Envelope;
+use crate::proposed_command::ProposedCommand;
 use crate::snapshots::SnapshotJob;
 
 /// Maximum number of times that a check is postponed for unreachable or unresponsive members.
@@ -126,7 +126,7 @@ impl<R: Replica> Driver<R> {
             );
             let alarm = Alarm { kind: AlarmKind::Corrupt, member: member.number() };
             let id = self.shared.next_proposal_id();
-            let envelope = {
+            let payload = {
                 let keyspace = self.shared.keyspace();
                 if keyspace.alarms().contains(&alarm) {
                     continue;
@@ -134,11 +134,11 @@ impl<R: Replica> Driver<R> {
                 let command = Command::Alarm { alarm, is_raised: true };
                 let authorized = keyspace.authorize(&Principal::Server, &command);
                 let authorized = authorized.expect("a server may raise an alarm");
-                Envelope::encode(self.shared.node, id, authorized)
+                ProposedCommand::encode(self.shared.node, id, authorized)
             };
             // If the proposal is lost in a leader change, the next leader's check finds the
             // mismatch again.
-            let _ = self.replica.propose(self.clock.now(), id, envelope);
+            let _ = self.replica.propose(self.clock.now(), id, payload);
         }
     }
 }

@@ -25,7 +25,7 @@ pub(super) struct PendingTransfer {
 /// delay commits when it becomes a voter.
 const PROMOTION_LAG_MAX: u64 = 4096;
 /// Maximum number of clients that wait for a leadership transfer.
-const TRANSFERS_MAX: usize = 64;
+const PENDING_TRANSFERS_MAX: usize = 64;
 
 impl<R: Replica> Driver<R> {
     /// Handles a client's membership change, or forwards it to the leader.
@@ -190,7 +190,7 @@ impl<R: Replica> Driver<R> {
             }
         };
         match outcome {
-            None if self.transfers.len() >= TRANSFERS_MAX => {
+            None if self.transfers.len() >= PENDING_TRANSFERS_MAX => {
                 let _ = respond.send(Err(RequestError::Overloaded.into()));
             }
             None => self.transfers.push(PendingTransfer { to, respond }),
@@ -215,7 +215,7 @@ impl<R: Replica> Driver<R> {
 
     /// Transfers the leadership away while this node installs a snapshot and cannot serve requests.
     /// The pause prevents two nodes in that state from passing the leadership back and forth.
-    pub(super) fn transfer_if_installing(&mut self, now: Time) {
+    pub(super) fn resign_if_installing_snapshot(&mut self, now: Time) {
         const TRANSFER_INTERVAL_MIN: Duration = Duration::from_secs(10);
         if self.installing.is_some()
             && now >= self.next_transfer_at

@@ -17,10 +17,10 @@ use super::*;
 use crate::Consensus;
 use crate::clock::Clock;
 use crate::driver::{DriverConfig, Event};
-use crate::envelope::Envelope;
 use crate::handle::{Handle, NodeInfo, Shared, TimeLimits};
 use crate::peer_positions::PeerPositionTracker;
 use crate::peers::{NodeIdentity, PeerContext, Peers};
+use crate::proposed_command::ProposedCommand;
 
 fn id(index: u64) -> LogId {
     LogId { ballot: Ballot::unvoted(1), index: Index(index) }
@@ -177,7 +177,7 @@ async fn before_a_long_delete() -> (Driver<LaggingReplica>, Receiver<SnapshotJob
         let command =
             keyspace.authorize(&Principal::Anonymous, &command).expect("there are no users");
         let bytes =
-            Envelope::encode(NodeId::new(1).expect("not zero"), ProposalId(number), command);
+            ProposedCommand::encode(NodeId::new(1).expect("not zero"), ProposalId(number), command);
         Entry { id: id(KEYS as u64 + number), payload: Payload::Command(bytes) }
     };
     let delete = DeleteRange { key: "k".into(), range_end: "l".into(), prev_kv: false };

@@ -9,7 +9,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use althing_core::Entry;
-use althing_keyspace::{Authorized, Command, Principal, Rejection};
+use althing_keyspace::{AuthorizedCommand, Command, Principal, Rejection};
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::error::RequestError;
@@ -18,7 +18,7 @@ pub(crate) use self::request::Request;
 pub use self::shared::NodeState;
 pub(crate) use self::shared::{NodeInfo, Shared, TimeLimits};
 pub use self::status::{MemberStatus, Status};
-use crate::envelope::Envelope;
+use crate::proposed_command::ProposedCommand;
 
 /// Submits requests to a running node, and dereferences to its [`NodeState`]. It is cheap to clone
 /// and usable from any thread.
@@ -60,14 +60,14 @@ impl Handle {
             authorized => authorized?,
         };
         let id = self.shared.next_proposal_id();
-        let envelope = Envelope::encode(self.shared.node, id, authorized);
-        // Free the command before waiting, because the envelope contains a copy.
+        let payload = ProposedCommand::encode(self.shared.node, id, authorized);
+        // Free the command before waiting, because the payload contains a copy.
         drop(command);
-        if envelope.len() > Entry::PAYLOAD_SIZE_MAX {
+        if payload.len() > Entry::PAYLOAD_SIZE_MAX {
             return Err(RequestError::Rejected(Rejection::RequestTooLarge));
         }
         let (respond, outcome) = oneshot::channel();
-        self.send(Request::Propose { id, envelope, respond })?;
+        self.send(Request::Propose { id, payload, respond })?;
         outcome.await.unwrap_or(Err(RequestError::Stopped))
     }
 
@@ -75,12 +75,12 @@ impl Handle {
         &self,
         principal: &'a Principal,
         command: &'a Command,
-    ) -> Result<Authorized<'a>, RequestError> {
+    ) -> Result<AuthorizedCommand<'a>, RequestError> {
         let keyspace = self.shared.keyspace();
         // Permissions come first, so that an unauthorized request cannot raise the alarm.
         let authorized = keyspace.authorize(principal, command)?;
         let quota = self.shared.quota_bytes;
-        if keyspace.would_exceed(command, quota) {
+        if keyspace.would_exceed_quota(command, quota) {
             self.shared.space_alarm.raise(command.quota_cost(), keyspace.size_bytes(), quota);
             return Err(RequestError::NoSpace);
         }

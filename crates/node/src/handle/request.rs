@@ -18,7 +18,7 @@ type Responder<T> = oneshot::Sender<Result<T, RequestError>>;
 #[derive(Debug)]
 pub(crate) enum Request {
     /// Replicates a command and responds with its result.
-    Propose { id: ProposalId, envelope: Arc<[u8]>, respond: Responder<Applied> },
+    Propose { id: ProposalId, payload: Arc<[u8]>, respond: Responder<Applied> },
     /// Queries or renews a lease on the leader.
     Lease { request: LeaseRequest, respond: Responder<LeaseResponse> },
     /// Responds once the local keyspace contains every write acknowledged before this request.

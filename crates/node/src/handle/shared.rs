@@ -339,7 +339,7 @@ impl NodeState {
     }
 
     /// Returns the number of leases and the number of keys attached to them.
-    pub(crate) fn lease_and_key_counts(&self) -> (usize, usize) {
+    pub(crate) fn lease_and_attached_key_counts(&self) -> (usize, usize) {
         let keyspace = self.read_keyspace();
         let attached = keyspace.leases().map(|(_, lease)| lease.keys().len()).sum();
         (keyspace.leases().len(), attached)

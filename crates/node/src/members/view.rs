@@ -26,7 +26,8 @@ impl MembershipView {
         &self,
         configuration: &Configuration,
     ) -> BTreeMap<NodeId, MemberInfo> {
-        let info = |(node, bytes): (NodeId, &Arc<[u8]>)| (node, self.info(node, bytes));
+        let info =
+            |(node, bytes): (NodeId, &Arc<[u8]>)| (node, self.decode_info_or_initial(node, bytes));
         configuration.members().map(info).collect()
     }
 
@@ -44,7 +45,7 @@ impl MembershipView {
         self.member_infos(&self.current).into_iter().map(addresses).collect()
     }
 
-    fn info(&self, node: NodeId, bytes: &[u8]) -> MemberInfo {
+    fn decode_info_or_initial(&self, node: NodeId, bytes: &[u8]) -> MemberInfo {
         match MemberInfo::decode(bytes) {
             Ok(Some(info)) => info,
             Ok(None) => self.initial_members.get(&node).cloned().unwrap_or_default(),

@@ -3,13 +3,13 @@
 
 /// Returns the natural logarithm of a positive, normal number, accurate to about 15 digits.
 pub(super) fn ln(number: f64) -> f64 {
-    const MANTISSA: u64 = (1 << 52) - 1;
-    const ONE: u64 = 1023 << 52;
+    const MANTISSA_MASK: u64 = (1 << 52) - 1;
+    const BITS_OF_ONE: u64 = 1023 << 52;
     debug_assert!(number.is_normal() && number > 0.0);
     // number = mantissa * 2^exponent, the mantissa between the square roots of 1/2 and of 2.
     let bits = number.to_bits();
     let mut exponent = (bits >> 52) as i32 - 1023;
-    let mut mantissa = f64::from_bits(bits & MANTISSA | ONE);
+    let mut mantissa = f64::from_bits(bits & MANTISSA_MASK | BITS_OF_ONE);
     if mantissa > core::f64::consts::SQRT_2 {
         mantissa /= 2.0;
         exponent += 1;

@@ -75,6 +75,6 @@ fn mix(mut bits: u64) -> u64 {
 /// Returns the `number`th hash derived from `hash`. Number 0 is `hash` itself.
 #[inline]
 fn rehash(hash: u64, number: u64) -> u64 {
-    const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
-    if number == 0 { hash } else { mix(hash.wrapping_add(number.wrapping_mul(STEP))) }
+    const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
+    if number == 0 { hash } else { mix(hash.wrapping_add(number.wrapping_mul(GOLDEN_GAMMA))) }
 }

@@ -101,7 +101,7 @@ impl_key_lookups!(MultiProbe);
 impl<Id, H> MultiProbe<Id, H> {
     /// Returns the slot of the point closest after any probe, and that probe. Skips the slots in
     /// `without`.
-    fn closest(&self, hash: u64, without: &[u32]) -> Option<(u32, u64)> {
+    fn closest_slot_and_probe(&self, hash: u64, without: &[u32]) -> Option<(u32, u64)> {
         let probes = (0..PROBES).map(|number| rehash(hash, number));
         let next = probes.filter_map(|probe| self.next_point(probe, without));
         next.min_by_key(|(distance, ..)| *distance).map(|(_, slot, probe)| (slot, probe))
@@ -125,7 +125,7 @@ impl<Id, H> MultiProbe<Id, H> {
 impl<Id, H> Placement<Id> for MultiProbe<Id, H> {
     #[inline]
     fn owner_of(&self, hash: u64) -> Option<&Id> {
-        let (slot, _) = self.closest(hash, &[])?;
+        let (slot, _) = self.closest_slot_and_probe(hash, &[])?;
         Some(&self.members[slot as usize].id)
     }
 
@@ -134,7 +134,8 @@ impl<Id, H> Placement<Id> for MultiProbe<Id, H> {
         let mut slots: Vec<u32> = Vec::with_capacity(wanted);
         let mut last = hash;
         while slots.len() < wanted.min(PROBED_REPLICAS_MAX) {
-            let (slot, probe) = self.closest(hash, &slots).expect("not all nodes are excluded");
+            let (slot, probe) =
+                self.closest_slot_and_probe(hash, &slots).expect("not all nodes are excluded");
             slots.push(slot);
             last = probe;
         }

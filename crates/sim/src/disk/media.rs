@@ -281,7 +281,7 @@ impl Content {
             return false;
         }
         let survives = if tears { draw_survival_rate(random) } else { 0.0 };
-        let mut sectors = SectorSurvival::default();
+        let mut sectors = SectorCounts::default();
         for change in self.unsynced.drain(..) {
             sectors.add(change.apply_in_part(&mut self.durable, survives, random));
         }
@@ -295,12 +295,12 @@ fn draw_survival_rate(random: &mut Random) -> f64 {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct SectorSurvival {
+struct SectorCounts {
     kept: u64,
     lost: u64,
 }
 
-impl SectorSurvival {
+impl SectorCounts {
     const fn add(&mut self, other: Self) {
         self.kept += other.kept;
         self.lost += other.lost;
@@ -323,11 +323,11 @@ impl FileChange {
         content: &mut Vec<u8>,
         survives: f64,
         random: &mut Random,
-    ) -> SectorSurvival {
-        let mut sectors = SectorSurvival::default();
+    ) -> SectorCounts {
+        let mut sectors = SectorCounts::default();
         let mut survives = || {
             let kept = random.chance(survives);
-            sectors.add(SectorSurvival { kept: u64::from(kept), lost: u64::from(!kept) });
+            sectors.add(SectorCounts { kept: u64::from(kept), lost: u64::from(!kept) });
             kept
         };
         match self {

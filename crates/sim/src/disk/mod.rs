@@ -198,7 +198,7 @@ impl State {
     }
 
     /// Reserves space for `bytes`, or fails if the disk is full.
-    fn reserve(
+    fn reserve_space(
         &mut self,
         operation: &'static str,
         file: &str,
@@ -228,7 +228,7 @@ impl State {
         Ok(())
     }
 
-    fn find(&self, operation: &'static str, name: &str) -> Result<FileId, DiskError> {
+    fn find_file(&self, operation: &'static str, name: &str) -> Result<FileId, DiskError> {
         self.names.get(name).copied().ok_or_else(|| DiskError {
             operation,
             file: name.into(),
@@ -246,7 +246,7 @@ impl Disk for SimDisk {
 
     fn create(&self, name: &str, length: u64) -> Result<SimFile, DiskError> {
         let state = &mut *self.0.borrow_mut();
-        state.reserve("create", name, length)?;
+        state.reserve_space("create", name, length)?;
         state.check_io_error_fault("create", name)?;
         let file = state.names.get(name).copied().unwrap_or_else(|| {
             state.next_file += 1;
@@ -260,13 +260,13 @@ impl Disk for SimDisk {
     }
 
     fn open(&self, name: &str) -> Result<SimFile, DiskError> {
-        let file = self.0.borrow().find("open", name)?;
+        let file = self.0.borrow().find_file("open", name)?;
         Ok(SimFile { disk: self.clone(), file, name: name.into() })
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         let state = &mut *self.0.borrow_mut();
-        let file = state.find("rename", from)?;
+        let file = state.find_file("rename", from)?;
         state.check_io_error_fault("rename", from)?;
         state.names.remove(from);
         state.names.insert(to.into(), file);
@@ -276,7 +276,7 @@ impl Disk for SimDisk {
 
     fn remove(&self, name: &str) -> Result<(), DiskError> {
         let state = &mut *self.0.borrow_mut();
-        state.find("remove", name)?;
+        state.find_file("remove", name)?;
         state.check_io_error_fault("remove", name)?;
         state.names.remove(name);
         state.record_step(DiskOperation::Remove { name: name.into() });
@@ -315,7 +315,7 @@ impl DiskFile for SimFile {
         let offset = usize::try_from(offset).expect("simulated files are small");
         let end = offset + bytes.len();
         let grows = end.saturating_sub(state.files.get(&self.file).map_or(0, Vec::len));
-        state.reserve("write", &self.name, grows as u64)?;
+        state.reserve_space("write", &self.name, grows as u64)?;
         state.check_io_error_fault("write", &self.name)?;
         if let Some(content) = state.files.get_mut(&self.file) {
             media::write(content, offset, bytes);

@@ -55,7 +55,7 @@ impl Checker {
     pub(crate) fn record_refused_proposal(&mut self, node: NodeId, id: ProposalId) {
         let outcome = self.proposals.entry((node, id)).or_default();
         outcome.refused = true;
-        self.require_one_outcome(node, id);
+        self.require_not_refused_and_applied(node, id);
     }
 
     /// Records that some node applied a proposal of `node` at this index.
@@ -65,10 +65,10 @@ impl Checker {
         self.require(first == index, Invariant::ProposalOutcome, || {
             format!("proposal {} of {node} was applied at {first} and at {index}", id.0)
         });
-        self.require_one_outcome(node, id);
+        self.require_not_refused_and_applied(node, id);
     }
 
-    fn require_one_outcome(&mut self, node: NodeId, id: ProposalId) {
+    fn require_not_refused_and_applied(&mut self, node: NodeId, id: ProposalId) {
         let Some(ProposalRecord { refused: true, applied: Some(index) }) =
             self.proposals.get(&(node, id))
         else {

@@ -127,7 +127,8 @@ impl Checker {
         let electable = self.nodes.iter().find(|(other, tracked)| {
             let (begin, last) = (tracked.durable.begin.index, last_of(tracked));
             let named = tracked.durable.configuration();
-            let (_, configuration) = named.unwrap_or_else(|| self.members.committed_at(begin));
+            let (_, configuration) =
+                named.unwrap_or_else(|| self.members.committed_configuration_at(begin));
             let waits = named.is_none() && !self.initial.contains(**other);
             let votes = |voter| self.nodes.get(&voter).is_some_and(|voter| last_of(voter) <= last);
             !tracked.stores_durably(id)
@@ -159,7 +160,8 @@ impl Checker {
             self.nodes.get(&node).is_some_and(|tracked| {
                 let (durable, snapshot) = (&tracked.durable, tracked.snapshot);
                 let covered = snapshot.index >= id.index || durable.begin.index >= id.index;
-                covered || (durable.holds(id) && durable.accepted_at(id.index) >= Some(ballot))
+                covered
+                    || (durable.holds(id) && durable.accepted_ballot_at(id.index) >= Some(ballot))
             })
         };
         let enough = is_write_quorum(configuration, accepted);

@@ -48,7 +48,7 @@ impl Checker {
             format!("{node} is leader of {epoch} but the witness of {configuration}")
         });
         if self.is_strict {
-            let elected = self.members.has_election_votes(epoch, node, &configuration);
+            let elected = self.members.has_election_quorum(epoch, node, &configuration);
             self.require(elected, Invariant::Quorum, || {
                 format!("{node} is leader of {epoch} without a quorum of {configuration}")
             });

@@ -42,14 +42,14 @@ impl MembershipHistory {
     }
 
     /// Returns the committed configuration in effect at `index`, with its own index.
-    pub(super) fn committed_at(&self, index: Index) -> &(Index, Arc<Configuration>) {
+    pub(super) fn committed_configuration_at(&self, index: Index) -> &(Index, Arc<Configuration>) {
         let count = self.committed.partition_point(|(at, _)| *at <= index);
         &self.committed[count.max(1) - 1]
     }
 
     /// Returns the latest committed configuration.
-    pub(super) fn committed(&self) -> &Arc<Configuration> {
-        &self.committed_at(Index(u64::MAX)).1
+    pub(super) fn committed_configuration(&self) -> &Arc<Configuration> {
+        &self.committed_configuration_at(Index(u64::MAX)).1
     }
 
     /// Records a committed entry. Ignores entries that hold no configuration.
@@ -93,7 +93,7 @@ impl MembershipHistory {
 
     /// Returns whether the durable votes or promises of an epoch elect the candidate under this
     /// configuration.
-    pub(super) fn has_election_votes(
+    pub(super) fn has_election_quorum(
         &self,
         epoch: Ballot,
         candidate: NodeId,
@@ -147,7 +147,7 @@ fn holds_in_each_voter_set(
     is_enough: impl Fn(&[NodeId]) -> bool,
 ) -> bool {
     is_enough(&configuration.voters().nodes())
-        && configuration.outgoing().is_none_or(|outgoing| is_enough(&outgoing.nodes()))
+        && configuration.outgoing_voters().is_none_or(|outgoing| is_enough(&outgoing.nodes()))
 }
 
 /// Returns the size of the write quorum for this number of voters.

@@ -40,7 +40,7 @@ pub(crate) struct Checker {
     members: MembershipHistory,
     leaders: BTreeMap<Ballot, NodeId>,
     /// Every entry that was ever in a log, with its payload hash and its predecessor's ballot.
-    entries: BTreeMap<LogId, EntryLink>,
+    entries: BTreeMap<LogId, LogMatchingRecord>,
     /// The committed entries in index order, from index 1.
     committed: Vec<CommittedEntry>,
     /// For each index, the entry and state of the first node that applied it.
@@ -86,7 +86,7 @@ struct NodeRecord {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct EntryLink {
+struct LogMatchingRecord {
     previous: Ballot,
     hash: u64,
 }
@@ -157,13 +157,13 @@ impl Checker {
 
     /// Returns the latest committed configuration.
     pub(crate) fn committed_configuration(&self) -> &Configuration {
-        self.members.committed()
+        self.members.committed_configuration()
     }
 
     /// Returns whether the nodes that are up can elect and commit under every configuration that
     /// may be in effect.
     pub(crate) fn has_quorum(&self, is_up: impl Fn(NodeId) -> bool) -> bool {
-        let (committed, last) = self.members.committed_at(Index(u64::MAX));
+        let (committed, last) = self.members.committed_configuration_at(Index(u64::MAX));
         let written = self.nodes.values().flat_map(|tracked| {
             let written = tracked.written.configuration();
             [written, tracked.durable.configuration()].into_iter().flatten()
@@ -199,7 +199,7 @@ impl Checker {
         let begin = written.begin.index;
         match written.configuration_before(index) {
             Some(found) => found.clone(),
-            None => self.members.committed_at(begin).clone(),
+            None => self.members.committed_configuration_at(begin).clone(),
         }
     }
 }

@@ -71,7 +71,7 @@ impl ShadowLog {
     }
 
     /// Returns the highest ballot under which the entry at `index` was accepted.
-    pub(super) fn accepted_at(&self, index: Index) -> Option<Ballot> {
+    pub(super) fn accepted_ballot_at(&self, index: Index) -> Option<Ballot> {
         let position = index.0.checked_sub(self.begin.index.0 + 1)?;
         self.accepted.get(usize::try_from(position).ok()?).copied()
     }

@@ -20,7 +20,7 @@ impl Checker {
     /// Returns whether the cluster is blocked because no running full member has the witness's last
     /// committed entry.
     pub(crate) fn is_blocked_on_missing_full_copy(&self, is_up: impl Fn(NodeId) -> bool) -> bool {
-        let members = self.members.committed();
+        let members = self.members.committed_configuration();
         let Some(witness) = members.witness().filter(|witness| is_up(*witness)) else {
             return false;
         };
@@ -30,7 +30,7 @@ impl Checker {
         let is_full = |node| node != witness && is_up(node);
         let holds = |node| members.is_voter(node) && is_full(node) && stores(node);
         let is_held = self.nodes.keys().any(|node| holds(*node));
-        !is_held && self.is_on_a_quorum(last) && !is_election_quorum(members, is_full)
+        !is_held && self.is_durable_on_write_quorum(last) && !is_election_quorum(members, is_full)
     }
 
     /// Returns whether an entry is durable on a write quorum of the configuration in the log of one
@@ -39,11 +39,11 @@ impl Checker {
     /// A leader that has just left a joint configuration counts only the new voters, which other
     /// nodes may not know yet. That is safe: a candidate in the joint configuration also needs a
     /// quorum of the new voters, and finds the entry there.
-    fn is_on_a_quorum(&self, id: LogId) -> bool {
+    fn is_durable_on_write_quorum(&self, id: LogId) -> bool {
         let stores = |node| self.nodes.get(&node).is_some_and(|tracked| tracked.stores_durably(id));
         let holders = self.nodes.values().filter(|tracked| tracked.stores_durably(id));
         let mut known = holders.map(|tracked| {
-            let committed = || self.members.committed_at(tracked.written.begin.index);
+            let committed = || self.members.committed_configuration_at(tracked.written.begin.index);
             tracked.written.configuration().unwrap_or_else(committed)
         });
         known.any(|(_, members)| is_write_quorum(members, stores))
@@ -60,7 +60,7 @@ impl Checker {
             // A Paxos acceptor rejects no candidate for a shorter log. Entries from before the node
             // became the witness are complete and can be learned from it.
             LeaderGuarantee::PerBallot => durable
-                .accepted_at(last.index)
+                .accepted_ballot_at(last.index)
                 .is_some_and(|accepted| self.members.predates_witness_role(witness, accepted)),
         };
         if is_harmless {
@@ -69,7 +69,7 @@ impl Checker {
         let (_, configuration) = self.configuration_in_log(witness, Index(u64::MAX));
         let position = usize::try_from(last.index.previous().0).unwrap_or(usize::MAX);
         let is_known = self.committed.get(position).is_some_and(|committed| committed.id == last);
-        let is_committed = is_known || self.is_on_a_quorum(last);
+        let is_committed = is_known || self.is_durable_on_write_quorum(last);
         self.require(is_committed, Invariant::Durability, || {
             format!("the witness {witness} stores {last}, but no quorum of {configuration} does")
         });

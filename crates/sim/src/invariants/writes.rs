@@ -4,7 +4,7 @@ use althing_core::{Entry, LogId, NodeId, Op, Record};
 
 use super::members::{MembershipHistory, is_write_quorum};
 use super::shadow_log::{EntryDigest, ShadowLog, configuration_of};
-use super::{Checker, CommittedEntry, EntryLink, Invariant};
+use super::{Checker, CommittedEntry, Invariant, LogMatchingRecord};
 
 impl Checker {
     /// Records a write that a node issued. Returns whether it overwrites entries.
@@ -34,7 +34,7 @@ impl Checker {
         });
         self.check_new_configurations(node, entries);
         for entry in entries {
-            let link = EntryLink { previous, hash: EntryDigest::of(entry).hash };
+            let link = LogMatchingRecord { previous, hash: EntryDigest::of(entry).hash };
             previous = entry.id.ballot;
             let mut known = *self.entries.entry(entry.id).or_insert(link);
             if link.hash == EntryDigest::WITHHELD {
@@ -108,7 +108,7 @@ impl Checker {
     /// committed the entry.
     fn require_still_on_quorum(&mut self, node: NodeId, id: LogId) {
         let stores = |node| self.nodes.get(&node).is_some_and(|tracked| tracked.stores_durably(id));
-        let kept = is_write_quorum(self.members.committed(), stores);
+        let kept = is_write_quorum(self.members.committed_configuration(), stores);
         self.require(kept, Invariant::Durability, || {
             format!("{node} overwrote the committed entry {id}, and no quorum stores it")
         });

@@ -30,13 +30,13 @@ fn anomaly(history: &[Operation], what: &str, operations: &[usize]) -> Anomaly {
 /// The known positions of the operations in revision order.
 struct RevisionOrder {
     /// The position of each operation, or `None` for a write that no client observed.
-    positions: Vec<Option<Position>>,
+    positions: Vec<Option<RevisionPosition>>,
     /// The operation that created each revision.
     writers: BTreeMap<u64, usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Position {
+struct RevisionPosition {
     revision: u64,
     /// Sorts the write of a revision before the reads at that revision.
     is_read: bool,
@@ -50,7 +50,7 @@ impl RevisionOrder {
             match operation.observed {
                 Some(observed) => {
                     let (revision, is_read) = (observed.revision(), !observed.wrote());
-                    order.place(history, at, Position { revision, is_read })?;
+                    order.place(history, at, RevisionPosition { revision, is_read })?;
                 }
                 None => {
                     if let Some(Some(value)) = operation.action.resulting_value() {
@@ -69,7 +69,7 @@ impl RevisionOrder {
                 return Err(anomaly(history, "a read saw a future write", &[at]));
             }
             let Some(writer) = unknown.get(&value).copied() else { continue };
-            let place = Position { revision: written, is_read: false };
+            let place = RevisionPosition { revision: written, is_read: false };
             match order.positions[writer] {
                 None => order.place(history, writer, place)?,
                 Some(known) if known == place => {}
@@ -81,7 +81,12 @@ impl RevisionOrder {
         Ok(order)
     }
 
-    fn place(&mut self, history: &[Operation], at: usize, place: Position) -> Result<(), Anomaly> {
+    fn place(
+        &mut self,
+        history: &[Operation],
+        at: usize,
+        place: RevisionPosition,
+    ) -> Result<(), Anomaly> {
         self.positions[at] = Some(place);
         if !place.is_read
             && let Some(other) = self.writers.insert(place.revision, at)
@@ -124,7 +129,7 @@ impl RevisionOrder {
     /// Replays every key. Returns the keys whose replay failed but that have unobserved writes,
     /// which might explain the failure.
     fn replay(&mut self, history: &[Operation]) -> Result<BTreeSet<u32>, Anomaly> {
-        let mut sorted: Vec<(u32, Position, usize)> = Vec::with_capacity(history.len());
+        let mut sorted: Vec<(u32, RevisionPosition, usize)> = Vec::with_capacity(history.len());
         let mut unobserved: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
         for (at, operation) in history.iter().enumerate() {
             match self.positions[at] {
@@ -168,7 +173,7 @@ struct RevisionFloors {
 }
 
 impl RevisionFloors {
-    fn new(history: &[Operation], positions: &[Option<Position>]) -> Self {
+    fn new(history: &[Operation], positions: &[Option<RevisionPosition>]) -> Self {
         let mut known: Vec<(u64, u64)> = history
             .iter()
             .zip(positions)
@@ -222,7 +227,7 @@ impl Precondition {
 }
 
 impl KeyReplay<'_> {
-    fn run(&mut self, operations: &[(u32, Position, usize)]) -> Result<(), Anomaly> {
+    fn run(&mut self, operations: &[(u32, RevisionPosition, usize)]) -> Result<(), Anomaly> {
         // The highest revision replayed so far.
         let mut since = 0;
         for (_, place, at) in operations {
@@ -233,7 +238,7 @@ impl KeyReplay<'_> {
                     continue;
                 }
                 let end = if place.is_read { place.revision + 1 } else { place.revision };
-                if !self.place_unobserved(since, end, needed, *at) {
+                if !self.place_unobserved_write(since, end, needed, *at) {
                     return Err(self.anomaly(*at));
                 }
             }
@@ -260,7 +265,7 @@ impl KeyReplay<'_> {
 
     /// Places an unobserved write between two revisions so that `needed` holds. Returns whether one
     /// fits.
-    fn place_unobserved(
+    fn place_unobserved_write(
         &mut self,
         after: u64,
         end: u64,

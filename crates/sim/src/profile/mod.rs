@@ -20,7 +20,7 @@ pub(crate) struct Profile {
     pub(crate) network: NetworkConditions,
     pub(crate) outages: OutageProfile,
     pub(crate) timing: Timing,
-    pub(crate) sizes: Sizes,
+    pub(crate) sizes: SizeLimits,
     pub(crate) load: Load,
     /// `None` if the membership never changes.
     pub(crate) operator: Option<OperatorProfile>,
@@ -83,7 +83,7 @@ pub(crate) struct Timing {
 
 /// The size limits of messages, logs and snapshots.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Sizes {
+pub(crate) struct SizeLimits {
     /// Number of entries between two snapshots.
     pub(crate) snapshot_every: u64,
     pub(crate) chunk_bytes: usize,
@@ -191,7 +191,7 @@ impl Profile {
                 &[(micros(50), micros(400)), (micros(200), millis(4)), (millis(1), millis(25))],
             ),
         };
-        let (mut sizes, load) = (draw_sizes(random), draw_load(random, election_timeout));
+        let (mut sizes, load) = (draw_size_limits(random), draw_load(random, election_timeout));
         if load.value_bytes > 0 {
             // With small chunks, sending a snapshot would take longer than the run.
             sizes.chunk_bytes *= 10;
@@ -452,8 +452,8 @@ fn draw_outages(random: &mut Random, election_timeout: Duration) -> OutageProfil
     }
 }
 
-fn draw_sizes(random: &mut Random) -> Sizes {
-    Sizes {
+fn draw_size_limits(random: &mut Random) -> SizeLimits {
+    SizeLimits {
         snapshot_every: one_of(random, &[10, 40, 150, 100_000]),
         chunk_bytes: one_of(random, &[200, 1_000, 64_000]),
         keep_bytes: one_of(random, &[0, 200, 4_000]),

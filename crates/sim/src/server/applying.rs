@@ -9,11 +9,11 @@ use althing_keyspace::{LeaseTimers, Range, Reply as KeyspaceReply};
 use super::snapshots::Job;
 use super::{FatalError, Server};
 use crate::ServerBug;
-use crate::convert::{key_name, key_version, to_client_reply, unsigned_revision};
+use crate::convert::{key_name, to_client_reply, to_key_version, unsigned_revision};
 use crate::coverage::Mark;
-use crate::envelope::Envelope;
 use crate::invariants::Invariant;
 use crate::linearizability::Observed;
+use crate::proposed_command::ProposedCommand;
 use crate::shared::{Reply, Shared};
 use crate::startup::read_snapshot;
 use crate::watch_checker::WatchPoll;
@@ -72,7 +72,8 @@ impl<R: Replica> Server<R> {
                 self.fail_pending_as_unknown(shared);
             }
             Payload::Command(bytes) => {
-                let Ok(Envelope { origin, id, command }) = Envelope::decode(bytes) else {
+                let Ok(ProposedCommand { origin, id, command }) = ProposedCommand::decode(bytes)
+                else {
                     let detail = format!("the committed entry {} was never proposed", entry.id);
                     shared.checker.report(Invariant::StateMachineSafety, detail);
                     return Err(FatalError::Violation);
@@ -144,7 +145,7 @@ impl<R: Replica> Server<R> {
                 .range(&Range::key(key_name(*key).as_str()))
                 .expect("a read at the current revision is valid");
             let revision = unsigned_revision(found.revision);
-            let found = found.kvs.first().map(key_version);
+            let found = found.kvs.first().map(to_key_version);
             shared.replies.push((*request, Reply::Done(Observed::Get { revision, found })));
             false
         });

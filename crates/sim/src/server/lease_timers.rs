@@ -7,35 +7,39 @@ use super::Server;
 use crate::ServerBug;
 use crate::convert::lease_key;
 use crate::coverage::Mark;
-use crate::envelope::Envelope;
 use crate::invariants::Invariant;
+use crate::proposed_command::ProposedCommand;
 use crate::shared::{Reply, Shared};
 
 impl<R: Replica> Server<R> {
     /// Starts the lease timers after this leader has applied all earlier entries.
     pub(super) fn start_lease_timers(&mut self, shared: &Shared) {
-        self.lease_timers.begin(self.clock.local_time(shared.now), self.keyspace.leases());
+        self.lease_timers.start_leading(self.clock.local_time(shared.now), self.keyspace.leases());
     }
 
     /// Proposes the lease expiries and checkpoints that are due.
     pub(super) fn propose_due_lease_commands(&mut self, shared: &Shared) {
         let now = self.clock.local_time(shared.now);
         while now >= self.lease_timers_paused_until
-            && let Some(command) = self.lease_timers.due(now)
+            && let Some(command) = self.lease_timers.due_command(now)
         {
             let id = ProposalId(self.next_request_id(shared));
-            if self.replica.propose(now, id, Envelope::encode(self.id, id, &command)).is_err() {
+            if self
+                .replica
+                .propose(now, id, ProposedCommand::encode(self.id, id, &command))
+                .is_err()
+            {
                 self.lease_timers_paused_until = now + shared.profile.timing.heartbeat_interval;
                 return;
             }
-            self.lease_timers.proposed(&command);
+            self.lease_timers.on_proposed(&command);
         }
     }
 
     /// Passes an applied command to the lease timers and checks expired leases.
     pub(super) fn update_lease_timers(&mut self, shared: &mut Shared, reply: &KeyspaceReply) {
         let now = self.clock.local_time(shared.now);
-        self.lease_timers.applied(now, reply);
+        self.lease_timers.on_applied(now, reply);
         match reply {
             KeyspaceReply::LeaseExpire { ids } => {
                 ids.iter().for_each(|id| self.check_expired_lease(shared, *id))
@@ -62,7 +66,13 @@ impl<R: Replica> Server<R> {
 
     /// Handles a keep-alive. It is acknowledged only after the leadership is confirmed or, if one
     /// is needed, a checkpoint is applied.
-    pub(super) fn renew(&mut self, shared: &mut Shared, request: usize, number: u64, lease: i64) {
+    pub(super) fn on_keep_alive(
+        &mut self,
+        shared: &mut Shared,
+        request: usize,
+        number: u64,
+        lease: i64,
+    ) {
         let now = self.clock.local_time(shared.now);
         match self.lease_timers.renew(now, lease) {
             None => shared.replies.push((request, Reply::Refused)),

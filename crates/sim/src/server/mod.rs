@@ -27,7 +27,7 @@ use crate::client::RequestKind;
 use crate::clock::Clock;
 use crate::coverage::Mark;
 use crate::disk::{Lane, SimDisk};
-use crate::envelope::Envelope;
+use crate::proposed_command::ProposedCommand;
 use crate::shared::{Event, Reply, Shared};
 use crate::startup::Startup;
 use crate::world::AdminCommand;
@@ -280,7 +280,7 @@ impl<R: Replica> Server<R> {
                 self.replica.read(now, ReadId(number));
             }
             RequestKind::Write(command) => self.propose(shared, request, number, command),
-            RequestKind::Renew(lease) => self.renew(shared, request, number, *lease),
+            RequestKind::Renew(lease) => self.on_keep_alive(shared, request, number, *lease),
         }
         self.process_outputs(shared)
     }
@@ -296,7 +296,7 @@ impl<R: Replica> Server<R> {
 
     fn propose(&mut self, shared: &mut Shared, request: usize, number: u64, command: &Command) {
         let (now, id) = (self.clock.local_time(shared.now), ProposalId(number));
-        match self.replica.propose(now, id, Envelope::encode(self.id, id, command)) {
+        match self.replica.propose(now, id, ProposedCommand::encode(self.id, id, command)) {
             Ok(ballot) => {
                 if ballot.node != Some(self.id) {
                     shared.mark(Mark::ProposalForwarded);
@@ -477,7 +477,7 @@ impl<R: Replica> Server<R> {
 
     fn on_leader_change(&mut self, shared: &mut Shared, epoch: Ballot, leader: Option<NodeId>) {
         // The lease timers start again only after the new leader applies its first entry.
-        self.lease_timers.end();
+        self.lease_timers.stop_leading();
         if shared.is_planted(ServerBug::TimesEarly) && leader == Some(self.id) {
             self.start_lease_timers(shared);
         }

@@ -14,7 +14,7 @@ use crate::linearizability::{self, Action, Observed, Operation, Verdict};
 use crate::shared::{Event, Reply};
 
 /// Maximum delay that a client under a steady load catches up on.
-const CATCH_UP_MAX: Duration = Duration::from_secs(60);
+const CLIENT_SCHEDULE_LAG_MAX: Duration = Duration::from_secs(60);
 
 /// The pause between the requests of an overload client, unless the load is steady.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(1);
@@ -30,7 +30,7 @@ impl<P: Protocol> World<P> {
             return;
         }
         let node = self.clients[client].node;
-        self.clients[client].node = self.prefer_member(node);
+        self.clients[client].node = self.redirect_to_member(node);
         let count = self.nodes.len();
         let fresh = self.requests.len() as u64 + 1;
         let revision = self.nodes[self.clients[client].node]
@@ -43,7 +43,7 @@ impl<P: Protocol> World<P> {
             self.clients[client].node = self.next_serving_node(node);
         } else if self.shared.profile.load.period.is_some() {
             // Under a steady load, clients avoid nodes that are not members.
-            self.clients[client].node = self.prefer_member(node);
+            self.clients[client].node = self.redirect_to_member(node);
         }
         let request = self.requests.len();
         self.history_clock += 1;
@@ -63,7 +63,7 @@ impl<P: Protocol> World<P> {
         if let Some(period) = self.shared.profile.load.period {
             let now = self.shared.now;
             let due = &mut self.clients[client].due;
-            *due = (*due + period).max(now - CATCH_UP_MAX);
+            *due = (*due + period).max(now - CLIENT_SCHEDULE_LAG_MAX);
         }
         let deadline = self.shared.now + self.shared.profile.load.request_timeout;
         self.shared.queue.push(deadline, Event::ClientTimeout { client, request });

@@ -38,7 +38,7 @@ impl<P: Protocol> World<P> {
     }
 
     /// Returns whether a node is permanently down, or may be once it reads its disk.
-    pub(super) fn may_be_lost(&self, node: usize) -> bool {
+    pub(super) fn may_be_permanently_down(&self, node: usize) -> bool {
         let target = &self.nodes[node];
         target.is_permanently_down || target.is_old_copy || self.shared.is_corrupted[node]
     }
@@ -47,7 +47,7 @@ impl<P: Protocol> World<P> {
     pub(super) fn can_tolerate_loss_of(&self, node: usize) -> bool {
         let is_up = |id: NodeId| {
             let other = self.shared.ids.iter().position(|other| *other == id);
-            other.is_some_and(|other| other != node && !self.may_be_lost(other))
+            other.is_some_and(|other| other != node && !self.may_be_permanently_down(other))
         };
         let checker = &self.shared.checker;
         checker.has_quorum(is_up) && !checker.is_blocked_on_missing_full_copy(is_up)
@@ -62,7 +62,7 @@ impl<P: Protocol> World<P> {
     fn not_lost_predicate(&self) -> impl Fn(NodeId) -> bool {
         |id| {
             let node = self.shared.ids.iter().position(|other| *other == id);
-            node.is_some_and(|node| !self.may_be_lost(node))
+            node.is_some_and(|node| !self.may_be_permanently_down(node))
         }
     }
 
@@ -137,7 +137,7 @@ impl<P: Protocol> World<P> {
         let most = self.degradation_profile().clock_jump_max;
         let jump = self.degradation_random.duration(Duration::ZERO, most);
         let target = &mut self.nodes[node];
-        target.clock = target.clock.jumped(jump);
+        target.clock = target.clock.after_jump(jump);
         if let State::Up(server) = &mut target.state {
             server.set_clock(target.clock);
             let incarnation = target.incarnation;

@@ -37,7 +37,7 @@ struct LeaseRequest {
 }
 
 /// The client number of lease holders. No ordinary client uses it.
-const HOLDER_CLIENT: u32 = u32::MAX;
+const LEASE_HOLDER_CLIENT_ID: u32 = u32::MAX;
 /// Maximum number of leases that are renewed at the same time.
 const HELD_LEASES_MAX: usize = 3;
 /// Maximum time between two lease requests.
@@ -102,7 +102,7 @@ impl<P: Protocol> World<P> {
         holders.pending.insert(request, LeaseRequest { at: self.shared.now, ..pending });
         self.requests.push(RequestRecord {
             operation: Operation {
-                client: HOLDER_CLIENT,
+                client: LEASE_HOLDER_CLIENT_ID,
                 key: 0,
                 called: self.history_clock,
                 returned: None,
@@ -119,7 +119,7 @@ impl<P: Protocol> World<P> {
 
     /// Handles the response if it belongs to a lease holder. Returns whether it does.
     pub(super) fn try_handle_lease_reply(&mut self, request: usize, reply: Reply) -> bool {
-        if self.requests[request].operation.client != HOLDER_CLIENT {
+        if self.requests[request].operation.client != LEASE_HOLDER_CLIENT_ID {
             return false;
         }
         let pending = self.holders.as_mut().and_then(|holders| holders.pending.remove(&request));

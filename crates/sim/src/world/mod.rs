@@ -246,7 +246,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    pub(crate) fn into_shared(self) -> (Shared, u64) {
+    pub(crate) fn into_shared_and_request_count(self) -> (Shared, u64) {
         (self.shared, self.request_count)
     }
 

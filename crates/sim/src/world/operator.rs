@@ -41,7 +41,7 @@ impl<P: Protocol> World<P> {
         let (Some(server), None) = (target.server(), &target.backlog) else { return };
         let configuration = server.configuration();
         let (incarnation, me) = (target.incarnation, self.shared.ids[node]);
-        let Some(command) = self.build_command(action, &configuration, me) else { return };
+        let Some(command) = self.build_admin_command(action, &configuration, me) else { return };
         if self.shared.should_inject(Fault::Membership, || format!("{command:?} at {me}")) {
             self.shared.log_to_timeline(node, || format!("receives operator command {command:?}"));
             self.step_server(node, Some(incarnation), |server, shared| {
@@ -50,7 +50,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    fn build_command(
+    fn build_admin_command(
         &mut self,
         action: OperatorAction,
         configuration: &Configuration,
@@ -153,7 +153,7 @@ impl<P: Protocol> World<P> {
 
     /// Returns `node` if it is a member, and usually a random member otherwise. Only runs without a
     /// steady load sometimes keep a non-member.
-    pub(super) fn prefer_member(&mut self, node: usize) -> usize {
+    pub(super) fn redirect_to_member(&mut self, node: usize) -> usize {
         let is_member = |node: &usize| {
             let members = self.shared.checker.committed_configuration();
             members.contains(self.shared.ids[*node])

@@ -39,7 +39,7 @@ impl<P: Protocol> World<P> {
             Some(leader) if self.outage_random.chance(at_leader) => leader,
             _ => {
                 let anyone = self.outage_random.below(self.nodes.len() as u64) as usize;
-                self.prefer_member(anyone)
+                self.redirect_to_member(anyone)
             }
         }
     }

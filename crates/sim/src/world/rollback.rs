@@ -72,7 +72,7 @@ impl<P: Protocol> World<P> {
             if held[to].is_none() {
                 continue;
             }
-            let mut peer_positions = peer_positions(&listener.disk);
+            let mut peer_positions = read_stored_peer_positions(&listener.disk);
             let mut is_changed = false;
             for (from, held) in held.iter().enumerate() {
                 if let Some(held) = held.filter(|_| self.shared.network.is_connected(from, to)) {
@@ -101,8 +101,9 @@ impl<P: Protocol> World<P> {
         let DiskCopy { node, last, .. } = copied;
         let mut others = self.nodes.iter().enumerate().filter(|(other, _)| *other != node);
         let id = self.shared.ids[node];
-        let is_known =
-            others.all(|(_, it)| peer_positions(&it.disk).position_beyond(id, last).is_some());
+        let is_known = others.all(|(_, it)| {
+            read_stored_peer_positions(&it.disk).position_beyond(id, last).is_some()
+        });
         let what = || format!("disk rollback at n{}", node + 1);
         if !is_known
             || !self.can_tolerate_loss_of(node)
@@ -131,7 +132,7 @@ impl<P: Protocol> World<P> {
         let remembered = self
             .nodes
             .iter()
-            .find_map(|other| peer_positions(&other.disk).position_beyond(id, last));
+            .find_map(|other| read_stored_peer_positions(&other.disk).position_beyond(id, last));
         let Some(held) = remembered else { return true };
         self.shared
             .log_to_timeline(node, || format!("is rejected because its log once reached {held}"));
@@ -148,6 +149,6 @@ impl<P: Protocol> World<P> {
 }
 
 /// Reads the peer positions stored on a disk. Unreadable data counts as empty.
-fn peer_positions(disk: &SimDisk) -> PeerPositions {
+fn read_stored_peer_positions(disk: &SimDisk) -> PeerPositions {
     Store::peer_positions(disk).unwrap_or_default()
 }

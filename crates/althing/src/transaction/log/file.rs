@@ -17,7 +17,7 @@ use althing_storage::{
 use async_trait::async_trait;
 use tokio::sync::oneshot;
 
-use super::{BranchDatabases, DecisionLog, await_flush, decode, encode};
+use super::{BranchDatabases, DecisionLog, await_flush, decode_decision, encode_decision};
 use crate::transaction::id::TransactionId;
 use crate::{Error, ErrorKind};
 
@@ -154,7 +154,8 @@ fn replay(
         }
         let mut reader = Reader::new(&bytes);
         while reader.remaining() > 0 {
-            let (id, databases) = decode(&mut reader).map_err(|error| error.to_string())?;
+            let (id, databases) =
+                decode_decision(&mut reader).map_err(|error| error.to_string())?;
             unfinished.insert(id, databases);
         }
     }
@@ -163,7 +164,7 @@ fn replay(
         let Payload::Command(bytes) = &entry.payload else { continue };
         let mut reader = Reader::new(bytes);
         let is_commit = reader.bool().map_err(|error| error.to_string())?;
-        let (id, databases) = decode(&mut reader).map_err(|error| error.to_string())?;
+        let (id, databases) = decode_decision(&mut reader).map_err(|error| error.to_string())?;
         if is_commit {
             unfinished.insert(id, databases);
         } else {
@@ -244,7 +245,7 @@ impl LogWriter {
                 let mut bytes = Vec::new();
                 let mut writer = Writer(&mut bytes);
                 writer.bool(is_commit);
-                encode(*id, databases, &mut writer);
+                encode_decision(*id, databases, &mut writer);
                 Entry { id: entry_id(self.last), payload: Payload::Command(bytes.into()) }
             })
             .collect();
@@ -266,7 +267,7 @@ impl LogWriter {
         let id = entry_id(self.last);
         let mut bytes = Vec::new();
         for (id, databases) in &*lock(&self.unfinished) {
-            encode(*id, databases, &mut Writer(&mut bytes));
+            encode_decision(*id, databases, &mut Writer(&mut bytes));
         }
         let members = Configuration::of([node_id()]);
         let mut snapshot = self.snapshots.write(id, &members).map_err(write_error)?;

@@ -73,7 +73,7 @@ async fn await_flush(written: impl Future<Output = Result<(), Error>>) -> Result
 }
 
 /// Encodes a transaction ID and the databases of its branches.
-fn encode(id: TransactionId, databases: &BranchDatabases, writer: &mut Writer<'_>) {
+fn encode_decision(id: TransactionId, databases: &BranchDatabases, writer: &mut Writer<'_>) {
     for number in [id.log_id, id.run, id.number, databases.len() as u64] {
         writer.u64(number);
     }
@@ -83,7 +83,9 @@ fn encode(id: TransactionId, databases: &BranchDatabases, writer: &mut Writer<'_
     }
 }
 
-fn decode(reader: &mut Reader<'_>) -> Result<(TransactionId, BranchDatabases), DecodeError> {
+fn decode_decision(
+    reader: &mut Reader<'_>,
+) -> Result<(TransactionId, BranchDatabases), DecodeError> {
     let id = TransactionId { log_id: reader.u64()?, run: reader.u64()?, number: reader.u64()? };
     let mut databases = BranchDatabases::new();
     for _ in 0..reader.u64()? {

@@ -14,7 +14,7 @@ use crate::output::bytes_from_json;
 /// Parses one transaction. An error names the field or the position.
 pub(super) fn parse(input: &str) -> Result<TxnRequest, String> {
     let txn: Txn = serde_json::from_str(input).map_err(|error| error.to_string())?;
-    txn.request()
+    txn.into_request()
 }
 
 #[derive(Deserialize)]
@@ -98,12 +98,16 @@ impl<'de> Deserialize<'de> for Bytes {
 }
 
 impl Txn {
-    fn request(self) -> Result<TxnRequest, String> {
+    fn into_request(self) -> Result<TxnRequest, String> {
         let all = |operations: Vec<Operation>| {
-            operations.into_iter().map(Operation::request).collect::<Result<Vec<_>, String>>()
+            operations.into_iter().map(Operation::into_request).collect::<Result<Vec<_>, String>>()
         };
         Ok(TxnRequest {
-            compare: self.compare.into_iter().map(Comparison::compare).collect::<Result<_, _>>()?,
+            compare: self
+                .compare
+                .into_iter()
+                .map(Comparison::into_compare)
+                .collect::<Result<_, _>>()?,
             success: all(self.success)?,
             failure: all(self.failure)?,
         })
@@ -111,7 +115,7 @@ impl Txn {
 }
 
 impl Comparison {
-    fn compare(self) -> Result<Compare, String> {
+    fn into_compare(self) -> Result<Compare, String> {
         let value = match self.value {
             Value::Number(number) => number.to_string().into_bytes(),
             other => bytes_from_json(&other)
@@ -122,7 +126,7 @@ impl Comparison {
 }
 
 impl Operation {
-    fn request(self) -> Result<RequestOp, String> {
+    fn into_request(self) -> Result<RequestOp, String> {
         let range = |key: Bytes, end: Option<Bytes>, is_prefix, is_from| {
             let end = end.as_ref().map(|end| &end.0[..]);
             KeyRange::new(&key.0, end, is_prefix, is_from).map_err(|failure| failure.message)
@@ -154,7 +158,7 @@ impl Operation {
                     prev_kv: delete.prev_kv,
                 })
             }
-            Self::Txn(txn) => Request::RequestTxn(txn.request()?),
+            Self::Txn(txn) => Request::RequestTxn(txn.into_request()?),
         };
         Ok(RequestOp { request: Some(request) })
     }

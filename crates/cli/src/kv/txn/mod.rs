@@ -69,7 +69,7 @@ fn parse(input: &str) -> Result<TxnRequest, Failure> {
     let is_content = |line: &&str| !line.is_empty() && !input::is_comment(line);
     let first = input.lines().map(input::trim).find(is_content).unwrap_or_default();
     let parsed = if first.starts_with('{') {
-        input::strict_json(input).and_then(|strict| json::parse(&strict))
+        input::to_strict_json(input).and_then(|strict| json::parse(&strict))
     } else {
         text::parse(input)
     };

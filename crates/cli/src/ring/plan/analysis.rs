@@ -52,7 +52,7 @@ impl Analysis {
         keys: u64,
         progress: &dyn Fn(u64) -> bool,
     ) -> Self {
-        let count = change.planned().len();
+        let count = change.planned_nodes().len();
         let mut moves = BTreeMap::new();
         let diff = before.diff(after);
         for piece in &diff {
@@ -71,18 +71,18 @@ impl Analysis {
             ideal_moved_share: ideal_moved_share(change),
             modulo: KeyShare::default(),
         };
-        analysis.count_keys(change, before, after, &mut moves, progress);
+        analysis.sample_keys(change, before, after, &mut moves, progress);
         analysis.moves = moves
             .into_iter()
             .map(|((from, to), (hashes, keys))| Move {
                 from,
                 to,
-                portion: KeyShare { share: share_of(hashes), keys },
+                portion: KeyShare { share: hash_space_share(hashes), keys },
             })
             .collect();
         analysis.moves.sort_by(|one, other| other.portion.share.total_cmp(&one.portion.share));
         let weights = |side: fn(&super::change::PlannedNode) -> Option<u32>| {
-            change.planned().iter().map(side).collect::<Vec<_>>()
+            change.planned_nodes().iter().map(side).collect::<Vec<_>>()
         };
         analysis.peak_before = peak_to_mean(&analysis.before, &weights(|planned| planned.before));
         analysis.peak_after = peak_to_mean(&analysis.after, &weights(|planned| planned.after));
@@ -90,7 +90,7 @@ impl Analysis {
     }
 
     /// Returns the sum of all moves.
-    pub(super) fn moved(&self) -> KeyShare {
+    pub(super) fn total_moved(&self) -> KeyShare {
         let amounts = self.moves.iter().map(|moved| moved.portion);
         amounts.fold(KeyShare::default(), |sum, portion| KeyShare {
             share: sum.share + portion.share,
@@ -98,7 +98,7 @@ impl Analysis {
         })
     }
 
-    fn count_keys(
+    fn sample_keys(
         &mut self,
         change: &Change,
         before: &Ring<IndexedName>,
@@ -140,7 +140,7 @@ fn shares(ring: &Ring<IndexedName>, count: usize) -> Vec<KeyShare> {
     shares
 }
 
-fn share_of(hashes: u128) -> f64 {
+fn hash_space_share(hashes: u128) -> f64 {
     hashes as f64 / (u64::MAX as f64 + 1.0)
 }
 
@@ -149,7 +149,7 @@ fn modulo_buckets(
     change: &Change,
     weight: impl Fn(&super::change::PlannedNode) -> Option<u32>,
 ) -> Vec<u32> {
-    let numbered = (0_u32..).zip(change.planned());
+    let numbered = (0_u32..).zip(change.planned_nodes());
     numbered
         .flat_map(|(number, planned)| {
             std::iter::repeat_n(number, weight(planned).unwrap_or(0) as usize)
@@ -164,8 +164,8 @@ fn fair_shares(weights: &[Option<u32>]) -> Vec<f64> {
 }
 
 fn ideal_moved_share(change: &Change) -> f64 {
-    let before: Vec<_> = change.planned().iter().map(|planned| planned.before).collect();
-    let after: Vec<_> = change.planned().iter().map(|planned| planned.after).collect();
+    let before: Vec<_> = change.planned_nodes().iter().map(|planned| planned.before).collect();
+    let after: Vec<_> = change.planned_nodes().iter().map(|planned| planned.after).collect();
     let pairs = fair_shares(&before).into_iter().zip(fair_shares(&after));
     pairs.map(|(before, after)| (after - before).max(0.0)).sum()
 }

@@ -47,11 +47,11 @@ impl Change {
             change.push(&mut positions, &node, weight, weight, "--nodes")?;
         }
         let mut changed = vec![false; change.planned.len()];
-        for name in list(remove) {
+        for name in split_optional_list(remove) {
             let position = find_and_mark_changed(&positions, &mut changed, name, "--remove")?;
             change.planned[position].after = None;
         }
-        for text in list(reweight) {
+        for text in split_optional_list(reweight) {
             let node = parse(text, "--reweight")?;
             if !text.contains('=') {
                 let message = format!("`{text}` in --reweight has no weight");
@@ -61,7 +61,7 @@ impl Change {
                 find_and_mark_changed(&positions, &mut changed, node.label(), "--reweight")?;
             change.planned[position].after = Some(node.weight());
         }
-        for text in list(add) {
+        for text in split_optional_list(add) {
             let node = parse(text, "--add")?;
             change.push(&mut positions, &node, None, Some(node.weight()), "--add")?;
         }
@@ -101,12 +101,12 @@ impl Change {
     }
 
     /// Returns the existing nodes, followed by the added ones.
-    pub(super) fn planned(&self) -> &[PlannedNode] {
+    pub(super) fn planned_nodes(&self) -> &[PlannedNode] {
         &self.planned
     }
 
     /// Returns each node with its ring ID.
-    pub(super) fn nodes(&self) -> impl Iterator<Item = (IndexedName, &PlannedNode)> {
+    pub(super) fn nodes_with_ids(&self) -> impl Iterator<Item = (IndexedName, &PlannedNode)> {
         let numbered = |(number, planned): (usize, &PlannedNode)| IndexedName {
             name: planned.name.clone(),
             number,
@@ -115,7 +115,7 @@ impl Change {
     }
 }
 
-fn list(option: Option<&str>) -> impl Iterator<Item = &str> {
+fn split_optional_list(option: Option<&str>) -> impl Iterator<Item = &str> {
     option.into_iter().flat_map(input::split_list)
 }
 

@@ -13,7 +13,7 @@ const NAME_COLUMNS_MAX: usize = 20;
 /// Draws a bar for each node in `shown`, with the share that it keeps, gains and loses. Two more
 /// bars compare the share that moves on the ring with modulo hashing.
 pub(super) fn chart(change: &Change, analysis: &Analysis, shown: &[usize]) -> String {
-    let mut gained = vec![0.0; change.planned().len()];
+    let mut gained = vec![0.0; change.planned_nodes().len()];
     let mut lost = gained.clone();
     for moved in &analysis.moves {
         gained[moved.to] += moved.portion.share;
@@ -22,7 +22,10 @@ pub(super) fn chart(change: &Change, analysis: &Analysis, shown: &[usize]) -> St
     let length = |node: usize| analysis.before[node].share.max(0.0) + gained[node];
     let longest = shown.iter().map(|node| length(*node)).fold(f64::MIN_POSITIVE, f64::max);
     let name = |node: usize| {
-        crate::output::printable_truncated(change.planned()[node].name.as_bytes(), NAME_COLUMNS_MAX)
+        crate::output::printable_truncated(
+            change.planned_nodes()[node].name.as_bytes(),
+            NAME_COLUMNS_MAX,
+        )
     };
     let width = shown.iter().map(|node| name(*node).chars().count()).max().unwrap_or(0).max(6);
     let mut text = String::new();
@@ -35,7 +38,8 @@ pub(super) fn chart(change: &Change, analysis: &Analysis, shown: &[usize]) -> St
     text.push_str(&format!("{:width$}  █ kept  ▒ gained  ░ lost\n", ""));
     if analysis.keys > 0 {
         text.push('\n');
-        for (label, share) in [("ring", analysis.moved().share), ("modulo", analysis.modulo.share)]
+        for (label, share) in
+            [("ring", analysis.total_moved().share), ("modulo", analysis.modulo.share)]
         {
             let bar = bar(&[('▒', share), (' ', 1.0 - share)], 1.0);
             text.push_str(&format!("{label:width$}  {bar} {} of all keys move\n", percent(share)));

@@ -12,7 +12,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use super::nodes::NodeArguments;
 use crate::Outcome;
 use crate::failure::Failure;
-use crate::input::Tolerant;
+use crate::input::NormalizingParser;
 use crate::interruption::Interruption;
 use crate::output::Format;
 use analysis::Analysis;
@@ -55,7 +55,7 @@ pub(crate) struct PlanArguments {
         long,
         value_name = "COUNT",
         default_value = "1000000",
-        value_parser = Tolerant(clap::value_parser!(u64).range(..=KEYS_MAX))
+        value_parser = NormalizingParser(clap::value_parser!(u64).range(..=KEYS_MAX))
     )]
     keys: u64,
     /// Points per unit of weight
@@ -63,7 +63,7 @@ pub(crate) struct PlanArguments {
         long,
         value_name = "COUNT",
         default_value = "160",
-        value_parser = Tolerant(clap::value_parser!(u32).range(1..=100_000))
+        value_parser = NormalizingParser(clap::value_parser!(u32).range(1..=100_000))
     )]
     points: u32,
 }
@@ -87,7 +87,7 @@ pub(crate) fn run(arguments: &PlanArguments, format: Format) -> Result<Outcome, 
     let analysis = Analysis::new(&change, &before, &after, arguments.keys, &proceed);
     bar.finish_and_clear();
     show::show(&change, &analysis, format)?;
-    Ok(interruption.finish_and_warn().unwrap_or(Outcome::Done))
+    Ok(interruption.finish_and_warn_if_interrupted().unwrap_or(Outcome::Done))
 }
 
 /// Builds the ring before or after the change, depending on which weight `weight` selects.
@@ -98,7 +98,7 @@ fn ring(
 ) -> Result<Ring<IndexedName>, Failure> {
     let settings = Settings::default().points_per_weight(points);
     let nodes = change
-        .nodes()
+        .nodes_with_ids()
         .filter_map(|(id, planned)| Some(althing_ring::Node::new(id).weight(weight(planned)?)));
     Ring::with_hasher(settings, RapidHash, nodes).map_err(|error| {
         let failure = Failure::usage("cannot build a ring from these nodes").cause(error);

@@ -20,9 +20,9 @@ pub(super) fn show(change: &Change, analysis: &Analysis, format: Format) -> Resu
 }
 
 fn as_json(change: &Change, analysis: &Analysis) -> Value {
-    let name = |node: usize| &change.planned()[node].name;
+    let name = |node: usize| &change.planned_nodes()[node].name;
     let nodes: Vec<Value> = (0..)
-        .zip(change.planned())
+        .zip(change.planned_nodes())
         .map(|(node, PlannedNode { name, before, after })| {
             json!({
                 "name": name,
@@ -47,7 +47,7 @@ fn as_json(change: &Change, analysis: &Analysis) -> Value {
             })
         })
         .collect();
-    let moved = analysis.moved();
+    let moved = analysis.total_moved();
     json!({
         "keys": analysis.keys,
         "nodes": nodes,
@@ -66,7 +66,7 @@ fn as_json(change: &Change, analysis: &Analysis) -> Value {
 fn as_lines(change: &Change, analysis: &Analysis) -> String {
     let mut text = String::new();
     let weight = |weight: Option<u32>| weight.map_or_else(|| "-".to_owned(), |w| w.to_string());
-    for (node, planned) in (0..).zip(change.planned()) {
+    for (node, planned) in (0..).zip(change.planned_nodes()) {
         let (before, after) = (analysis.before[node], analysis.after[node]);
         text.push_str(&format!(
             "node {} {} {} {:.9} {:.9} {} {}\n",
@@ -81,10 +81,11 @@ fn as_lines(change: &Change, analysis: &Analysis) -> String {
     }
     let line = |portion: KeyShare| format!("{:.9} {}\n", portion.share, portion.keys);
     for moved in &analysis.moves {
-        let (from, to) = (&change.planned()[moved.from].name, &change.planned()[moved.to].name);
+        let (from, to) =
+            (&change.planned_nodes()[moved.from].name, &change.planned_nodes()[moved.to].name);
         text.push_str(&format!("move {from} {to} {}", line(moved.portion)));
     }
-    text.push_str(&format!("moved {}", line(analysis.moved())));
+    text.push_str(&format!("moved {}", line(analysis.total_moved())));
     text.push_str(&format!("modulo {}", line(analysis.modulo)));
     text
 }
@@ -92,7 +93,7 @@ fn as_lines(change: &Change, analysis: &Analysis) -> String {
 fn as_text(change: &Change, analysis: &Analysis) -> String {
     let shown = nodes_to_show(analysis);
     let mut text = nodes_table(change, analysis, &shown);
-    let hidden = change.planned().len() - shown.len();
+    let hidden = change.planned_nodes().len() - shown.len();
     text.push_str(&truncation_notice(hidden, "nodes"));
     text.push_str(&format!(
         "\npeak to mean: {:.3} before, {:.3} after\n\n",
@@ -104,7 +105,7 @@ fn as_text(change: &Change, analysis: &Analysis) -> String {
     }
     text.push_str(&moves_table(change, analysis));
     text.push_str(&truncation_notice(analysis.moves.len().saturating_sub(ROWS_MAX), "moves"));
-    let moved = analysis.moved();
+    let moved = analysis.total_moved();
     text.push_str(&format!(
         "\n{} of all hashes move, in {} ranges; an ideal ring would move {}\n",
         percent(moved.share),
@@ -138,7 +139,7 @@ fn nodes_to_show(analysis: &Analysis) -> Vec<usize> {
 fn nodes_table(change: &Change, analysis: &Analysis, shown: &[usize]) -> String {
     let mut rows = table(&["node", "weight", "before", "after", "keys before", "keys after"]);
     for &node in shown {
-        let PlannedNode { name, before, after } = &change.planned()[node];
+        let PlannedNode { name, before, after } = &change.planned_nodes()[node];
         let weight = match (before, after) {
             (Some(before), Some(after)) if before == after => before.to_string(),
             (Some(before), Some(after)) => format!("{before} to {after}"),
@@ -160,7 +161,7 @@ fn nodes_table(change: &Change, analysis: &Analysis, shown: &[usize]) -> String 
 
 fn moves_table(change: &Change, analysis: &Analysis) -> String {
     let mut rows = table(&["from", "to", "moves", "keys"]);
-    let name = |node: usize| printable_truncated(change.planned()[node].name.as_bytes(), 40);
+    let name = |node: usize| printable_truncated(change.planned_nodes()[node].name.as_bytes(), 40);
     for moved in analysis.moves.iter().take(ROWS_MAX) {
         rows.add_row([
             name(moved.from),

@@ -40,7 +40,7 @@ impl<V: Clone> Acceptor<V> {
         &mut self,
         Prepare(ballot): Prepare,
     ) -> Result<PersistThenSend<Self, Promise<V>>, Refused> {
-        self.promise(ballot)?;
+        self.raise_promise(ballot)?;
         let promise = Promise { ballot, accepted: self.accepted.clone() };
         Ok(PersistThenSend::new(self.clone(), promise))
     }
@@ -54,13 +54,13 @@ impl<V: Clone> Acceptor<V> {
         accept: Accept<V>,
     ) -> Result<PersistThenSend<Self, Accepted<V>>, Refused> {
         // Accepting a ballot implies promising it.
-        self.promise(accept.ballot)?;
+        self.raise_promise(accept.ballot)?;
         let accepted = Accepted { ballot: accept.ballot, value: accept.value.clone() };
         self.accepted = Some(accept);
         Ok(PersistThenSend::new(self.clone(), accepted))
     }
 
-    fn promise(&mut self, ballot: Ballot) -> Result<(), Refused> {
+    fn raise_promise(&mut self, ballot: Ballot) -> Result<(), Refused> {
         if ballot < self.promised {
             return Err(Refused { ballot, promised: self.promised });
         }

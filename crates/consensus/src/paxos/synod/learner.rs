@@ -28,7 +28,7 @@ impl<V: Clone, Q: Quorum> Learner<V, Q> {
     /// ballot.
     ///
     /// Messages may be lost, duplicated and reordered. Messages from non-members are ignored.
-    pub fn accepted(&mut self, from: NodeId, accepted: Accepted<V>) -> Option<V> {
+    pub fn on_accepted(&mut self, from: NodeId, accepted: Accepted<V>) -> Option<V> {
         let ballot = accepted.ballot;
         let is_newer = self.latest.get(&from).is_none_or(|latest| latest.ballot < ballot);
         if !is_newer || !self.quorum.nodes().contains(&from) {

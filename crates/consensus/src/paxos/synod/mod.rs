@@ -8,8 +8,8 @@
 //! | ballots are distinct (section 2.2) | [`Proposer::prepare`], and [`Ballot`] itself |
 //! | P1a: accept unless a higher ballot was promised | [`Acceptor::accept`] |
 //! | phase 1(b): promise, and report the highest accepted proposal | [`Acceptor::prepare`] |
-//! | P2c: propose the value of the highest reported proposal | [`Proposer::promised`] |
-//! | chosen: a quorum accepted the same ballot | [`Learner::accepted`] |
+//! | P2c: propose the value of the highest reported proposal | [`Proposer::on_promise`] |
+//! | chosen: a quorum accepted the same ballot | [`Learner::on_accepted`] |
 //! | promises and acceptances are durable (section 2.5) | [`PersistThenSend`] |
 //!
 //! There are two additions. First, a rejection includes the promised ballot, so the proposer can
@@ -33,14 +33,14 @@
 //! let mut accept = None;
 //! for (node, acceptor) in &mut acceptors {
 //!     let promise = acceptor.prepare(prepare).expect("no competing ballot").written();
-//!     accept = accept.or(proposer.promised(*node, promise).expect("Decide never fails"));
+//!     accept = accept.or(proposer.on_promise(*node, promise).expect("Decide never fails"));
 //! }
 //! // Phase two.
 //! let accept = accept.expect("all promised");
 //! let mut chosen = None;
 //! for (node, acceptor) in &mut acceptors {
 //!     let accepted = acceptor.accept(accept.clone()).expect("no competing ballot").written();
-//!     chosen = chosen.or(learner.accepted(*node, accepted));
+//!     chosen = chosen.or(learner.on_accepted(*node, accepted));
 //! }
 //! assert_eq!(chosen, Some("blue"));
 //! ```

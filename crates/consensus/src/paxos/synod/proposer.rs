@@ -78,7 +78,7 @@ impl<V: Clone, Q: Quorum, C: Change<V>> Proposer<V, Q, C> {
     /// # Errors
     /// The change does not apply to that value, and the attempt ends. The value may still not be
     /// chosen (see [`register`](super::register)).
-    pub fn promised(
+    pub fn on_promise(
         &mut self,
         from: NodeId,
         promise: Promise<V>,
@@ -113,7 +113,7 @@ impl<V: Clone, Q: Quorum, C: Change<V>> Proposer<V, Q, C> {
     }
 
     /// Records a rejection. The next attempt uses a ballot above the promised one.
-    pub fn refused(&mut self, refused: Refused) {
+    pub fn on_refused(&mut self, refused: Refused) {
         self.round = self.round.max(refused.promised.round);
         if self.attempt.as_ref().is_some_and(|attempt| attempt.ballot == refused.ballot) {
             self.attempt = None;

@@ -137,13 +137,13 @@ async fn acquire(claim: Arc<LockClaim>, permit: Option<QueuePermit>, sessions: A
 
 /// Waits until the claim is first in the local queue.
 async fn wait_for_permit(claim: &LockClaim) -> Result<QueuePermit, Cancelled> {
-    if let Some(permit) = claim.queue().try_acquire() {
+    if let Some(permit) = claim.local_queue().try_acquire() {
         return Ok(permit);
     }
     claim.state().enter_local_queue()?;
     let permit = tokio::select! {
         () = claim.cancelled() => return Err(Cancelled),
-        permit = claim.queue().acquire() => permit,
+        permit = claim.local_queue().acquire() => permit,
     };
     claim.state().leave_local_queue(clock::now())?;
     Ok(permit)

@@ -48,7 +48,7 @@ impl LockClaim {
         &self.request.line
     }
 
-    pub(super) fn queue(&self) -> &Arc<LocalQueue> {
+    pub(super) fn local_queue(&self) -> &Arc<LocalQueue> {
         &self.queue
     }
 
@@ -206,7 +206,7 @@ mod tests {
         let claim = claim();
         claim.state().enter_local_queue().expect("the claim is not cancelled");
         claim.update_and_wake_caller(|state| {
-            state.set_waiter_id(Ok(claim.queue().next_waiter_id()))
+            state.set_waiter_id(Ok(claim.local_queue().next_waiter_id()))
         });
         let position = claim.position().await.expect("no error").expect("a waiter");
         assert_eq!(position.ahead, [position.token]);

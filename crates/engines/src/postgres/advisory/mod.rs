@@ -80,7 +80,7 @@ use futures_util::future::{FutureExt as _, join, join_all, select_all};
 
 use super::StoredFunctions;
 use super::driver::Postgres;
-use super::listener::POLL_INTERVALS;
+use super::listener::POLL_INTERVAL_RANGE;
 use crate::sql::{
     Backoff, ChangeWaiter as _, Database, Pool, Row, Server as _, lease_expired_error,
 };
@@ -264,7 +264,7 @@ impl WaitQueues for Advisory {
         let mut permit = None;
         if registration == Registration::Uncontended || !claim.waits {
             // Taken first, so that this claim heads the local queue if the lock is busy.
-            permit = lock_claim.queue().try_acquire();
+            permit = lock_claim.local_queue().try_acquire();
             // Boxed to keep this future small for claims that skip the try.
             if let Some(token) = self.try_lock(&lock_claim).boxed().await? {
                 return Ok(Some(QueuePosition { token, ahead: Vec::new() }));
@@ -306,7 +306,7 @@ impl WaitQueues for Advisory {
                 select_all(gone).await;
             }
             None => {
-                let mut backoff = Backoff::new(POLL_INTERVALS.0, POLL_INTERVALS.1);
+                let mut backoff = Backoff::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1);
                 loop {
                     let members = self.members(resource).await?;
                     if !places.iter().all(|member| members.iter().any(|it| it.token == *member)) {
@@ -364,7 +364,7 @@ impl WaitQueues for Advisory {
         if !is_advisory(resource) {
             return self.rows.changed(resource, known).await;
         }
-        let mut backoff = Backoff::new(POLL_INTERVALS.0, POLL_INTERVALS.1);
+        let mut backoff = Backoff::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1);
         while Member::are_as_known(&self.members(resource).await?, known) {
             backoff.wait(Duration::MAX).await;
         }

@@ -51,7 +51,7 @@ enum Statement {
 
 /// The next step of a claim's acquiring task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Acquirer {
+enum AcquireStep {
     Request { waits: bool },
     AwaitResponse { waits: bool, session: SessionId },
     EnterLocalQueue,
@@ -62,7 +62,7 @@ enum Acquirer {
 
 /// The next step of a releasing task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Releaser {
+enum ReleaseStep {
     Begin,
     Cancel,
     AwaitCancel(SessionId),
@@ -75,9 +75,9 @@ enum Releaser {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Client {
     state: ClaimState<SessionId, ()>,
-    acquirer: Acquirer,
+    acquirer: AcquireStep,
     /// `leave` and `revoke` can release a claim concurrently.
-    releasers: Vec<Releaser>,
+    releasers: Vec<ReleaseStep>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -90,12 +90,12 @@ struct World {
 }
 
 /// The successors of one world, each with the name of its step.
-struct Steps<'a> {
+struct Successors<'a> {
     from: &'a World,
     next: Vec<(&'static str, World)>,
 }
 
-impl Steps<'_> {
+impl Successors<'_> {
     fn step(&mut self, name: &'static str, apply: impl FnOnce(&mut World)) {
         let mut world = self.from.clone();
         apply(&mut world);
@@ -112,7 +112,7 @@ impl Steps<'_> {
     }
 
     /// Adds the steps of the server and the network for one session.
-    fn server(&mut self, id: SessionId) {
+    fn add_server_steps(&mut self, id: SessionId) {
         let session = &self.from.sessions[id];
         if session.is_closed_on_server {
             if !session.is_closed_on_client {
@@ -143,21 +143,21 @@ impl Steps<'_> {
         });
     }
 
-    fn acquirer(&mut self, c: usize) {
+    fn add_acquirer_steps(&mut self, c: usize) {
         let from = self.from;
         match from.clients[c].acquirer {
-            Acquirer::Request { waits } => {
+            AcquireStep::Request { waits } => {
                 self.step("request", |world| world.request(c, waits));
-                self.fault("connect fails", |world| world.clients[c].acquirer = Acquirer::Fail);
+                self.fault("connect fails", |world| world.clients[c].acquirer = AcquireStep::Fail);
             }
-            Acquirer::AwaitResponse { waits, session: id } => {
+            AcquireStep::AwaitResponse { waits, session: id } => {
                 let session = &from.sessions[id];
                 if let Statement::LockResponded(response) = session.statement {
-                    self.step("response", |world| world.respond(c, id, waits, response));
+                    self.step("response", |world| world.handle_response(c, id, waits, response));
                 }
                 if session.is_closed_on_client {
                     let error = LockResponse::Error;
-                    self.step("request fails", |world| world.respond(c, id, waits, error));
+                    self.step("request fails", |world| world.handle_response(c, id, waits, error));
                 } else if from.clients[c].state.unconfirmed_since().is_some() {
                     self.fault("request times out", |world| world.close(id));
                 }
@@ -167,21 +167,22 @@ impl Steps<'_> {
                     });
                 }
             }
-            Acquirer::EnterLocalQueue => self.step("enter local queue", |world| {
+            AcquireStep::EnterLocalQueue => self.step("enter local queue", |world| {
                 let Client { state, acquirer, .. } = &mut world.clients[c];
                 let entered = state.enter_local_queue();
-                *acquirer = entered.map_or(Acquirer::Fail, |()| Acquirer::LeaveLocalQueue);
+                *acquirer = entered.map_or(AcquireStep::Fail, |()| AcquireStep::LeaveLocalQueue);
             }),
-            Acquirer::LeaveLocalQueue => self.step("leave local queue", |world| {
+            AcquireStep::LeaveLocalQueue => self.step("leave local queue", |world| {
                 let Client { state, acquirer, .. } = &mut world.clients[c];
                 let left = state.leave_local_queue(NOW);
-                *acquirer = left.map_or(Acquirer::Fail, |()| Acquirer::Request { waits: true });
+                *acquirer =
+                    left.map_or(AcquireStep::Fail, |()| AcquireStep::Request { waits: true });
             }),
-            Acquirer::Fail => self.step("fail", |world| {
+            AcquireStep::Fail => self.step("fail", |world| {
                 world.clients[c].state.fail(());
-                world.clients[c].acquirer = Acquirer::Done;
+                world.clients[c].acquirer = AcquireStep::Done;
             }),
-            Acquirer::Done => {}
+            AcquireStep::Done => {}
         }
         // A dropped try-lock or a position error aborts the claim. This allows it at any time.
         if !from.clients[c].state.is_released() {
@@ -189,63 +190,63 @@ impl Steps<'_> {
         }
     }
 
-    fn releaser(&mut self, c: usize, r: usize) {
+    fn add_releaser_steps(&mut self, c: usize, r: usize) {
         let from = self.from;
         let releaser = from.clients[c].releasers[r];
         let goto = move |world: &mut World, next| world.clients[c].releasers[r] = next;
         match releaser {
-            Releaser::Begin => self.step("begin release", |world| {
+            ReleaseStep::Begin => self.step("begin release", |world| {
                 let next = world.begin_release(c);
                 goto(world, next);
             }),
-            Releaser::Cancel => self.step("send cancel", |world| {
+            ReleaseStep::Cancel => self.step("send cancel", |world| {
                 let session = world.clients[c].state.begin_cancel();
-                goto(world, session.map_or(Releaser::Begin, Releaser::AwaitCancel));
+                goto(world, session.map_or(ReleaseStep::Begin, ReleaseStep::AwaitCancel));
             }),
-            Releaser::AwaitCancel(id) => {
-                self.cancel(id, |world| goto(world, Releaser::AwaitCancelAck));
+            ReleaseStep::AwaitCancel(id) => {
+                self.add_cancel_steps(id, |world| goto(world, ReleaseStep::AwaitCancelAck));
             }
-            Releaser::AwaitCancelAck => self.step("cancel acknowledged", |world| {
+            ReleaseStep::AwaitCancelAck => self.step("cancel acknowledged", |world| {
                 world.clients[c].state.on_cancel_acknowledged();
-                goto(world, Releaser::Begin);
+                goto(world, ReleaseStep::Begin);
             }),
-            Releaser::AwaitUnlock(id) => self.await_unlock(c, r, id),
-            Releaser::AwaitOther(id) => {
+            ReleaseStep::AwaitUnlock(id) => self.add_unlock_steps(c, r, id),
+            ReleaseStep::AwaitOther(id) => {
                 let finish = |world: &mut World| {
                     world.clients[c].state.finish_release();
-                    goto(world, Releaser::Done);
+                    goto(world, ReleaseStep::Done);
                 };
                 match from.clients[c].state.is_released() || from.is_closed(id) {
                     true => self.step("other release finished", finish),
                     false => self.fault("other release times out", finish),
                 }
             }
-            Releaser::Done => {}
+            ReleaseStep::Done => {}
         }
         let in_flight = match releaser {
-            Releaser::AwaitCancel(id) => Some((c, id)),
-            Releaser::Cancel | Releaser::AwaitCancelAck => None,
+            ReleaseStep::AwaitCancel(id) => Some((c, id)),
+            ReleaseStep::Cancel | ReleaseStep::AwaitCancelAck => None,
             _ => return,
         };
         self.fault("cancel times out", |world| {
             world.late_cancels.extend(in_flight);
             world.abort(c);
-            goto(world, Releaser::Done);
+            goto(world, ReleaseStep::Done);
         });
         self.fault("release dropped and retried", |world| {
             world.late_cancels.extend(in_flight);
-            goto(world, Releaser::Begin);
+            goto(world, ReleaseStep::Begin);
         });
     }
 
-    fn await_unlock(&mut self, c: usize, r: usize, id: SessionId) {
+    fn add_unlock_steps(&mut self, c: usize, r: usize, id: SessionId) {
         let finish = |world: &mut World, is_ok: bool| {
             if !is_ok {
                 world.close(id);
             }
             world.clients[c].state.finish_release();
             world.put_back(id);
-            world.clients[c].releasers[r] = Releaser::Done;
+            world.clients[c].releasers[r] = ReleaseStep::Done;
         };
         if let Statement::UnlockResponded { is_ok } = self.from.sessions[id].statement {
             self.step("unlock response", |world| finish(world, is_ok));
@@ -254,13 +255,13 @@ impl Steps<'_> {
             true => self.step("unlock fails", |world| finish(world, false)),
             false => self.fault("unlock times out or is dropped", |world| {
                 world.close(id);
-                world.clients[c].releasers[r] = Releaser::Begin;
+                world.clients[c].releasers[r] = ReleaseStep::Begin;
             }),
         }
     }
 
     /// Adds the steps in which the server executes `pg_cancel_backend`.
-    fn cancel(&mut self, id: SessionId, then: impl Fn(&mut World)) {
+    fn add_cancel_steps(&mut self, id: SessionId, then: impl Fn(&mut World)) {
         let lock_error = Statement::LockResponded(LockResponse::Error);
         // A cancel can overtake a statement that is still in the network.
         let (failed, can_miss) = match self.from.sessions[id].statement {
@@ -285,14 +286,14 @@ impl Steps<'_> {
 
 impl World {
     fn successors(&self) -> Vec<(&'static str, Self)> {
-        let mut steps = Steps { from: self, next: Vec::new() };
-        (0..self.sessions.len()).for_each(|id| steps.server(id));
+        let mut steps = Successors { from: self, next: Vec::new() };
+        (0..self.sessions.len()).for_each(|id| steps.add_server_steps(id));
         for (c, client) in self.clients.iter().enumerate() {
-            steps.acquirer(c);
-            (0..client.releasers.len()).for_each(|r| steps.releaser(c, r));
+            steps.add_acquirer_steps(c);
+            (0..client.releasers.len()).for_each(|r| steps.add_releaser_steps(c, r));
         }
         for (index, (_, id)) in self.late_cancels.iter().enumerate() {
-            steps.cancel(*id, |world| _ = world.late_cancels.remove(index));
+            steps.add_cancel_steps(*id, |world| _ = world.late_cancels.remove(index));
         }
         steps.next
     }
@@ -330,7 +331,7 @@ impl World {
 
     fn abort(&mut self, c: usize) {
         if let Some(id) = self.clients[c].state.abort() {
-            let is_unlocking = self.clients[c].releasers.contains(&Releaser::AwaitUnlock(id));
+            let is_unlocking = self.clients[c].releasers.contains(&ReleaseStep::AwaitUnlock(id));
             assert!(!is_unlocking, "abort must not take a session that a release will reuse");
             self.close(id);
         }
@@ -341,48 +342,48 @@ impl World {
         let id = pooled.unwrap_or(self.sessions.len());
         if self.clients[c].state.begin_request(id, NOW).is_err() {
             // The task drops the unused session, which holds nothing.
-            self.clients[c].acquirer = Acquirer::Fail;
+            self.clients[c].acquirer = AcquireStep::Fail;
             return;
         }
         self.sessions.extend(pooled.is_none().then(Session::default));
         self.sessions[id].is_pooled = false;
         self.send(id, if waits { Statement::LockSent } else { Statement::TryLockSent });
-        self.clients[c].acquirer = Acquirer::AwaitResponse { waits, session: id };
+        self.clients[c].acquirer = AcquireStep::AwaitResponse { waits, session: id };
     }
 
-    fn respond(&mut self, c: usize, id: SessionId, waits: bool, response: LockResponse) {
+    fn handle_response(&mut self, c: usize, id: SessionId, waits: bool, response: LockResponse) {
         if self.sessions[id].statement == Statement::LockResponded(response) {
             self.sessions[id].statement = Statement::None;
         }
         self.clients[c].acquirer = match self.clients[c].state.on_response(response, NOW) {
-            AcquireAction::Hold(_) => Acquirer::Done,
+            AcquireAction::Hold(_) => AcquireStep::Done,
             AcquireAction::Reuse(id) => {
                 self.put_back(id);
-                Acquirer::EnterLocalQueue
+                AcquireStep::EnterLocalQueue
             }
             AcquireAction::Discard(id) => {
                 self.close(id);
-                Acquirer::Request { waits }
+                AcquireStep::Request { waits }
             }
-            AcquireAction::Stop => Acquirer::Fail,
+            AcquireAction::Stop => AcquireStep::Fail,
         };
     }
 
-    fn begin_release(&mut self, c: usize) -> Releaser {
+    fn begin_release(&mut self, c: usize) -> ReleaseStep {
         let sessions = &self.sessions;
         match self.clients[c].state.begin_release(|id| sessions[*id].is_closed_on_client) {
-            ReleaseAction::CancelWait => return Releaser::Cancel,
-            ReleaseAction::AwaitOther(id) => return Releaser::AwaitOther(id),
+            ReleaseAction::CancelWait => return ReleaseStep::Cancel,
+            ReleaseAction::AwaitOther(id) => return ReleaseStep::AwaitOther(id),
             ReleaseAction::Unlock(id) => {
                 assert!(!self.is_closed(id), "the release must report a closed session as lost");
                 self.send(id, Statement::UnlockSent);
-                return Releaser::AwaitUnlock(id);
+                return ReleaseStep::AwaitUnlock(id);
             }
             ReleaseAction::Close(id) => self.close(id),
             ReleaseAction::ReportLost | ReleaseAction::Nothing => {}
         }
         self.clients[c].state.finish_release();
-        Releaser::Done
+        ReleaseStep::Done
     }
 
     /// Returns the first safety property that this world violates.
@@ -390,7 +391,7 @@ impl World {
         let mut holders = 0;
         for (c, Client { state, releasers, .. }) in self.clients.iter().enumerate() {
             let is_lost = state.is_lost(|id| self.is_closed(*id));
-            let is_unlocking = releasers.iter().any(|it| matches!(it, Releaser::AwaitUnlock(_)));
+            let is_unlocking = releasers.iter().any(|it| matches!(it, ReleaseStep::AwaitUnlock(_)));
             if state.token().is_some() && !is_unlocking && !is_lost {
                 let Some(session) = state.session().map(|id| &self.sessions[*id]) else {
                     return Some("a holder has no session");
@@ -408,7 +409,7 @@ impl World {
             }
             let late = self.late_cancels.iter().filter(|it| it.0 == c).map(|it| it.1);
             let awaited = releasers.iter().filter_map(|releaser| match releaser {
-                Releaser::AwaitCancel(id) => Some(*id),
+                ReleaseStep::AwaitCancel(id) => Some(*id),
                 _ => None,
             });
             if late.chain(awaited).any(|id| !self.is_closed(id) && state.session() != Some(&id)) {
@@ -434,8 +435,8 @@ impl World {
             self.clients.iter().partition(|client| client.releasers.is_empty());
         let is_finished = |client: &&Client| {
             client.state.is_released()
-                && client.acquirer == Acquirer::Done
-                && client.releasers.iter().all(|releaser| *releaser == Releaser::Done)
+                && client.acquirer == AcquireStep::Done
+                && client.releasers.iter().all(|releaser| *releaser == ReleaseStep::Done)
         };
         let is_accounted_for = |(id, session): (SessionId, &Session)| {
             let is_closed = session.is_closed_on_client && session.is_closed_on_server;
@@ -492,7 +493,8 @@ fn explore(start: World) {
 
 /// Returns a client with `releasers` tasks, each of which can release the claim at any time.
 fn client(waits: bool, releasers: usize) -> Client {
-    let (acquirer, releasers) = (Acquirer::Request { waits }, vec![Releaser::Begin; releasers]);
+    let (acquirer, releasers) =
+        (AcquireStep::Request { waits }, vec![ReleaseStep::Begin; releasers]);
     Client { state: ClaimState::new(NOW), acquirer, releasers }
 }
 
@@ -504,7 +506,7 @@ fn world(clients: [Client; 2], faults: u8) -> World {
 fn with_holder(mut world: World) -> World {
     world.request(1, true);
     world.sessions[0] = Session { holds_lock: true, ..Session::default() };
-    world.respond(1, 0, true, LockResponse::Granted(token()));
+    world.handle_response(1, 0, true, LockResponse::Granted(token()));
     world
 }
 

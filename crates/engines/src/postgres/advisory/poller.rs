@@ -52,7 +52,7 @@ pub(super) async fn run(
         for group in claims.chunk_by(|one, other| one.resource() == other.resource()) {
             if !registry.has_unconfirmed_request(group[0].resource(), INTERVAL_MIN + latency) {
                 for claim in group.iter().filter(|claim| claim.state().is_in_local_queue()) {
-                    let id = claim.queue().next_waiter_id();
+                    let id = claim.local_queue().next_waiter_id();
                     claim.update_and_wake_caller(|state| state.set_waiter_id(Ok(id)));
                 }
             }

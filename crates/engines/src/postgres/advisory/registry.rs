@@ -197,11 +197,11 @@ mod tests {
     fn a_stale_permit_does_not_block_the_next_claim() {
         let claims = ClaimRegistry::default();
         let (first, _) = claims.register(&claim(1));
-        let _permit = first.queue().try_acquire().expect("the permit is free");
+        let _permit = first.local_queue().try_acquire().expect("the permit is free");
         claims.record_contention(first.resource());
         claims.remove(&first);
         let (next, registration) = claims.register(&claim(2));
         assert_eq!(registration, Registration::Contended, "the lock was just busy");
-        assert!(next.queue().try_acquire().is_some());
+        assert!(next.local_queue().try_acquire().is_some());
     }
 }

@@ -218,7 +218,7 @@ impl Session {
 
     /// Publishes the payload as `application_name`. Returns `None` if it is already set.
     pub(super) fn set_payload(&self, payload: &[u8]) -> Option<BoxFuture<'_, Result<(), Error>>> {
-        const SET_NAME: &str = "SELECT set_config('application_name', $1, false)";
+        const SET_APPLICATION_NAME: &str = "SELECT set_config('application_name', $1, false)";
         if self.payload.try_lock().is_ok_and(|current| current.as_deref() == Some(payload)) {
             return None;
         }
@@ -229,7 +229,7 @@ impl Session {
             *current = None;
             let result = self
                 .client
-                .query_typed(SET_NAME, &[(&application_name(&payload), Type::TEXT)])
+                .query_typed(SET_APPLICATION_NAME, &[(&application_name(&payload), Type::TEXT)])
                 .await;
             result.map_err(errors::query_error)?;
             *current = Some(payload);
@@ -250,12 +250,12 @@ impl fmt::Debug for Session {
 ///
 /// This statement dominates the latency of a handover. A stored function would be about 50% slower.
 fn lock_statement(prefix: &str, is_shared: bool, waits: bool) -> String {
-    const KEY: &str = "hashtextextended($1, 0)";
+    const LOCK_ID_SQL: &str = "hashtextextended($1, 0)";
     let shared = if is_shared { "_shared" } else { "" };
     let lock_call = if waits {
-        format!("pg_advisory_lock{shared}({KEY}) IS NOT NULL")
+        format!("pg_advisory_lock{shared}({LOCK_ID_SQL}) IS NOT NULL")
     } else {
-        format!("pg_try_advisory_lock{shared}({KEY})")
+        format!("pg_try_advisory_lock{shared}({LOCK_ID_SQL})")
     };
     let next_token = format!("nextval('{prefix}_numbers') | (1::bigint << 62)");
     format!(

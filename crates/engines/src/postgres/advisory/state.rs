@@ -25,7 +25,7 @@ pub(super) struct ClaimState<S, E> {
 enum Phase<E> {
     /// `is_cancelled` is set if a release is waiting for the acquisition to stop.
     Acquiring {
-        wait: Wait,
+        wait: WaitingFor,
         is_cancelled: bool,
     },
     Held(Token),
@@ -38,7 +38,7 @@ enum Phase<E> {
 
 /// What an acquiring claim is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Wait {
+enum WaitingFor {
     /// An earlier claim of this process.
     LocalQueue,
     /// A session or a response, since this time. The server may not have received the request.
@@ -94,23 +94,23 @@ pub(super) enum ReleaseAction<S> {
 /// Transitions of the acquiring task.
 impl<S: Clone, E: Clone> ClaimState<S, E> {
     pub(super) const fn new(now: Duration) -> Self {
-        let phase = Phase::Acquiring { wait: Wait::Response(now), is_cancelled: false };
+        let phase = Phase::Acquiring { wait: WaitingFor::Response(now), is_cancelled: false };
         Self { phase, session: None, waiter_id: None, cancels_in_flight: 0 }
     }
 
     /// Starts waiting behind another claim of this process.
     pub(super) fn enter_local_queue(&mut self) -> Result<(), Cancelled> {
-        self.set_wait(Wait::LocalQueue)
+        self.set_wait(WaitingFor::LocalQueue)
     }
 
     /// Records that the claim is now the first of this process.
     pub(super) fn leave_local_queue(&mut self, now: Duration) -> Result<(), Cancelled> {
-        self.set_wait(Wait::Response(now))
+        self.set_wait(WaitingFor::Response(now))
     }
 
     /// Attaches the session on which the caller is about to send a lock statement.
     pub(super) fn begin_request(&mut self, session: S, now: Duration) -> Result<(), Cancelled> {
-        self.set_wait(Wait::Response(now))?;
+        self.set_wait(WaitingFor::Response(now))?;
         self.session = Some(session);
         Ok(())
     }
@@ -126,7 +126,7 @@ impl<S: Clone, E: Clone> ClaimState<S, E> {
             self.phase = Phase::Held(token);
             return AcquireAction::Hold(token);
         }
-        if self.set_wait(Wait::Response(now)).is_err() {
+        if self.set_wait(WaitingFor::Response(now)).is_err() {
             return AcquireAction::Stop;
         }
         let session = self.session.take().expect("`begin_request` attached a session");
@@ -143,7 +143,7 @@ impl<S: Clone, E: Clone> ClaimState<S, E> {
         }
     }
 
-    fn set_wait(&mut self, wait: Wait) -> Result<(), Cancelled> {
+    fn set_wait(&mut self, wait: WaitingFor) -> Result<(), Cancelled> {
         if self.is_cancelled() {
             return Err(Cancelled);
         }
@@ -156,10 +156,10 @@ impl<S: Clone, E: Clone> ClaimState<S, E> {
 impl<S: Clone, E: Clone> ClaimState<S, E> {
     /// Records that a session is waiting on the server. Ignores a session that was replaced.
     pub(super) fn confirm_waiting(&mut self, is_polled: impl FnOnce(&S) -> bool, id: Token) {
-        if let Phase::Acquiring { wait: wait @ Wait::Response(_), .. } = &mut self.phase
+        if let Phase::Acquiring { wait: wait @ WaitingFor::Response(_), .. } = &mut self.phase
             && self.session.as_ref().is_some_and(is_polled)
         {
-            *wait = Wait::ServerQueue;
+            *wait = WaitingFor::ServerQueue;
             self.set_waiter_id(Ok(id));
         }
     }
@@ -256,7 +256,7 @@ impl<S, E: Clone> ClaimState<S, E> {
     }
 
     pub(super) const fn is_in_local_queue(&self) -> bool {
-        matches!(self.phase, Phase::Acquiring { wait: Wait::LocalQueue, .. })
+        matches!(self.phase, Phase::Acquiring { wait: WaitingFor::LocalQueue, .. })
     }
 
     /// Returns whether the claim had the lock and its connection has closed.
@@ -268,7 +268,7 @@ impl<S, E: Clone> ClaimState<S, E> {
     /// listed it as waiting.
     pub(super) const fn unconfirmed_since(&self) -> Option<Duration> {
         match self.phase {
-            Phase::Acquiring { wait: Wait::Response(since), .. } => Some(since),
+            Phase::Acquiring { wait: WaitingFor::Response(since), .. } => Some(since),
             _ => None,
         }
     }

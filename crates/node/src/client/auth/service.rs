@@ -171,7 +171,7 @@ impl Api {
         self.run_authenticated(Method::UserList, &credentials, |caller| async move {
             self.handle.linearizable_barrier().await?;
             let users =
-                |auth: &althing_keyspace::AuthState| auth.users().map(str::to_owned).collect();
+                |auth: &althing_keyspace::AuthState| auth.user_names().map(str::to_owned).collect();
             let users = self.handle.with_auth_state(&caller, users)?;
             Ok(pb::AuthUserListResponse { header: self.current_header(), users })
         })
@@ -270,7 +270,7 @@ impl Api {
         self.run_authenticated(Method::RoleList, &credentials, |caller| async move {
             self.handle.linearizable_barrier().await?;
             let roles =
-                |auth: &althing_keyspace::AuthState| auth.roles().map(str::to_owned).collect();
+                |auth: &althing_keyspace::AuthState| auth.role_names().map(str::to_owned).collect();
             let roles = self.handle.with_auth_state(&caller, roles)?;
             Ok(pb::AuthRoleListResponse { header: self.current_header(), roles })
         })
@@ -332,8 +332,8 @@ fn permission_to_proto(grant: Grant) -> authpb::Permission {
     };
     authpb::Permission {
         perm_type: kind.into(),
-        key: convert::bytes(&grant.key),
-        range_end: convert::bytes(&grant.range_end),
+        key: convert::key_to_bytes(&grant.key),
+        range_end: convert::key_to_bytes(&grant.range_end),
     }
 }
 

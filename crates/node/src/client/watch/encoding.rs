@@ -25,7 +25,7 @@ use crate::client::blocking::run_blocking;
 /// Encoding this many events takes about a millisecond.
 const INLINE_EVENTS_MAX: usize = 8192;
 
-pub(super) fn has_many_events(response: &WatchResponse) -> bool {
+pub(super) fn needs_off_thread_encoding(response: &WatchResponse) -> bool {
     response.events.len() > INLINE_EVENTS_MAX
 }
 
@@ -43,7 +43,7 @@ impl OffThreadEncodingHint {
         let messages = stream::poll_fn(move |context| {
             if held.is_none() {
                 held = ready!(responses.poll_next_unpin(context));
-                if matches!(&held, Some(Ok(response)) if has_many_events(response)) {
+                if matches!(&held, Some(Ok(response)) if needs_off_thread_encoding(response)) {
                     is_large.store(true, Ordering::Relaxed);
                     context.waker().wake_by_ref();
                     return Poll::Pending;

@@ -24,7 +24,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 pub(super) use self::encoding::OffThreadEncodingHint;
-use self::encoding::has_many_events;
+use self::encoding::needs_off_thread_encoding;
 use self::watcher::{EventBatch, WatchOptions, Watcher};
 use super::blocking::run_blocking;
 use super::credentials::Credentials;
@@ -302,7 +302,7 @@ impl WatchStreamState {
                     self.api.handle.metrics.watch_events.add(events.len() as u64);
                     let response = pb::WatchResponse { events, ..self.response(id, through) };
                     self.queued.extend(match fragments {
-                        true if has_many_events(&response) => {
+                        true if needs_off_thread_encoding(&response) => {
                             run_blocking(|| move || split_into_fragments(response)).await?
                         }
                         true => split_into_fragments(response),

@@ -8,7 +8,7 @@ use althing_core::{Ballot, Entry, Index, LogId, Record};
 /// **Invariants**: `runs` is sorted by index. The first run starts right after `begin`. `runs` is
 /// empty exactly if `last` equals `begin.index`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct LogIndex {
+pub(crate) struct LogMetadata {
     promise: Ballot,
     begin: LogId,
     /// The first index and the ballot of each run of entries with the same ballot.
@@ -16,14 +16,14 @@ pub(crate) struct LogIndex {
     last: Index,
 }
 
-impl LogIndex {
+impl LogMetadata {
     /// Creates the metadata of a log with `entries`, which follow `begin`.
     pub(crate) fn new(promise: Ballot, begin: LogId, entries: &[Entry]) -> Self {
-        let mut log_index = Self { promise, begin, runs: Vec::new(), last: begin.index };
+        let mut log_metadata = Self { promise, begin, runs: Vec::new(), last: begin.index };
         if !entries.is_empty() {
-            log_index.append(entries);
+            log_metadata.append(entries);
         }
-        log_index
+        log_metadata
     }
 
     pub(crate) const fn promise(&self) -> Ballot {
@@ -142,7 +142,7 @@ mod tests {
     fn the_index_matches_a_per_entry_model() {
         let mut random = Random::new(11);
         for _ in 0..200 {
-            let mut log_index = LogIndex::new(Ballot::ZERO, LogId::ZERO, &[]);
+            let mut log_metadata = LogMetadata::new(Ballot::ZERO, LogId::ZERO, &[]);
             let mut begin = LogId::ZERO;
             let mut list: Vec<LogId> = Vec::new();
             for _ in 0..30 {
@@ -154,7 +154,7 @@ mod tests {
                     let new = entries(first, &rounds);
                     list.truncate((first - begin.index.0 - 1) as usize);
                     list.extend(new.iter().map(|entry| entry.id));
-                    log_index.apply(&Record::Append(new));
+                    log_metadata.apply(&Record::Append(new));
                 } else {
                     let to =
                         id(begin.index.0 + random.below(last - begin.index.0 + 3), random.below(3));
@@ -165,14 +165,18 @@ mod tests {
                         list.clear();
                     }
                     begin = to;
-                    assert_eq!(log_index.apply(&Record::Begin(to)), kept);
+                    assert_eq!(log_metadata.apply(&Record::Begin(to)), kept);
                 }
-                assert_eq!(log_index.last().0, begin.index.0 + list.len() as u64);
-                for index in 0..log_index.last().0 + 3 {
+                assert_eq!(log_metadata.last().0, begin.index.0 + list.len() as u64);
+                for index in 0..log_metadata.last().0 + 3 {
                     for round in 0..3 {
                         let probe = id(index, round);
                         let held = probe == begin || list.contains(&probe);
-                        assert_eq!(log_index.contains(probe), held, "{probe} in {begin} {list:?}");
+                        assert_eq!(
+                            log_metadata.contains(probe),
+                            held,
+                            "{probe} in {begin} {list:?}"
+                        );
                     }
                 }
             }
@@ -182,7 +186,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "an append at 3")]
     fn a_gap_is_a_bug() {
-        let mut log_index = LogIndex::new(Ballot::ZERO, LogId::ZERO, &[]);
-        log_index.apply(&Record::Append(entries(3, &[1])));
+        let mut log_metadata = LogMetadata::new(Ballot::ZERO, LogId::ZERO, &[]);
+        log_metadata.apply(&Record::Append(entries(3, &[1])));
     }
 }

@@ -38,7 +38,7 @@ pub(super) async fn check_server(server: &Server) -> Result<Guarantees, Error> {
     };
     let pauses_sync = settings.get("no-appendfsync-on-rewrite").is_some_and(|it| it == "yes");
     let server_info = ServerInfo { info, sync: settings.remove("appendfsync"), pauses_sync };
-    let engine = format!("{} at {}", server_info.name(), server.address());
+    let engine = format!("{} at {}", server_info.product_and_version(), server.address());
     server_info.check_role(&engine)?;
     Ok(Guarantees {
         engine,
@@ -63,7 +63,7 @@ impl ServerInfo {
         self.info.get(key).unwrap_or_default()
     }
 
-    fn name(&self) -> String {
+    fn product_and_version(&self) -> String {
         match &*self.text("valkey_version") {
             "" => format!("Redis {}", self.text("redis_version")),
             version => format!("Valkey {version}"),

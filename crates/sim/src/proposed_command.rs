@@ -10,14 +10,14 @@ use althing_keyspace::Command;
 /// A command in the log, with the proposing node and its proposal ID, which route the reply. The
 /// real server uses the same layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Envelope<'a> {
+pub(crate) struct ProposedCommand<'a> {
     pub(crate) origin: NodeId,
     pub(crate) id: ProposalId,
     /// The encoded keyspace command.
     pub(crate) command: &'a [u8],
 }
 
-impl<'a> Envelope<'a> {
+impl<'a> ProposedCommand<'a> {
     pub(crate) fn encode(origin: NodeId, id: ProposalId, command: &Command) -> Arc<[u8]> {
         let mut bytes = Vec::with_capacity(64);
         let mut writer = Writer(&mut bytes);

@@ -11,9 +11,9 @@ const COUNT_MAX: usize = 4096;
 /// The server-side names of recently seen members, by token. It lets a waiter watch one member
 /// without listing the queue. Entries may be evicted at any time.
 #[derive(Debug, Default)]
-pub(crate) struct MemberNames(Mutex<BTreeMap<Token, String>>);
+pub(crate) struct MemberNameCache(Mutex<BTreeMap<Token, String>>);
 
-impl MemberNames {
+impl MemberNameCache {
     pub(crate) fn insert(&self, token: Token, name: &str) {
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         names.insert(token, name.to_owned());

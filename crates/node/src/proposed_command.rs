@@ -5,13 +5,13 @@ use std::sync::Arc;
 use althing_consensus::ProposalId;
 use althing_core::NodeId;
 use althing_core::codec::{DecodeError, Reader, Writer};
-use althing_keyspace::Authorized;
+use althing_keyspace::AuthorizedCommand;
 
 /// The payload of a log entry: a command, and the node and proposal that wait for its result.
 ///
 /// Layout: origin (8 bytes), proposal ID (8 bytes), both little-endian, then the encoded command.
 #[derive(Debug)]
-pub(crate) struct Envelope<'a> {
+pub(crate) struct ProposedCommand<'a> {
     /// The node whose client proposed it.
     pub(crate) origin: Option<NodeId>,
     /// The ID of the proposal on the origin node.
@@ -19,12 +19,12 @@ pub(crate) struct Envelope<'a> {
     pub(crate) command: &'a [u8],
 }
 
-impl<'a> Envelope<'a> {
+impl<'a> ProposedCommand<'a> {
     /// Encodes an authorized command as an entry payload.
     pub(crate) fn encode(
         origin: NodeId,
         proposal: ProposalId,
-        command: Authorized<'_>,
+        command: AuthorizedCommand<'_>,
     ) -> Arc<[u8]> {
         let mut bytes = Vec::with_capacity(512);
         let mut writer = Writer(&mut bytes);

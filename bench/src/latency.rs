@@ -4,13 +4,13 @@ use std::time::Duration;
 
 /// Operations per second, and the median and 99th-percentile latency.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Figures {
+pub(crate) struct LatencyStats {
     pub(crate) per_second: f64,
     pub(crate) p50_us: f64,
     pub(crate) p99_us: f64,
 }
 
-impl Figures {
+impl LatencyStats {
     /// Computes the results from the latencies. Returns `None` if there are none.
     pub(crate) fn new(mut times: Vec<Duration>, elapsed: Duration) -> Option<Self> {
         times.sort_unstable();
