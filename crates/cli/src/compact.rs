@@ -30,7 +30,11 @@ pub(crate) struct CompactArguments {
     )]
     revision: Option<i64>,
     /// Keep only this number of recent revisions
-    #[arg(long, value_name = "COUNT", value_parser = NormalizingParser(clap::value_parser!(i64).range(0..)))]
+    #[arg(
+        long,
+        value_name = "COUNT",
+        value_parser = NormalizingParser(clap::value_parser!(i64).range(0..))
+    )]
     keep: Option<i64>,
 }
 

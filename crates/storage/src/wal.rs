@@ -191,7 +191,7 @@ impl<D: Disk> Wal<D> {
         let spare = SpareSegment { name: SpareSegment::file_name(0) };
         write_zeros(&mut disk.create(&spare.name, size)?, size)?;
         let mut frame = Vec::new();
-        let header = header_state.to_segment_header(number, size, number);
+        let header = header_state.segment_header(number, size, number);
         let file = activate_segment(&disk, &spare, &header, number.salt(seed), 1, &mut frame)?;
         Ok(Self {
             disk,
@@ -374,7 +374,7 @@ impl<D: Disk> Wal<D> {
         let number = self.current.number.next();
         let oldest =
             self.sealed_segments.front().map_or(self.current.number, |segment| segment.number);
-        let mut header = self.header_state.to_segment_header(number, size, oldest);
+        let mut header = self.header_state.segment_header(number, size, oldest);
         if planted(Bug::ForgetsPromise) {
             header.promise = Ballot::ZERO;
         }
@@ -446,7 +446,7 @@ impl<D: Disk> fmt::Debug for Wal<D> {
 }
 
 impl HeaderState {
-    const fn to_segment_header(
+    const fn segment_header(
         &self,
         number: SegmentNumber,
         size: u64,

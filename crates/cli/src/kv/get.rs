@@ -40,7 +40,11 @@ pub(crate) struct GetArguments {
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct RangeOptions {
     /// Maximum number of keys; 0 for no limit
-    #[arg(long, default_value_t = 0, value_parser = NormalizingParser(clap::value_parser!(i64).range(0..)))]
+    #[arg(
+        long,
+        default_value_t = 0,
+        value_parser = NormalizingParser(clap::value_parser!(i64).range(0..))
+    )]
     pub(crate) limit: i64,
     /// Read at this revision; 0 for the latest
     #[arg(

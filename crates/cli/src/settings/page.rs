@@ -24,7 +24,8 @@ const LOGS_AND_TRACES: &str = "
 
 fn configuration_page() -> String {
     let mut page = format!(
-        "# Configuration\n\nGenerated from the settings of `althing serve` by `{UPDATE_COMMAND}`.\n\n\
+        "# Configuration\n\nGenerated from the settings of `althing serve` by \
+         `{UPDATE_COMMAND}`.\n\n\
          {INTRODUCTION}"
     );
     let mut headings: Vec<&str> = Vec::new();

@@ -59,7 +59,11 @@ pub(crate) struct WatchArguments {
     #[arg(long, conflicts_with = "command")]
     progress: bool,
     /// Exit after this number of changes
-    #[arg(long, value_name = "COUNT", value_parser = NormalizingParser(clap::value_parser!(u64).range(1..)))]
+    #[arg(
+        long,
+        value_name = "COUNT",
+        value_parser = NormalizingParser(clap::value_parser!(u64).range(1..))
+    )]
     events: Option<u64>,
     /// A command to run for each change
     #[arg(last = true, value_name = "COMMAND")]
