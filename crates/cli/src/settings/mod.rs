@@ -158,7 +158,7 @@ impl Settings {
             snapshot_entries: layers.parse("snapshot-entries", parse_count)?,
             corrupt_check_time: layers.parse("corrupt-check-time", duration::parse)?,
             tokens: layers.parse("auth-token", tokens::parse)?,
-            audit_log: layers.parse_optional("audit-log", parse_path)?,
+            audit_log: layers.parse_optional("audit-log", security::parse_file_path)?,
             cors: layers.parse_optional("cors", parse_origins)?.unwrap_or_default(),
             listen_metrics: layers.parse_optional("listen-metrics", str::parse)?,
             security: SecuritySettings::read(layers)?,

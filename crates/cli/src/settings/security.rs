@@ -151,6 +151,6 @@ impl SecuritySettings {
     }
 }
 
-fn parse_file_path(text: &str) -> Result<PathBuf, String> {
+pub(super) fn parse_file_path(text: &str) -> Result<PathBuf, String> {
     if text.is_empty() { Err("expected a file".to_owned()) } else { Ok(text.into()) }
 }

@@ -70,8 +70,11 @@ impl FromStr for Seeds {
         };
         let (first, last) = text.split_once("..").unwrap_or((text, text));
         let seeds = number(first)?..=number(last.trim_start_matches('='))?;
-        if seeds.is_empty() || seeds.end() - seeds.start() >= u64::MAX / 2 {
+        if seeds.is_empty() {
             return Err("the last seed comes before the first".to_owned());
+        }
+        if seeds.end() - seeds.start() >= u64::MAX / 2 {
+            return Err("the range has too many seeds".to_owned());
         }
         Ok(Self(seeds))
     }
