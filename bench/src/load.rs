@@ -48,7 +48,7 @@ struct ClientStats {
     latencies_us: Vec<u32>,
 }
 
-/// Runs the load. Returns results only if the cluster has every acknowledged write.
+/// Runs the load. Returns results only if [`verify_writes`] passes.
 pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
     let connections = load.connections.min(load.clients) as usize;
     let channels = cluster.connect(connections).await?;
@@ -147,7 +147,7 @@ async fn run_client(
     Ok(stats)
 }
 
-/// Verifies that the store has every acknowledged write. All keys differ, so a count suffices.
+/// Checks that the store has one key per acknowledged write, and compares a sample of the values.
 async fn verify_writes(channel: Channel, load: &Load, acknowledged: u64) -> Result<()> {
     // `0` is the byte after `/`, which ends every prefix.
     let range_end = format!("{}0", load.prefix.trim_end_matches('/'));

@@ -1,7 +1,7 @@
 //! Benchmarks Althing against other systems on this machine.
 //!
 //! `cargo run --profile dist -p althing-bench -- etcd` starts three nodes of one system, loads
-//! them, verifies every acknowledged write and stops them. The systems alternate, so that changes
+//! them, checks the stored keys and stops them. The systems alternate, so that changes
 //! in machine load affect both. Only one cluster runs at a time. A failed verification discards the
 //! results.
 //!

@@ -136,7 +136,7 @@ fn describe_conditions(plan: &Plan, measured: &Measurements) -> String {
         "{}: medians of {} alternating rounds of {} s, one cluster at a time.\nThree nodes, \
          fsync on, on {}; puts of {} bytes in a closed loop over at most {} \
          connections,\nround-robin over the nodes, the leader first. {} cores shared by servers \
-         and load generator,\nload average before: {}. Every acknowledged write was verified.\n",
+         and load generator,\nload average before: {}. The stored keys were checked.\n",
         systems.join(" and "),
         plan.rounds,
         plan.seconds,

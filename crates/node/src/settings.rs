@@ -148,7 +148,7 @@ pub enum SettingsError {
          {heartbeat:?}"
     )]
     ElectionTimeoutTooShort {
-        /// The election timeout.
+        /// The rejected election timeout.
         election: Duration,
         /// The heartbeat interval.
         heartbeat: Duration,

@@ -39,7 +39,7 @@ pub struct TornTail {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SegmentInfo {
     pub(crate) number: SegmentNumber,
-    /// The file size, in bytes.
+    /// The size of the segment file, in bytes.
     pub(crate) size: u64,
     /// The highest index in any commit that ends in this segment.
     pub(crate) max_index: Index,

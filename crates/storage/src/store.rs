@@ -20,7 +20,7 @@ use crate::segment_header::SegmentNumber;
 use crate::snapshot::{is_partial_snapshot_file, parse_snapshot_file_name, snapshot_file_name};
 use crate::{Identity, OpenError, RecoveredLog, SnapshotStore, Wal, WalWriteError};
 
-/// The file sizes of a store.
+/// Settings for the sizes of new log segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The size of a new log segment, in bytes: a multiple of 4096, from 8192 to 1 GiB. Existing

@@ -1,7 +1,8 @@
 //! Sends the same requests to Althing and to Debian's etcd, and compares the responses.
 //!
 //! Every difference must be listed here with its reason. This test generates
-//! `docs/server/etcd-compatibility.md`. After an intended change, run it with `UPDATE_DOCUMENTS=1`.
+//! `docs/server/etcd-compatibility.md`. After an intended change, run it with
+//! `UPDATE_GOLDENFILES=1`.
 
 #[path = "../support/mod.rs"]
 mod support;

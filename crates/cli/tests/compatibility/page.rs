@@ -15,7 +15,7 @@ including error codes and messages. Fields whose values depend on the server are
 presence. Althing's extra fields are numbered from 1000.
 
 The test fails if this table is incomplete or out of date. To regenerate the page, run
-`UPDATE_DOCUMENTS=1 cargo test -p althing-cli --test compatibility`.
+`UPDATE_GOLDENFILES=1 cargo test -p althing-cli --test compatibility`.
 
 | Call | Cases compared | Differences (case: Althing's behaviour) |
 |---|---:|---|
@@ -33,7 +33,7 @@ const TRANSPORTS: &str = "
 - `--cors` lists the allowed browser origins. The default is none, whereas etcd allows all.
 ";
 
-/// Compares the page with the results. Rewrites it if `UPDATE_DOCUMENTS` is set.
+/// Compares the page with the results. Rewrites it if `UPDATE_GOLDENFILES` is set.
 pub(crate) fn check(records: &[Record]) {
     let mut calls: BTreeMap<&str, usize> = BTreeMap::new();
     for record in records {
@@ -48,9 +48,9 @@ pub(crate) fn check(records: &[Record]) {
     }
     page += TRANSPORTS;
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE);
-    if std::env::var_os("UPDATE_DOCUMENTS").is_some() {
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(&path, &page).expect("the page can be written");
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(written, page, "{PAGE} is out of date; run with UPDATE_DOCUMENTS=1");
+    assert_eq!(written, page, "{PAGE} is out of date; run with UPDATE_GOLDENFILES=1");
 }

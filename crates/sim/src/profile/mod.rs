@@ -296,9 +296,9 @@ impl Profile {
         self.load.reads = 90;
     }
 
-    /// Switches to a steady, realistic load. Faults and operator actions then occur about every 5
-    /// to 40 s, and a fault lasts up to 5 s. Crash points are ten times rarer than by default,
-    /// because the cluster would otherwise be unavailable most of the time.
+    /// Switches to a steady, realistic load. Faults and operator actions then occur every 5 to 40 s
+    /// on average for most seeds, and a fault lasts up to 5 s. Crash points are ten times rarer
+    /// than by default, because the cluster would otherwise be unavailable most of the time.
     ///
     /// Each client waits for its response, so there are enough clients to keep the rate even if a
     /// response takes a second. Delays and sizes are adjusted so that, without faults, few requests
