@@ -13,6 +13,14 @@ mod secrets;
 
 pub use codec::{PresizingEncoder, SmallBufferCodec};
 
+/// Former name of [`SmallBufferCodec`].
+#[deprecated(since = "0.1.0", note = "use `SmallBufferCodec`")]
+pub type FittedCodec<T, U> = SmallBufferCodec<T, U>;
+
+/// Former name of [`PresizingEncoder`].
+#[deprecated(since = "0.1.0", note = "use `PresizingEncoder`")]
+pub type FittedEncoder<T> = PresizingEncoder<T>;
+
 /// The encoded file descriptor set, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
