@@ -5,7 +5,11 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 
 /// Maximum sleep before the clock is read again. Timers stop during suspend; this clock does not.
-pub const LOOK: Duration = Duration::from_millis(200);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Former name of [`POLL_INTERVAL`].
+#[deprecated(since = "0.1.0", note = "use `POLL_INTERVAL`")]
+pub const LOOK: Duration = POLL_INTERVAL;
 
 /// Returns the monotonic time since an unspecified start.
 pub fn now() -> Duration {
@@ -28,7 +32,7 @@ pub fn since(time: Duration) -> Duration {
 /// Sleeps until [`now`] reaches `time`.
 pub async fn wait_until(time: Duration) {
     while let Some(rest) = time.checked_sub(now()).filter(|rest| !rest.is_zero()) {
-        tokio::time::sleep(rest.min(LOOK)).await;
+        tokio::time::sleep(rest.min(POLL_INTERVAL)).await;
     }
 }
 

@@ -201,7 +201,7 @@ impl SnapshotDecoder {
             (Stage::Members | Stage::Auth | Stage::Leases, tag) if tag == Tag::Lease as u8 => {
                 self.restore_lease(&mut reader)?;
             }
-            (_, tag) if tag == Tag::Key as u8 => self.restore_key(&mut reader)?,
+            (_, tag) if tag == Tag::Key as u8 => self.begin_key(&mut reader)?,
             (Stage::Keys, tag) if tag == Tag::Version as u8 => self.restore_version(&mut reader)?,
             (_, tag) if tag == Tag::End as u8 => self.verify_end_record(hash, &mut reader)?,
             (_, tag) => return Err(DecodeError::UnknownTag { what: "record", tag }.into()),
@@ -285,7 +285,7 @@ impl SnapshotDecoder {
         Ok(())
     }
 
-    fn restore_key(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+    fn begin_key(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let key: Key = reader.bytes(Entry::PAYLOAD_SIZE_MAX)?.into();
         let before = self.key.as_ref().map_or(&[][..], |(key, _)| key.as_bytes());
         if key.as_bytes() <= before {

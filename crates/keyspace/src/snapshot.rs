@@ -24,7 +24,7 @@ pub const BLOCK_SIZE_MAX: usize = 64 << 10;
 pub(crate) const FORMAT_VERSION: u8 = 3;
 /// The oldest format that this build reads.
 pub(crate) const FORMAT_VERSION_MIN: u8 = 2;
-/// The first bytes of every snapshot.
+/// The first field of a snapshot's header record.
 pub(crate) const MAGIC: [u8; 8] = *b"althkeys";
 
 /// The type of a snapshot record. A record is a four-byte length, this tag, and the fields.

@@ -1,4 +1,4 @@
-//! Parses a URL into connection settings. Accepts libpq's URL parameters.
+//! Parses a URL into connection settings. Accepts a subset of libpq's URL parameters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -37,8 +37,8 @@ enum Check {
 }
 
 /// The liveness checks. A restart would not fix a failure of any other check.
-const LIVEZ: &[Check] = &[Check::SerializableRead];
-const READYZ: &[Check] = &[
+const LIVENESS_CHECKS: &[Check] = &[Check::SerializableRead];
+const READINESS_CHECKS: &[Check] = &[
     Check::Storage,
     Check::SerializableRead,
     Check::LinearizableRead,
@@ -89,19 +89,19 @@ impl Check {
 }
 
 async fn livez(State(api): State<Api>, RawQuery(query): RawQuery) -> Response {
-    run_checks("livez", LIVEZ, &api, &QueryString(query)).await
+    run_checks("livez", LIVENESS_CHECKS, &api, &QueryString(query)).await
 }
 
 async fn readyz(State(api): State<Api>, RawQuery(query): RawQuery) -> Response {
-    run_checks("readyz", READYZ, &api, &QueryString(query)).await
+    run_checks("readyz", READINESS_CHECKS, &api, &QueryString(query)).await
 }
 
 async fn livez_check(State(api): State<Api>, Path(name): Path<String>) -> Response {
-    run_named_check("livez", LIVEZ, &api, &name).await
+    run_named_check("livez", LIVENESS_CHECKS, &api, &name).await
 }
 
 async fn readyz_check(State(api): State<Api>, Path(name): Path<String>) -> Response {
-    run_named_check("readyz", READYZ, &api, &name).await
+    run_named_check("readyz", READINESS_CHECKS, &api, &name).await
 }
 
 async fn run_named_check(page: &str, checks: &[Check], api: &Api, name: &str) -> Response {

@@ -74,7 +74,7 @@ impl Checker {
         if let Some(candidate) = promise.node {
             self.members.record_vote(self.guarantee.epoch(promise), node, candidate);
         }
-        self.check_restored_state(node, begin.index, state);
+        self.check_restored_state_hash(node, begin.index, state);
     }
 
     /// Checks the state hash of a node that installed a snapshot.
@@ -82,10 +82,10 @@ impl Checker {
         let tracked = self.node_record_mut(node);
         tracked.commit = tracked.commit.max(id.index);
         tracked.applied = tracked.applied.max(id.index);
-        self.check_restored_state(node, id.index, state);
+        self.check_restored_state_hash(node, id.index, state);
     }
 
-    fn check_restored_state(&mut self, node: NodeId, index: Index, state: u64) {
+    fn check_restored_state_hash(&mut self, node: NodeId, index: Index, state: u64) {
         if self.members.is_witness(node) {
             return;
         }
