@@ -6,8 +6,8 @@
 //! key again, because its lease may have expired during the wait.
 //!
 //! Locks and elections use the key layout of `etcdctl lock`, `etcdctl elect` and etcd's own
-//! services (see [`keys`]), so all of them exclude each other. Unlike this engine, those clients do
-//! not distinguish a lock from an election of the same name, and treat `a/b` as part of `a`.
+//! services (see `keys.rs`), so all of them exclude each other. Unlike this engine, those clients
+//! do not distinguish a lock from an election of the same name, and treat `a/b` as part of `a`.
 //!
 //! URL options:
 //! - `prefix`: prepended to every key.

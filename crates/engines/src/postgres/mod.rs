@@ -9,8 +9,8 @@
 //! waiters. PostgreSQL serializes commits that notify, so a lock release notifies only if the lock
 //! has a waiter. `LISTEN` does not work behind a connection pooler; waiters poll there.
 //!
-//! Acquiring a lock waits for the disk. Releasing does not: [`release_batch`] explains why that is
-//! safe. [`advisory`] provides faster locks that exist only in the server's memory.
+//! Acquiring a lock waits for the disk. Releasing does not: `release_batch` explains why that is
+//! safe. `advisory` provides faster locks that exist only in the server's memory.
 //!
 //! The engine uses separate connections and depends on no session settings.
 
