@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
-use crate::command::{succeeds, target_dir};
+use crate::command::{succeeds_quietly, target_dir};
 
 /// Packages from PyPI.
 const PYTHON_PACKAGES: [&str; 2] = ["etcd3gw==2.7.0", "aetcd==1.0.0"];
@@ -61,8 +61,4 @@ fn install_node(folder: &Path) -> bool {
     let mut npm = Command::new("npm");
     npm.args(["install", "--no-audit", "--no-fund", "--silent", NPM_PACKAGE]).current_dir(&folder);
     fs::create_dir_all(&folder).is_ok() && succeeds_quietly(&mut npm)
-}
-
-fn succeeds_quietly(command: &mut Command) -> bool {
-    succeeds(command.stdin(Stdio::null()).stdout(Stdio::null())).unwrap_or(false)
 }

@@ -1,7 +1,7 @@
 //! Helpers that start other programs.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result};
 
@@ -41,6 +41,11 @@ pub(crate) fn succeeds(command: &mut Command) -> Result<bool> {
     let program = command.get_program().to_string_lossy().into_owned();
     let status = command.status().with_context(|| format!("cannot start {program}"))?;
     Ok(status.success())
+}
+
+/// Runs `command` with only its errors shown. Returns whether it started and succeeded.
+pub(crate) fn succeeds_quietly(command: &mut Command) -> bool {
+    succeeds(command.stdin(Stdio::null()).stdout(Stdio::null())).unwrap_or(false)
 }
 
 /// Looks `program` up in `PATH`.

@@ -12,6 +12,7 @@ mod layering;
 mod mutants;
 mod program;
 mod schedule;
+mod servers;
 mod tally;
 mod test;
 mod tidy;

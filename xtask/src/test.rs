@@ -13,7 +13,7 @@ use tempfile::NamedTempFile;
 use crate::command::{cargo, find_in_path, succeeds};
 use crate::program::EnvVar;
 use crate::tally::Tally;
-use crate::{clients, schedule};
+use crate::{clients, schedule, servers};
 
 /// External tools that the tests need: program, Debian package and purpose.
 const TOOLS: [(&str, &str, &str); 13] = [
@@ -73,6 +73,7 @@ fn is_env_flag_set(variable: &str) -> bool {
 pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     let mut skipped = install_tools_and_list_missing();
     clients::install(root)?;
+    servers::install(root)?;
     let file = NamedTempFile::new().context("cannot create the list of skipped tests")?;
     let short = [("ALTHING_SKIPPED", file.path().as_os_str())];
     let mut variables = short.to_vec();
@@ -97,7 +98,8 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     for line in &skipped {
         println!("{line}");
     }
-    let must_run = |line: &String| !line.contains(clients::SKIP_REASON);
+    let allowed = [clients::SKIP_REASON, servers::SKIP_REASON];
+    let must_run = |line: &String| !allowed.iter().any(|reason| line.contains(reason));
     if options.no_skip && skipped.iter().any(must_run) {
         println!("FAILED: every test must run here (--no-skip, or CI is set)");
         return Ok(false);

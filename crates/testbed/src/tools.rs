@@ -18,6 +18,55 @@ pub fn tool(test: &str, name: &str, package: &str) -> Option<PathBuf> {
     found
 }
 
+/// Finds `etcd`, `etcdctl` or `etcdutl` of etcd 3.5, in the folder named by `ALTHING_ETCD_3_5` or
+/// where `cargo xtask test` installs them. If `program` is missing, reports `test` as skipped.
+///
+/// # Panics
+/// Panics if the variable names a folder without `program`.
+pub fn etcd_3_5(test: &str, program: &str) -> Option<PathBuf> {
+    let source = "etcd 3.5 from a Debian mirror";
+    installed(test, program, "ALTHING_ETCD_3_5", "etcd-3.5/usr/bin", source)
+}
+
+/// Finds a program of Kubernetes, such as `kube-apiserver`, in the folder named by
+/// `ALTHING_KUBERNETES` or where `cargo xtask test` installs it. If `program` is missing, reports
+/// `test` as skipped.
+///
+/// # Panics
+/// Panics if the variable names a folder without `program`.
+pub fn kubernetes(test: &str, program: &str) -> Option<PathBuf> {
+    let source = "kubernetes-server and kubernetes-client from conda-forge with micromamba";
+    installed(test, program, "ALTHING_KUBERNETES", "kubernetes/bin", source)
+}
+
+fn installed(
+    test: &str,
+    program: &str,
+    variable: &str,
+    folder: &str,
+    source: &str,
+) -> Option<PathBuf> {
+    if let Some(folder) = std::env::var_os(variable) {
+        let file = Path::new(&folder).join(program);
+        assert!(file.is_file(), "{variable} is set, but {} does not exist", file.display());
+        return Some(file);
+    }
+    // A test binary is in `TARGET/PROFILE/deps` or in `TARGET/TRIPLE/PROFILE/deps`.
+    let binary = std::env::current_exe().unwrap_or_default();
+    let found = (binary.ancestors().skip(3).take(2))
+        .map(|target| target.join("servers").join(folder).join(program))
+        .find(|file| file.is_file());
+    if found.is_none() {
+        // `xtask/src/servers.rs` recognizes this reason by its first words.
+        let reason = format!(
+            "{program} is not in the target folder (`cargo xtask test` installs {source}; or set \
+             {variable} to the folder that holds it)"
+        );
+        skip(test, &reason);
+    }
+    found
+}
+
 /// Prints `SKIPPED: test: reason`, and appends that line to the file named by `ALTHING_SKIPPED`.
 ///
 /// # Panics

@@ -1,0 +1,137 @@
+//! Installs etcd 3.5 and Kubernetes for the tests, in cargo's target folder.
+//!
+//! They are not installed on the system, where the tests expect Debian's older etcd.
+//! `crates/testbed/src/tools.rs` finds them.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+
+use crate::command::{find_in_path, succeeds_quietly, target_dir};
+
+/// The packages of Debian 13 and their SHA-256 checksums.
+const ETCD_PACKAGES: [(&str, &str); 2] = [
+    (
+        "etcd-server_3.5.16-4_amd64.deb",
+        "0875921bb0d023f2af9b8e15cdfbe417a03e65731345fb832c40f9c2dd72967b",
+    ),
+    (
+        "etcd-client_3.5.16-4_amd64.deb",
+        "7eb67e305ba2ce523a5a0b29bf88750ded3f724769c7111a83382b7909f9977b",
+    ),
+];
+/// Packages from conda-forge.
+const KUBERNETES_PACKAGES: [&str; 2] = ["kubernetes-server=1.34", "kubernetes-client=1.34"];
+
+/// Part of the skip reason of tests that need these programs. It is allowed even with `--no-skip`,
+/// because no code change can fix an unreachable registry.
+pub(crate) const SKIP_REASON: &str = "is not in the target folder";
+
+/// Installs the programs that are missing, unless an environment variable names another copy.
+/// Prints a message if an installation fails.
+pub(crate) fn install(root: &Path) -> Result<()> {
+    let folder = target_dir(root).join("servers");
+    if std::env::var_os("ALTHING_ETCD_3_5").is_none() {
+        let packages = ETCD_PACKAGES.map(|(file, _)| file);
+        install_once(&folder.join("etcd-3.5"), &packages, install_etcd)?;
+    }
+    if std::env::var_os("ALTHING_KUBERNETES").is_none() {
+        install_once(&folder.join("kubernetes"), &KUBERNETES_PACKAGES, install_kubernetes)?;
+    }
+    Ok(())
+}
+
+/// Calls `install` unless `folder` already holds exactly `packages`.
+fn install_once(
+    folder: &Path,
+    packages: &[&str],
+    install: impl FnOnce(&Path) -> Result<(), String>,
+) -> Result<()> {
+    let complete = folder.join("complete");
+    let wanted = packages.join(", ");
+    if fs::read_to_string(&complete).is_ok_and(|present| present == wanted) {
+        return Ok(());
+    }
+    if folder.exists() {
+        fs::remove_dir_all(folder)
+            .with_context(|| format!("cannot remove {}", folder.display()))?;
+    }
+    println!("installing {wanted}");
+    match install(folder) {
+        Ok(()) => fs::write(&complete, wanted)
+            .with_context(|| format!("cannot write {}", complete.display()))?,
+        Err(reason) => println!("cannot install {wanted}: {reason}"),
+    }
+    Ok(())
+}
+
+fn install_etcd(folder: &Path) -> Result<(), String> {
+    if !cfg!(target_arch = "x86_64") {
+        return Err("the packages are for x86-64".to_owned());
+    }
+    let mirror = debian_mirror().ok_or("apt has no package list of a Debian mirror")?;
+    fs::create_dir_all(folder).map_err(|error| error.to_string())?;
+    for (file, checksum) in ETCD_PACKAGES {
+        let package = folder.join(file);
+        // apt's downloader uses apt's proxy and credentials, and verifies the checksum.
+        let mut download = Command::new("/usr/lib/apt/apt-helper");
+        download.args(["-o", "APT::Sandbox::User=root", "download-file"]);
+        download.arg(format!("{mirror}/pool/main/e/etcd/{file}")).arg(&package);
+        if !succeeds_quietly(download.arg(format!("SHA256:{checksum}"))) {
+            return Err(format!("the download of {file} failed"));
+        }
+        if !succeeds_quietly(Command::new("dpkg-deb").arg("--extract").arg(&package).arg(folder)) {
+            return Err(format!("dpkg-deb cannot unpack {file}"));
+        }
+        fs::remove_file(&package).map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
+
+/// Returns the URL of apt's main Debian archive. Its pool holds the packages of all releases.
+fn debian_mirror() -> Option<String> {
+    let listed = || {
+        let mut apt = Command::new("apt-get");
+        apt.args(["indextargets", "--format", "$(REPO_URI)", "Label: Debian"]);
+        let urls = String::from_utf8(apt.output().ok()?.stdout).ok()?;
+        Some(urls.lines().next()?.trim_end_matches('/').to_owned())
+    };
+    // A fresh container has no package lists.
+    listed().or_else(|| {
+        succeeds_quietly(Command::new("apt-get").args(["update", "--quiet"])).then(listed)?
+    })
+}
+
+fn install_kubernetes(folder: &Path) -> Result<(), String> {
+    let mut create = Command::new(find_in_path("micromamba").ok_or("micromamba is not in PATH")?);
+    create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]);
+    create.arg("--prefix").arg(folder).args(KUBERNETES_PACKAGES);
+    if succeeds_quietly(&mut create) { Ok(()) } else { Err("micromamba failed".to_owned()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_installation_is_repeated_only_after_a_failure_or_a_change_of_version() {
+        let parent = tempfile::tempdir().expect("a temporary folder");
+        let folder = parent.path().join("program");
+        let installs = |package: &str, result: Result<(), String>| {
+            let mut is_called = false;
+            let install = |folder: &Path| {
+                is_called = true;
+                fs::create_dir(folder).expect("the former installation is removed");
+                result
+            };
+            install_once(&folder, &[package], install).expect("the folder is writable");
+            is_called
+        };
+        assert!(installs("one", Err("unreachable".to_owned())));
+        assert!(installs("one", Ok(())));
+        assert!(!installs("one", Ok(())));
+        assert!(installs("two", Ok(())));
+    }
+}
