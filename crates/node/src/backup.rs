@@ -330,6 +330,7 @@ pub fn restore(
     let disk = RealDisk::open(&staging).map_err(ReadOrRestoreError::Open)?;
     write_data_folder(disk.clone(), settings, &keyspace)?;
     Store::relocate(&disk, &data).map_err(write_failed)?;
+    settings.save_initial().map_err(|error| ReadOrRestoreError::Write(error.to_string()))?;
     fs::remove_dir_all(&staging)?;
     Ok(BackupSummary {
         revision: keyspace.revision(),

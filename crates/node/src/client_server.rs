@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use crate::client::{self, Services};
 use crate::handle::Handle;
 use crate::initial_auth;
+use crate::listener_set::ListenerSet;
 use crate::settings::Settings;
 use crate::tls::{ClientTls, ReloadingTls};
 
@@ -20,13 +21,13 @@ pub(crate) enum ClientServer {
 }
 
 impl ClientServer {
-    /// Starts to serve clients until `stopped` becomes `true`.
+    /// Starts to serve clients until `stopped` becomes `true`. The `plain` sockets never use TLS.
     ///
     /// # Errors
     /// Fails if the runtime's threads cannot be created.
     pub(crate) fn start(
         settings: &Settings,
-        listener: TcpListener,
+        (sockets, plain): (Vec<TcpListener>, Vec<TcpListener>),
         tls: Option<Arc<ReloadingTls<ClientTls>>>,
         handle: Handle,
         mut stopped: watch::Receiver<bool>,
@@ -36,8 +37,8 @@ impl ClientServer {
         let needs_auth = settings.root_password.is_some();
         let threads = settings.client_threads.max(usize::from(tls.is_some()));
         let serve = async move {
-            let listener = match tokio::net::TcpListener::from_std(listener) {
-                Ok(listener) => listener,
+            let listeners = match ListenerSet::new(sockets, plain) {
+                Ok(listeners) => listeners,
                 Err(error) => {
                     tracing::error!("cannot serve clients: {error}");
                     return;
@@ -55,7 +56,7 @@ impl ClientServer {
                 let _ = stopped.wait_for(|stop| *stop).await;
             };
             let services = Services::new(handle, &limits, &tokens).with_allowed_origins(origins);
-            client::serve(listener, tls, services, limits, shutdown).await;
+            client::serve(listeners, tls, services, limits, shutdown).await;
         };
         if threads == 0 {
             return Ok(Self::OnConsensusThread(tokio::spawn(serve)));

@@ -25,6 +25,7 @@ use crate::clock::Clock;
 use crate::consensus::Consensus;
 use crate::driver::{Driver, DriverConfig, Event, Inboxes, SnapshotPolicy, StopReason};
 use crate::handle::{Handle, Request, Shared};
+use crate::listener_set::ListenerSet;
 use crate::peer_positions::PeerPositionTracker;
 use crate::peers::{
     BootstrapCheck, BootstrapError, BootstrapRequest, InboundEvent, JoinError, Joiner,
@@ -43,6 +44,17 @@ pub struct Listeners {
     pub client: TcpListener,
     /// The socket for peer connections.
     pub peer: TcpListener,
+}
+
+/// More listening sockets, for a node with several addresses.
+#[derive(Debug, Default)]
+pub struct AdditionalListeners {
+    /// Sockets for client connections.
+    pub client: Vec<TcpListener>,
+    /// Sockets for client connections that never use TLS, even if the other sockets do.
+    pub plain_client: Vec<TcpListener>,
+    /// Sockets for peer connections.
+    pub peer: Vec<TcpListener>,
 }
 
 /// A running node. Dropping it stops the node.
@@ -139,22 +151,43 @@ impl Node {
     /// Fails if the settings or the data folder are unusable, the cluster rejects the node, or a
     /// thread or socket cannot be set up.
     pub fn start(settings: Settings, listeners: Listeners) -> Result<Self, NodeError> {
+        Self::start_with(settings, listeners, AdditionalListeners::default())
+    }
+
+    /// Like [`Node::start`], with more listening sockets.
+    ///
+    /// # Errors
+    /// See [`Node::start`].
+    pub fn start_with(
+        settings: Settings,
+        first: Listeners,
+        mut listeners: AdditionalListeners,
+    ) -> Result<Self, NodeError> {
         settings.validate()?;
-        let client_address = listeners.client.local_addr()?;
-        listeners.client.set_nonblocking(true)?;
-        SockRef::from(&listeners.client).listen(LISTEN_BACKLOG)?;
-        listeners.peer.set_nonblocking(true)?;
+        let client_address = first.client.local_addr()?;
+        listeners.client.push(first.client);
+        listeners.peer.push(first.peer);
+        for socket in listeners.client.iter().chain(&listeners.plain_client) {
+            socket.set_nonblocking(true)?;
+            SockRef::from(socket).listen(LISTEN_BACKLOG)?;
+        }
+        listeners.peer.iter().try_for_each(|socket| socket.set_nonblocking(true))?;
         let tls = Tls::open(&settings)?;
         let disk = RealDisk::open(&settings.data).map_err(NodeError::Open)?;
         let identity = match recover_identity(&settings, &disk)? {
             Some(identity) => identity,
             None if settings.join.is_empty() => {
-                let listener = listeners.peer.try_clone()?;
-                block_on_thread(run_bootstrap_check(&settings, &tls, listener))??
+                let sockets = listeners.peer.iter().map(TcpListener::try_clone);
+                let sockets = sockets.collect::<io::Result<_>>()?;
+                block_on_thread(run_bootstrap_check(&settings, &tls, sockets))??
             }
             None => block_on_thread(request_identity_from_cluster(&settings, &tls))??,
         };
         let recovered = RecoveredNode::recover(&settings, disk, identity)?;
+        if let Err(error) = settings.save_initial() {
+            // A node with a full disk must still start.
+            tracing::warn!("cannot record the initial settings in the data folder: {error}");
+        }
         let runtime = new_current_thread_runtime()?;
 
         let (stop, stopped) = watch::channel(false);
@@ -235,7 +268,7 @@ fn block_on_thread<T: Send>(future: impl Future<Output = T> + Send) -> io::Resul
 async fn run_bootstrap_check(
     settings: &Settings,
     tls: &Tls,
-    listener: TcpListener,
+    sockets: Vec<TcpListener>,
 ) -> Result<NodeIdentity, NodeError> {
     let identity = settings.identity(None);
     let NodeIdentity { cluster, node } = identity;
@@ -246,7 +279,7 @@ async fn run_bootstrap_check(
         others: others.map(|member| member.peer.clone()).collect(),
         tls: tls.peer.clone(),
     };
-    check.run(listener).await?.map_err(|why| match why {
+    check.run(sockets).await?.map_err(|why| match why {
         BootstrapError::StartedBefore => NodeError::DataLost(node),
         BootstrapError::Removed => NodeError::Removed,
         BootstrapError::OtherProtocol(other) => NodeError::OtherProtocol(other),
@@ -277,7 +310,7 @@ async fn request_identity_from_cluster(
 /// The state that moves to the consensus thread.
 struct ConsensusThread {
     settings: Settings,
-    listeners: Listeners,
+    listeners: AdditionalListeners,
     tls: Tls,
     shared: Arc<Shared>,
     handle: Handle,
@@ -320,7 +353,7 @@ impl ConsensusThread {
             peer_positions: Arc::clone(&peer_positions),
             events: report.clone(),
         };
-        let peers = Peers::start(context, listeners.peer.try_into()?, deliver);
+        let peers = Peers::start(context, ListenerSet::new(listeners.peer, Vec::new())?, deliver);
         let (jobs, snapshot_thread) =
             snapshots::start(opened.snapshots, newest, initial, Arc::clone(&stopping), report)?;
 
@@ -342,7 +375,7 @@ impl ConsensusThread {
         let tls_reloaders = tls.spawn_reloaders(&shared);
         let mut serving = ClientServer::start(
             &settings,
-            listeners.client,
+            (listeners.client, listeners.plain_client),
             tls.client,
             handle.clone(),
             stopped.clone(),

@@ -16,7 +16,7 @@ use crate::handle::{NodeInfo, TimeLimits};
 use crate::members::MemberInfo;
 use crate::peers::NodeIdentity;
 use crate::retention::Retention;
-use crate::tls::TlsFiles;
+use crate::tls::{TlsFiles, TlsPolicy};
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]
@@ -86,6 +86,8 @@ pub struct Settings {
     /// TLS files for peer connections. All members or none must use TLS, and a CA is required. Any
     /// holder of a member certificate from that CA can act as any member. Default: no TLS.
     pub peer_tls: Option<TlsFiles>,
+    /// Restrictions on `client_tls` and `peer_tls`. Default: none.
+    pub tls_policy: TlsPolicy,
     /// Resource limits and timeouts for clients.
     pub limits: Limits,
     /// The browser origins that may call the client API. Default: none.
@@ -186,6 +188,7 @@ impl Settings {
             client_tls: None,
             root_password: None,
             peer_tls: None,
+            tls_policy: TlsPolicy::default(),
             limits: Limits::default(),
             allowed_origins: AllowedOrigins::default(),
         }

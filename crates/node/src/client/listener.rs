@@ -13,7 +13,7 @@ use std::time::Duration;
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::server::TlsStream;
@@ -24,32 +24,34 @@ use super::credentials::ClientAddress;
 use super::rewind::Rewind;
 use super::{CertificateName, Limits, Services};
 use crate::connection_limit::{ConnectionLimiter, Slot};
+use crate::listener_set::{Accepted, ListenerSet};
 use crate::tls::{ClientTls, ReloadingTls, Stream, certificate_common_name};
 
 /// Serves clients until `shutdown` resolves, then waits for requests in flight.
 ///
 /// Requires a Tokio runtime of either flavor with I/O and timers enabled.
 pub(crate) async fn serve(
-    listener: TcpListener,
+    listeners: impl Into<ListenerSet>,
     tls: Option<Arc<ReloadingTls<ClientTls>>>,
     services: Services,
     limits: Limits,
     shutdown: impl Future<Output = ()>,
 ) {
+    let mut listeners = listeners.into();
     let (closing, _) = watch::channel(Shutdown::No);
     let server = Arc::new(Server::new(services, tls, limits));
     let mut shutdown = pin!(shutdown);
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            accepted = listeners.accept() => accepted,
             () = &mut shutdown => break,
         };
         match accepted {
-            Ok((stream, _)) => server.spawn_connection(stream, &closing),
+            Ok(accepted) => server.spawn_connection(accepted, &closing),
             Err(error) => back_off_after_accept_error(&error).await,
         }
     }
-    drop(listener);
+    drop(listeners);
     closing.send_replace(Shutdown::AfterRequestsInFlight);
     if timeout(server.limits.shutdown_grace, closing.closed()).await.is_err() {
         closing.send_replace(Shutdown::Now);
@@ -103,26 +105,28 @@ impl Server {
     }
 
     /// Spawns the task for a connection, or closes it if no connection slot is available.
-    fn spawn_connection(self: &Arc<Self>, stream: TcpStream, closing: &watch::Sender<Shutdown>) {
+    fn spawn_connection(self: &Arc<Self>, accepted: Accepted, closing: &watch::Sender<Shutdown>) {
         let Some(slot) = self.limiter.acquire() else {
             self.services.handle.metrics.client_connections_refused.increment();
             return;
         };
         let server = Arc::clone(self);
         let closing = closing.subscribe();
-        tokio::spawn(async move { server.serve_connection(stream, Arc::new(slot), closing).await });
+        tokio::spawn(
+            async move { server.serve_connection(accepted, Arc::new(slot), closing).await },
+        );
     }
 
     async fn serve_connection(
         &self,
-        stream: TcpStream,
+        accepted: Accepted,
         slot: Arc<Slot>,
         mut closing: watch::Receiver<Shutdown>,
     ) {
         let _open = ConnectionGaugeGuard::new(&self.services);
-        let address = stream.peer_addr().ok().map(|address| ClientAddress(address.ip()));
+        let address = Some(ClientAddress(accepted.address.ip()));
         let opened = tokio::select! {
-            opened = self.negotiate_connection(stream, &slot) => opened,
+            opened = self.negotiate_connection(accepted, &slot) => opened,
             _ = closing.changed() => return,
             () = slot.evicted() => return self.count_eviction(),
         };
@@ -186,18 +190,21 @@ impl Server {
     /// Performs the TLS handshake, if configured, and detects the HTTP version.
     async fn negotiate_connection(
         &self,
-        stream: TcpStream,
+        Accepted { stream, is_plain, .. }: Accepted,
         slot: &Arc<Slot>,
     ) -> io::Result<ReadyConnection> {
         // Each response is a single write, so Nagle's algorithm would only delay it.
         stream.set_nodelay(true)?;
-        let mut stream = match &self.tls {
+        let tls = self.tls.as_ref().filter(|_| !is_plain);
+        let mut stream = match tls {
             None => Either::Left(stream),
             Some(tls) => self.tls_handshake(&tls.get(), stream).await?,
         };
         let (protocol, first) =
             timeout(self.limits.first_bytes_timeout, detect_protocol(&mut stream)).await??;
-        let certificate = certificate_common_name(&stream).map(|name| CertificateName(name.into()));
+        let is_user = tls.is_some_and(|tls| !tls.policy.ignores_common_names);
+        let name = certificate_common_name(&stream).filter(|_| is_user);
+        let certificate = name.map(|name| CertificateName(name.into()));
         let stream = Rewind::new(first, stream, Arc::clone(slot));
         Ok(ReadyConnection { protocol, stream, certificate })
     }

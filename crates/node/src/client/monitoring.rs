@@ -36,7 +36,7 @@ pub async fn serve_monitoring(
     listener.set_nonblocking(true)?;
     let limits = Limits { connections: CONNECTIONS_MAX, ..Limits::default() };
     let services = Services::for_monitoring(handle, &limits);
-    serve(listener.try_into()?, None, services, limits, shutdown).await;
+    serve(tokio::net::TcpListener::from_std(listener)?, None, services, limits, shutdown).await;
     Ok(())
 }
 

@@ -138,7 +138,7 @@ async fn driver(
     let driver = Driver::new(DriverConfig {
         replica,
         clock: Clock::start(),
-        peers: Peers::start::<Message<RaftRules>>(context, listener, mpsc::channel(1).0),
+        peers: Peers::start::<Message<RaftRules>>(context, listener.into(), mpsc::channel(1).0),
         shared,
         log,
         snapshots,

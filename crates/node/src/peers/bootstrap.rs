@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::split;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -33,6 +33,7 @@ use super::handshake::{
 };
 use super::inbound::{accept_tls, reply};
 use super::outbound::{configure_socket, request_bootstrap};
+use crate::listener_set::{Accepted, ListenerSet};
 
 /// The bootstrap check of one initial member.
 pub(crate) struct BootstrapCheck {
@@ -62,15 +63,18 @@ const REQUESTS_MAX: usize = 64;
 
 impl BootstrapCheck {
     /// Polls the peers until the check is decided, and serves their requests meanwhile.
-    pub(crate) async fn run(self, listener: net::TcpListener) -> std::io::Result<BootstrapResult> {
+    pub(crate) async fn run(
+        self,
+        sockets: Vec<net::TcpListener>,
+    ) -> std::io::Result<BootstrapResult> {
         if self.others.is_empty() {
             return Ok(Ok(()));
         }
-        let listener = TcpListener::from_std(listener)?;
+        let listeners = ListenerSet::new(sockets, Vec::new())?;
         let this = Arc::new(self);
         Ok(tokio::select! {
             result = this.poll_peers() => result,
-            never = Arc::clone(&this).serve_peers(listener) => match never {},
+            never = Arc::clone(&this).serve_peers(listeners) => match never {},
         })
     }
 
@@ -163,12 +167,12 @@ impl BootstrapCheck {
         (is_blank && count(&BootstrapResponse::Empty) + 1 >= majority).then_some(Ok(()))
     }
 
-    async fn serve_peers(self: Arc<Self>, listener: TcpListener) -> std::convert::Infallible {
+    async fn serve_peers(self: Arc<Self>, mut listeners: ListenerSet) -> std::convert::Infallible {
         let permits = Arc::new(Semaphore::new(REQUESTS_MAX));
         let mut requests = JoinSet::new();
         loop {
             while requests.try_join_next().is_some() {}
-            let Ok((stream, address)) = listener.accept().await else {
+            let Ok(Accepted { stream, address, .. }) = listeners.accept().await else {
                 sleep(BACKOFF_MIN).await;
                 continue;
             };

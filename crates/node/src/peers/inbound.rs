@@ -8,7 +8,7 @@ use std::time::Duration;
 use althing_consensus::Message;
 use althing_core::{ClusterId, NodeId};
 use tokio::io::{AsyncWriteExt, WriteHalf, split};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -23,6 +23,7 @@ use super::outbound::configure_socket;
 use super::{NodeIdentity, Tls};
 use crate::connection_limit::{ConnectionLimiter, Slot};
 use crate::handle::Handle;
+use crate::listener_set::{Accepted, ListenerSet};
 use crate::members::MembershipView;
 use crate::peer_positions::PeerPositionTracker;
 use crate::probes::Probe;
@@ -70,13 +71,13 @@ pub(super) struct Acceptor<M> {
 
 impl<M: Message> Acceptor<M> {
     /// Accepts peers and forwards their messages to the driver, until dropped.
-    pub(super) async fn accept(self, listener: TcpListener) {
+    pub(super) async fn accept(self, mut listeners: ListenerSet) {
         let this = Arc::new(self);
         let limiter = ConnectionLimiter::new(CONNECTIONS_MAX);
         let mut connections = JoinSet::new();
         loop {
             while connections.try_join_next().is_some() {}
-            let (stream, address) = match listener.accept().await {
+            let Accepted { stream, address, .. } = match listeners.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     tracing::warn!("cannot accept a peer connection: {error}");

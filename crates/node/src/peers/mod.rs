@@ -23,7 +23,6 @@ use std::sync::{Arc, Mutex};
 use althing_consensus::{Message, Status};
 use althing_core::codec::Writer;
 use althing_core::{ClusterId, NodeId};
-use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -41,6 +40,7 @@ use crate::corruption_check::StateHashMessage;
 use crate::driver::Event;
 use crate::handle::Handle;
 use crate::leases::LeaseMessage;
+use crate::listener_set::ListenerSet;
 use crate::members::{MemberChangeMessage, MemberInfo, MembershipView};
 use crate::peer_positions::PeerPositionTracker;
 use crate::probes::Probe;
@@ -104,7 +104,7 @@ impl Peers {
     /// connections.
     pub(crate) fn start<M: Message>(
         context: PeerContext,
-        listener: TcpListener,
+        listeners: ListenerSet,
         received: mpsc::Sender<InboundEvent<M>>,
     ) -> Self {
         let mut tasks = JoinSet::new();
@@ -118,7 +118,7 @@ impl Peers {
             received,
             connected_once: Mutex::default(),
         };
-        tasks.spawn(acceptor.accept(listener));
+        tasks.spawn(acceptor.accept(listeners));
         Self { context, protocol: M::PROTOCOL, connections: BTreeMap::new(), tasks }
     }
 

@@ -4,6 +4,7 @@
 //! configuration that it started with.
 
 mod pem_files;
+mod policy;
 mod reload;
 mod revocation;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 
 pub use pem_files::TlsError;
+pub use policy::TlsPolicy;
 pub(crate) use reload::{ClientTls, PeerTls, ReloadingTls};
 
 use crate::handle::Shared;
@@ -76,9 +78,11 @@ pub(crate) struct Tls {
 impl Tls {
     /// Loads all configured TLS files.
     pub(crate) fn open(settings: &Settings) -> Result<Self, TlsError> {
+        let (client, peer) = (settings.client_tls.clone(), settings.peer_tls.clone());
+        let policy = &settings.tls_policy;
         Ok(Self {
-            client: settings.client_tls.clone().map(ReloadingTls::open).transpose()?,
-            peer: settings.peer_tls.clone().map(ReloadingTls::open).transpose()?,
+            client: client.map(|files| ReloadingTls::with_policy(files, policy)).transpose()?,
+            peer: peer.map(|files| ReloadingTls::with_policy(files, policy)).transpose()?,
         })
     }
 

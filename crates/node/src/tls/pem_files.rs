@@ -12,8 +12,8 @@ use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyD
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 
-use super::TlsFiles;
 use super::revocation::RevocationVerifier;
+use super::{TlsFiles, TlsPolicy};
 use crate::pem::{self, PemError};
 
 /// An error from loading TLS files.
@@ -68,12 +68,16 @@ pub enum TlsError {
     /// Peer TLS has no CA file, so peers could not be authenticated.
     #[error("peer TLS requires a CA certificate")]
     NoAuthorities,
+    /// The [`TlsPolicy`] excludes every supported cipher suite.
+    #[error("the allowed TLS versions and cipher suites exclude every supported cipher suite")]
+    NoCipherSuite,
 }
 
 /// The contents of the TLS files at one point in time.
 #[derive(PartialEq, Eq)]
 pub(crate) struct PemFiles {
     files: TlsFiles,
+    policy: TlsPolicy,
     certificate: Vec<u8>,
     key: Vec<u8>,
     authorities: Option<Vec<u8>>,
@@ -81,19 +85,20 @@ pub(crate) struct PemFiles {
 }
 
 impl PemFiles {
-    pub(super) fn read(files: &TlsFiles) -> Result<Self, TlsError> {
+    pub(super) fn read(files: &TlsFiles, policy: &TlsPolicy) -> Result<Self, TlsError> {
         Ok(Self {
             certificate: read(&files.certificate)?,
             key: read(&files.key)?,
             authorities: files.authorities.as_deref().map(read).transpose()?,
             revoked: files.revoked.as_deref().map(read).transpose()?,
             files: files.clone(),
+            policy: policy.clone(),
         })
     }
 
     /// Builds the server configuration. It requires client certificates if a CA file is set.
     pub(super) fn server_config(&self, protocols: &[&[u8]]) -> Result<ServerConfig, TlsError> {
-        let builder = ServerConfig::builder_with_provider(crypto_provider());
+        let builder = ServerConfig::builder_with_provider(self.policy.crypto_provider()?);
         let builder = builder
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions");
@@ -125,7 +130,7 @@ impl PemFiles {
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, crypto_provider())
             .build()
             .expect("there is at least one root");
-        let builder = ClientConfig::builder_with_provider(crypto_provider());
+        let builder = ClientConfig::builder_with_provider(self.policy.crypto_provider()?);
         let builder = builder
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions");

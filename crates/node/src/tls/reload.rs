@@ -9,8 +9,8 @@ use rustls::{ClientConfig, ServerConfig};
 use tokio::time::sleep;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::TlsFiles;
 use super::pem_files::{PemFiles, TlsError};
+use super::{TlsFiles, TlsPolicy};
 use crate::tokens::unix_seconds;
 
 /// How often the TLS files are checked for changes.
@@ -23,6 +23,7 @@ const DAY_SECONDS: i64 = 86_400;
 /// A TLS configuration built from the last valid version of its files.
 pub(crate) struct ReloadingTls<T> {
     files: TlsFiles,
+    pub(crate) policy: TlsPolicy,
     last: Mutex<PemFiles>,
     config: RwLock<Arc<T>>,
     /// Expiry of the active certificate in Unix seconds, or 0 if unknown.
@@ -62,12 +63,23 @@ impl FromPemFiles for PeerTls {
 }
 
 impl<T: FromPemFiles> ReloadingTls<T> {
-    /// Loads the initial configuration.
+    #[cfg(test)]
     pub(crate) fn open(files: TlsFiles) -> Result<Arc<Self>, TlsError> {
-        let contents = PemFiles::read(&files)?;
+        Self::with_policy(files, &TlsPolicy::default())
+    }
+
+    /// Loads the initial configuration.
+    pub(crate) fn with_policy(files: TlsFiles, policy: &TlsPolicy) -> Result<Arc<Self>, TlsError> {
+        let contents = PemFiles::read(&files, policy)?;
         let config = RwLock::new(Arc::new(T::build(&contents)?));
         let expiry = AtomicI64::new(contents.not_after().unwrap_or(0));
-        Ok(Arc::new(Self { files, last: Mutex::new(contents), config, expiry }))
+        Ok(Arc::new(Self {
+            files,
+            policy: policy.clone(),
+            last: Mutex::new(contents),
+            config,
+            expiry,
+        }))
     }
 
     /// Returns the configuration for new connections.
@@ -81,7 +93,7 @@ impl<T: FromPemFiles> ReloadingTls<T> {
     /// A reload invalidates resumable sessions, so a client that is no longer trusted must present
     /// its certificate again.
     pub(super) fn reload_if_changed(&self) -> Result<bool, TlsError> {
-        let contents = PemFiles::read(&self.files)?;
+        let contents = PemFiles::read(&self.files, &self.policy)?;
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         if *last == contents {
             return Ok(false);
