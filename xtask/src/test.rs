@@ -16,9 +16,11 @@ use crate::tally::Tally;
 use crate::{clients, schedule, servers};
 
 /// External tools that the tests need: program, Debian package and purpose.
-const TOOLS: [(&str, &str, &str); 13] = [
+const TOOLS: [(&str, &str, &str); 15] = [
     ("etcdctl", "etcd-client", "the tests that speak to Althing with etcd's own client"),
     ("etcd", "etcd-server", "the tests that compare Althing with etcd"),
+    ("ip", "iproute2", "the tests that start Althing in a private network namespace"),
+    ("curl", "curl", "the tests of etcd's TLS flags"),
     ("patroni", "patroni", "the test in which Patroni keeps a pair of PostgreSQL servers"),
     ("psql", "postgresql", "the test in which Patroni keeps a pair of PostgreSQL servers"),
     ("npm", "npm", "the test that speaks to Althing from Node.js"),

@@ -14,6 +14,7 @@ use crate::credentials::{Credentials, UserArguments};
 use crate::dev::DevArguments;
 use crate::duration;
 use crate::elect::ElectArguments;
+use crate::etcd::EtcdArguments;
 use crate::failure::Failure;
 use crate::health::HealthArguments;
 use crate::input;
@@ -52,6 +53,8 @@ pub(crate) enum Command {
     Dev(DevArguments),
     /// Run one node of a cluster
     Serve(Box<ServeArguments>),
+    /// Run one node with etcd's flags, variables and config file
+    Etcd(EtcdArguments),
     /// Read and write keys
     #[command(subcommand)]
     Kv(KvCommand),

@@ -6,7 +6,7 @@ use crate::arguments::Arguments;
 
 /// The top-level commands under their headings, most common first.
 pub(crate) const COMMAND_GROUPS: [(&str, &[&str]); 6] = [
-    ("Run a server", &["dev", "serve"]),
+    ("Run a server", &["dev", "serve", "etcd"]),
     ("Keys and leases", &["kv", "watch", "lease", "compact"]),
     ("Coordination", &["lock", "elect", "locks", "txn"]),
     ("Cluster administration", &["status", "health", "member", "snapshot", "alarm"]),

@@ -15,6 +15,7 @@ mod dev;
 mod duration;
 mod elect;
 mod engine;
+mod etcd;
 mod failure;
 mod health;
 mod help;
@@ -35,6 +36,7 @@ mod signals;
 mod sim;
 mod snapshot;
 mod status;
+mod systemd;
 mod traces;
 mod transport;
 mod txn;
@@ -70,12 +72,15 @@ fn main() -> ExitCode {
     if let Some(code) = with_lock::run_if_wrapper().or_else(with_lock::run_if_watchdog) {
         return code;
     }
-    let arguments = match command_line::parse() {
-        Ok(arguments) => arguments,
-        Err(error) => return usage::report(error),
+    let (format, outcome) = if let Some(flags) = etcd::flags_of_this_process() {
+        (Format::Table, block_on(etcd::run(flags)))
+    } else {
+        match command_line::parse() {
+            Ok(arguments) => (arguments.global.format(), run(arguments)),
+            Err(error) => return usage::report(error),
+        }
     };
-    let format = arguments.global.format();
-    match run(arguments) {
+    match outcome {
         Ok(Outcome::Done) => ExitCode::SUCCESS,
         Ok(Outcome::Exit(code)) => ExitCode::from(code),
         Ok(Outcome::CompareFailed) => ExitCode::from(Kind::CompareFailed as u8),
@@ -94,6 +99,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
             Some(settings) => block_on(serve::run(settings)),
             None => Ok(Outcome::Done),
         },
+        Command::Etcd(arguments) => block_on(etcd::run(arguments.flags)),
         Command::Kv(command) => block_on(kv::run(global, command)),
         Command::Watch(arguments) => block_on(watch::run(global, arguments)),
         Command::Lease(command) => block_on(lease::run(global, command)),

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use althing_node::client::{AUDIT_TARGET, TokenSettings, serve_monitoring};
-use althing_node::{Listeners, MemberAddress, Node, NodeError, OpenError};
+use althing_node::{AdditionalListeners, Listeners, MemberAddress, Node, NodeError, OpenError};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::timeout;
 use tracing::Subscriber;
@@ -20,39 +20,62 @@ use tracing_subscriber::{EnvFilter, Layer as _, fmt};
 use crate::Outcome;
 use crate::client::Address;
 use crate::failure::{Failure, Kind, uses_colour};
-use crate::input;
 use crate::settings::Settings;
 use crate::signals::Signals;
+use crate::systemd::Readiness;
 use crate::traces::Traces;
+use crate::{etcd, input};
+
+/// The addresses that a node listens on. `client` and `peer` are never empty.
+#[derive(Debug, Default)]
+pub(crate) struct ListenAddresses {
+    pub(crate) client: Vec<Address>,
+    /// Client addresses that never use TLS.
+    pub(crate) plain_client: Vec<Address>,
+    pub(crate) peer: Vec<Address>,
+    pub(crate) metrics: Vec<Address>,
+}
 
 /// Sets up logging and tracing, then runs the node.
 pub(crate) async fn run(settings: Settings) -> Result<Outcome, Failure> {
-    let audit = settings.audit_log.as_deref().map(open_audit_log).transpose()?;
+    let addresses = ListenAddresses {
+        client: settings.listen_client.clone(),
+        plain_client: Vec::new(),
+        peer: settings.listen_peer.clone(),
+        metrics: settings.listen_metrics.clone(),
+    };
+    let audit_log = settings.audit_log.clone();
+    let tokens = settings.tokens.load_settings()?;
+    let root_password = settings.security.read_root_password()?;
+    let node = althing_node::Settings { root_password, ..node_settings(settings, tokens) };
+    etcd::reject_unimported_data(&node)?;
+    let audit = audit_log.as_deref().map(open_audit_log).transpose()?;
     let traces = Traces::start()?;
     init_logging("info", audit, &traces);
-    let outcome = serve(settings).await;
+    let outcome = serve(node, &addresses).await;
     traces.shutdown().await;
     outcome
 }
 
-async fn serve(settings: Settings) -> Result<Outcome, Failure> {
+/// Runs the node until a shutdown signal or a fatal error.
+pub(crate) async fn serve(
+    mut settings: althing_node::Settings,
+    addresses: &ListenAddresses,
+) -> Result<Outcome, Failure> {
     let mut stop = Signals::listen()?;
-    let tokens = settings.tokens.load_settings()?;
-    let listeners = Listeners {
-        client: bind(&settings.listen_client, "--listen-client")?,
-        peer: bind(&settings.listen_peer, "--listen-peer")?,
+    let mut more = AdditionalListeners {
+        client: bind_all(&addresses.client, "--listen-client")?,
+        plain_client: bind_all(&addresses.plain_client, "--listen-client")?,
+        peer: bind_all(&addresses.peer, "--listen-peer")?,
     };
-    let metrics = settings.listen_metrics.as_ref();
-    let metrics = metrics.map(|address| bind(address, "--listen-metrics")).transpose()?;
-    let data = settings.data.clone();
-    let root_password = settings.security.read_root_password()?;
-    let mut node_settings = node_settings(settings, tokens);
-    node_settings.root_password = root_password;
-    node_settings.limits.connections =
-        raise_file_limit_and_cap_connections(node_settings.limits.connections, 1);
-    let name = node_settings.name.clone();
+    let first = Listeners { client: more.client.remove(0), peer: more.peer.remove(0) };
+    let metrics = bind_all(&addresses.metrics, "--listen-metrics")?;
+    let (name, data) = (settings.name.clone(), settings.data.clone());
+    settings.limits.connections =
+        raise_file_limit_and_cap_connections(settings.limits.connections, 1);
+    let readiness = Readiness::new(althing_node::has_data(&data));
     // Recovery can be slow, so a shutdown signal must be able to interrupt it.
-    let starting = tokio::task::spawn_blocking(|| Node::start(node_settings, listeners));
+    let starting = tokio::task::spawn_blocking(|| Node::start_with(settings, first, more));
     let started = tokio::select! {
         started = starting => started.unwrap_or(Err(NodeError::Panicked)),
         // The node is not serving yet, so it needs no graceful shutdown.
@@ -62,13 +85,13 @@ async fn serve(settings: Settings) -> Result<Outcome, Failure> {
         }
     };
     let mut node = started.map_err(|error| node_failure(&data, &error))?;
-    tracing::info!(
-        "{name} is serving clients at {}, data in {}",
-        node.client_address(),
-        data.display()
-    );
-    let is_monitored = metrics.is_some();
-    if let Some(listener) = metrics {
+    let others = addresses.client[1..].iter().chain(&addresses.plain_client);
+    let others: String = others.map(|address| format!(" and {address}")).collect();
+    let address = node.client_address();
+    tracing::info!("{name} is serving clients at {address}{others}, data in {}", data.display());
+    readiness.notify_when_serving(node.handle().clone());
+    let is_monitored = !metrics.is_empty();
+    for listener in metrics {
         // The listener runs until the process exits, so metrics stay available during shutdown.
         let served = serve_monitoring(listener, node.handle().clone(), std::future::pending());
         tokio::spawn(async move {
@@ -189,6 +212,10 @@ fn open_audit_log(path: &Path) -> Result<File, Failure> {
             .cause(error)
             .hint("choose another file with --audit-log")
     })
+}
+
+fn bind_all(addresses: &[Address], flag: &str) -> Result<Vec<TcpListener>, Failure> {
+    addresses.iter().map(|address| bind(address, flag)).collect()
 }
 
 /// Binds a listener. An error names `flag` as the setting to change.

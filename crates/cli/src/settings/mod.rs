@@ -13,7 +13,7 @@ mod security;
 mod size;
 mod suggest;
 mod table;
-mod tokens;
+pub(crate) mod tokens;
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
@@ -69,10 +69,12 @@ pub(crate) struct Settings {
     pub(crate) name: String,
     /// The folder for the log and snapshots.
     pub(crate) data: PathBuf,
-    pub(crate) listen_client: Address,
-    pub(crate) listen_peer: Address,
-    /// An additional listener for metrics and health checks.
-    pub(crate) listen_metrics: Option<Address>,
+    /// Never empty.
+    pub(crate) listen_client: Vec<Address>,
+    /// Never empty.
+    pub(crate) listen_peer: Vec<Address>,
+    /// Additional listeners for metrics and health checks.
+    pub(crate) listen_metrics: Vec<Address>,
     /// The address that clients use to reach this node. Never a wildcard address.
     pub(crate) advertise_client: Address,
     /// The peer address of each initial member, by name. Empty if the node joins.
@@ -125,11 +127,11 @@ pub(crate) fn resolve(
 
 impl Settings {
     fn new(layers: &Layers) -> Result<Self, Failure> {
-        let listen_client: Address = layers.parse("listen-client", str::parse)?;
-        let listen_peer: Address = layers.parse("listen-peer", str::parse)?;
+        let listen_client = layers.parse("listen-client", parse_listeners)?;
+        let listen_peer = layers.parse("listen-peer", parse_listeners)?;
         let name: String = layers.parse("name", parse_name)?;
         let advertise_peer = layers.parse_optional("advertise-peer", str::parse)?;
-        let advertise_peer: Address = advertise_peer.unwrap_or_else(|| listen_peer.clone());
+        let advertise_peer: Address = advertise_peer.unwrap_or_else(|| listen_peer[0].clone());
         let join = layers.parse_optional("join", parse_peers)?.unwrap_or_default();
         let alone = || match &join[..] {
             [] => BTreeMap::from([(name.clone(), advertise_peer.clone())]),
@@ -141,7 +143,7 @@ impl Settings {
                 .unwrap_or_else(|| format!("{name}.althing").into()),
             advertise_client: layers
                 .parse_optional("advertise-client", str::parse)?
-                .unwrap_or_else(|| listen_client.clone()),
+                .unwrap_or_else(|| listen_client[0].clone()),
             initial_cluster: layers
                 .parse_optional("initial-cluster", parse_cluster)?
                 .unwrap_or_else(alone),
@@ -160,7 +162,9 @@ impl Settings {
             tokens: layers.parse("auth-token", tokens::parse)?,
             audit_log: layers.parse_optional("audit-log", security::parse_file_path)?,
             cors: layers.parse_optional("cors", parse_origins)?.unwrap_or_default(),
-            listen_metrics: layers.parse_optional("listen-metrics", str::parse)?,
+            listen_metrics: layers
+                .parse_optional("listen-metrics", parse_listeners)?
+                .unwrap_or_default(),
             security: SecuritySettings::read(layers)?,
             name,
             listen_client,
@@ -270,6 +274,14 @@ fn reject_wildcard_address(address: &Address, hint: &str) -> Result<(), Failure>
 
 fn join_addresses(addresses: &[Address]) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
+fn parse_listeners(text: &str) -> Result<Vec<Address>, String> {
+    // A password can contain a comma, so the error for one must not quote a part of the list.
+    if input::split_list(text).next().is_none() || text.contains(['@', '?']) {
+        return text.parse().map(|address| vec![address]);
+    }
+    input::split_list(text).map(str::parse).collect()
 }
 
 fn parse_peers(text: &str) -> Result<Vec<Address>, String> {

@@ -78,7 +78,7 @@ impl SecuritySettings {
 
     /// Checks that the TLS settings are complete. Unless `--insecure` is set, also requires TLS and
     /// authentication on addresses beyond loopback.
-    pub(super) fn check(&self, client: &Address, peer: &Address) -> Result<(), Failure> {
+    pub(super) fn check(&self, clients: &[Address], peers: &[Address]) -> Result<(), Failure> {
         self.check_tls_is_complete()?;
         if self.is_insecure {
             return Ok(());
@@ -87,7 +87,11 @@ impl SecuritySettings {
             let message = format!("{address} can be reached from other machines");
             Err(Failure::usage(message).cause(cause).hint(hint))
         };
-        if !client.is_loopback() && self.certificate.is_none() {
+        let client = clients.iter().find(|address| !address.is_loopback());
+        let peer = peers.iter().find(|address| !address.is_loopback());
+        if let Some(client) = client
+            && self.certificate.is_none()
+        {
             return refused(
                 client,
                 "without TLS, client traffic can be read and modified in transit",
@@ -97,7 +101,9 @@ impl SecuritySettings {
         }
         let authenticates_clients =
             self.client_authorities.is_some() || self.root_password.is_some();
-        if !client.is_loopback() && !authenticates_clients {
+        if let Some(client) = client
+            && !authenticates_clients
+        {
             return refused(
                 client,
                 "clients are not authenticated",
@@ -105,7 +111,9 @@ impl SecuritySettings {
                  --root-password-file FILE, or pass --insecure",
             );
         }
-        if !peer.is_loopback() && self.peer_authorities.is_none() {
+        if let Some(peer) = peer
+            && self.peer_authorities.is_none()
+        {
             return refused(
                 peer,
                 "without TLS, any host that can connect can impersonate a member",

@@ -41,25 +41,25 @@ pub(super) const SETTINGS: [Setting; 31] = [
         "Data folder for the log and snapshots [default: NAME.althing]",
         |it| it.data.display().to_string(),
     ),
-    setting("listen-client", "HOST:PORT", "Address to listen on for clients", |it| {
-        it.listen_client.to_string()
+    setting("listen-client", "HOST:PORT,..", "Addresses to listen on for clients", |it| {
+        join_addresses(&it.listen_client)
     })
     .with_default("127.0.0.1:2379"),
-    setting("listen-peer", "HOST:PORT", "Address to listen on for peers", |it| {
-        it.listen_peer.to_string()
+    setting("listen-peer", "HOST:PORT,..", "Addresses to listen on for peers", |it| {
+        join_addresses(&it.listen_peer)
     })
     .with_default("127.0.0.1:2380"),
     setting(
         "listen-metrics",
-        "HOST:PORT",
-        "Additional address that serves only /metrics and the health checks, without TLS or \
+        "HOST:PORT,..",
+        "Additional addresses that serve only /metrics and the health checks, without TLS or \
          authentication",
-        |it| it.listen_metrics.as_ref().map(ToString::to_string).unwrap_or_default(),
+        |it| join_addresses(&it.listen_metrics),
     ),
     setting(
         "advertise-client",
         "HOST:PORT",
-        "Address that clients use to reach this node [default: same as --listen-client]",
+        "Address that clients use to reach this node [default: first of --listen-client]",
         |it| it.advertise_client.to_string(),
     ),
     setting(
@@ -83,7 +83,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
     setting(
         "advertise-peer",
         "HOST:PORT",
-        "Address that peers use to reach a joining or single node [default: same as --listen-peer]",
+        "Address that peers use to reach a joining or single node [default: first of --listen-peer]",
         |it| it.advertise_peer.to_string(),
     ),
     setting(

@@ -23,7 +23,7 @@ pub(crate) enum AuthTokenSetting {
 const TTL_DEFAULT: Duration = Duration::from_secs(300);
 
 /// Parses the token type and its comma-separated options.
-pub(super) fn parse(text: &str) -> Result<AuthTokenSetting, String> {
+pub(crate) fn parse(text: &str) -> Result<AuthTokenSetting, String> {
     let mut parts = input::split_list(text);
     let kind = &*input::normalize(parts.next().unwrap_or_default());
     let (mut method, mut key, mut ttl) = (None, None, TTL_DEFAULT);

@@ -1,0 +1,47 @@
+//! Keeps a node from starting an empty store in etcd's data folder.
+
+use althing_node::Settings;
+
+use crate::failure::{Failure, Kind};
+
+/// Fails if the data folder holds etcd's data and none of Althing's.
+pub(crate) fn reject_unimported_data(settings: &Settings) -> Result<(), Failure> {
+    let data = &settings.data;
+    let is_etcds = ["member/snap/db", "member/wal"].iter().any(|path| data.join(path).exists());
+    if !is_etcds || althing_node::has_data(data) {
+        return Ok(());
+    }
+    let folder = quote(&data.to_string_lossy());
+    let members = settings.members.iter().map(|member| format!("{}={}", member.name, member.peer));
+    let cluster = match settings.members.len() {
+        0 => "NAME=HOST:PORT,..".to_owned(),
+        _ => quote(&members.collect::<Vec<_>>().join(",")),
+    };
+    let options = format!(
+        "--data {folder} --name {} --initial-cluster {cluster} --cluster-token {}",
+        quote(&settings.name),
+        quote(&settings.cluster_token),
+    );
+    let hint = match settings.members.len() {
+        1 => format!(
+            "run `althing import {folder} {options}`. If the cluster has more members, list all \
+             of them, and import the same snapshot file on each"
+        ),
+        _ => format!(
+            "save one snapshot of etcd, and import that FILE on every member; here: `althing \
+             import FILE {options}`. --initial-cluster must list all members"
+        ),
+    };
+    Err(Failure::new(Kind::Other, format!("{} holds etcd's data", data.display()))
+        .cause("it has not been imported, so this node would start with an empty store")
+        .hint(hint))
+}
+
+/// Quotes a word for a POSIX shell if it needs that.
+fn quote(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,".contains(c);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}

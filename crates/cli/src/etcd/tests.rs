@@ -1,0 +1,102 @@
+//! Tests of the syntax, units, precedence and refusals.
+
+use std::time::Duration;
+
+use althing_node::Retention;
+
+use super::convert::{self, Server};
+use super::*;
+
+fn server(flags: &str, environment: &[(&str, &str)]) -> Result<Server, Failure> {
+    let environment = environment.iter().map(|(name, value)| (name.into(), value.into()));
+    match Values::read(flags.split_whitespace().map(Into::into).collect(), environment)? {
+        Request::Serve(values) => convert::server(&values),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn flags_have_gos_syntax_and_etcds_units() {
+    let flags = "-name x --name=a -heartbeat-interval=20 --election-timeout 300 --pre-vote \
+                 --enable-v2=F --auto-compaction-retention 8 --quota-backend-bytes 0 \
+                 --experimental-watch-progress-notify-interval=1m30s --discovery-password secret";
+    let environment = [("ETCD_NAME", "b"), ("ETCD_LOG_LEVEL", "warn"), ("ETCD_DATA_DIR", "")];
+    let Server { node, log_level, warnings, .. } = server(flags, &environment).expect("valid");
+    assert_eq!((&*node.name, &*node.data, log_level), ("a", Path::new("a.etcd"), "warn"));
+    assert_eq!((node.heartbeat_interval.as_millis(), node.election_timeout.as_millis()), (20, 300));
+    assert_eq!(node.retention, Retention::Time(Duration::from_secs(8 * 3600)));
+    assert_eq!((node.quota_bytes, node.limits.watch_progress_interval.as_secs()), (2 << 30, 90));
+    let ignored = "--discovery-password, --enable-v2, --pre-vote, ETCD_NAME";
+    assert_eq!(warnings, [format!("these settings have no effect: {ignored}")]);
+
+    let retention = |flags| server(flags, &[]).expect(flags).node.retention;
+    assert_eq!(retention(""), Retention::All);
+    let revisions = "--auto-compaction-mode=revision --auto-compaction-retention=8";
+    assert_eq!(retention(revisions), Retention::Revisions(8));
+}
+
+#[test]
+fn a_config_file_overrides_everything_else() {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    let yaml = "\u{feff}# Comment\r\nname: 'f'\r\nwal-dir:\r\nproxy: off\r\nlog-outputs: [stderr]\n\
+                listen-client-urls: https://localhost:1,http://localhost:2,http://127.0.0.1:2\n\
+                initial-cluster: default=http://localhost:2380\nkey-file: misplaced\n\
+                watch-progress-notify-interval: 5000000000\n\
+                client-transport-security:\n  cert-file: c\n  key-file: k\n  \
+                trusted-ca-file: ca\n  client-cert-auth: yes\npeer-transport-security:\n";
+    std::fs::write(&file, yaml).expect("the file is writable");
+    let environment = [("ETCD_CONFIG_FILE", file.path().to_str().expect("UTF-8"))];
+    let Server { node, addresses, warnings, .. } =
+        server("--name a --data-dir d --force-new-cluster", &environment).expect("valid");
+    assert_eq!((&*node.members[0].name, &*node.data), ("f", Path::new("f.etcd")));
+    assert_eq!(node.limits.watch_progress_interval, Duration::from_secs(5));
+    assert_eq!(node.client_tls.expect("TLS is on").key, Path::new("k"));
+    assert!(!node.tls_policy.ignores_common_names);
+    assert_eq!(addresses.client, ["127.0.0.1:1".parse().expect("valid")]);
+    assert_eq!(addresses.plain_client, ["127.0.0.1:2".parse().expect("valid")]);
+    assert!(warnings[0].ends_with("--name, key-file (config file)"), "{warnings:?}");
+
+    for (yaml, expected) in [
+        ("name: [", "line"),
+        ("ETCD_NAME=a", "`key: value`"),
+        ("peer-transport-security: {allowed-cn: [a]}", "peer-transport-security.allowed-cn"),
+    ] {
+        std::fs::write(&file, yaml).expect("the file is writable");
+        let failure = format!("{:?}", server("", &environment).expect_err(yaml));
+        assert!(failure.contains(expected), "{failure}");
+    }
+}
+
+#[test]
+fn settings_that_cannot_be_honoured_are_refused() {
+    let tls = "--listen-client-urls=https://a:1 --cert-file=c --key-file=k --client-cert-auth";
+    for (flags, expected) in [
+        ("--nmae a", "no flag --nmae"),
+        ("--name", "needs a value"),
+        ("--client-cert-auth true", "--FLAG=true"),
+        ("--pre-vote=maybe", "true or false"),
+        ("grpc-proxy start", "no `etcd grpc-proxy`"),
+        ("--force-new-cluster", "cannot honour --force-new-cluster"),
+        ("--max-request-bytes=1572865", "1.5 MiB"),
+        ("--discovery-srv=example.org", "no discovery"),
+        ("--heartbeat-interval=100ms", "without a unit"),
+        ("--heartbeat-interval=500", "five heartbeat intervals"),
+        ("--listen-client-urls=unix://a:1", "Unix sockets"),
+        ("--listen-peer-urls=https://a:1 --peer-auto-tls", "--peer-cert-file is missing"),
+        (tls, "--trusted-ca-file is missing"),
+        ("--initial-cluster=default=https://a:1,b=https://b:1", "differ in scheme"),
+        ("--initial-cluster=a=http://a:1", "not in --initial-cluster"),
+        ("--initial-cluster-state=existing", "no other member"),
+    ] {
+        let failure = format!("{:?}", server(flags, &[]).expect_err(flags));
+        assert!(failure.contains(expected), "{flags}: {failure}");
+    }
+}
+
+#[test]
+fn each_flag_is_listed_once() {
+    let mut names = std::collections::BTreeSet::new();
+    for flag in table::flags() {
+        assert!(!flag.name.is_empty() && names.insert(flag.name.clone()), "{}", flag.name);
+    }
+}

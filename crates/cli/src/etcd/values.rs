@@ -1,0 +1,184 @@
+//! Reads etcd's settings from flags in Go's syntax, `ETCD_*` variables and the config file.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::Path;
+
+use super::config_file;
+use super::table::{self, Effect, Flag, Harmless};
+use crate::failure::Failure;
+use crate::input;
+
+const HINT: &str = "althing etcd --help";
+
+/// What the command line asks for.
+#[derive(Debug)]
+pub(super) enum Request {
+    Help,
+    Version,
+    Serve(Values),
+}
+
+/// The settings that were given, unparsed.
+#[derive(Debug, Default)]
+pub(super) struct Values {
+    given: BTreeMap<&'static str, Value>,
+    /// Variables and config keys that are unknown, and settings that another source overrides.
+    pub(super) unused: Vec<String>,
+}
+
+#[derive(Debug)]
+struct Value {
+    flag: Flag,
+    text: String,
+    /// The setting as the user wrote it, such as `--name` or `ETCD_NAME`.
+    origin: String,
+}
+
+impl Values {
+    /// Reads all sources. A config file replaces the other two, and a flag overrides its variable.
+    pub(super) fn read(
+        words: Vec<OsString>,
+        environment: impl Iterator<Item = (OsString, OsString)>,
+    ) -> Result<Request, Failure> {
+        let mut values = match Self::from_flags(words)? {
+            Request::Serve(values) => values,
+            other => return Ok(other),
+        };
+        for (variable, text) in environment {
+            let variable = variable.to_string_lossy().into_owned();
+            let Some(name) = variable.strip_prefix("ETCD_") else { continue };
+            let flag = table::find(&name.to_lowercase().replace('_', "-"));
+            match flag.filter(|flag| !values.given.contains_key(flag.key)) {
+                _ if text.is_empty() => {}
+                Some(flag) => values.set(flag, &unicode(text, &variable)?, variable),
+                None => values.unused.push(variable),
+            }
+        }
+        if let Some(file) = values.given.remove("config-file").filter(|it| !it.text.is_empty()) {
+            let overridden = std::mem::take(&mut values.given).into_values();
+            values.unused.extend(overridden.map(|value| value.origin));
+            config_file::read(Path::new(&file.text), &mut values)?;
+        }
+        Ok(Request::Serve(values))
+    }
+
+    fn from_flags(words: Vec<OsString>) -> Result<Request, Failure> {
+        let mut values = Self::default();
+        let mut words = words.into_iter().map(|word| unicode(word, "an argument"));
+        while let Some(word) = words.next().transpose()? {
+            if word == "--" && words.len() == 0 {
+                break;
+            }
+            let Some(bare) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
+                return Err(unexpected_word(&word));
+            };
+            let (name, text) = bare.split_once('=').map_or((bare, None), |it| (it.0, Some(it.1)));
+            match (name, text.map_or(Ok(true), parse_boolean)) {
+                ("h" | "help", _) => return Ok(Request::Help),
+                ("version", Ok(true)) => return Ok(Request::Version),
+                ("version", Ok(false)) => continue,
+                _ => {}
+            }
+            let unknown = || Failure::usage(format!("etcd has no flag --{name}")).hint(HINT);
+            let flag = table::find(name).ok_or_else(unknown)?;
+            let missing = || Failure::usage(format!("--{name} needs a value")).hint(HINT);
+            let text = match text {
+                Some(text) => text.to_owned(),
+                None if flag.is_boolean => "true".to_owned(),
+                None => words.next().ok_or_else(missing)??,
+            };
+            values.set(flag, &text, format!("--{name}"));
+        }
+        Ok(Request::Serve(values))
+    }
+
+    /// Sets a value. As in Go, the last one counts.
+    pub(super) fn set(&mut self, flag: Flag, text: &str, origin: String) {
+        let text = match parse_boolean(input::trim(text)) {
+            Ok(boolean) if flag.is_boolean => boolean.to_string(),
+            _ => input::trim(text).to_owned(),
+        };
+        self.given.insert(flag.key, Value { flag, text, origin });
+    }
+
+    /// Returns the value of a flag. An empty value counts as unset.
+    pub(super) fn text(&self, key: &str) -> Option<&str> {
+        debug_assert!(table::find(key).is_some_and(|flag| flag.row.effect == Effect::Mapped));
+        self.given.get(key).map(|value| &*value.text).filter(|text| !text.is_empty())
+    }
+
+    pub(super) fn is_true(&self, key: &str) -> bool {
+        self.text(key) == Some("true")
+    }
+
+    /// Parses the value of a flag. An error names its origin.
+    pub(super) fn parse<T>(
+        &self,
+        key: &str,
+        parse: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, Failure> {
+        self.text(key).map(parse).transpose().map_err(|cause| self.given[key].invalid(&cause))
+    }
+
+    /// Returns the origins of all settings that have no effect. Fails for a refused setting.
+    pub(super) fn check(&self, has_data: bool) -> Result<Vec<String>, Failure> {
+        let mut ignored = Vec::new();
+        for value in self.given.values() {
+            let Value { flag, text, origin } = value;
+            if flag.is_boolean {
+                parse_boolean(text).map_err(|cause| value.invalid(&cause))?;
+            }
+            let is_accepted = match flag.row.effect {
+                Effect::Mapped => continue,
+                _ if text.is_empty() => continue,
+                Effect::Ignored => true,
+                Effect::Refused(Harmless::Nothing) => false,
+                Effect::Refused(Harmless::Value(harmless)) => text == harmless,
+                Effect::Refused(Harmless::AtMost(max)) => {
+                    text.parse().is_ok_and(|it: u64| it <= max)
+                }
+                Effect::Refused(Harmless::WithData) => has_data,
+            };
+            if !is_accepted {
+                return Err(Failure::usage(format!("Althing cannot honour {origin}"))
+                    .cause(flag.row.description())
+                    .hint("remove the setting if you can do without it"));
+            }
+            ignored.push(origin.clone());
+        }
+        ignored.extend(self.unused.iter().cloned());
+        Ok(ignored)
+    }
+}
+
+impl Value {
+    fn invalid(&self, cause: &str) -> Failure {
+        // A parser may quote a part of the value.
+        let cause = if self.text.contains('@') { "a value cannot contain a login" } else { cause };
+        Failure::usage(format!("invalid value of {}", self.origin)).cause(cause).hint(HINT)
+    }
+}
+
+/// Accepts the same words as Go's `strconv.ParseBool`.
+fn parse_boolean(text: &str) -> Result<bool, String> {
+    match text {
+        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
+        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
+        _ => Err("expected true or false".to_owned()),
+    }
+}
+
+fn unicode(word: OsString, what: &str) -> Result<String, Failure> {
+    word.into_string().map_err(|_| Failure::usage(format!("{what} is not valid UTF-8")))
+}
+
+fn unexpected_word(word: &str) -> Failure {
+    match word {
+        "gateway" | "grpc-proxy" => Failure::usage(format!("Althing has no `etcd {word}`"))
+            .hint("run it with etcd's own program, and give it Althing's endpoints"),
+        _ if parse_boolean(word).is_ok() => Failure::usage(format!("`{word}` is not a flag"))
+            .hint(format!("write a boolean flag as --FLAG={word}")),
+        _ => Failure::usage(format!("`{word}` is not a flag")).hint(HINT),
+    }
+}
