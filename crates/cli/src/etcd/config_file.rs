@@ -18,7 +18,7 @@ const TLS_KEYS: [(&str, [&str; 2]); 9] = [
     ("client-cert-auth", ["client-cert-auth", "peer-client-cert-auth"]),
     ("trusted-ca-file", ["trusted-ca-file", "peer-trusted-ca-file"]),
     ("auto-tls", ["auto-tls", "peer-auto-tls"]),
-    // Clients have no flag for common names. The flag for host names is refused for the same reason.
+    // Clients have no flag for common names. The one for host names is refused in the same way.
     ("allowed-cn", ["client-cert-allowed-hostname", "peer-cert-allowed-cn"]),
     ("allowed-hostname", ["client-cert-allowed-hostname", "peer-cert-allowed-hostname"]),
 ];

@@ -83,7 +83,8 @@ pub(super) const SETTINGS: [Setting; 31] = [
     setting(
         "advertise-peer",
         "HOST:PORT",
-        "Address that peers use to reach a joining or single node [default: first of --listen-peer]",
+        "Address that peers use to reach a joining or single node [default: first of \
+         --listen-peer]",
         |it| it.advertise_peer.to_string(),
     ),
     setting(
