@@ -32,7 +32,8 @@ fn metrics_in(text: &str) -> BTreeSet<String> {
 fn every_metric_in_the_alerts_dashboard_and_runbook_is_exported() {
     let cluster = Cluster::start(3, &[]);
     let page = || http_get(cluster.servers[0].client, "/metrics").expect("a response").1;
-    let peers = |page: &str| page.matches("round_trip_time_seconds_count{To=").count();
+    let round_trips = "althing_network_peer_round_trip_time_seconds_count{To=";
+    let peers = |page: &str| page.matches(round_trips).count();
     wait_until("both peers have a round-trip time", || peers(&page()) == 2);
     let mut there = metrics_in(&page());
     there.extend(metrics_in(&page_of_a_coordinator()));

@@ -1,7 +1,7 @@
 //! The etcd v3 wire types and stubs, client and server side, with the JSON mapping of etcd's
 //! gateway.
 //!
-//! The types are generated from `proto/`, whose names and field numbers match etcd 3.5. The
+//! The types are generated from `proto/`, whose names and field numbers match etcd 3.6. The
 //! services are KV, Watch, Lease, Cluster, Maintenance, Auth, Lock and Election.
 //!
 //! The `serde` implementations write JSON as the gateway does: field names as in the `.proto` file,

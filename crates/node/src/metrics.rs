@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use althing_core::NodeId;
 use tonic::Code;
@@ -29,6 +29,12 @@ pub struct Metrics {
     pub apply: Histogram,
     /// Round-trip time to each peer.
     pub round_trips: RoundTripHistograms,
+    /// Traffic to and from each peer.
+    pub peers: PeerTrafficCounters,
+    /// Bytes in the bodies of client API requests.
+    pub client_received_bytes: Arc<Counter>,
+    /// Bytes in the bodies of client API responses.
+    pub client_sent_bytes: Arc<Counter>,
     /// Number of open client connections.
     pub client_connections: Gauge,
     /// Number of client connections rejected or evicted at the connection limit.
@@ -45,7 +51,7 @@ pub struct Metrics {
     pub watchers: Gauge,
     /// Number of events sent to watches.
     pub watch_events: Counter,
-    /// Number of completed client requests, by method and status code.
+    /// Counts and durations of client requests, by method.
     pub requests: RequestCounters,
 }
 
@@ -171,6 +177,40 @@ impl RoundTripHistograms {
     }
 }
 
+/// The traffic between this node and one peer.
+#[derive(Debug, Default)]
+pub struct PeerTraffic {
+    /// Bytes of the frames sent to the peer.
+    pub sent_bytes: Counter,
+    /// Bytes of the frames received from the peer.
+    pub received_bytes: Counter,
+    /// Number of messages dropped because the peer was disconnected or its queue was full.
+    pub dropped_messages: Counter,
+    /// Number of established outbound connections: 0 or 1.
+    pub connections: Gauge,
+}
+
+/// The traffic of each peer. Connections keep their entry, so counting takes no lock.
+#[derive(Debug, Default)]
+pub struct PeerTrafficCounters(Mutex<BTreeMap<NodeId, Arc<PeerTraffic>>>);
+
+impl PeerTrafficCounters {
+    /// Returns the counters of `peer`. Forgets other peers whose counters are no longer held, so
+    /// the limits on connections also bound this map.
+    pub fn of(&self, peer: NodeId) -> Arc<PeerTraffic> {
+        let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let traffic = Arc::clone(peers.entry(peer).or_default());
+        peers.retain(|_, traffic| Arc::strong_count(traffic) > 1);
+        traffic
+    }
+
+    /// Returns the counters of all peers, sorted by ID.
+    pub fn all(&self) -> Vec<(NodeId, Arc<PeerTraffic>)> {
+        let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        peers.iter().map(|(peer, traffic)| (*peer, Arc::clone(traffic))).collect()
+    }
+}
+
 /// An RPC method of the client API. The variants have etcd's method names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the etcd API documents each method")]
@@ -223,11 +263,12 @@ pub enum Method {
     RoleDelete,
     RoleGrantPermission,
     RoleRevokePermission,
+    RangeStream,
 }
 
 impl Method {
     /// All methods, in declaration order.
-    pub const ALL: [Self; 48] = [
+    pub const ALL: [Self; 49] = [
         Self::Range,
         Self::Put,
         Self::DeleteRange,
@@ -276,14 +317,18 @@ impl Method {
         Self::RoleDelete,
         Self::RoleGrantPermission,
         Self::RoleRevokePermission,
+        Self::RangeStream,
     ];
 
     /// Returns the full name of the method's gRPC service.
     pub const fn service(self) -> &'static str {
         match self {
-            Self::Range | Self::Put | Self::DeleteRange | Self::Txn | Self::Compact => {
-                "etcdserverpb.KV"
-            }
+            Self::Range
+            | Self::RangeStream
+            | Self::Put
+            | Self::DeleteRange
+            | Self::Txn
+            | Self::Compact => "etcdserverpb.KV",
             Self::MemberAdd
             | Self::MemberRemove
             | Self::MemberUpdate
@@ -331,6 +376,7 @@ impl Method {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Range => "Range",
+            Self::RangeStream => "RangeStream",
             Self::Put => "Put",
             Self::DeleteRange => "DeleteRange",
             Self::Txn => "Txn",
@@ -382,28 +428,71 @@ impl Method {
     }
 }
 
-/// Counts completed requests by method and gRPC status code.
+/// Counts and times requests by method.
 #[derive(Debug)]
-pub struct RequestCounters([[AtomicU64; Self::CODES]; Method::ALL.len()]);
+pub struct RequestCounters(Box<[MethodCounters]>);
+
+#[derive(Debug, Default)]
+struct MethodCounters {
+    started: Counter,
+    /// One counter for each gRPC status code, 0 to 16.
+    completed: [Counter; 17],
+    durations: Histogram,
+}
 
 impl Default for RequestCounters {
     fn default() -> Self {
-        Self(std::array::from_fn(|_| Default::default()))
+        Self(Method::ALL.iter().map(|_| MethodCounters::default()).collect())
     }
 }
 
 impl RequestCounters {
-    /// gRPC has the codes 0 to 16.
-    const CODES: usize = 17;
+    /// Counts one started request.
+    pub(crate) fn start(&self, method: Method) -> RunningRequest<'_> {
+        self.0[method as usize].started.increment();
+        RunningRequest { counters: self, method, start: Instant::now(), code: Code::Cancelled }
+    }
 
     /// Counts one completed request.
     pub fn record(&self, method: Method, code: Code) {
-        self.0[method as usize][code as usize].fetch_add(1, Relaxed);
+        self.0[method as usize].completed[code as usize].increment();
     }
 
     /// Returns the number of `method` requests that completed with `code`.
     pub fn get(&self, method: Method, code: Code) -> u64 {
-        self.0[method as usize][code as usize].load(Relaxed)
+        self.0[method as usize].completed[code as usize].get()
+    }
+
+    /// Returns the number of `method` requests that have started.
+    pub fn started(&self, method: Method) -> u64 {
+        self.0[method as usize].started.get()
+    }
+
+    /// Returns the durations of the completed `method` requests.
+    pub fn durations(&self, method: Method) -> &Histogram {
+        &self.0[method as usize].durations
+    }
+}
+
+/// A started request. It counts as cancelled if it is dropped unfinished, which happens when its
+/// client gives up.
+pub(crate) struct RunningRequest<'a> {
+    counters: &'a RequestCounters,
+    method: Method,
+    start: Instant,
+    code: Code,
+}
+
+impl RunningRequest<'_> {
+    pub(crate) fn finish(mut self, code: Code) {
+        self.code = code;
+    }
+}
+
+impl Drop for RunningRequest<'_> {
+    fn drop(&mut self) {
+        self.counters.record(self.method, self.code);
+        self.counters.durations(self.method).observe(self.start.elapsed());
     }
 }
 
@@ -445,7 +534,10 @@ mod tests {
     #[test]
     fn requests_are_counted_by_method_and_code() {
         let requests = RequestCounters::default();
-        requests.record(Method::Alarm, Code::Unauthenticated);
+        requests.start(Method::Alarm).finish(Code::Unauthenticated);
+        drop(requests.start(Method::Alarm));
+        assert_eq!(requests.started(Method::Alarm), 2);
+        assert_eq!(requests.get(Method::Alarm, Code::Cancelled), 1);
         assert_eq!(requests.get(Method::Alarm, Code::Unauthenticated), 1);
         assert_eq!(requests.get(Method::Alarm, Code::Ok), 0);
         for (position, method) in Method::ALL.into_iter().enumerate() {

@@ -109,7 +109,11 @@ async fn maintenance(recorder: &mut Recorder) {
     let (mut messages, mut next) = (Vec::new(), stream.message().await);
     while let Ok(Some(message)) = next {
         // The size of the snapshot decides whether `remaining_bytes` is ever set.
-        messages.push(pb::SnapshotResponse { remaining_bytes: 0, ..message });
+        messages.push(pb::SnapshotResponse {
+            remaining_bytes: 0,
+            version: String::new(),
+            ..message
+        });
         next = stream.message().await;
     }
     recorder.response(

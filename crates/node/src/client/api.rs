@@ -18,8 +18,9 @@ use super::auth::{Authenticator, TokenSettings};
 use super::authorized::AuthorizedHandle;
 use super::blocking::run_blocking;
 use super::credentials::Credentials;
+use super::memory_budget::MemoryBudget;
 use super::rate_limiter::RateLimiter;
-use super::{ETCD_VERSION, Limits, REQUEST_BYTES_MAX, convert, status};
+use super::{ETCD_CLUSTER_VERSION, ETCD_VERSION, Limits, REQUEST_BYTES_MAX, convert, status};
 use crate::handle::Handle;
 use crate::metrics::Method;
 
@@ -36,6 +37,8 @@ pub(super) struct Api {
     pub(super) audit: Arc<Audit>,
     /// Limits the number of concurrent backup downloads.
     pub(super) backups: Arc<Semaphore>,
+    /// Memory budget for the unsent results of range streams.
+    pub(super) range_stream_budget: Arc<MemoryBudget>,
 }
 
 /// Maximum number of concurrent backup downloads. Each one keeps an old state in memory.
@@ -53,6 +56,7 @@ impl Api {
             rate_limiter: Arc::new(RateLimiter::new(limits.requests_per_user)),
             audit: Arc::default(),
             backups,
+            range_stream_budget: MemoryBudget::new(limits.response_bytes),
         }
     }
 
@@ -62,19 +66,29 @@ impl Api {
         message: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, Status> {
         self.run_authenticated(Method::Range, &credentials, |caller| async move {
-            let range = convert::range(message).map_err(status::from_convert_error)?;
-            validate_range(&range).map_err(status::from_rejection)?;
-            if !range.serializable {
-                self.handle.linearizable_barrier().await?;
-            }
-            let header = self.header(0, self.handle.term());
-            let response = move |reply: RangeReply| {
-                let header = pb::ResponseHeader { revision: reply.revision, ..header };
-                convert::range_response(reply, header)
-            };
-            self.handle.read_range(&caller, range, response).await
+            self.read(&caller, message, convert::range_response).await
         })
         .await
+    }
+
+    /// Reads a range and passes the result and its header to `respond`.
+    pub(super) async fn read<T: Send + 'static>(
+        &self,
+        caller: &Principal,
+        message: pb::RangeRequest,
+        respond: impl FnOnce(RangeReply, pb::ResponseHeader) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let range = convert::range(message).map_err(status::from_convert_error)?;
+        validate_range(&range).map_err(status::from_rejection)?;
+        if !range.serializable {
+            self.handle.linearizable_barrier().await?;
+        }
+        let header = self.header(0, self.handle.term());
+        let response = move |reply: RangeReply| {
+            let header = pb::ResponseHeader { revision: reply.revision, ..header };
+            respond(reply, header)
+        };
+        self.handle.read_range(caller, range, response).await
     }
 
     pub(super) async fn put(
@@ -197,6 +211,9 @@ impl Api {
                 raft_term: status.term,
                 errors,
                 is_learner: status.is_learner,
+                storage_version: ETCD_CLUSTER_VERSION.to_owned(),
+                db_size_quota: i64::try_from(status.quota_bytes).unwrap_or(i64::MAX),
+                downgrade_info: Some(pb::DowngradeInfo::default()),
                 is_witness: status.is_witness,
                 consensus: status.consensus.name().to_owned(),
                 write_quorum: u32::try_from(status.write_quorum).unwrap_or(u32::MAX),
@@ -258,7 +275,13 @@ impl Api {
             let HashOfKeys { hash, compacted } = hash;
             // etcd reports -1 before the first compaction.
             let compact_revision = if compacted == 0 { -1 } else { compacted };
-            Ok(pb::HashKvResponse { header, hash: fold_hash(hash), compact_revision })
+            let hash_revision = if message.revision > 0 { message.revision } else { current };
+            Ok(pb::HashKvResponse {
+                header,
+                hash: fold_hash(hash),
+                compact_revision,
+                hash_revision,
+            })
         })
         .await
     }
@@ -327,8 +350,9 @@ impl Api {
         method: Method,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
+        let running = self.handle.metrics.requests.start(method);
         let response = call.await;
-        self.handle.metrics.requests.record(method, response_code(&response));
+        running.finish(response_code(&response));
         response
     }
 }

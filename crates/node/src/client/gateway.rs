@@ -147,7 +147,7 @@ async fn hash_or_hash_kv(
     }
     let pb::HashResponse { header, hash } = api.hash(credentials, pb::HashRequest {}).await?;
     // JSON omits a zero, so this is the JSON form of a `HashResponse`.
-    Ok(pb::HashKvResponse { header, hash, compact_revision: 0 })
+    Ok(pb::HashKvResponse { header, hash, ..Default::default() })
 }
 
 fn snapshot_route(api: &Api) -> MethodRouter {

@@ -12,6 +12,7 @@ use tonic::{Request, Response, Status};
 
 use super::Api;
 use super::credentials::Credentials;
+use super::range_stream::RangeChunks;
 use super::response_memory::LargeResponseMarker;
 
 /// Wraps a message in a response, and marks a large one for encoding on a blocking thread.
@@ -33,6 +34,15 @@ impl Kv for Api {
         self.range(Credentials::from_grpc(&request), request.into_inner())
             .await
             .map(response_marked_if_large)
+    }
+
+    type RangeStreamStream = RangeChunks;
+
+    async fn range_stream(
+        &self,
+        request: Request<pb::RangeRequest>,
+    ) -> Result<Response<RangeChunks>, Status> {
+        Ok(Response::new(self.range_stream(Credentials::from_grpc(&request), request.into_inner())))
     }
 
     async fn put(

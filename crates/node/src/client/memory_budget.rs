@@ -10,6 +10,8 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tonic::Status;
 
+use crate::metrics::Counter;
+
 /// A server-wide allowance, such as the bytes of incomplete requests or of unread responses.
 /// Without it, every stream of every connection could buffer a nearly complete message.
 pub(super) struct MemoryBudget {
@@ -67,12 +69,19 @@ pub(super) struct MeteredBody<B = super::RequestBody> {
     budget: Arc<MemoryBudget>,
     charged: usize,
     charged_max: usize,
+    received_bytes: Option<Arc<Counter>>,
 }
 
 impl<B> MeteredBody<B> {
     /// Wraps `body` and charges at most `charged_max` bytes for it.
     pub(super) const fn new(body: B, budget: Arc<MemoryBudget>, charged_max: usize) -> Self {
-        Self { body, budget, charged: 0, charged_max }
+        Self { body, budget, charged: 0, charged_max, received_bytes: None }
+    }
+
+    /// Adds the size of each received frame to `counter`.
+    pub(super) fn counted_in(mut self, counter: &Arc<Counter>) -> Self {
+        self.received_bytes = Some(Arc::clone(counter));
+        self
     }
 }
 
@@ -100,6 +109,9 @@ where
             Some(Ok(frame)) => frame,
         };
         let length = frame.data_ref().map_or(0, Bytes::len);
+        if let Some(counter) = &self.received_bytes {
+            counter.add(length as u64);
+        }
         let charge = length.min(self.charged_max - self.charged);
         if !self.budget.take(charge) {
             let why = "memory limit exceeded: requests in flight hold too many bytes; retry later";

@@ -17,6 +17,7 @@ mod convert;
 mod cors;
 mod credentials;
 mod election;
+mod etcd_metrics;
 mod gateway;
 mod grpc;
 mod grpc_health;
@@ -32,6 +33,8 @@ mod members;
 mod memory_budget;
 mod metrics_format;
 mod monitoring;
+mod process_metrics;
+mod range_stream;
 mod rate_limiter;
 mod require_leader;
 mod response;
@@ -64,7 +67,13 @@ pub use response::ResponseFuture;
 pub use services::Services;
 pub use traces::TRACES_TARGET;
 
-/// The etcd version that this server reports. Clients select features by it. Patroni requires
-/// exactly three numbers, `kubeadm` rejects older versions, and Kubernetes does not request watch
-/// progress from older versions.
-pub const ETCD_VERSION: &str = "3.5.24";
+/// The etcd version that this server reports. Clients select features by it.
+///
+/// - Kubernetes serves consistent reads from its cache from 3.5.13 on. It tries RangeStream
+///   whatever the version is, so 3.7 would gain nothing.
+/// - `kubeadm` rejects an external etcd before 3.5.24, and its release 1.34 installs 3.6.5.
+/// - Patroni requires exactly three numbers.
+pub const ETCD_VERSION: &str = "3.6.5";
+
+/// The cluster and storage version. etcd reports both without a patch level.
+const ETCD_CLUSTER_VERSION: &str = "3.6.0";

@@ -6,7 +6,10 @@ use axum::{Json, Router};
 use http::header::CONTENT_TYPE;
 use serde_json::json;
 
-use super::{Api, ETCD_VERSION, Limits, Services, health, metrics_format, scrape, serve};
+use super::{
+    Api, ETCD_CLUSTER_VERSION, ETCD_VERSION, Limits, Services, health, metrics_format, scrape,
+    serve,
+};
 use crate::handle::Handle;
 
 /// Builds the routes for health, version and metrics, which expose no user data.
@@ -43,7 +46,8 @@ pub async fn serve_monitoring(
 async fn version() -> impl IntoResponse {
     Json(json!({
         "etcdserver": ETCD_VERSION,
-        "etcdcluster": ETCD_VERSION,
+        "etcdcluster": ETCD_CLUSTER_VERSION,
+        "storage": ETCD_CLUSTER_VERSION,
         "althing": env!("CARGO_PKG_VERSION"),
     }))
 }

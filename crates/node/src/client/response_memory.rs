@@ -20,6 +20,7 @@ use tonic::body::Body;
 use super::blocking::run_blocking;
 use super::gateway;
 use super::memory_budget::MemoryBudget;
+use crate::metrics::Counter;
 
 /// Tracks the unsent responses of one connection.
 ///
@@ -43,6 +44,8 @@ pub(super) struct ResponseMemory {
     queued_chunks: AtomicUsize,
     sent_chunks: AtomicUsize,
     chunk_queued: Notify,
+    /// The server-wide count of bytes in API responses.
+    sent_bytes: Arc<Counter>,
 }
 
 /// Responses below this size in bytes are not charged.
@@ -57,6 +60,7 @@ impl ResponseMemory {
         response_budget: &Arc<MemoryBudget>,
         stream_budget: &Arc<MemoryBudget>,
         call_budget: &Arc<MemoryBudget>,
+        sent_bytes: &Arc<Counter>,
     ) -> Arc<Self> {
         Arc::new(Self {
             response_budget: Arc::clone(response_budget),
@@ -66,6 +70,7 @@ impl ResponseMemory {
             queued_chunks: AtomicUsize::new(0),
             sent_chunks: AtomicUsize::new(0),
             chunk_queued: Notify::new(),
+            sent_bytes: Arc::clone(sent_bytes),
         })
     }
 
@@ -157,8 +162,15 @@ impl InFlightRequest {
                 return gateway::error_response(&head.headers, Status::unknown(why));
             }
         }
+        self.count_sent(&response.data);
         response.call = Some(self);
         Response::from_parts(head, Body::new(response))
+    }
+
+    fn count_sent(&self, data: &Bytes) {
+        if self.is_counted {
+            self.connection.sent_bytes.add(data.len() as u64);
+        }
     }
 }
 
@@ -230,6 +242,9 @@ impl PrefetchedBody {
     /// Charges a stream message to the stream budget. Returns error trailers instead if there is no
     /// room.
     fn charge_stream_message(&mut self, data: Bytes) -> Frame<Bytes> {
+        if let Some(call) = &self.call {
+            call.count_sent(&data);
+        }
         let Some(InFlightRequest { connection, .. }) =
             self.call.as_ref().filter(|_| data.len() >= CHARGED_BYTES_MIN)
         else {
@@ -372,13 +387,18 @@ mod tests {
 
     /// Creates the accounting for a connection with room for ten requests.
     fn connection(response_budget: &Arc<MemoryBudget>) -> Arc<ResponseMemory> {
-        ResponseMemory::new(response_budget, response_budget, &MemoryBudget::new(10))
+        ResponseMemory::new(
+            response_budget,
+            response_budget,
+            &MemoryBudget::new(10),
+            &Arc::default(),
+        )
     }
 
     #[test]
     fn requests_in_flight_are_limited() {
         let (bytes, call_budget) = (MemoryBudget::new(1), MemoryBudget::new(2));
-        let client = ResponseMemory::new(&bytes, &bytes, &call_budget);
+        let client = ResponseMemory::new(&bytes, &bytes, &call_budget, &Arc::default());
         let [one, other] = [(); 2].map(|()| client.begin_request(false).expect("there is room"));
         assert!(client.begin_request(false).is_err());
         drop(client.begin_request(true).expect("monitoring requests are exempt"));

@@ -1,14 +1,17 @@
 //! Renders the `/metrics` page.
 //!
-//! Metric names are stable, because alerts depend on them. Many are etcd's names with the prefix
-//! `althing_`, so a rule for `etcd_server_has_leader` only needs a new prefix.
+//! Metric names are stable, because alerts depend on them. Althing's own names have the prefix
+//! `althing_`. `etcd_metrics.rs` and `process_metrics.rs` add the others.
 
 use std::fmt;
 
+use althing_core::NodeId;
 use althing_keyspace::AlarmKind;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, NoLabelSet};
+use prometheus_client::encoding::{
+    DescriptorEncoder, EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet,
+};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -16,18 +19,26 @@ use prometheus_client::registry::{Registry, Unit};
 use tonic::Code;
 
 use super::authorized::AuthorizedHandle;
+use super::{etcd_metrics, process_metrics};
 use crate::metrics::{Histogram, Method, Metrics, RoundTripHistograms};
 
 /// Renders all metrics in the OpenMetrics text format.
 pub(super) fn render(handle: &AuthorizedHandle) -> String {
-    let mut registry = Registry::with_prefix("althing");
-    registry.register_collector(Box::new(NodeCollector(handle.clone())));
-    let mut text = String::with_capacity(8 << 10);
+    let collector = |write| Box::new(NodeCollector { handle: handle.clone(), write });
+    let mut registry = Registry::default();
+    registry.register_collector(collector(write_foreign_metrics as WriteMetrics));
+    registry.sub_registry_with_prefix("althing").register_collector(collector(write_own_metrics));
+    let mut text = String::with_capacity(64 << 10);
     encode(&mut text, &registry).expect("writing to a string does not fail");
     text
 }
 
-struct NodeCollector(AuthorizedHandle);
+type WriteMetrics = fn(&AuthorizedHandle, &mut MetricWriter<'_, '_>) -> fmt::Result;
+
+struct NodeCollector {
+    handle: AuthorizedHandle,
+    write: WriteMetrics,
+}
 
 impl fmt::Debug for NodeCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -37,10 +48,21 @@ impl fmt::Debug for NodeCollector {
 
 impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut page = MetricWriter(&mut encoder);
-        write_status_metrics(&self.0, &mut page)?;
-        write_recorded_metrics(&self.0.metrics, &mut page)
+        (self.write)(&self.handle, &mut MetricWriter(&mut encoder))
     }
+}
+
+fn write_foreign_metrics(
+    handle: &AuthorizedHandle,
+    page: &mut MetricWriter<'_, '_>,
+) -> fmt::Result {
+    etcd_metrics::write(handle, page)?;
+    process_metrics::write(page)
+}
+
+fn write_own_metrics(handle: &AuthorizedHandle, page: &mut MetricWriter<'_, '_>) -> fmt::Result {
+    write_status_metrics(handle, page)?;
+    write_recorded_metrics(&handle.metrics, page)
 }
 
 fn write_status_metrics(handle: &AuthorizedHandle, page: &mut MetricWriter<'_, '_>) -> fmt::Result {
@@ -130,7 +152,7 @@ fn write_recorded_metrics(metrics: &Metrics, page: &mut MetricWriter<'_, '_>) ->
         "Time to apply one batch of committed entries.",
         &metrics.apply,
     )?;
-    page.round_trip_histograms(&metrics.round_trips)?;
+    page.round_trip_histograms("network_peer_round_trip_time", &metrics.round_trips)?;
     page.gauge(
         "server_client_connections",
         "Number of open client connections.",
@@ -167,10 +189,10 @@ fn write_recorded_metrics(metrics: &Metrics, page: &mut MetricWriter<'_, '_>) ->
 }
 
 /// Writes metrics to the page, one at a time.
-struct MetricWriter<'a, 'b>(&'a mut DescriptorEncoder<'b>);
+pub(super) struct MetricWriter<'a, 'b>(&'a mut DescriptorEncoder<'b>);
 
 impl MetricWriter<'_, '_> {
-    fn gauge<N>(&mut self, name: &str, help: &str, value: N) -> fmt::Result
+    pub(super) fn gauge<N>(&mut self, name: &str, help: &str, value: N) -> fmt::Result
     where
         ConstGauge<N>: EncodeMetric,
     {
@@ -179,34 +201,69 @@ impl MetricWriter<'_, '_> {
     }
 
     /// Writes a counter. The text format appends `_total` to the name.
-    fn counter(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
+    pub(super) fn counter<N>(&mut self, name: &str, help: &str, value: N) -> fmt::Result
+    where
+        ConstCounter<N>: EncodeMetric,
+    {
         let metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
         ConstCounter::new(value).encode(metric)
     }
 
-    /// Writes a histogram. The text format appends `_seconds` to the name.
-    fn histogram(&mut self, name: &str, help: &str, durations: &Histogram) -> fmt::Result {
-        let unit = Unit::Seconds;
-        let mut metric =
-            self.0.encode_descriptor(name, help, Some(&unit), MetricType::Histogram)?;
-        let buckets = durations.buckets();
-        let count = buckets.iter().map(|(_, count)| count).sum();
-        metric.encode_histogram::<NoLabelSet>(durations.sum(), count, &buckets, None)
+    /// Writes a counter or gauge with one sample for each set of labels.
+    pub(super) fn family<L: EncodeLabelSet>(
+        &mut self,
+        name: &str,
+        help: &str,
+        kind: MetricType,
+        samples: impl IntoIterator<Item = (L, u64)>,
+    ) -> fmt::Result {
+        let mut family = self.0.encode_descriptor(name, help, None, kind)?;
+        samples.into_iter().try_for_each(|(labels, value)| {
+            let metric = family.encode_family(&labels)?;
+            match kind {
+                MetricType::Counter => ConstCounter::new(value).encode(metric),
+                _ => ConstGauge::new(value).encode(metric),
+            }
+        })
     }
 
-    fn round_trip_histograms(&mut self, round_trips: &RoundTripHistograms) -> fmt::Result {
+    /// Writes a histogram. The text format appends `_seconds` to the name.
+    pub(super) fn histogram(
+        &mut self,
+        name: &str,
+        help: &str,
+        durations: &Histogram,
+    ) -> fmt::Result {
+        let unit = Some(&Unit::Seconds);
+        let metric = self.0.encode_descriptor(name, help, unit, MetricType::Histogram)?;
+        encode_histogram(metric, durations)
+    }
+
+    /// Like [`Self::histogram`], with one histogram for each set of labels.
+    pub(super) fn histogram_family<'h, L: EncodeLabelSet>(
+        &mut self,
+        name: &str,
+        help: &str,
+        mut samples: impl Iterator<Item = (L, &'h Histogram)>,
+    ) -> fmt::Result {
+        let unit = Some(&Unit::Seconds);
+        let mut family = self.0.encode_descriptor(name, help, unit, MetricType::Histogram)?;
+        samples.try_for_each(|(labels, it)| encode_histogram(family.encode_family(&labels)?, it))
+    }
+
+    pub(super) fn round_trip_histograms(
+        &mut self,
+        name: &str,
+        round_trips: &RoundTripHistograms,
+    ) -> fmt::Result {
         let mut family = self.0.encode_descriptor(
-            "network_peer_round_trip_time",
+            name,
             "Round-trip time to each peer, including the delay in both consensus loops.",
             Some(&Unit::Seconds),
             MetricType::Histogram,
         )?;
         round_trips.visit(|peer, durations| {
-            let labels = [("To", format!("{:x}", peer.number()))];
-            let buckets = durations.buckets();
-            let count = buckets.iter().map(|(_, count)| count).sum();
-            let mut metric = family.encode_family(&labels)?;
-            metric.encode_histogram::<NoLabelSet>(durations.sum(), count, &buckets, None)
+            encode_histogram(family.encode_family(&[("To", member_label(peer))])?, durations)
         })
     }
 
@@ -236,7 +293,18 @@ impl MetricWriter<'_, '_> {
     }
 }
 
+fn encode_histogram(mut metric: MetricEncoder<'_>, durations: &Histogram) -> fmt::Result {
+    let buckets = durations.buckets();
+    let count = buckets.iter().map(|(_, count)| count).sum();
+    metric.encode_histogram::<NoLabelSet>(durations.sum(), count, &buckets, None)
+}
+
+/// Returns a member ID as etcd prints it.
+pub(super) fn member_label(member: NodeId) -> String {
+    format!("{:x}", member.number())
+}
+
 /// Returns the `grpc_code` label for a status code.
-fn code_label(code: Code) -> String {
+pub(super) fn code_label(code: Code) -> String {
     if code == Code::Ok { "OK".to_owned() } else { format!("{code:?}") }
 }

@@ -121,7 +121,7 @@ impl Services {
                 Either::Right(Body::new(plain))
             });
         }
-        request.map(meter)
+        request.map(|body| meter(body).counted_in(&self.handle.metrics.client_received_bytes))
     }
 
     fn call_http(&self, request: Request<MeteredBody>) -> BoxedResponse {
@@ -131,7 +131,13 @@ impl Services {
 
     /// Creates the response memory accounting for a new connection.
     pub(super) fn new_response_memory(&self) -> Arc<ResponseMemory> {
-        ResponseMemory::new(&self.response_budget, &self.stream_budget, &self.call_budget)
+        let sent_bytes = &self.handle.metrics.client_sent_bytes;
+        ResponseMemory::new(
+            &self.response_budget,
+            &self.stream_budget,
+            &self.call_budget,
+            sent_bytes,
+        )
     }
 }
 

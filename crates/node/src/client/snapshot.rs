@@ -112,8 +112,12 @@ impl BackupSender {
 
     fn send_blob(&mut self, blob: Vec<u8>) -> Result<(), ClientGone> {
         self.left -= blob.len() as u64;
-        let message =
-            pb::SnapshotResponse { header: None, remaining_bytes: self.left, blob: blob.into() };
+        let message = pb::SnapshotResponse {
+            header: None,
+            remaining_bytes: self.left,
+            blob: blob.into(),
+            ..Default::default()
+        };
         let sending = timeout(SEND_TIMEOUT, self.messages.send(Ok(message)));
         match self.runtime.block_on(sending) {
             Ok(Ok(())) => Ok(()),

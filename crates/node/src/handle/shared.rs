@@ -344,4 +344,10 @@ impl NodeState {
         let attached = keyspace.leases().map(|(_, lease)| lease.keys().len()).sum();
         (keyspace.leases().len(), attached)
     }
+
+    /// Returns the number of keys, and the revision of the last compaction or zero.
+    pub(crate) fn key_count_and_compacted_revision(&self) -> (usize, i64) {
+        let keyspace = self.read_keyspace();
+        (keyspace.key_count(), keyspace.compacted_revision().max(0))
+    }
 }

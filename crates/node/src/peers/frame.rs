@@ -16,7 +16,8 @@ pub(super) struct FrameWriter;
 /// Maximum payload size in bytes. It exceeds the largest consensus message.
 pub(super) const PAYLOAD_SIZE_MAX: usize = 32 << 20;
 
-const HEADER_SIZE: usize = 8;
+/// Size of a frame without its payload, in bytes.
+pub(super) const HEADER_SIZE: usize = 8;
 
 /// An error from reading a frame. The connection must be closed afterwards.
 #[derive(Debug)]

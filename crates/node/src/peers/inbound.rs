@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::either::Either;
 
-use super::frame::{FrameError, FrameReader, FrameWriter};
+use super::frame::{FrameError, FrameReader, FrameWriter, HEADER_SIZE};
 use super::handshake::{
     BootstrapRequest, BootstrapResponse, Handshake, Hello, HelloResponse, JoinRequest, JoinResponse,
 };
@@ -190,8 +190,11 @@ impl<M: Message> Acceptor<M> {
         reader: &mut FrameReader<tokio::io::ReadHalf<Stream>>,
         slot: &Slot,
     ) -> Result<(), FrameError> {
+        let traffic = self.handle.metrics.peers.of(from);
         loop {
-            let message = PeerMessage::decode(reader.next().await?)?;
+            let payload = reader.next().await?;
+            traffic.received_bytes.add((HEADER_SIZE + payload.len()) as u64);
+            let message = PeerMessage::decode(payload)?;
             slot.mark_active();
             if let PeerMessage::Probe(Probe::Request { held, last, .. }) = message {
                 if self.peer_positions.position_beyond(from, last).is_some() {

@@ -190,7 +190,7 @@ impl Peers {
         if !dial_target.is_member && !self.can_dial_non_member() {
             return;
         }
-        let queue = Arc::new(SendQueue::default());
+        let queue = Arc::new(SendQueue::new(self.context.handle.metrics.peers.of(peer)));
         let (dial_target, seen) = watch::channel(dial_target);
         let sender = PeerSender {
             identity: self.context.identity,

@@ -25,6 +25,7 @@ use super::{Arc, NodeIdentity, Tls};
 use crate::driver::Event;
 use crate::handle::Handle;
 use crate::members::MembershipView;
+use crate::metrics::PeerTraffic;
 use crate::tls::Stream;
 
 /// Maximum time to connect to a peer and complete the handshake.
@@ -40,11 +41,12 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Frames that wait to be sent to one peer.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct SendQueue {
     frames: Mutex<Vec<u8>>,
     is_connected: AtomicBool,
     filled: Notify,
+    traffic: Arc<PeerTraffic>,
 }
 
 impl SendQueue {
@@ -52,14 +54,22 @@ impl SendQueue {
     /// a peer that stops reading.
     const BYTES_MAX: usize = 64 << 20;
 
+    pub(super) fn new(traffic: Arc<PeerTraffic>) -> Self {
+        let is_connected = AtomicBool::new(false);
+        Self { frames: Mutex::default(), is_connected, filled: Notify::new(), traffic }
+    }
+
     /// Appends a frame, unless the peer is disconnected or the queue is full.
     pub(super) fn push(&self, write: impl FnOnce(&mut Vec<u8>)) {
         if !self.is_connected.load(Ordering::Relaxed) {
+            self.traffic.dropped_messages.increment();
             return;
         }
         let mut frames = self.lock();
         if frames.len() < Self::BYTES_MAX {
             write(&mut frames);
+        } else {
+            self.traffic.dropped_messages.increment();
         }
     }
 
@@ -81,10 +91,12 @@ impl SendQueue {
     fn open(&self) {
         self.lock().clear();
         self.is_connected.store(true, Ordering::Relaxed);
+        self.traffic.connections.set(1);
     }
 
     fn close(&self) {
         self.is_connected.store(false, Ordering::Relaxed);
+        self.traffic.connections.set(0);
     }
 }
 
@@ -318,6 +330,7 @@ async fn send_frames(
         if let Err(error) = writer.flush().await {
             return error.to_string();
         }
+        queue.traffic.sent_bytes.add(sending.len() as u64);
         sending.clear();
         sending.shrink_to(1 << 20);
     }

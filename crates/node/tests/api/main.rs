@@ -7,6 +7,7 @@ mod gzip;
 mod history;
 mod lease;
 mod metrics;
+mod range_stream;
 mod space;
 mod wait_queue;
 mod watch;

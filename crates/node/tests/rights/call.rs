@@ -66,6 +66,7 @@ pub(crate) async fn grpc(
 ) -> Result<String, Status> {
     calls! { channel, call, token, body,
         "KV.Range": pb RangeRequest RangeResponse,
+        "KV.RangeStream": pb RangeRequest RangeStreamResponse,
         "KV.Put": pb PutRequest PutResponse,
         "KV.DeleteRange": pb DeleteRangeRequest DeleteRangeResponse,
         "KV.Txn": pb TxnRequest TxnResponse,

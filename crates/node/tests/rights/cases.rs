@@ -169,6 +169,8 @@ fn standalone() -> Vec<Standalone> {
         json!({ "create_request": { "key": key, "range_end": range_end } })
     };
     let mut all = vec![
+        ("KV.RangeStream", "", "a readable key", json!({ "key": bytes("read") }), true),
+        ("KV.RangeStream", "", "a write-only key", json!({ "key": bytes("write") }), false),
         ("KV.Compact", "/v3/kv/compaction", "", json!({ "revision": "1" }), false),
         ("Watch.Watch", "/v3/watch", "a readable key", watch("read", ""), true),
         ("Watch.Watch", "/v3/watch", "a readable range", watch("both/", "both0"), true),
