@@ -88,6 +88,11 @@ impl History {
         &self.latest
     }
 
+    /// Removes the lease ID from the latest version.
+    pub(crate) const fn detach_lease(&mut self) {
+        self.latest.lease = 0;
+    }
+
     /// Returns the version visible at `revision`, or `None` if the key did not exist then.
     pub(crate) fn at(&self, revision: i64) -> Option<&Version> {
         if self.latest.mod_revision <= revision {

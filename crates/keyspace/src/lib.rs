@@ -42,6 +42,7 @@ mod compact;
 mod digest;
 mod event;
 mod history;
+mod import;
 mod keyspace;
 mod lease;
 mod lease_commands;
@@ -67,6 +68,7 @@ pub use command::{
     OPERATIONS_MAX, Operation, Put, Txn,
 };
 pub use event::{Event, EventRef, KeyRange};
+pub use import::{Imported, Importer, InvalidHistory, StoredLease, StoredWrite, StoredWrites};
 pub use keyspace::{Keyspace, Members};
 pub use lease::{LEASE_SECONDS_MAX, LEASES_PER_COMMAND_MAX, Lease};
 pub use lease_timers::{LeaseTimers, LeaseTtl};

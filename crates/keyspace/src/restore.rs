@@ -364,7 +364,11 @@ impl SnapshotDecoder {
 /// Returns whether `version` can follow `before` in a key's history. A tombstone at exactly the
 /// compacted revision may come first, because watches still see it after the deleted version is
 /// gone.
-fn is_valid_successor(version: &Version, before: Option<&Version>, compacted: i64) -> bool {
+pub(crate) fn is_valid_successor(
+    version: &Version,
+    before: Option<&Version>,
+    compacted: i64,
+) -> bool {
     if version.mod_revision < 2
         || before.is_some_and(|before| before.revision_and_sub() >= version.revision_and_sub())
     {

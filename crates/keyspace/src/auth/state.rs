@@ -106,13 +106,13 @@ impl AuthState {
         self.roles.iter().map(|(name, _)| name.as_ref())
     }
 
-    /// Creates a state without users or roles from the auth record of a snapshot.
-    pub(crate) fn from_parts(is_enabled: bool, revision: u64) -> Self {
+    /// Creates a state without users or roles, to be filled from a snapshot.
+    pub fn from_parts(is_enabled: bool, revision: u64) -> Self {
         Self { is_enabled, revision, ..Self::default() }
     }
 
     /// Adds or replaces a user. Returns whether the user is new.
-    pub(crate) fn set_user(&mut self, name: Arc<str>, user: User) -> bool {
+    pub fn set_user(&mut self, name: Arc<str>, user: User) -> bool {
         let is_new = self.remove_user(&name).is_none();
         let size = user_size(&name, &user);
         self.size += size;
@@ -129,7 +129,7 @@ impl AuthState {
     }
 
     /// Adds or replaces a role. Returns whether the role is new.
-    pub(crate) fn set_role(&mut self, name: Arc<str>, role: Role) -> bool {
+    pub fn set_role(&mut self, name: Arc<str>, role: Role) -> bool {
         let is_new = self.remove_role(&name).is_none();
         let size = role_size(&name, &role);
         self.size += size;
@@ -146,15 +146,17 @@ impl AuthState {
     }
 
     /// Returns whether the total size or a single user or role exceeds its limit.
-    pub(super) const fn is_oversize(&self) -> bool {
+    pub const fn is_oversize(&self) -> bool {
         self.has_oversize || self.size > SIZE_MAX
     }
 
-    pub(crate) fn all_users(&self) -> impl Iterator<Item = (&Arc<str>, &User)> {
+    /// Returns the users in ascending order of name.
+    pub fn all_users(&self) -> impl Iterator<Item = (&Arc<str>, &User)> {
         self.users.iter()
     }
 
-    pub(crate) fn all_roles(&self) -> impl Iterator<Item = (&Arc<str>, &Role)> {
+    /// Returns the roles in ascending order of name.
+    pub fn all_roles(&self) -> impl Iterator<Item = (&Arc<str>, &Role)> {
         self.roles.iter()
     }
 
@@ -198,7 +200,7 @@ fn role_size(name: &str, role: &Role) -> usize {
 
 impl User {
     /// Creates a user from its stored fields.
-    pub(crate) const fn from_parts(
+    pub const fn from_parts(
         password: Option<PasswordHash>,
         since: u64,
         roles: BTreeSet<Arc<str>>,
@@ -239,7 +241,7 @@ impl Role {
     }
 
     /// Creates a role with these permissions.
-    pub(crate) fn of(grants: impl IntoIterator<Item = Grant>) -> Self {
+    pub fn of(grants: impl IntoIterator<Item = Grant>) -> Self {
         let mut role = Self::default();
         for Grant { key, range_end, access } in grants {
             role.grants.insert((key, range_end), access);

@@ -1,0 +1,238 @@
+//! Builds a keyspace from the writes of another store, with their original revisions.
+
+use std::fmt;
+use std::sync::Arc;
+
+use althing_core::Index;
+
+use crate::changes::Change;
+use crate::digest::Digest;
+use crate::history::{History, Version};
+use crate::keyspace::{CHANGE_SIZE, Keyspace, key_size, version_size};
+use crate::range::key_value;
+use crate::restore::is_valid_successor;
+use crate::{AuthState, Key, KeyValue, LEASE_SECONDS_MAX, Snapshot};
+
+/// One stored write: a put, or the delete of one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredWrite {
+    /// The written pair. For a delete, only the key and the revision count.
+    pub kv: KeyValue,
+    /// The zero-based position among the writes of the same revision.
+    pub sub: u32,
+    /// `true` for a delete, `false` for a put.
+    pub is_delete: bool,
+}
+
+/// A lease without its keys. Times are in seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredLease {
+    /// The lease ID, never zero.
+    pub id: i64,
+    /// The granted TTL.
+    pub ttl: i64,
+    /// The remaining time, or zero or less for the full TTL.
+    pub remaining: i64,
+}
+
+/// Collects the writes of another store in revision order.
+#[derive(Clone, Debug)]
+pub struct Importer {
+    /// Holds no leases, because a write can name a lease that the source reports later.
+    keyspace: Keyspace,
+    last: (i64, u32),
+}
+
+/// The result of [`Importer::finish`].
+#[derive(Clone, Debug)]
+pub struct Imported {
+    /// The state, at applied index 1.
+    pub keyspace: Keyspace,
+    /// The keys whose lease does not exist. They never expire, as in the source.
+    pub detached: Vec<Key>,
+}
+
+/// A key whose writes cannot come from a consistent store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InvalidHistory {
+    /// The key.
+    pub key: Key,
+    /// The revision of the first invalid write.
+    pub revision: i64,
+}
+
+impl fmt::Display for InvalidHistory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the history of key {:?} is inconsistent at revision {}", self.key, self.revision)
+    }
+}
+
+impl std::error::Error for InvalidHistory {}
+
+impl Importer {
+    /// Starts an import from a store that is compacted at `compacted`, if at all.
+    pub fn new(compacted: Option<i64>) -> Self {
+        let mut keyspace = Keyspace::new();
+        keyspace.state.compacted = compacted.unwrap_or(-1).max(-1);
+        // Compaction can drop the delete that set the current revision.
+        keyspace.state.revision = keyspace.state.compacted.max(1);
+        Self { keyspace, last: (0, 0) }
+    }
+
+    /// Returns the revision of the store so far.
+    pub const fn revision(&self) -> i64 {
+        self.keyspace.revision()
+    }
+
+    /// Returns the compacted revision, or zero for none.
+    pub fn compacted_revision(&self) -> i64 {
+        self.keyspace.compacted_revision()
+    }
+
+    /// Adds the next write. Writes that an unfinished compaction left behind are allowed.
+    ///
+    /// # Errors
+    /// The write has no key, or is not later than the previous write.
+    pub fn push(&mut self, write: StoredWrite) -> Result<(), InvalidHistory> {
+        let StoredWrite { kv, sub, is_delete } = write;
+        let KeyValue { key, create_revision, mod_revision: revision, version, value, lease } = kv;
+        if key.is_empty() || (revision, sub) <= self.last {
+            return Err(InvalidHistory { key, revision });
+        }
+        self.last = (revision, sub);
+        let version = match is_delete {
+            true => Version::tombstone(revision, sub),
+            false => {
+                let value = Some(value);
+                Version { mod_revision: revision, create_revision, version, lease, value, sub }
+            }
+        };
+        let keyspace = &mut self.keyspace;
+        keyspace.state.revision = keyspace.state.revision.max(revision);
+        keyspace.size += version_size(&version);
+        keyspace.key_count += usize::from(!is_delete);
+        let (key, is_new) = match keyspace.state.keys.get_key_value_mut(&key) {
+            Some((stored, history)) => {
+                keyspace.key_count -= usize::from(!history.latest().is_tombstone());
+                history.push(version);
+                (stored.clone(), false)
+            }
+            None => {
+                keyspace.size += key_size(&key);
+                keyspace.state.keys.insert(key.clone(), History::new(version));
+                (key, true)
+            }
+        };
+        // No watch reads a compacted write, so only the sweep may need it.
+        if revision >= keyspace.state.compacted || is_delete || !is_new {
+            keyspace.size += CHANGE_SIZE;
+            keyspace.changes.push(Change { revision, sub, key });
+        }
+        keyspace.sweep_small_batch();
+        Ok(())
+    }
+
+    /// Follows a compaction of the source. Ignores a revision that is compacted or not yet written.
+    pub fn compact(&mut self, revision: i64) {
+        if self.keyspace.compact(revision).is_ok() {
+            self.keyspace.sweep(usize::MAX);
+        }
+    }
+
+    /// Returns the state with these leases, users and roles. The importer can continue afterwards.
+    ///
+    /// # Errors
+    /// The history of a key has a gap or a contradiction.
+    pub fn finish(
+        &self,
+        leases: &[StoredLease],
+        auth: AuthState,
+    ) -> Result<Imported, InvalidHistory> {
+        let mut keyspace = self.keyspace.clone();
+        keyspace.state.applied = Index(1);
+        keyspace.state.applied_hash = Digest::new().value();
+        keyspace.state.auth = Arc::new(auth);
+        for lease in leases {
+            if lease.id != 0 && keyspace.lease(lease.id).is_none() {
+                let ttl = lease.ttl.clamp(1, LEASE_SECONDS_MAX);
+                let remaining = if lease.remaining > 0 { lease.remaining.min(ttl) } else { ttl };
+                keyspace.insert_lease(lease.id, ttl, remaining);
+            }
+        }
+        let mut detached = Vec::new();
+        for (key, history) in &self.keyspace.state.keys {
+            validate_history(key, history, keyspace.state.compacted)?;
+            match history.latest().lease {
+                0 => {}
+                id if keyspace.lease(id).is_some() => keyspace.move_key_between_leases(key, 0, id),
+                _ => {
+                    keyspace.state.keys.get_mut(key).expect("the key exists").detach_lease();
+                    detached.push(key.clone());
+                }
+            }
+        }
+        Ok(Imported { keyspace, detached })
+    }
+}
+
+/// Applies the rule of a snapshot's reader, so that no node fails to load an imported state.
+fn validate_history(key: &Key, history: &History, compacted: i64) -> Result<(), InvalidHistory> {
+    let mut before = None;
+    for version in history.surviving_compaction(compacted) {
+        if !is_valid_successor(version, before, compacted) {
+            return Err(InvalidHistory { key: key.clone(), revision: version.mod_revision });
+        }
+        before = Some(version);
+    }
+    Ok(())
+}
+
+/// The writes of a [`Snapshot`] that survive its compaction, in revision order.
+#[derive(Debug)]
+pub struct StoredWrites<'a>(Vec<(&'a Key, &'a Version)>);
+
+impl StoredWrites<'_> {
+    /// Returns the writes. The values are shared with the snapshot.
+    pub fn iter(&self) -> impl Iterator<Item = StoredWrite> {
+        self.0.iter().map(|(key, version)| StoredWrite {
+            kv: key_value(key, version, false),
+            sub: version.sub,
+            is_delete: version.is_tombstone(),
+        })
+    }
+}
+
+impl Snapshot {
+    /// Sorts the stored writes by revision. Takes 16 bytes of memory per write.
+    pub fn writes(&self) -> StoredWrites<'_> {
+        let mut writes = Vec::new();
+        for (key, history) in &self.keys {
+            writes.extend(history.surviving_compaction(self.compacted).map(|it| (key, it)));
+        }
+        writes.sort_unstable_by_key(|(_, version)| version.revision_and_sub());
+        StoredWrites(writes)
+    }
+
+    /// Returns the pairs at the current revision, in key order.
+    pub fn current(&self) -> impl Iterator<Item = KeyValue> {
+        self.keys.iter().filter_map(|(key, history)| {
+            Some(key_value(key, history.latest().unless_tombstone()?, false))
+        })
+    }
+
+    /// Returns the compacted revision, or `None` before the first compaction.
+    pub fn compaction(&self) -> Option<i64> {
+        (self.compacted >= 0).then_some(self.compacted)
+    }
+
+    /// Returns the leases in ascending order of ID.
+    pub fn stored_leases(&self) -> impl Iterator<Item = StoredLease> {
+        let leases = self.leases.iter();
+        leases.map(|(id, it)| StoredLease { id: *id, ttl: it.ttl(), remaining: it.remaining() })
+    }
+
+    /// Returns the users, the roles, and whether authentication is enabled.
+    pub fn auth(&self) -> &AuthState {
+        &self.auth
+    }
+}
