@@ -33,6 +33,8 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
         &["althing-sim", "althing-node"],
     ),
     (&["althing-etcd-api"], &["althing-node", "althing-etcd-client"]),
+    (&["althing-etcd-api", "althing-keyspace"], &["althing-etcd-file"]),
+    (&["althing-etcd-file"], &["althing-node"]),
     (&["althing-node", "althing-etcd-client", "althing-engine-api"], &["althing-engines"]),
     (&["althing-engines"], &["althing"]),
     (&["althing-node", "althing", "althing-sim"], &["althing-cli"]),
