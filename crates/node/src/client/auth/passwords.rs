@@ -122,10 +122,7 @@ impl PasswordService {
         self.run_limited(move || {
             let _held = (one, admission);
             let text = hash.as_ref().map_or(DUMMY_HASH, PasswordHash::expose);
-            let verify = argon2::PasswordHash::new(text).is_ok_and(|parsed| {
-                Argon2::default().verify_password(password.as_bytes(), &parsed).is_ok()
-            });
-            verify && hash.is_some()
+            matches_hash(&password, text) && hash.is_some()
         })
         .await
     }
@@ -169,6 +166,15 @@ impl PasswordService {
         });
         done.await.map_err(|_| Status::unavailable("etcdserver: server stopped"))
     }
+}
+
+/// Verifies a password against an Argon2 hash, or against a bcrypt hash that came from etcd.
+fn matches_hash(password: &str, hash: &str) -> bool {
+    if althing_etcd_file::is_bcrypt(hash) {
+        return bcrypt::verify(password, hash).unwrap_or(false);
+    }
+    argon2::PasswordHash::new(hash)
+        .is_ok_and(|parsed| Argon2::default().verify_password(password.as_bytes(), &parsed).is_ok())
 }
 
 fn too_many_requests() -> Status {
