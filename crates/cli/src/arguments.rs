@@ -17,6 +17,7 @@ use crate::elect::ElectArguments;
 use crate::etcd::EtcdArguments;
 use crate::failure::Failure;
 use crate::health::HealthArguments;
+use crate::import::ImportArguments;
 use crate::input;
 use crate::kv::KvCommand;
 use crate::lease::LeaseCommand;
@@ -85,6 +86,8 @@ pub(crate) enum Command {
     /// Back up and restore a cluster
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Copy etcd's data into a node's data folder
+    Import(Box<ImportArguments>),
     /// Compact (delete) history older than a revision
     Compact(CompactArguments),
     /// Manage users
@@ -180,7 +183,12 @@ impl GlobalArguments {
         ];
         let given = sources.into_iter().find_map(|(name, value)| Some((name, value?)));
         let (source, list) = given.unwrap_or_else(|| ("default", "127.0.0.1:2379".to_owned()));
-        let (endpoints, is_secure) = Address::parse_endpoints(&list).map_err(|cause| {
+        self.client_for(source, &list)
+    }
+
+    /// Like [`Self::client`], for the endpoints in `list`. Errors name `source` as their origin.
+    pub(crate) fn client_for(&self, source: &str, list: &str) -> Result<Client, Failure> {
+        let (endpoints, is_secure) = Address::parse_endpoints(list).map_err(|cause| {
             Failure::usage(format!("invalid endpoints in {source}")).cause(cause)
         })?;
         let credentials = Credentials::read_or_prompt(&self.user)?;

@@ -19,6 +19,7 @@ mod etcd;
 mod failure;
 mod health;
 mod help;
+mod import;
 mod input;
 mod interruption;
 mod kv;
@@ -110,6 +111,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Health(arguments) => block_on(health::run(global, arguments)),
         Command::Alarm(command) => block_on(alarm::run(global, command)),
         Command::Snapshot(command) => block_on(snapshot::run(global, command)),
+        Command::Import(arguments) => block_on(import::run(global, &arguments)),
         Command::Compact(arguments) => block_on(compact::run(global, arguments)),
         Command::Certificate(command) => certificate::run(&command, global.format()),
         Command::Ring(command) => ring::run(&command, global.format()),

@@ -7,8 +7,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 
+use althing_etcd_api::etcdserverpb::SnapshotRequest;
+use althing_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use serde_json::{Value, json};
-use support::{Cluster, Server, System, althing, code, http, run, tool, wait_until};
+use support::{Cluster, Server, althing, code, http, run, tool, wait_until};
 
 fn prints(endpoint: &str, arguments: &[&str]) -> String {
     let output = run(endpoint, arguments, b"");
@@ -220,28 +222,22 @@ fn etcdctl_and_the_gateway_save_the_same_backup() {
         .expect("etcdctl runs");
     assert!(output.status.success(), "{output:?}");
     let ours = folder.path().join("ours");
-    prints(&server.endpoint(), &["snapshot", "save", &ours.display().to_string()]);
+    prints(&server.endpoint(), &["snapshot", "save", "--format=etcd", &ours.display().to_string()]);
     assert_eq!(fs::read(&by_etcdctl).expect("readable"), fs::read(&ours).expect("readable"));
     assert_eq!(status(&by_etcdctl)["keys"], json!(3));
+
+    // The first release of `althing snapshot save` sends this request, and reads only this format.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let first = runtime.expect("a runtime").block_on(async {
+        let stream = MaintenanceClient::new(server.channel()).snapshot(SnapshotRequest {}).await;
+        stream.expect("a snapshot is served").into_inner().message().await
+    });
+    assert!(first.expect("a message").expect("a message").blob.starts_with(b"althing backup 1"));
 
     let (code, lines) =
         http(server.client, "POST", "/v3/maintenance/snapshot", "{}").expect("a response");
     assert_eq!(code, 200);
     assert!(lines.lines().filter(|line| line.contains("\"blob\"")).count() >= 3, "too few blobs");
-}
-
-#[test]
-fn an_etcd_snapshot_is_rejected() {
-    let Some(etcd) = System::etcd("an_etcd_snapshot_is_rejected") else { return };
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let file = folder.path().join("backup");
-    let output = etcd.run(&["snapshot", "save", &file.display().to_string()]);
-    assert_eq!(code(&output), Some(1), "{output:?}");
-    assert!(stderr_of(&output).contains("not an Althing snapshot file"), "{output:?}");
-    assert!(
-        fs::read_dir(folder.path()).expect("the test owns it").next().is_none(),
-        "nothing is left behind"
-    );
 }
 
 /// After a restart, a node does not know which entries are committed until it hears from a leader.

@@ -8,7 +8,7 @@ use althing_core::Payload;
 use althing_keyspace::Keyspace;
 use althing_storage::{OpenError, OpenedStore, Options, RealDisk, SnapshotError, Store};
 
-use crate::backup::{self, BackupSummary};
+use crate::backup::{self, BackupFormat, BackupSummary};
 use crate::node::random;
 use crate::proposed_command::ProposedCommand;
 use crate::snapshots;
@@ -43,6 +43,7 @@ pub enum OfflineBackupError {
 /// See [`OfflineBackupError`].
 pub fn backup_offline(
     folder: &Path,
+    format: BackupFormat,
     target: &mut impl Write,
 ) -> Result<BackupSummary, OfflineBackupError> {
     if !folder.is_dir() {
@@ -53,7 +54,7 @@ pub fn backup_offline(
     let identity = identity.ok_or(OfflineBackupError::NotADataFolder)?;
     let opened = Store::open(disk, identity, Options::default(), random());
     let keyspace = replay(opened.map_err(OfflineBackupError::Open)?)?;
-    let bytes = backup::write_backup(keyspace.snapshot(), target)?;
+    let bytes = backup::write_backup(format, &keyspace.snapshot(), target)?;
     Ok(BackupSummary::of(&keyspace, bytes))
 }
 

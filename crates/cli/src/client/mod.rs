@@ -48,6 +48,11 @@ impl Client {
         Self::new(vec![endpoint], self.transport.clone(), self.timeout())
     }
 
+    /// Returns the same client for requests whose duration grows with the data.
+    pub(crate) fn with_timeout_of_at_least(&self, timeout: Duration) -> Self {
+        Self::new(self.endpoints.clone(), self.transport.clone(), self.timeout().max(timeout))
+    }
+
     /// Returns the endpoints in the order in which they are tried.
     pub(crate) fn endpoints(&self) -> &[Address] {
         &self.endpoints

@@ -1,6 +1,7 @@
 //! Output formats, and writing to standard output and standard error.
 
 mod escape;
+mod progress;
 mod redaction;
 mod table;
 
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 pub(crate) use self::escape::{
     escaped_json, is_unprintable, printable, printable_truncated, shell_quote,
 };
+pub(crate) use self::progress::Progress;
 pub(crate) use self::redaction::{redact, redact_argument_and_env_secrets, redact_login};
 pub(crate) use self::table::{tab_separated_row, table, table_text};
 use crate::failure::{Failure, Kind};
@@ -72,6 +74,13 @@ pub(crate) fn print_escaped(text: &str) -> Result<(), Failure> {
 pub(crate) fn warn(text: &str) {
     // A closed standard error must not stop the command.
     let _ = writeln!(std::io::stderr(), "warning: {}", printable(text.as_bytes()));
+}
+
+/// Prints a step of long work to standard error. With JSON output, that stream carries errors only.
+pub(crate) fn note(format: Format, text: &str) {
+    if format != Format::Json {
+        let _ = writeln!(std::io::stderr(), "{text}");
+    }
 }
 
 /// Encodes bytes as a JSON string if they are UTF-8, and as `{"b64": ".."}` otherwise.

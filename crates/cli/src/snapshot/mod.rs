@@ -1,19 +1,26 @@
 //! `althing snapshot`: saves, verifies and restores backups of a cluster.
 
+mod download;
+mod file;
 mod restore;
 mod save;
 mod status;
 
 use std::path::Path;
 
-use althing_node::backup::{BackupSummary, ReadOrRestoreError};
+use althing_etcd_file::Error as EtcdError;
+use althing_keyspace::Key;
+use althing_node::backup::{Backup, BackupSummary, ReadOrRestoreError};
 use clap::Subcommand;
 use serde_json::{Value, json};
 
+pub(crate) use self::download::download;
+pub(crate) use self::file::PartialFile;
+pub(crate) use self::restore::create_data_folder;
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::{Failure, Kind};
-use crate::output::{self, Format, print, print_json};
+use crate::output::{self, Format, print, print_json, printable, warn};
 
 /// Subcommands of `althing snapshot`.
 #[derive(Debug, Subcommand)]
@@ -38,7 +45,36 @@ pub(crate) async fn run(
     }
 }
 
-fn show(file: &Path, summary: &BackupSummary, format: Format) -> Result<(), Failure> {
+/// Reads and verifies a backup file or etcd's data folder.
+pub(crate) fn read(source: &Path) -> Result<Backup, Failure> {
+    let backup = Backup::read(source).map_err(|error| backup_failure(source, &error))?;
+    warn_about_detached_keys(&backup.detached);
+    Ok(backup)
+}
+
+/// Runs long work on another thread, so that the caller can react to signals.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    tokio::task::spawn_blocking(work).await.expect("the work does not panic")
+}
+
+/// Reports the keys whose lease was missing in etcd.
+pub(crate) fn warn_about_detached_keys(keys: &[Key]) {
+    if let Some(first) = keys.first() {
+        let (count, first) = (keys.len(), printable(first.as_bytes()));
+        warn(&format!("{count} keys, such as `{first}`, have lost their lease and never expire"));
+    }
+}
+
+fn warn_about_etcd_passwords(summary: &BackupSummary) {
+    if !summary.users_without_etcd_password.is_empty() {
+        let users =
+            printable(summary.users_without_etcd_password.join(", ").as_bytes()).to_string();
+        warn(&format!("these users need a new password after a restore in etcd: {users}"));
+    }
+}
+
+/// Prints the summary of the backup or data folder `file`.
+pub(crate) fn show(file: &Path, summary: &BackupSummary, format: Format) -> Result<(), Failure> {
     let name = file.display().to_string();
     match format {
         Format::Json => print_json(as_json(&name, summary)),
@@ -74,12 +110,14 @@ fn as_json(file: &str, summary: &BackupSummary) -> Value {
         "keys": summary.keys,
         "leases": summary.leases,
         "users_count": summary.has_users,
+        "users_without_etcd_password": summary.users_without_etcd_password,
         "bytes": summary.bytes,
         "hash": format!("{:016x}", summary.hash),
     })
 }
 
-fn backup_failure(file: &Path, error: &ReadOrRestoreError) -> Failure {
+/// Describes why the backup `file` cannot be read or restored.
+pub(crate) fn backup_failure(file: &Path, error: &ReadOrRestoreError) -> Failure {
     let failure = |message: String| Failure::new(Kind::Other, message).cause(error);
     let name = file.display();
     match error {
@@ -95,6 +133,9 @@ fn backup_failure(file: &Path, error: &ReadOrRestoreError) -> Failure {
         | ReadOrRestoreError::Checksum
         | ReadOrRestoreError::State(_) => failure(format!("cannot use {name}"))
             .hint("create a snapshot with `althing snapshot save FILE`"),
+        ReadOrRestoreError::Etcd(cause) => {
+            failure(format!("cannot use {name}")).hint(etcd_hint(cause))
+        }
         ReadOrRestoreError::InUse => failure("the data folder is not empty".to_owned())
             .hint("choose a new or empty folder with --data"),
         ReadOrRestoreError::Settings(_) => failure("the settings are inconsistent".to_owned()),
@@ -109,6 +150,22 @@ fn backup_failure(file: &Path, error: &ReadOrRestoreError) -> Failure {
         ReadOrRestoreError::Open(_) | ReadOrRestoreError::Write(_) => {
             failure("cannot write the data folder".to_owned())
                 .hint("free disk space, or choose another folder with --data")
+        }
+    }
+}
+
+const fn etcd_hint(error: &EtcdError) -> &'static str {
+    match error {
+        EtcdError::Read(_) => "check the path and its permissions",
+        EtcdError::Damaged(_) | EtcdError::History(_) => {
+            "save a new snapshot from another member with `etcdctl snapshot save FILE`"
+        }
+        EtcdError::AuthTooLarge => "delete unused users and permissions in etcd",
+        EtcdError::InUse => "stop etcd, or import from the running cluster with etcd://HOST:PORT",
+        EtcdError::NotADataFolder => "pass the folder of etcd's --data-dir, or a snapshot file",
+        EtcdError::NoLog | EtcdError::BehindLog(_) => {
+            "start etcd and use `etcdctl snapshot save FILE`; to import the database as it is, pass \
+             its file member/snap/db"
         }
     }
 }

@@ -1,18 +1,18 @@
 //! `althing snapshot restore`: creates a node's data folder from a backup.
 
-use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use althing_node::backup::{self, ReadOrRestoreError};
+use althing_node::backup::{self, Backup};
 use clap::Args;
 
-use super::{backup_failure, show};
+use super::{backup_failure, read, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::Failure;
 use crate::input;
+use crate::output::{Format, format_size, warn};
 use crate::serve;
-use crate::settings::{self, ServeArguments};
+use crate::settings::{self, ServeArguments, Settings};
 
 /// Arguments of `althing snapshot restore`.
 #[derive(Args, Debug)]
@@ -27,7 +27,7 @@ Examples:
   althing snapshot restore backup.snapshot --name n1 --data /var/lib/althing/data
   althing snapshot restore backup.snapshot --config /etc/althing/althing.toml")]
 pub(crate) struct RestoreArguments {
-    /// Snapshot file
+    /// Snapshot file of Althing or etcd
     file: PathBuf,
     /// Amount to add to the revision; 0 keeps the revision and the history
     #[arg(long, value_name = "COUNT", default_value = "1000000000")]
@@ -44,11 +44,25 @@ pub(super) fn run(
     let Some(settings) = settings::resolve(&arguments.serve, global.format())? else {
         return Ok(Outcome::Done);
     };
-    let file = &arguments.file;
+    let (file, bump) = (&arguments.file, arguments.bump_revision);
+    create_data_folder(settings, file, read(file)?, bump, global.format()).map(|()| Outcome::Done)
+}
+
+/// Writes the data folder of one node from `backup`, which came from `source`, and prints a summary.
+pub(crate) fn create_data_folder(
+    settings: Settings,
+    source: &Path,
+    backup: Backup,
+    revision_bump: u32,
+    format: Format,
+) -> Result<(), Failure> {
+    let quota = settings.quota;
     let node = serve::node_settings(settings, Default::default());
-    let summary = File::open(file)
-        .map_err(ReadOrRestoreError::Read)
-        .and_then(|source| backup::restore(&node, source, arguments.bump_revision));
-    let summary = summary.map_err(|error| backup_failure(file, &error))?;
-    show(&node.data, &summary, global.format()).map(|()| Outcome::Done)
+    let summary = backup::restore(&node, backup, revision_bump);
+    let summary = summary.map_err(|error| backup_failure(source, &error))?;
+    if summary.memory > quota {
+        let (memory, quota) = (format_size(summary.memory), format_size(quota));
+        warn(&format!("the keys need {memory}; the node rejects writes with a quota of {quota}"));
+    }
+    show(&node.data, &summary, format)
 }

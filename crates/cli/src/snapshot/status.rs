@@ -1,12 +1,11 @@
 //! `althing snapshot status`: verifies a backup and prints its summary.
 
-use std::fs::File;
 use std::path::PathBuf;
 
-use althing_node::backup::{self, ReadOrRestoreError};
+use althing_node::backup::BackupFormat;
 use clap::Args;
 
-use super::{backup_failure, show};
+use super::{read, show, warn_about_etcd_passwords};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::Failure;
@@ -14,7 +13,7 @@ use crate::failure::Failure;
 /// Arguments of `althing snapshot status`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Reads and verifies the whole file. A file that passes can be restored.
+Reads and verifies the whole file, in Althing's format or etcd's. A file that passes can be restored.
 
 Example:
   althing snapshot status backup.snapshot -o json")]
@@ -28,7 +27,10 @@ pub(super) fn run(
     arguments: &StatusArguments,
 ) -> Result<Outcome, Failure> {
     let file = &arguments.file;
-    let summary = File::open(file).map_err(ReadOrRestoreError::Read).and_then(backup::inspect);
-    let summary = summary.map_err(|error| backup_failure(file, &error))?;
+    let backup = read(file)?;
+    let summary = backup.summary();
+    if backup.format == BackupFormat::Etcd {
+        warn_about_etcd_passwords(&summary);
+    }
     show(file, &summary, global.format()).map(|()| Outcome::Done)
 }

@@ -154,8 +154,9 @@ fn snapshot_route(api: &Api) -> MethodRouter {
     let api = api.clone();
     post(move |request: Request| async move {
         let credentials = Credentials::from_http(request.headers(), request.extensions());
+        let format = super::snapshot::requested_format(request.headers());
         let stream = match read_request::<pb::SnapshotRequest>(request.into_body()).await {
-            Ok(_) => api.snapshot(credentials).await,
+            Ok(_) => api.snapshot(credentials, format).await,
             Err(status) => Err(status),
         };
         match stream {

@@ -175,7 +175,8 @@ impl Maintenance for Api {
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
-        let stream = self.snapshot(Credentials::from_grpc(&request)).await?;
+        let format = super::snapshot::requested_format(request.metadata().as_ref());
+        let stream = self.snapshot(Credentials::from_grpc(&request), format).await?;
         Ok(Response::new(Box::pin(stream)))
     }
 

@@ -1,10 +1,13 @@
 //! The Snapshot call, which streams a backup to the client.
 
+use std::io::{self, Write};
 use std::time::Duration;
 
 use althing_etcd_api::etcdserverpb as pb;
+use althing_etcd_file::users_without_etcd_password;
 use althing_keyspace::{Principal, Snapshot};
-use ring::digest::{Context, SHA256};
+use http::HeaderMap;
+use http::header::USER_AGENT;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -13,18 +16,25 @@ use tonic::Status;
 
 use super::Api;
 use super::credentials::Credentials;
-use crate::backup;
+use crate::backup::{BackupFormat, BackupWriter};
 use crate::metrics::Method;
 
-/// Minimum size of a backup message in bytes, except for the last two.
-const BLOB_SIZE_MIN: usize = 256 << 10;
+/// Size of a backup message in bytes, except for the last two.
+const BLOB_SIZE: usize = 256 << 10;
 /// Maximum number of messages buffered for a slow client.
 const BUFFERED_MESSAGES_MAX: usize = 4;
 /// Maximum time that the client may read nothing. The download keeps an old state in memory.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The client has disconnected or stopped reading.
-struct ClientGone;
+/// Returns the format that a client needs: etcd's, unless the client names another.
+pub(super) fn requested_format(headers: &HeaderMap) -> BackupFormat {
+    let is_native = match headers.get(BackupFormat::HEADER) {
+        Some(name) => name == BackupFormat::Althing.name(),
+        // The first release of `althing snapshot save` names no format and reads only its own.
+        None => headers.get(USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"tonic/")),
+    };
+    if is_native { BackupFormat::Althing } else { BackupFormat::Etcd }
+}
 
 impl Api {
     /// Streams a backup of this node's state, followed by its SHA-256.
@@ -34,12 +44,15 @@ impl Api {
     pub(super) async fn snapshot(
         &self,
         credentials: Credentials,
+        format: BackupFormat,
     ) -> Result<ReceiverStream<Result<pb::SnapshotResponse, Status>>, Status> {
         self.handle.wait_until_caught_up().await?;
         let (messages, stream) = mpsc::channel(BUFFERED_MESSAGES_MAX);
         let api = self.clone();
         tokio::spawn(async move {
-            if let Err(status) = api.authenticate_and_send_snapshot(&credentials, &messages).await {
+            if let Err(status) =
+                api.authenticate_and_send_snapshot(&credentials, format, &messages).await
+            {
                 // The client may have disconnected.
                 let _ = messages.send(Err(status)).await;
             }
@@ -50,15 +63,17 @@ impl Api {
     async fn authenticate_and_send_snapshot(
         &self,
         credentials: &Credentials,
+        format: BackupFormat,
         messages: &mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
     ) -> Result<(), Status> {
-        let send = |caller| self.send_snapshot_as(caller, messages);
+        let send = |caller| self.send_snapshot_as(caller, format, messages);
         self.run_authenticated(Method::Snapshot, credentials, send).await
     }
 
     async fn send_snapshot_as(
         &self,
         caller: Principal,
+        format: BackupFormat,
         messages: &mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
     ) -> Result<(), Status> {
         // Authorize first, so that a denied caller does not occupy a download permit.
@@ -71,10 +86,9 @@ impl Api {
         let messages = messages.clone();
         let runtime = Runtime::current();
         let sending = tokio::task::spawn_blocking(move || {
-            let size = backup::state_size(&snapshot);
-            let mut sender = BackupSender { messages, runtime, left: backup::file_size(size) };
+            let mut sender = BackupSender { messages, runtime, blob: Vec::new(), left: 0 };
             // Sending only fails if the client is gone, so there is no receiver for the error.
-            let _ = sender.send(snapshot, size);
+            let _ = sender.send(format, &snapshot);
         });
         let sent = sending.await;
         drop(permit);
@@ -85,43 +99,50 @@ impl Api {
 struct BackupSender {
     messages: mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
     runtime: Runtime,
+    /// The bytes of the next message.
+    blob: Vec<u8>,
     left: u64,
 }
 
 impl BackupSender {
-    fn send(&mut self, snapshot: Snapshot, size: u64) -> Result<(), ClientGone> {
-        let mut digest = Context::new(&SHA256);
-        let mut blob = backup::header(size);
-        digest.update(&blob);
-        snapshot.write(&mut |block| {
-            digest.update(block);
-            blob.extend_from_slice(block);
-            if blob.len() < BLOB_SIZE_MIN {
-                return Ok(());
-            }
-            self.send_blob(std::mem::take(&mut blob))
-        })?;
-        let padding = backup::padding(size);
-        digest.update(&padding);
-        blob.extend_from_slice(&padding);
-        if !blob.is_empty() {
-            self.send_blob(blob)?;
+    fn send(&mut self, format: BackupFormat, snapshot: &Snapshot) -> io::Result<()> {
+        let users = users_without_etcd_password(snapshot.auth());
+        if format == BackupFormat::Etcd && !users.is_empty() {
+            tracing::warn!(?users, "etcd cannot verify these users' passwords in this snapshot");
         }
-        self.send_blob(digest.finish().as_ref().to_vec())
+        let writer = BackupWriter::new(format, snapshot);
+        self.left = writer.file_size();
+        let checksum = writer.write_body(self)?;
+        // As in etcd, the checksum is a message of its own.
+        self.flush()?;
+        self.write_all(&checksum)?;
+        self.flush()
+    }
+}
+
+impl Write for BackupSender {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // A page with a large value must not exceed the client's message limit.
+        let count = bytes.len().min(BLOB_SIZE - self.blob.len());
+        self.blob.extend_from_slice(&bytes[..count]);
+        if self.blob.len() == BLOB_SIZE {
+            self.flush()?;
+        }
+        Ok(count)
     }
 
-    fn send_blob(&mut self, blob: Vec<u8>) -> Result<(), ClientGone> {
+    fn flush(&mut self) -> io::Result<()> {
+        if self.blob.is_empty() {
+            return Ok(());
+        }
+        let blob = std::mem::take(&mut self.blob);
         self.left -= blob.len() as u64;
-        let message = pb::SnapshotResponse {
-            header: None,
-            remaining_bytes: self.left,
-            blob: blob.into(),
-            ..Default::default()
-        };
+        let (remaining_bytes, blob) = (self.left, blob.into());
+        let message = pb::SnapshotResponse { remaining_bytes, blob, ..Default::default() };
         let sending = timeout(SEND_TIMEOUT, self.messages.send(Ok(message)));
         match self.runtime.block_on(sending) {
             Ok(Ok(())) => Ok(()),
-            _ => Err(ClientGone),
+            _ => Err(io::ErrorKind::BrokenPipe.into()),
         }
     }
 }

@@ -1,0 +1,31 @@
+//! A line on standard error that shows long work.
+
+use std::time::Duration;
+
+use indicatif::ProgressBar;
+
+/// A spinner with a message. It is shown only on a terminal, and cleared on drop.
+#[derive(Debug)]
+pub(crate) struct Progress(ProgressBar);
+
+impl Progress {
+    /// Shows `message` until the result is dropped.
+    pub(crate) fn spin(message: &'static str) -> Self {
+        let spinner = ProgressBar::new_spinner().with_message(message);
+        if !spinner.is_hidden() {
+            spinner.enable_steady_tick(Duration::from_millis(100));
+        }
+        Self(spinner)
+    }
+
+    /// Replaces the message.
+    pub(crate) fn set(&self, message: String) {
+        self.0.set_message(message);
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        self.0.finish_and_clear();
+    }
+}

@@ -1,0 +1,388 @@
+//! Moves a filled etcd to Althing and back, and compares every field on the way.
+
+mod support;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::time::{Duration, Instant};
+
+use althing_etcd_api::{authpb, etcdserverpb as pb, mvccpb};
+use althing_etcd_client::{Channel, Client, Connector, Rotation, User};
+use althing_testbed::{Member, Node, etcd_3_5};
+use futures_util::{StreamExt as _, stream};
+use pb::auth_client::AuthClient;
+use pb::kv_client::KvClient;
+use pb::lease_client::LeaseClient;
+use pb::request_op::Request as Operation;
+use rustix::process::Signal;
+use support::{Cluster, TEST_TIMEOUT, althing, code, http_get, tool};
+use tempfile::TempDir;
+
+const KEYS: usize = 100_000;
+const ROOT: &str = "--user=root:root password";
+
+#[tokio::test]
+async fn etcd_3_4_moves_here_and_back() {
+    let test = "etcd_3_4_moves_here_and_back";
+    let Some(etcd) = tool(test, "etcd", "etcd-server") else { return };
+    let Some(etcdctl) = tool(test, "etcdctl", "etcd-client") else { return };
+    move_here_and_back(Tools { etcd, etcdutl: etcdctl.clone(), etcdctl }, KEYS).await;
+}
+
+#[tokio::test]
+async fn etcd_3_5_moves_here_and_back() {
+    let found =
+        ["etcd", "etcdctl", "etcdutl"].map(|it| etcd_3_5("etcd_3_5_moves_here_and_back", it));
+    let [Some(etcd), Some(etcdctl), Some(etcdutl)] = found else { return };
+    let keys = if std::env::var_os("ALTHING_SOAK").is_some() { KEYS } else { KEYS / 10 };
+    move_here_and_back(Tools { etcd, etcdctl, etcdutl }, keys).await;
+}
+
+async fn move_here_and_back(tools: Tools, keys: usize) {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let path = |name| folder.path().join(name).display().to_string();
+    let (member, etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
+    let endpoint = member.endpoint();
+    fill(&tools, &endpoint, keys).await;
+    let original = Contents::of(&endpoint).await;
+    assert!(original.keys.len() > keys * 9 / 10 && original.events.len() > keys);
+
+    tools.etcdctl(&endpoint, &[ROOT, "snapshot", "save", &path("etcd.db")]);
+    let from_file = import_and_start(&path("etcd.db"), 1);
+    Contents::of(&from_file.endpoints()).await.assert_equals(&original);
+    drop(from_file);
+
+    follow_while_changing(&tools, &endpoint, &folder).await;
+    let changed = Contents::of(&endpoint).await;
+    assert!(changed.revision > original.revision && changed.leases != original.leases);
+    drop(etcd);
+    let followed = import_and_start(&path("followed"), 3);
+    let here = followed.servers[2].endpoint();
+    Contents::of(&here).await.assert_equals(&changed);
+    tools.etcdctl(&here, &["--user=reader:second password", "put", "key/reader", "1"]);
+
+    tools.etcdctl(&here, &[ROOT, "user", "add", "newcomer:password"]);
+    let last = Contents::of(&here).await;
+    tools.etcdctl(&here, &[ROOT, "snapshot", "save", &path("back.db")]);
+    drop(followed);
+    let status = succeeds(althing().args(["snapshot", "status", &path("back.db")]));
+    assert!(stderr(&status).ends_with("in etcd: newcomer\n"), "{status:?}");
+    let (back, _etcd) = tools.restore_etcd(&path("back.db"), Member::new("back", folder.path()));
+    Contents::of(&back.endpoint()).await.assert_equals(&last);
+    // etcd rebalances and splits the imported pages.
+    let revision = (last.revision + 2).to_string();
+    for command in ["del --prefix key/", "put new 1", &format!("compact --physical {revision}")] {
+        let words: Vec<_> = [ROOT].into_iter().chain(command.split(' ')).collect();
+        tools.etcdctl(&back.endpoint(), &words);
+    }
+}
+
+#[test]
+fn a_data_folder_is_imported_only_if_it_holds_every_write() {
+    let test = "a_data_folder_is_imported_only_if_it_holds_every_write";
+    let Some(etcd) = tool(test, "etcd", "etcd-server") else { return };
+    let Some(etcdctl) = tool(test, "etcdctl", "etcd-client") else { return };
+    let tools = Tools { etcd, etcdutl: etcdctl.clone(), etcdctl };
+    let mut cluster = Cluster::plan(1, &[]);
+    let member = Member::new("etcd", cluster.servers[0].data.parent().expect("it has a parent"));
+    let (member, mut etcd) = tools.start_etcd(member);
+    let (source, database) =
+        (member.data.display().to_string(), member.data.join("member/snap/db"));
+    cluster.servers[0].move_data(member.data.clone());
+    let stop = |etcd: &mut Node| {
+        etcd.process().signal(Signal::TERM);
+        etcd.process_mut().wait().expect("etcd exits");
+        etcd.kill();
+    };
+    let is_refused = |reason: &str| {
+        let output = import(&source, &cluster, 0).output().expect("the binary starts");
+        assert!(code(&output) == Some(1) && stderr(&output).contains(reason), "{output:?}");
+    };
+    tools.etcdctl(&member.endpoint(), &["put", "key", "first"]);
+    is_refused("etcd is running");
+    stop(&mut etcd);
+    let outdated = fs::read(&database).expect("readable");
+    etcd.start();
+    wait_for_etcd(&member);
+    tools.etcdctl(&member.endpoint(), &["put", "key", "second"]);
+    let copy = import_and_start(&format!("etcd://{}", member.endpoint()), 1);
+    assert_eq!(tools.etcdctl(&copy.endpoints(), &["get", "key"]), "key\nsecond\n");
+    stop(&mut etcd);
+
+    // After a crash the database is behind the log.
+    let current = fs::read(&database).expect("readable");
+    fs::write(&database, outdated).expect("writable");
+    is_refused("writes that the database lacks");
+    fs::write(&database, &current).expect("writable");
+    succeeds(&mut import(&source, &cluster, 0));
+    is_refused("not empty");
+    cluster.servers[0].start();
+    cluster.servers[0].wait_until_ready();
+    assert_eq!(tools.etcdctl(&cluster.endpoints(), &["get", "key", "--rev=2"]), "key\nfirst\n");
+    assert!(fs::read(&database).expect("readable") == current, "etcd's files are unchanged");
+}
+
+/// Writes every key three times, with leases, deletes, a compaction, users and roles.
+async fn fill(tools: &Tools, endpoint: &str, keys: usize) {
+    let channel = connect(endpoint, None).await;
+    for id in [1, 2, -3] {
+        let grant = pb::LeaseGrantRequest { id, ttl: 3600 + id };
+        LeaseClient::new(channel.clone()).lease_grant(grant).await.expect("a new lease");
+    }
+    let mut revisions = Vec::new();
+    for round in 0..3 {
+        revisions.push(put_keys(&channel, keys, round).await);
+        tools.etcdctl(endpoint, &["del", "--prefix", &format!("key/00{round}")]);
+    }
+    tools.etcdctl(endpoint, &["put", "large", &"x".repeat(100_000)]);
+    tools.etcdctl(endpoint, &["compact", &(revisions[1] - 9).to_string()]);
+    for command in [
+        "user add root --interactive=false --new-user-password=root_password",
+        "user grant-role root root",
+        "user add reader --interactive=false --new-user-password=first_password",
+        "user add service --no-password",
+        "role add readers",
+        "role grant-permission readers read key/ --prefix",
+        "role grant-permission readers write key/reader",
+        "user grant-role reader readers",
+        "auth enable",
+    ] {
+        let words: Vec<_> = command.split(' ').map(|word| word.replace('_', " ")).collect();
+        tools.etcdctl(endpoint, &words.iter().map(String::as_str).collect::<Vec<_>>());
+    }
+}
+
+/// Writes the first `count` keys and returns the last revision.
+async fn put_keys(channel: &Channel, count: usize, round: usize) -> i64 {
+    let put = |number: usize| pb::RequestOp {
+        request: Some(Operation::RequestPut(pb::PutRequest {
+            key: format!("key/{number:05}").into(),
+            value: vec![round as u8; number % 40].into(),
+            lease: [1, 2, -3].get((number + round) % 50).copied().unwrap_or(0),
+            ..Default::default()
+        })),
+    };
+    let mut revision = 0;
+    for first in (0..count).step_by(125) {
+        let success = (first..count.min(first + 125)).map(put).collect();
+        let txn = pb::TxnRequest { success, ..Default::default() };
+        let response = KvClient::new(channel.clone()).txn(txn).await.expect("the puts succeed");
+        revision = response.into_inner().header.expect("a header").revision;
+    }
+    revision
+}
+
+/// Follows etcd into the file `followed` while keys, leases, a password and the compaction change.
+async fn follow_while_changing(tools: &Tools, endpoint: &str, folder: &TempDir) {
+    let mut command = althing();
+    command.args(["import", &format!("etcd://{endpoint}"), "--user=root", "--timeout=60s"]);
+    command.env("ALTHING_PASSWORD", "root password");
+    command.arg("--follow").arg(folder.path().join("followed"));
+    let mut import = Node::new(folder.path(), "import", String::new(), command);
+    import.start();
+    let start = Instant::now();
+    while !import.log().contains("following etcd") {
+        assert!(start.elapsed() < TEST_TIMEOUT, "{}", import.log());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let revision = put_keys(&connect(endpoint, Some("root")).await, 1000, 3).await;
+    for command in [
+        &["lease", "revoke", "2"][..],
+        &["lease", "grant", "7200"],
+        &["del", "--prefix", "key/009"],
+        &["compact", &(revision - 30).to_string()],
+    ] {
+        tools.etcdctl(endpoint, &[&[ROOT], command].concat());
+    }
+    let (name, password) = ("reader".to_owned(), "second password".to_owned());
+    let change = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
+    let mut auth = AuthClient::new(connect(endpoint, Some("root")).await);
+    auth.user_change_password(change).await.expect("the password changes");
+    import.process().signal(Signal::INT);
+    assert!(import.process_mut().wait().expect("the import exits").success(), "{}", import.log());
+    assert!(import.log().contains("no difference"), "{}", import.log());
+}
+
+/// Everything that a client can read from a cluster.
+struct Contents {
+    revision: i64,
+    compacted: i64,
+    keys: Vec<mvccpb::KeyValue>,
+    /// The keys at the compacted revision.
+    oldest_keys: Vec<mvccpb::KeyValue>,
+    /// The history after the compacted revision.
+    events: Vec<mvccpb::Event>,
+    /// The ID, TTL and number of keys of each lease.
+    leases: Vec<(i64, i64, usize)>,
+    users: Vec<(String, Vec<String>)>,
+    roles: Vec<(String, Vec<authpb::Permission>)>,
+}
+
+impl Contents {
+    /// Logs in as root, which also proves that authentication is on and the password works.
+    async fn of(endpoint: &str) -> Self {
+        let channel = connect(endpoint, Some("root")).await;
+        let range = async |revision| {
+            let (key, range_end) = (vec![0].into(), vec![0].into());
+            let request = pb::RangeRequest { key, range_end, revision, ..Default::default() };
+            let mut stub = KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
+            stub.range(request).await.expect("the keys are readable").into_inner()
+        };
+        let current = range(0).await;
+        let revision = current.header.expect("a header").revision;
+        let compacted = events(&channel, 1, revision).await.expect_err("revision 1 is compacted");
+        let mut contents = Self {
+            revision,
+            compacted,
+            keys: current.kvs,
+            oldest_keys: range(compacted).await.kvs,
+            events: events(&channel, compacted + 1, revision).await.expect("not compacted"),
+            leases: Vec::new(),
+            users: Vec::new(),
+            roles: Vec::new(),
+        };
+        contents.read_leases_and_auth(channel).await.expect("root may read them");
+        contents
+    }
+
+    async fn read_leases_and_auth(&mut self, channel: Channel) -> Result<(), tonic::Status> {
+        let (mut leases, mut auth) = (LeaseClient::new(channel.clone()), AuthClient::new(channel));
+        for lease in leases.lease_leases(pb::LeaseLeasesRequest {}).await?.into_inner().leases {
+            let request = pb::LeaseTimeToLiveRequest { id: lease.id, keys: true };
+            let lease = leases.lease_time_to_live(request).await?.into_inner();
+            self.leases.push((lease.id, lease.granted_ttl, lease.keys.len()));
+        }
+        self.leases.sort_unstable();
+        for name in auth.user_list(pb::AuthUserListRequest {}).await?.into_inner().users {
+            let user = auth.user_get(pb::AuthUserGetRequest { name: name.clone() }).await?;
+            self.users.push((name, user.into_inner().roles));
+        }
+        for name in auth.role_list(pb::AuthRoleListRequest {}).await?.into_inner().roles {
+            let role = auth.role_get(pb::AuthRoleGetRequest { role: name.clone() }).await?;
+            self.roles.push((name, role.into_inner().perm));
+        }
+        Ok(())
+    }
+
+    #[track_caller]
+    fn assert_equals(&self, other: &Self) {
+        assert_eq!((self.revision, self.compacted), (other.revision, other.compacted));
+        assert_eq!(self.leases, other.leases);
+        assert_eq!((&self.users, &self.roles), (&other.users, &other.roles));
+        assert_same_items(&self.keys, &other.keys);
+        assert_same_items(&self.oldest_keys, &other.oldest_keys);
+        assert_same_items(&self.events, &other.events);
+    }
+}
+
+/// Prints only the first difference of two long lists.
+#[track_caller]
+fn assert_same_items<T: PartialEq + std::fmt::Debug>(left: &[T], right: &[T]) {
+    assert_eq!(left.iter().zip(right).find(|(left, right)| left != right), None);
+    assert_eq!(left.len(), right.len());
+}
+
+/// Returns the events of revisions `first..=last`, or the compacted revision if `first` is older.
+async fn events(channel: &Channel, first: i64, last: i64) -> Result<Vec<mvccpb::Event>, i64> {
+    let (key, range_end) = (vec![0].into(), vec![0].into());
+    let all =
+        pb::WatchCreateRequest { key, range_end, start_revision: first, ..Default::default() };
+    let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(all));
+    let requests = stream::iter([pb::WatchRequest { request_union }]).chain(stream::pending());
+    let stub = pb::watch_client::WatchClient::new(channel.clone());
+    let watch = stub.max_decoding_message_size(usize::MAX).watch(requests).await;
+    let (mut watch, mut events) = (watch.expect("a watch").into_inner(), Vec::new());
+    let revision = |event: &mvccpb::Event| event.kv.as_ref().map(|kv| kv.mod_revision);
+    while events.last().and_then(revision) != Some(last) {
+        let response = tokio::time::timeout(TEST_TIMEOUT, watch.message()).await;
+        let response = response.expect("in time").expect("no error").expect("a response");
+        if response.canceled {
+            return Err(response.compact_revision);
+        }
+        events.extend(response.events);
+    }
+    Ok(events)
+}
+
+async fn connect(endpoint: &str, user: Option<&str>) -> Channel {
+    let user =
+        user.map(|name| User { name: name.into(), password: format!("{name} password").into() });
+    let client = Client::new(vec![endpoint.to_owned()], Connector::new(None, user), TEST_TIMEOUT);
+    Rotation::new(client, 0).channel().await.expect("the login succeeds")
+}
+
+fn import(source: &str, cluster: &Cluster, server: usize) -> Command {
+    let mut command = althing();
+    command.args(["import", source]).args(&cluster.servers[server].arguments()[1..]);
+    command
+}
+
+fn import_and_start(source: &str, nodes: usize) -> Cluster {
+    let mut cluster = Cluster::plan(nodes, &[]);
+    for server in 0..nodes {
+        succeeds(&mut import(source, &cluster, server));
+        cluster.servers[server].start();
+    }
+    cluster.servers.iter().for_each(support::Server::wait_until_ready);
+    cluster
+}
+
+/// The programs of one etcd version.
+struct Tools {
+    etcd: PathBuf,
+    etcdctl: PathBuf,
+    etcdutl: PathBuf,
+}
+
+impl Tools {
+    fn start_etcd(&self, member: Member) -> (Member, Node) {
+        let members = std::slice::from_ref(&member);
+        let mut node = member.node(member.etcd_command(&self.etcd, members, "http"));
+        node.start();
+        wait_for_etcd(&member);
+        (member, node)
+    }
+
+    fn restore_etcd(&self, file: &str, member: Member) -> (Member, Node) {
+        // `status` runs bbolt's consistency check on every page.
+        succeeds(etcd_tool(&self.etcdutl).args(["snapshot", "status", file]));
+        let (name, peer) = (&member.name, format!("http://{}", member.peer_address()));
+        let mut restore = etcd_tool(&self.etcdutl);
+        restore.args(["snapshot", "restore", file, "--name", name, "--data-dir"]).arg(&member.data);
+        restore.args(["--initial-advertise-peer-urls", &peer]);
+        succeeds(restore.args(["--initial-cluster", &format!("{name}={peer}")]));
+        self.start_etcd(member)
+    }
+
+    fn etcdctl(&self, endpoint: &str, arguments: &[&str]) -> String {
+        let mut command = etcd_tool(&self.etcdctl);
+        command.args(["--endpoints", endpoint, "--command-timeout=60s", "--dial-timeout=60s"]);
+        String::from_utf8_lossy(&succeeds(command.args(arguments)).stdout).into_owned()
+    }
+}
+
+fn etcd_tool(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    command.env("ETCDCTL_API", "3");
+    command
+}
+
+fn wait_for_etcd(member: &Member) {
+    let start = Instant::now();
+    while http_get(member.client, "/health").is_none_or(|(status, _)| status != 200) {
+        assert!(start.elapsed() < TEST_TIMEOUT, "etcd does not start");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[track_caller]
+fn succeeds(command: &mut Command) -> Output {
+    let output = command.output().expect("the program starts");
+    assert!(output.status.success(), "{command:?}: {}", stderr(&output));
+    output
+}
+
+fn stderr(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
