@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::Api;
 use super::credentials::Credentials;
+use super::{Api, ETCD_CLUSTER_VERSION};
 use crate::backup::{BackupFormat, BackupWriter};
 use crate::metrics::Method;
 
@@ -138,7 +138,8 @@ impl Write for BackupSender {
         let blob = std::mem::take(&mut self.blob);
         self.left -= blob.len() as u64;
         let (remaining_bytes, blob) = (self.left, blob.into());
-        let message = pb::SnapshotResponse { remaining_bytes, blob, ..Default::default() };
+        let version = ETCD_CLUSTER_VERSION.to_owned();
+        let message = pb::SnapshotResponse { header: None, remaining_bytes, blob, version };
         let sending = timeout(SEND_TIMEOUT, self.messages.send(Ok(message)));
         match self.runtime.block_on(sending) {
             Ok(Ok(())) => Ok(()),
