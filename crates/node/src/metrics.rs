@@ -184,8 +184,9 @@ pub struct PeerTraffic {
     pub sent_bytes: Counter,
     /// Bytes of the frames received from the peer.
     pub received_bytes: Counter,
-    /// Number of messages dropped because the peer was disconnected or its queue was full.
-    pub dropped_messages: Counter,
+    /// Number of dropped messages and failed attempts to connect. A follower sends nothing to a
+    /// disconnected peer, so only the attempts show that the peer is down.
+    pub send_failures: Counter,
     /// Number of established outbound connections: 0 or 1.
     pub connections: Gauge,
 }

@@ -11,6 +11,7 @@ mod concurrency;
 mod fields;
 mod keys;
 mod leases;
+mod metrics;
 mod page;
 mod servers;
 mod users;

@@ -22,6 +22,18 @@ The test fails if this table is incomplete or out of date. To regenerate the pag
 ";
 
 const TRANSPORTS: &str = "
+## Newer versions
+
+Althing reports the version 3.6.5. The comparison leaves out what etcd added after 3.4:
+
+- Status has `storageVersion`, `dbSizeQuota` and `downgradeInfo`, HashKV has `hash_revision`, and
+  Snapshot has `version`. Downgrade rejects every target version.
+- RangeStream of etcd 3.7, which Kubernetes 1.37 uses, returns a range in chunks. It is only served
+  over gRPC. Unlike in etcd, it also accepts sort orders and revision filters, and a compaction does
+  not interrupt it.
+
+[Metrics](metrics.md) lists which of etcd's metrics exist.
+
 ## Transports
 
 - gRPC requests may be compressed with gzip. Responses are not compressed.

@@ -134,8 +134,8 @@ fn write_network(
         (
             "sent_failures",
             "To",
-            "Number of messages dropped because the peer was disconnected or too slow.",
-            |it| &it.dropped_messages,
+            "Number of dropped messages to each peer, and of failed attempts to connect to it.",
+            |it| &it.send_failures,
         ),
     ];
     for (name, label, help, select) in counters {

@@ -62,14 +62,14 @@ impl SendQueue {
     /// Appends a frame, unless the peer is disconnected or the queue is full.
     pub(super) fn push(&self, write: impl FnOnce(&mut Vec<u8>)) {
         if !self.is_connected.load(Ordering::Relaxed) {
-            self.traffic.dropped_messages.increment();
+            self.traffic.send_failures.increment();
             return;
         }
         let mut frames = self.lock();
         if frames.len() < Self::BYTES_MAX {
             write(&mut frames);
         } else {
-            self.traffic.dropped_messages.increment();
+            self.traffic.send_failures.increment();
         }
     }
 
@@ -160,6 +160,7 @@ impl PeerSender {
                     }
                     Err(why) => {
                         failures += 1;
+                        self.queue.traffic.send_failures.increment();
                         // Log each error only once per address.
                         if logged.get(address) != Some(&why) {
                             tracing::info!("cannot reach {} at {address}: {why}", self.peer);
