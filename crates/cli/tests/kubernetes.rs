@@ -17,7 +17,8 @@ use support::{Cluster, althing, feed, free_port, wait_until};
 const TEST: &str = "kubernetes_moves_from_etcd_to_althing_and_survives_the_loss_of_the_leader";
 
 /// The kinds of objects that are compared before and after the move.
-const KINDS: &str = "namespaces,configmaps,nodes,deployments,replicasets,pods,serviceaccounts,services,clusterroles";
+const KINDS: &str = "namespaces,configmaps,nodes,deployments,replicasets,pods,\
+                     serviceaccounts,services,clusterroles";
 const CONFIG_MAPS: usize = 20;
 
 /// The programs and files of a control plane.
