@@ -89,7 +89,7 @@ impl Follower {
             note(self.format, "reading users and roles from a second snapshot");
             self.auth = read_snapshot(&self.client, scratch, |database| database.auth()).await?;
         }
-        // The lease of a copied key can be granted after the first list, or expire before the second.
+        // A copied key's lease can be granted after the first list, or expire before the second.
         let earlier_leases = source::leases(&self.client).await?;
         self.catch_up().await?;
         let leases = [source::leases(&self.client).await?, earlier_leases].concat();
@@ -132,7 +132,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Applies one watch response. It holds whole revisions, because the watch asks for no fragments.
+    /// Applies one watch response. It has whole revisions: the watch allows no fragments.
     async fn apply_next_events(&mut self) -> Result<(), Failure> {
         let watch = match &mut self.watch {
             Some(watch) => watch,

@@ -164,8 +164,8 @@ const fn etcd_hint(error: &EtcdError) -> &'static str {
         EtcdError::InUse => "stop etcd, or import from the running cluster with etcd://HOST:PORT",
         EtcdError::NotADataFolder => "pass the folder of etcd's --data-dir, or a snapshot file",
         EtcdError::NoLog | EtcdError::BehindLog(_) => {
-            "start etcd and use `etcdctl snapshot save FILE`; to import the database as it is, pass \
-             its file member/snap/db"
+            "start etcd and use `etcdctl snapshot save FILE`; to import the database as it is, \
+             pass its file member/snap/db"
         }
     }
 }

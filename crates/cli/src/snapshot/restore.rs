@@ -48,7 +48,7 @@ pub(super) fn run(
     create_data_folder(settings, file, read(file)?, bump, global.format()).map(|()| Outcome::Done)
 }
 
-/// Writes the data folder of one node from `backup`, which came from `source`, and prints a summary.
+/// Writes a node's data folder from `backup`, which came from `source`, and prints a summary.
 pub(crate) fn create_data_folder(
     settings: Settings,
     source: &Path,

@@ -13,7 +13,7 @@ use crate::failure::Failure;
 /// Arguments of `althing snapshot status`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Reads and verifies the whole file, in Althing's format or etcd's. A file that passes can be restored.
+Reads and verifies a whole file of Althing or etcd. A file that passes can be restored.
 
 Example:
   althing snapshot status backup.snapshot -o json")]
