@@ -9,6 +9,7 @@ import http.client
 import json
 import os
 import shutil
+import signal
 import socket
 import statistics
 import subprocess
@@ -40,6 +41,8 @@ def main() -> None:
         with server([etcd], data, defaultdict(list), "") as (port, _):
             fill(port, options.keys, options.value_size)
             run([etcdctl, f"--endpoints=127.0.0.1:{port}", "snapshot", "save", source])
+            for _ in range(options.rounds):
+                figures["Ctrl-C to file, Althing"].append(follow(althing, port, saved))
         print(f"{options.keys} keys, a file of {source.stat().st_size >> 20} MiB")
         sides = [
             ("Althing", [althing, "import", source, "--data", data], [althing, "etcd"]),
@@ -64,6 +67,18 @@ def run(command: list[str | Path]) -> tuple[float, float]:
     process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     _, status, usage = os.wait4(process.pid, 0)
     assert status == 0, f"{command} failed"
+    return time.monotonic() - start, usage.ru_maxrss / 1024
+
+
+def follow(althing: Path, port: int, file: Path) -> tuple[float, float]:
+    """Returns the seconds from Ctrl-C until an import has compared and written its file."""
+    command = [althing, "import", f"etcd://127.0.0.1:{port}", "--follow", file]
+    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
+    assert process.stderr and process.stderr.readline().startswith(b"following")
+    start = time.monotonic()
+    process.send_signal(signal.SIGINT)
+    _, status, usage = os.wait4(process.pid, 0)
+    assert status == 0, process.stderr.read()
     return time.monotonic() - start, usage.ru_maxrss / 1024
 
 
