@@ -7,6 +7,7 @@ pub mod boxed;
 pub mod clock;
 pub mod engine;
 mod error;
+pub mod queue;
 pub mod shutdown;
 mod url;
 

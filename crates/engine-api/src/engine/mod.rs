@@ -29,12 +29,14 @@ pub use resource::check_name;
 pub use resource::{Kind, Member, Resource, Token};
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
-use crate::Error;
+use crate::queue::MessageQueues;
+use crate::{Error, ErrorKind};
 
 // A trait has no alias that can be deprecated, so its former name is only hidden.
 #[doc(hidden)]
@@ -59,6 +61,16 @@ pub trait Engine: WaitQueues + Entries + fmt::Debug + Send + Sync + 'static {
     /// Returns the engine's guarantees, including the weaknesses found when connecting.
     fn guarantees(&self) -> &Guarantees;
 
+    /// Opens the engine's message queues, and creates their tables if necessary. The caller keeps
+    /// the result.
+    fn queues(&self) -> BoxFuture<'_, Result<Arc<dyn MessageQueues>, Error>> {
+        let message = format!("{} does not support message queues", self.guarantees().engine);
+        let hint = "use a database, Redis, etcd or a message broker";
+        Box::pin(std::future::ready(Err(
+            Error::new(ErrorKind::Unsupported, message).with_hint(hint)
+        )))
+    }
+
     /// Returns how often a connection has broken. After a break, the engine may reach a failover
     /// server that lacks the latest writes.
     fn breaks(&self) -> u64 {
@@ -75,7 +87,7 @@ pub trait Engine: WaitQueues + Entries + fmt::Debug + Send + Sync + 'static {
 /// Leases and the wait queues of resources.
 ///
 /// Each call is one request and one response. It fails with
-/// [`ErrorKind::Unknown`](crate::ErrorKind::Unknown) if no response arrives in reasonable time.
+/// [`ErrorKind::Unknown`] if no response arrives in reasonable time.
 /// Only [`gone`](Self::gone) and [`changed`](Self::changed) may wait indefinitely. Any call may be
 /// cancelled at any point and repeated.
 #[async_trait]
@@ -94,7 +106,7 @@ pub trait WaitQueues: Send + Sync {
     /// `None`, and leaves no member, if the claim is blocked and does not wait.
     ///
     /// # Errors
-    /// [`ErrorKind::Lost`](crate::ErrorKind::Lost) if the lease no longer exists.
+    /// [`ErrorKind::Lost`] if the lease no longer exists.
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error>;
 
     /// Returns the claim's queue position, or `None` if it is not in the queue.

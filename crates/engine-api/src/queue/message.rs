@@ -1,0 +1,135 @@
+//! A message and its limits.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::{Error, ErrorKind};
+
+/// A message: a body, and optionally an ID, a key, headers and a delay.
+///
+/// Strings and byte vectors convert into a message with only a body.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Message {
+    /// The content, which Althing does not interpret.
+    pub body: Vec<u8>,
+    /// Identifies the message in its queue. A second message with the same ID is dropped.
+    pub id: Option<String>,
+    /// Messages with the same key are delivered one at a time, in the order of sending.
+    pub key: Option<String>,
+    /// Metadata, such as a content type or a `traceparent`.
+    pub headers: BTreeMap<String, String>,
+    /// The time from sending until the message is ready.
+    pub delay: Duration,
+}
+
+impl Message {
+    /// Maximum size of an ID, a key or a header name, in bytes.
+    pub const NAME_BYTES_MAX: usize = 255;
+    /// Maximum total size of the headers, in bytes.
+    pub const HEADERS_BYTES_MAX: usize = 16 << 10;
+    /// Maximum delay.
+    pub const DELAY_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+
+    /// Creates a message with this body.
+    pub fn new(body: impl Into<Vec<u8>>) -> Self {
+        Self { body: body.into(), ..Self::default() }
+    }
+
+    /// Sets the ID, which makes it safe to send the message again.
+    #[must_use]
+    pub fn id(self, id: impl Into<String>) -> Self {
+        Self { id: Some(id.into()), ..self }
+    }
+
+    /// Sets the key, which orders the message after earlier ones with that key.
+    #[must_use]
+    pub fn key(self, key: impl Into<String>) -> Self {
+        Self { key: Some(key.into()), ..self }
+    }
+
+    /// Adds or replaces a header.
+    #[must_use]
+    pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.headers.insert(name.into(), value.into());
+        self
+    }
+
+    /// Sets the time from sending until the message is ready.
+    #[must_use]
+    pub fn delay(self, delay: Duration) -> Self {
+        Self { delay, ..self }
+    }
+
+    /// Returns the total size of the body, ID, key and headers in bytes.
+    pub fn size(&self) -> usize {
+        let names = [&self.id, &self.key].into_iter().flatten().map(String::len);
+        self.body.len() + names.sum::<usize>() + self.headers_size()
+    }
+
+    fn headers_size(&self) -> usize {
+        self.headers.iter().map(|(name, value)| name.len() + value.len() + 2).sum()
+    }
+
+    /// Checks the limits that hold on every engine, and the engine's size limit.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Input`], with the limit that the message exceeds.
+    pub fn validate(&self, bytes_max: usize) -> Result<(), Error> {
+        let invalid = |message: String, hint: &str| {
+            Err(Error::new(ErrorKind::Input, message).with_hint(hint))
+        };
+        let is_text = |text: &str| !text.contains(char::is_control);
+        let fits = |name: &str| (1..=Self::NAME_BYTES_MAX).contains(&name.len());
+        for (what, name) in [("ID", &self.id), ("key", &self.key)] {
+            if name.as_deref().is_some_and(|name| !fits(name) || !is_text(name)) {
+                let hint = "use 1 to 255 bytes of UTF-8 without control characters";
+                return invalid(format!("invalid message {what}"), hint);
+            }
+        }
+        for (name, value) in &self.headers {
+            let is_token = name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b':');
+            if !fits(name) || !is_token || !is_text(value) {
+                let hint =
+                    "a name is ASCII without spaces and colons; a value has no control characters";
+                return invalid(format!("invalid header {name:?}"), hint);
+            }
+        }
+        if self.headers_size() > Self::HEADERS_BYTES_MAX {
+            return invalid("the headers exceed 16 KiB".to_owned(), "move data into the body");
+        }
+        if self.delay > Self::DELAY_MAX {
+            return invalid("the delay is too long".to_owned(), "use at most 366 days");
+        }
+        if self.size() > bytes_max {
+            let message =
+                format!("the message has {} bytes, the limit is {bytes_max}", self.size());
+            return invalid(message, "store the content elsewhere, and send its path or URL");
+        }
+        Ok(())
+    }
+
+    /// Encodes the headers for storage, as one `name:value` line each.
+    pub fn encode_headers(&self) -> String {
+        self.headers.iter().flat_map(|(name, value)| [name, ":", value, "\n"]).collect()
+    }
+
+    /// Replaces the headers with those that [`Self::encode_headers`] encoded.
+    #[must_use]
+    pub fn with_encoded_headers(self, encoded: &str) -> Self {
+        let pairs = encoded.lines().filter_map(|line| line.split_once(':'));
+        Self { headers: pairs.map(|(name, value)| (name.into(), value.into())).collect(), ..self }
+    }
+}
+
+macro_rules! message_from_body {
+    ($($body:ty),*) => {$(
+        impl From<$body> for Message {
+            fn from(body: $body) -> Self {
+                Self::new(body)
+            }
+        }
+    )*};
+}
+
+message_from_body!(&str, String, &[u8], Vec<u8>);

@@ -1,0 +1,191 @@
+//! The interface that an engine implements to support message queues.
+//!
+//! A queue has **groups**, and each group gets its own copy of every message that is sent while the
+//! group exists. The consumers of a group compete for its messages. A copy is in one state:
+//!
+//! ```text
+//! send --> delayed --> ready --claim--> leased --settle--> done
+//!             ^          ^                |  \
+//!             +----------+-- retry, release,  +--> dead --replay--> ready
+//!                            or lease expiry
+//! ```
+//!
+//! An engine only answers requests. The `althing` crate validates messages, batches requests,
+//! renews leases, computes back-off and retries after errors, for all engines.
+
+mod group;
+mod guarantees;
+mod message;
+
+pub use group::{Counts, GroupName, Listing, Purge, Record, State};
+pub use guarantees::{Feature, QueueGuarantees};
+pub use message::Message;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+
+use crate::Error;
+use crate::engine::Token;
+
+/// The message queues of one engine.
+///
+/// A call fails with [`ErrorKind::Unknown`](crate::ErrorKind::Unknown) if no response arrives in
+/// reasonable time. It reconnects if necessary, and may be cancelled at any point. A call on a
+/// group that does not exist finds no messages.
+#[async_trait]
+pub trait MessageQueues: fmt::Debug + Send + Sync + 'static {
+    /// Returns what the engine promises and what it refuses.
+    fn guarantees(&self) -> &QueueGuarantees;
+
+    /// Creates a group, and its queue if necessary. Succeeds if it exists.
+    async fn create_group(&self, group: &GroupName) -> Result<(), Error>;
+
+    /// Deletes a group with its messages and counts. Succeeds if it does not exist.
+    async fn delete_group(&self, group: &GroupName) -> Result<(), Error>;
+
+    /// Returns all groups of all queues, sorted.
+    async fn groups(&self) -> Result<Vec<GroupName>, Error>;
+
+    /// Stores `messages` in order in every group of `queue`, as durably as the engine can. Creates
+    /// the group [`GroupName::DEFAULT`] if the queue has none. Returns the number of messages that
+    /// no group stored because their ID is known, also from earlier in the same batch.
+    ///
+    /// The batch has at most [`BATCH_MESSAGES_MAX`] messages and [`BATCH_BYTES_MAX`] bytes. After
+    /// an error, some messages may be stored, but none without the earlier ones of its key.
+    async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error>;
+
+    /// Creates the group if necessary, and returns one more consumer of it.
+    async fn subscribe(
+        &self,
+        group: &GroupName,
+        settings: &ConsumerSettings,
+    ) -> Result<Arc<dyn Subscription>, Error>;
+
+    /// Counts the group's messages, without visiting the ready or finished ones. Returns `None` if
+    /// the group does not exist.
+    async fn counts(&self, group: &GroupName) -> Result<Option<Counts>, Error>;
+
+    /// Returns up to `limit` finished messages whose [`Record::cursor`] exceeds `after`, in that
+    /// order. Returns fewer if they exceed [`BATCH_BYTES_MAX`], but none only at the end.
+    async fn list(
+        &self,
+        group: &GroupName,
+        listing: Listing,
+        after: u64,
+        limit: usize,
+    ) -> Result<Vec<Record>, Error>;
+
+    /// Makes the dead messages ready again, with zero attempts, and returns their number. With an
+    /// `id`, only that one. A message that dies again during the call stays dead.
+    async fn replay(&self, group: &GroupName, id: Option<&str>) -> Result<u64, Error>;
+
+    /// Deletes messages, forgets their IDs, and returns their number.
+    async fn purge(&self, group: &GroupName, what: Purge) -> Result<u64, Error>;
+}
+
+/// Maximum number of messages in one request or response.
+pub const BATCH_MESSAGES_MAX: usize = 1000;
+
+/// Maximum total [`Message::size`] of one request or response, unless it has only one message.
+pub const BATCH_BYTES_MAX: usize = 4 << 20;
+
+/// One consumer of a group. One `claim`, one `renew` and one `settle` can run at the same time.
+#[async_trait]
+pub trait Subscription: fmt::Debug + Send + Sync + 'static {
+    /// Leases up to `limit` messages. Waits up to `wait` if there is none, and may return earlier.
+    ///
+    /// Messages whose lease has expired come first, then the others in the order in which they
+    /// became ready. Of the unfinished messages with one key, only one is ever offered: the oldest.
+    /// A message whose lease expired on its last attempt becomes dead instead, with
+    /// [`LEASE_EXPIRED_REASON`]. Each lease runs from no earlier than the start of this call.
+    async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error>;
+
+    /// Restarts leases, from no earlier than this call. Returns for each whether it is still held.
+    async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error>;
+
+    /// Ends deliveries, as durably as `send` stores them. Returns for each whether it took effect.
+    /// It must not if the message was claimed again or purged, or its group deleted, meanwhile.
+    async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error>;
+
+    /// Frees the consumer's resources on the server. No other call follows.
+    async fn close(&self) {}
+}
+
+/// The reason of a message whose last attempt ended without an outcome.
+pub const LEASE_EXPIRED_REASON: &str = "the consumer crashed or lost its lease on the last attempt";
+
+/// The settings that an engine needs of a consumer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerSettings {
+    /// The time without a renewal after which a message goes to another consumer.
+    pub lease: Duration,
+    /// The number of the last attempt, at least 1.
+    pub attempts_max: u32,
+    /// The largest `limit` of a claim.
+    pub prefetch_max: usize,
+    /// How long the ID and the result of a done message are kept.
+    pub retention: Duration,
+}
+
+/// A leased message.
+#[derive(Clone, Debug)]
+pub struct Claimed {
+    /// The message as it was sent. Its delay is zero.
+    pub message: Message,
+    /// The number of this attempt, from 1. Every claim counts, unless it ended in a release.
+    pub attempt: u32,
+    /// Identifies this delivery.
+    pub receipt: Receipt,
+}
+
+/// Identifies one delivery to the [`Subscription`] that made it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Receipt {
+    /// A number by which the engine finds the message, such as its position in the group.
+    pub handle: u64,
+    /// The fencing token. It exceeds that of every earlier delivery of this message in the group.
+    pub token: Token,
+}
+
+/// How a delivery ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The message is done. With a result, it stays listed for the retention. Without one, only its
+    /// ID is kept.
+    Done {
+        /// The result, at most [`QueueGuarantees::message_bytes_max`] bytes.
+        result: Option<Vec<u8>>,
+    },
+    /// The attempt failed. The message is ready again after the delay, and keeps blocking its key.
+    Retry {
+        /// The back-off.
+        delay: Duration,
+    },
+    /// The consumer did not work on the message. It is ready again immediately, ahead of later
+    /// messages, and the attempt does not count.
+    Release,
+    /// The message is dead until it is replayed or purged. It stops blocking its key.
+    Dead {
+        /// Why, in at most [`Outcome::REASON_BYTES_MAX`] bytes, without NUL.
+        reason: String,
+        /// A result that is listed with the message.
+        result: Option<Vec<u8>>,
+    },
+}
+
+impl Outcome {
+    /// Maximum size of a reason in bytes.
+    pub const REASON_BYTES_MAX: usize = 2000;
+
+    /// Returns the number of bytes that the outcome adds to a request.
+    pub fn size(&self) -> usize {
+        match self {
+            Self::Done { result } => result.as_ref().map_or(0, Vec::len),
+            Self::Dead { reason, result } => reason.len() + result.as_ref().map_or(0, Vec::len),
+            Self::Retry { .. } | Self::Release => 0,
+        }
+    }
+}
