@@ -4,9 +4,10 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use crate::EngineUrl;
-use crate::client::Client;
-use crate::engine::{Engine, Guarantees, Kind, Member, Resource, Weakness};
-use crate::{Barrier, Election, Error, ErrorKind, Group, Kv, Lock, RwLock, Semaphore};
+use crate::client::{Client, check_weaknesses};
+use crate::engine::{Engine, Guarantees, Kind, Member, Resource};
+use crate::queue::{Feature, GroupName};
+use crate::{Barrier, Election, Error, Group, Kv, Lock, Queue, RwLock, Semaphore};
 
 /// A connection to an engine, from which all primitives are created. Clones share the connection.
 ///
@@ -50,8 +51,9 @@ impl Althing {
     pub async fn connect_with(mut url: EngineUrl) -> Result<Self, Error> {
         let accepted = url.take("accept").unwrap_or_default();
         let engine = althing_engines::open(&mut url).await?;
-        check_weaknesses(engine.guarantees(), &accepted)?;
-        Ok(Self::with_engine(engine))
+        let guarantees = engine.guarantees();
+        check_weaknesses(&guarantees.engine, &guarantees.weaknesses, &accepted)?;
+        Ok(Self { client: Arc::new(Client::new(engine, accepted)) })
     }
 
     /// Former name of [`Self::connect_with`].
@@ -65,7 +67,7 @@ impl Althing {
     /// # Panics
     /// If called outside a tokio runtime.
     pub fn with_engine(engine: Arc<dyn Engine>) -> Self {
-        Self { client: Arc::new(Client::new(engine)) }
+        Self { client: Arc::new(Client::new(engine, String::new())) }
     }
 
     /// Returns the underlying engine, for low-level calls.
@@ -95,7 +97,7 @@ impl Althing {
     }
 
     /// Like [`Althing::semaphore`], with a plain number. With zero permits, acquiring fails with
-    /// [`ErrorKind::Input`].
+    /// [`ErrorKind::Input`](crate::ErrorKind::Input).
     pub fn semaphore_with_permits(&self, name: &str, permits: u32) -> Semaphore {
         Semaphore::new(&self.client, name, permits)
     }
@@ -116,7 +118,7 @@ impl Althing {
     }
 
     /// Like [`Althing::barrier`], with a plain number. With zero parties, waiting fails with
-    /// [`ErrorKind::Input`].
+    /// [`ErrorKind::Input`](crate::ErrorKind::Input).
     pub fn barrier_with_parties(&self, name: &str, parties: u32) -> Barrier {
         Barrier::new(&self.client, name, parties)
     }
@@ -124,6 +126,21 @@ impl Althing {
     /// Returns the engine's key-value store.
     pub fn kv(&self) -> Kv {
         Kv::new(&self.client)
+    }
+
+    /// Returns the message queue with this name. The name is validated on first use.
+    pub fn queue(&self, name: &str) -> Queue {
+        Queue::new(&self.client, name)
+    }
+
+    /// Lists the groups of all message queues, sorted by queue and group.
+    ///
+    /// # Errors
+    /// The engine has no queues, cannot list them, or fails the request.
+    pub async fn list_queues(&self) -> Result<Vec<GroupName>, Error> {
+        let queues = self.client.queues().await?;
+        queues.guarantees().require(Feature::ListGroups)?;
+        queues.groups().await
     }
 
     /// Lists the locks, elections and other resources that have a holder or waiter, sorted by kind
@@ -169,25 +186,4 @@ impl Althing {
             stopped.await;
         }
     }
-}
-
-/// Fails on a serious weakness and logs a minor one, unless `accepted` names it.
-fn check_weaknesses(guarantees: &Guarantees, accepted: &str) -> Result<(), Error> {
-    let accepts = |word| accepted.split(',').any(|it| it.trim().eq_ignore_ascii_case(word));
-    for Weakness { word, found, remedy, is_grave } in &guarantees.weaknesses {
-        // Accepting `fsync` implies accepting the lesser risk of `full-page-writes`.
-        if accepts(word) || *word == "full-page-writes" && accepts("fsync") {
-            continue;
-        }
-        if *is_grave {
-            let message = format!("{} is not safe: {found}", guarantees.engine);
-            let hint = format!("{remedy}, or accept it with `accept={word}` in the URL");
-            return Err(Error::new(ErrorKind::Unsafe, message).with_hint(hint));
-        }
-        tracing::warn!(
-            engine = guarantees.engine,
-            "{found} ({remedy}; `accept={word}` silences this)"
-        );
-    }
-    Ok(())
 }

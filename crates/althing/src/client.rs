@@ -4,9 +4,11 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use tokio::runtime::Handle;
+use tokio::sync::OnceCell;
 
-use crate::engine::{Engine, Kind, Resource};
+use crate::engine::{Engine, Kind, Resource, Weakness};
 use crate::owner::Owners;
+use crate::queue::engine::MessageQueues;
 use crate::session_pool::SessionPool;
 use crate::{Error, ErrorKind};
 
@@ -17,16 +19,22 @@ pub(crate) struct Client {
     owners: Owners,
     /// The runtime for background releases.
     runtime: Handle,
+    /// The weaknesses that the URL accepts, separated by commas.
+    accepted: String,
+    /// Opened on first use, so that a program without queues needs no rights for their tables.
+    queues: OnceCell<Arc<dyn MessageQueues>>,
 }
 
 impl Client {
     /// # Panics
     /// If called outside a tokio runtime.
-    pub(crate) fn new(engine: Arc<dyn Engine>) -> Self {
+    pub(crate) fn new(engine: Arc<dyn Engine>, accepted: String) -> Self {
         Self {
             sessions: SessionPool::new(engine),
             owners: Owners::default(),
             runtime: Handle::current(),
+            accepted,
+            queues: OnceCell::new(),
         }
     }
 
@@ -44,6 +52,17 @@ impl Client {
 
     pub(crate) fn runtime(&self) -> &Handle {
         &self.runtime
+    }
+
+    /// Returns the engine's message queues, after checking their weaknesses.
+    pub(crate) async fn queues(&self) -> Result<&Arc<dyn MessageQueues>, Error> {
+        let open = async || {
+            let queues = self.engine().queues().await?;
+            let engine = &self.engine().guarantees().engine;
+            check_weaknesses(engine, &queues.guarantees().weaknesses, &self.accepted)?;
+            Ok(queues)
+        };
+        self.queues.get_or_try_init(open).await
     }
 
     /// Validates the name and checks that the engine supports this kind of resource.
@@ -76,4 +95,26 @@ impl Client {
             }
         }
     }
+}
+
+/// Fails on a serious weakness and logs a minor one, unless `accepted` names it.
+pub(crate) fn check_weaknesses(
+    engine: &str,
+    weaknesses: &[Weakness],
+    accepted: &str,
+) -> Result<(), Error> {
+    let accepts = |word| accepted.split(',').any(|it| it.trim().eq_ignore_ascii_case(word));
+    for Weakness { word, found, remedy, is_grave } in weaknesses {
+        // Accepting `fsync` implies accepting the lesser risk of `full-page-writes`.
+        if accepts(word) || *word == "full-page-writes" && accepts("fsync") {
+            continue;
+        }
+        if *is_grave {
+            let message = format!("{engine} is not safe: {found}");
+            let hint = format!("{remedy}, or accept it with `accept={word}` in the URL");
+            return Err(Error::new(ErrorKind::Unsafe, message).with_hint(hint));
+        }
+        tracing::warn!(engine, "{found} ({remedy}; `accept={word}` silences this)");
+    }
+    Ok(())
 }

@@ -23,6 +23,7 @@ mod shutdown;
 mod watch;
 
 pub mod kv;
+pub mod queue;
 #[cfg(feature = "services")]
 pub mod services;
 #[cfg(feature = "transactions")]
@@ -48,6 +49,7 @@ pub use group::Group;
 pub use guard::Guard;
 pub use kv::{Kv, KvWatch};
 pub use lock::{Lock, RwLock, Semaphore};
+pub use queue::Queue;
 pub use session::Loss;
 pub use watch::Watch;
 

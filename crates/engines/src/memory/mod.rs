@@ -3,6 +3,8 @@
 //! `mem:` and each `mem:NAME` is a separate store. Connections to the same URL share the store,
 //! which is dropped with the last of them.
 
+mod group;
+mod messages;
 mod state;
 
 use std::collections::BTreeMap;
@@ -16,8 +18,9 @@ use althing_engine_api::engine::{
     Claim, Durability, Engine, Entries, Entry, Guarantees, Lease, Member, QueuePosition, Reach,
     Resource, Token, WaitQueues, Wakes, Write, Written,
 };
+use althing_engine_api::queue::MessageQueues;
 use async_trait::async_trait;
-use futures_util::future::select_all;
+use futures_util::future::{BoxFuture, select_all};
 use tokio::sync::watch;
 use tokio::task::coop;
 
@@ -31,6 +34,7 @@ static OPEN_STORES: Mutex<BTreeMap<String, Weak<Memory>>> = Mutex::new(BTreeMap:
 struct Memory {
     state: Mutex<State>,
     guarantees: Guarantees,
+    queues: Arc<messages::Queues>,
 }
 
 /// Returns the store that the URL names, creating it if necessary.
@@ -41,7 +45,11 @@ pub(crate) fn open(url: &EngineUrl) -> Arc<dyn Engine> {
     if let Some(memory) = open.get(name).and_then(Weak::upgrade) {
         return memory;
     }
-    let memory = Arc::new(Memory { state: Mutex::default(), guarantees: guarantees(name) });
+    let memory = Arc::new(Memory {
+        state: Mutex::default(),
+        guarantees: guarantees(name),
+        queues: Arc::default(),
+    });
     open.insert(name.to_owned(), Arc::downgrade(&memory));
     memory
 }
@@ -90,6 +98,10 @@ impl Memory {
 impl Engine for Memory {
     fn guarantees(&self) -> &Guarantees {
         &self.guarantees
+    }
+
+    fn queues(&self) -> BoxFuture<'_, Result<Arc<dyn MessageQueues>, Error>> {
+        Box::pin(async { Ok(self.queues.clone() as _) })
     }
 }
 

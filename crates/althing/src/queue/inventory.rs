@@ -1,0 +1,306 @@
+//! The messages that one consumer holds, shared by its handles and its background tasks.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{Notify, oneshot};
+
+use super::Delivery;
+use super::engine::{Claimed, ConsumerSettings, GroupName, Outcome, QueueGuarantees, Receipt};
+use crate::{Error, clock};
+
+/// A consumer doubles its claims while it works one off within this time.
+const FAST_BATCH: Duration = Duration::from_millis(100);
+/// Maximum time that a message waits in a busy consumer before it goes back to the others.
+const BUFFERED_MAX: Duration = Duration::from_secs(1);
+
+/// The settings and the state of one consumer.
+#[derive(Debug)]
+pub(super) struct Inventory {
+    pub(super) name: GroupName,
+    pub(super) settings: ConsumerSettings,
+    /// The first and the longest delay of a retry.
+    pub(super) backoff: (Duration, Duration),
+    pub(super) guarantees: QueueGuarantees,
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+/// Every claimed message is in `holds` until its outcome is stored. Meanwhile it is in `buffer`, in
+/// a [`Delivery`], in `outcomes`, or in the request that stores its outcome.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    pub(super) holds: BTreeMap<Receipt, Arc<Hold>>,
+    buffer: VecDeque<Buffered>,
+    pub(super) outcomes: VecDeque<QueuedOutcome>,
+    /// The number of calls of `receive` that wait.
+    receivers: usize,
+    /// The number of messages to claim ahead, or zero to claim only for waiting receivers.
+    ahead: usize,
+    /// When the last claim returned, if it filled its limit.
+    filled_at: Option<Duration>,
+    /// The error for the next receiver.
+    pub(super) error: Option<Error>,
+    pub(super) is_claiming: bool,
+    pub(super) is_settling: bool,
+    pub(super) is_closed: bool,
+    /// Whether the subscription is closed too.
+    pub(super) is_finished: bool,
+}
+
+#[derive(Debug)]
+struct Buffered {
+    claimed: Claimed,
+    hold: Arc<Hold>,
+    since: Duration,
+}
+
+/// An outcome on its way to the engine.
+#[derive(Debug)]
+pub(super) struct QueuedOutcome {
+    pub(super) request: (Receipt, Outcome),
+    pub(super) hold: Arc<Hold>,
+    pub(super) response: Option<oneshot::Sender<Result<(), Error>>>,
+}
+
+impl Inventory {
+    pub(super) fn new(
+        name: GroupName,
+        settings: ConsumerSettings,
+        backoff: (Duration, Duration),
+        guarantees: QueueGuarantees,
+    ) -> Self {
+        Self {
+            name,
+            settings,
+            backoff,
+            guarantees,
+            state: Mutex::default(),
+            changed: Notify::new(),
+        }
+    }
+
+    /// Waits for a buffered message whose lease is valid.
+    pub(super) async fn receive(self: &Arc<Self>) -> Result<Delivery, Error> {
+        // A full buffer must not keep the background tasks from running on this thread.
+        tokio::task::coop::consume_budget().await;
+        let mut receiver = Receiver { inventory: self, is_counted: false };
+        let taken = self.wait_until(|state| {
+            let taken = state.take_next();
+            let must_claim = taken.is_none() && !receiver.is_counted;
+            state.receivers -= usize::from(receiver.is_counted);
+            receiver.is_counted = taken.is_none();
+            state.receivers += usize::from(receiver.is_counted);
+            if must_claim || taken.is_some() && state.needs_attention() {
+                self.changed.notify_waiters();
+            }
+            taken
+        });
+        let Buffered { claimed, hold, .. } = taken.await?;
+        Ok(Delivery::new(self.clone(), claimed, hold))
+    }
+
+    pub(super) fn queue_outcome(
+        &self,
+        receipt: Receipt,
+        hold: Arc<Hold>,
+        outcome: Outcome,
+        response: oneshot::Sender<Result<(), Error>>,
+    ) {
+        let mut state = self.state();
+        let (request, response) = ((receipt, outcome), Some(response));
+        state.outcomes.push_back(QueuedOutcome { request, hold, response });
+        if !state.is_settling && state.outcomes.len() == 1 {
+            self.changed.notify_waiters();
+        }
+    }
+
+    /// Stops claiming, and gives back the buffered messages.
+    pub(super) fn close(&self) {
+        self.update(|state| {
+            state.is_closed = true;
+            state.release_buffered(|_| true);
+        });
+    }
+
+    /// Changes the state and wakes everything that waits for it.
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let result = change(&mut self.state());
+        self.changed.notify_waiters();
+        result
+    }
+
+    /// Calls `check` after each update until it returns a value.
+    pub(super) async fn wait_until<T>(&self, mut check: impl FnMut(&mut State) -> Option<T>) -> T {
+        loop {
+            let changed = pin!(self.changed.notified());
+            let found = check(&mut self.state());
+            match found {
+                Some(found) => return found,
+                None => changed.await,
+            }
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Stops counting a waiting receiver that is cancelled.
+struct Receiver<'a> {
+    inventory: &'a Inventory,
+    is_counted: bool,
+}
+
+impl Drop for Receiver<'_> {
+    fn drop(&mut self) {
+        if self.is_counted {
+            self.inventory.state().receivers -= 1;
+        }
+    }
+}
+
+impl State {
+    fn take_next(&mut self) -> Option<Result<Buffered, Error>> {
+        while let Some(buffered) = self.buffer.pop_front() {
+            if buffered.hold.is_valid() {
+                return Some(Ok(buffered));
+            }
+            self.release(buffered);
+        }
+        self.error.take().map(Err)
+    }
+
+    /// Returns whether an idle background task has work after a message was taken.
+    fn needs_attention(&self) -> bool {
+        !self.is_claiming && self.buffer.len() <= self.ahead / 2
+            || !self.is_settling && !self.outcomes.is_empty()
+    }
+
+    /// Returns how many messages to claim now, if any.
+    pub(super) fn start_claim(&mut self, limit_max: usize) -> Option<usize> {
+        let missing = self.receivers.saturating_sub(self.buffer.len());
+        let runs_low =
+            self.ahead > 1 && self.filled_at.is_some() && self.buffer.len() <= self.ahead / 2;
+        // Outcomes that the engine is slow to store hold the claims back, which bounds them.
+        let is_behind = self.outcomes.len() > 2 * limit_max;
+        if (missing == 0 && !runs_low) || is_behind || self.error.is_some() {
+            return None;
+        }
+        match self.filled_at.take().map(clock::since) {
+            Some(time) if time < FAST_BATCH => self.ahead = (self.ahead * 2).max(1).min(limit_max),
+            Some(_) => self.ahead /= 2,
+            None => {}
+        }
+        self.is_claiming = true;
+        Some(missing.max(self.ahead).clamp(1, limit_max))
+    }
+
+    /// Buffers the result of a claim. The leases are valid until `deadline`.
+    ///
+    /// A crash costs every held message an attempt. A message on its last attempt therefore goes
+    /// only to a receiver that waits now, so that it does not die for another message.
+    pub(super) fn end_claim(
+        &mut self,
+        messages: Vec<Claimed>,
+        limit: usize,
+        deadline: Duration,
+        attempts_max: u32,
+    ) {
+        let (since, mut receivers) = (clock::now(), self.receivers);
+        self.is_claiming = false;
+        self.filled_at = (messages.len() == limit).then_some(since);
+        for claimed in messages {
+            let hold = Arc::new(Hold::until(deadline));
+            self.holds.insert(claimed.receipt, hold.clone());
+            let is_last_attempt = claimed.attempt >= attempts_max;
+            let buffered = Buffered { claimed, hold, since };
+            if is_last_attempt {
+                (self.ahead, self.filled_at) = (0, None);
+            }
+            if self.is_closed || is_last_attempt && receivers == 0 {
+                self.release(buffered);
+            } else if is_last_attempt {
+                receivers -= 1;
+                self.buffer.push_front(buffered);
+            } else {
+                self.buffer.push_back(buffered);
+            }
+        }
+    }
+
+    /// Gives back the messages that have waited too long for a receiver.
+    pub(super) fn release_stale(&mut self) {
+        self.release_buffered(|buffered| clock::since(buffered.since) > BUFFERED_MAX);
+    }
+
+    fn release_buffered(&mut self, is_due: impl Fn(&Buffered) -> bool) {
+        let (due, kept): (VecDeque<_>, _) = self.buffer.drain(..).partition(is_due);
+        self.buffer = kept;
+        for buffered in due {
+            (self.ahead, self.filled_at) = (0, None);
+            self.release(buffered);
+        }
+    }
+
+    fn release(&mut self, Buffered { claimed, hold, .. }: Buffered) {
+        let request = (claimed.receipt, Outcome::Release);
+        self.outcomes.push_back(QueuedOutcome { request, hold, response: None });
+    }
+
+    /// Returns whether a closed consumer has no request left to make, except for its deliveries.
+    pub(super) fn is_flushed(&self) -> bool {
+        let is_idle = !self.is_claiming && !self.is_settling && self.outcomes.is_empty();
+        self.is_finished || is_idle && !self.holds.is_empty()
+    }
+
+    /// Returns whether the consumer is closed and holds nothing.
+    pub(super) fn is_over(&self) -> bool {
+        self.is_closed && !self.is_claiming && self.holds.is_empty()
+    }
+}
+
+/// The lease of one message, as far as this process can be sure of it.
+#[derive(Debug)]
+pub(super) struct Hold {
+    /// A reading of [`clock::now`], or zero if the engine reported the loss.
+    deadline: Mutex<Duration>,
+    ended: Notify,
+}
+
+impl Hold {
+    fn until(deadline: Duration) -> Self {
+        Self { deadline: Mutex::new(deadline), ended: Notify::new() }
+    }
+
+    pub(super) fn deadline(&self) -> Duration {
+        *self.deadline.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_deadline(&self, deadline: Duration) {
+        *self.deadline.lock().unwrap_or_else(PoisonError::into_inner) = deadline;
+        if deadline.is_zero() {
+            self.ended.notify_waiters();
+        }
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        clock::now() < self.deadline()
+    }
+
+    pub(super) async fn lost(&self) {
+        loop {
+            let ended = self.ended.notified();
+            if !self.is_valid() {
+                return;
+            }
+            tokio::select! {
+                () = ended => {}
+                () = clock::wait_until(self.deadline()) => {}
+            }
+        }
+    }
+}

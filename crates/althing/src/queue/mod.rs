@@ -1,0 +1,241 @@
+//! Message queues: at-least-once delivery with leases, retries, dead letters and order by key.
+//!
+//! ```
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), althing::Error> {
+//! use althing::queue::Message;
+//!
+//! let althing = althing::Althing::connect("mem:").await?;
+//! let mail = althing.queue("mail");
+//! mail.send(Message::new("Welcome!").id("welcome-7").key("customer-7")).await?;
+//!
+//! let consumer = mail.consumer().attempts(3).start().await?;
+//! let delivery = consumer.receive().await?;
+//! assert_eq!(delivery.body(), b"Welcome!");
+//! delivery.done().await?;
+//! assert_eq!(mail.counts().await?.done, 1);
+//! # Ok(())
+//! # }
+//! ```
+
+mod consumer;
+mod delivery;
+mod inventory;
+mod tasks;
+pub(crate) mod telemetry;
+
+use std::sync::Arc;
+
+use futures_util::{Stream, TryStreamExt as _, stream};
+use tracing::Instrument as _;
+
+#[doc(inline)]
+pub use althing_engine_api::queue as engine;
+pub use consumer::{Consumer, ConsumerBuilder};
+pub use delivery::{Delivery, Settled};
+pub use engine::{Counts, Feature, GroupName, Message, QueueGuarantees, Record, State};
+
+use self::engine::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Listing, MessageQueues, Purge};
+use crate::client::Client;
+use crate::{Error, clock};
+
+/// One queue, and one of its groups. Clones share the connection.
+///
+/// Sending reaches every group. All other calls concern this group, which is
+/// [`GroupName::DEFAULT`] unless [`Queue::group`] chose another.
+#[derive(Clone, Debug)]
+pub struct Queue {
+    client: Arc<Client>,
+    /// An invalid name is reported on first use.
+    name: Result<GroupName, Error>,
+}
+
+/// The result of sending.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Sent {
+    /// The number of messages that were stored.
+    pub stored: u64,
+    /// The number of messages that were dropped because their ID is known.
+    pub duplicates: u64,
+}
+
+impl Queue {
+    pub(crate) fn new(client: &Arc<Client>, name: &str) -> Self {
+        Self { client: client.clone(), name: GroupName::new(name, GroupName::DEFAULT) }
+    }
+
+    /// Returns the same queue with another group.
+    ///
+    /// Each group gets every message that is sent after its creation, by [`Queue::create`] or by
+    /// its first consumer. Sending to a queue without any group creates the default group.
+    #[must_use]
+    pub fn group(&self, group: &str) -> Self {
+        let name = self.name.clone().and_then(|name| GroupName::new(name.queue(), group));
+        Self { client: self.client.clone(), name }
+    }
+
+    /// Returns the limits of the engine's queues, and the features that it refuses.
+    ///
+    /// # Errors
+    /// The name is invalid, or the engine has no queues or fails the request. This holds for every
+    /// method of this type.
+    pub async fn guarantees(&self) -> Result<&QueueGuarantees, Error> {
+        Ok(self.open().await?.0.guarantees())
+    }
+
+    /// Stores one message in every group. It is durable when this returns.
+    ///
+    /// # Errors
+    /// The message exceeds a limit, or needs a feature that the engine refuses. After
+    /// [`ErrorKind::Unknown`](crate::ErrorKind::Unknown) it may be stored; give it an
+    /// [ID](Message::id) to send it again safely.
+    pub async fn send(&self, message: impl Into<Message>) -> Result<Sent, Error> {
+        self.send_all([message.into()]).await
+    }
+
+    /// Stores messages in order, in batches of up to 1,000. This is many times faster than sending
+    /// each on its own.
+    ///
+    /// # Errors
+    /// See [`Queue::send`]. The batches before the failed one are stored.
+    pub async fn send_all<M: Into<Message>>(
+        &self,
+        messages: impl IntoIterator<Item = M>,
+    ) -> Result<Sent, Error> {
+        let (queues, name) = self.open().await?;
+        let (mut sent, mut batch, mut bytes) = (Sent::default(), Vec::new(), 0);
+        for message in messages {
+            let message = message.into();
+            check_message(queues.guarantees(), &message)?;
+            if batch.len() == BATCH_MESSAGES_MAX || bytes + message.size() > BATCH_BYTES_MAX {
+                send_batch(queues, name, std::mem::take(&mut batch), &mut sent).await?;
+                bytes = 0;
+            }
+            bytes += message.size();
+            batch.push(message);
+        }
+        send_batch(queues, name, batch, &mut sent).await.map(|()| sent)
+    }
+
+    /// Returns a builder for a consumer of this group.
+    pub fn consumer(&self) -> ConsumerBuilder {
+        ConsumerBuilder::new(self.clone())
+    }
+
+    /// Creates the group, so that it collects messages before its first consumer starts.
+    ///
+    /// # Errors
+    /// See [`Queue::guarantees`].
+    pub async fn create(&self) -> Result<(), Error> {
+        let (queues, name) = self.open().await?;
+        queues.create_group(name).await
+    }
+
+    /// Deletes the group with all its messages and counts.
+    ///
+    /// # Errors
+    /// See [`Queue::guarantees`].
+    pub async fn delete(&self) -> Result<(), Error> {
+        let (queues, name) = self.open().await?;
+        queues.delete_group(name).await
+    }
+
+    /// Counts the group's messages by state. All counts are zero if the group does not exist.
+    ///
+    /// # Errors
+    /// See [`Queue::guarantees`].
+    pub async fn counts(&self) -> Result<Counts, Error> {
+        let (queues, name) = self.open().await?;
+        let counts = queues.counts(name).await?.unwrap_or_default();
+        telemetry::record_counts(name, &counts);
+        Ok(counts)
+    }
+
+    /// Streams the dead messages with their reasons, without removing them.
+    pub fn dead(&self) -> impl Stream<Item = Result<Record, Error>> + Send + 'static {
+        let pages = stream::try_unfold((self.clone(), 0), async |(queue, after)| {
+            let page = queue.list(Listing::Dead, after).await?;
+            let last = page.last().map(|record| record.cursor);
+            Ok::<_, Error>(last.map(|last| (stream::iter(page.into_iter().map(Ok)), (queue, last))))
+        });
+        pages.try_flatten()
+    }
+
+    /// Makes all dead messages ready again, with zero attempts. Returns their number.
+    ///
+    /// # Errors
+    /// See [`Queue::guarantees`].
+    pub async fn replay(&self) -> Result<u64, Error> {
+        let (queues, name) = self.open().await?;
+        queues.replay(name, None).await
+    }
+
+    /// Like [`Queue::replay`], for the dead message with this ID. Returns whether there was one.
+    ///
+    /// # Errors
+    /// See [`Queue::guarantees`].
+    pub async fn replay_one(&self, id: &str) -> Result<bool, Error> {
+        let (queues, name) = self.open().await?;
+        Ok(queues.replay(name, Some(id)).await? > 0)
+    }
+
+    /// Deletes the ready, delayed and leased messages. Returns their number.
+    ///
+    /// # Errors
+    /// See [`Queue::guarantees`].
+    pub async fn purge(&self) -> Result<u64, Error> {
+        let (queues, name) = self.open().await?;
+        queues.purge(name, Purge::Unfinished).await
+    }
+
+    /// Deletes the dead messages. Returns their number.
+    ///
+    /// # Errors
+    /// See [`Queue::guarantees`].
+    pub async fn purge_dead(&self) -> Result<u64, Error> {
+        let (queues, name) = self.open().await?;
+        queues.purge(name, Purge::Dead).await
+    }
+
+    /// Returns the next page of finished messages after the cursor `after`.
+    pub(crate) async fn list(&self, listing: Listing, after: u64) -> Result<Vec<Record>, Error> {
+        let (queues, name) = self.open().await?;
+        queues.list(name, listing, after, BATCH_MESSAGES_MAX).await
+    }
+
+    async fn open(&self) -> Result<(&Arc<dyn MessageQueues>, &GroupName), Error> {
+        let name = self.name.as_ref().map_err(Clone::clone)?;
+        Ok((self.client.queues().await?, name))
+    }
+}
+
+/// Fails if an engine with these guarantees cannot store `message` as it is meant.
+pub(crate) fn check_message(guarantees: &QueueGuarantees, message: &Message) -> Result<(), Error> {
+    message.validate(guarantees.message_bytes_max)?;
+    if message.key.is_some() {
+        guarantees.require(Feature::OrderByKey)?;
+    }
+    if !message.delay.is_zero() {
+        guarantees.require(Feature::Delay)?;
+    }
+    Ok(())
+}
+
+async fn send_batch(
+    queues: &Arc<dyn MessageQueues>,
+    name: &GroupName,
+    mut batch: Vec<Message>,
+    sent: &mut Sent,
+) -> Result<(), Error> {
+    if batch.is_empty() {
+        return Ok(());
+    }
+    let (span, start) = (telemetry::send_span(name, &mut batch), clock::now());
+    let duplicates = queues.send(name.queue(), &batch).instrument(span).await;
+    telemetry::record_send(name, batch.len(), start, &duplicates);
+    let duplicates = duplicates?;
+    sent.duplicates += duplicates;
+    sent.stored += (batch.len() as u64).saturating_sub(duplicates);
+    Ok(())
+}

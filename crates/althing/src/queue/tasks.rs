@@ -1,0 +1,163 @@
+//! The background work of a consumer: it claims messages, renews leases and stores outcomes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::engine::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Subscription};
+use super::inventory::{Inventory, QueuedOutcome, State};
+use super::{Queue, telemetry};
+use crate::{Error, ErrorKind, clock};
+
+/// Maximum wait within one claim, and maximum interval between two looks at the leases.
+const TICK_MAX: Duration = Duration::from_millis(250);
+/// The first and the longest pause after a failed request.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// How long a server error counts as a restart in progress.
+const SERVER_ERROR_GRACE: Duration = Duration::from_secs(30);
+
+/// Runs until the consumer is closed and all its deliveries have ended.
+pub(super) async fn run(inventory: Arc<Inventory>, engine: Arc<dyn Subscription>, queue: Queue) {
+    let tick = TICK_MAX.min(inventory.settings.lease / 8);
+    tokio::select! {
+        () = inventory.wait_until(|state| state.is_over().then_some(())) => {}
+        () = claim(&inventory, &*engine, tick) => {}
+        () = renew(&inventory, &*engine, tick) => {}
+        () = settle(&inventory, &*engine) => {}
+        () = telemetry::sample_counts(&queue) => {}
+    }
+    engine.close().await;
+    inventory.update(|state| state.is_finished = true);
+}
+
+/// Claims on demand. A claim is never cancelled, because its messages would wait for their lease.
+async fn claim(inventory: &Inventory, engine: &dyn Subscription, wait: Duration) {
+    let settings = &inventory.settings;
+    let mut failures = Failures::default();
+    loop {
+        let demand = |state: &mut State| match state.is_closed {
+            true => None,
+            false => state.start_claim(settings.prefetch_max),
+        };
+        let limit = inventory.wait_until(demand).await;
+        let start = clock::now();
+        let claimed = engine.claim(limit, wait).await;
+        telemetry::record_receive(&inventory.name, start, &claimed);
+        let (messages, error) = claimed.map_or_else(|it| (Vec::new(), Some(it)), |it| (it, None));
+        let (deadline, attempts_max) = (start + settings.lease, settings.attempts_max);
+        inventory.update(|state| state.end_claim(messages, limit, deadline, attempts_max));
+        match error {
+            None => failures = Failures::default(),
+            Some(error) if failures.may_retry(&error) => {
+                failures.pause(inventory, "cannot receive messages", &error).await;
+            }
+            Some(error) => inventory.update(|state| state.error = Some(error)),
+        }
+    }
+}
+
+/// Renews each lease after a quarter of its time, so short work needs no renewal.
+async fn renew(inventory: &Inventory, engine: &dyn Subscription, tick: Duration) {
+    let lease = inventory.settings.lease;
+    loop {
+        sleep(tick).await;
+        let due_before = clock::now() + lease - lease / 4;
+        let (receipts, holds): (Vec<_>, Vec<_>) = inventory.update(|state| {
+            state.release_stale();
+            let holds = state.holds.iter();
+            let due =
+                holds.filter(|(_, it)| !it.deadline().is_zero() && it.deadline() < due_before);
+            due.map(|(receipt, hold)| (*receipt, hold.clone())).unzip()
+        });
+        let batches = receipts.chunks(BATCH_MESSAGES_MAX).zip(holds.chunks(BATCH_MESSAGES_MAX));
+        for (receipts, holds) in batches {
+            let start = clock::now();
+            match engine.renew(receipts).await {
+                Ok(kept) => holds.iter().zip(kept).for_each(|(hold, is_kept)| {
+                    hold.set_deadline(if is_kept { start + lease } else { Duration::ZERO });
+                }),
+                Err(error) => tracing::debug!(%error, "cannot renew the leases of messages"),
+            }
+        }
+    }
+}
+
+/// Stores all waiting outcomes in one request at a time.
+async fn settle(inventory: &Inventory, engine: &dyn Subscription) {
+    loop {
+        let batch = inventory.wait_until(next_batch).await;
+        let deadline = batch.iter().map(|it| it.hold.deadline()).max().unwrap_or_default();
+        let (requests, responses): (Vec<_>, Vec<_>) =
+            batch.into_iter().map(|it| (it.request, (it.hold, it.response))).unzip();
+        let (start, mut failures, mut unknown) = (clock::now(), Failures::default(), None);
+        let result = loop {
+            match engine.settle(&requests).await {
+                Err(error) if failures.may_retry(&error) && clock::now() < deadline => {
+                    failures.pause(inventory, "cannot store outcomes", &error).await;
+                    unknown =
+                        unknown.or_else(|| (error.kind() == ErrorKind::Unknown).then_some(error));
+                }
+                result => break result,
+            }
+        };
+        telemetry::record_settle(&inventory.name, start, result.as_ref().err());
+        for (index, (_, response)) in responses.into_iter().enumerate() {
+            let result = match &result {
+                Ok(stored) if stored.get(index) == Some(&true) => Ok(()),
+                // An earlier request without a response may have stored the outcome.
+                Ok(_) => Err(unknown.clone().unwrap_or_else(lost_error)),
+                Err(error) => Err(unknown.as_ref().unwrap_or(error).clone()),
+            };
+            // The caller may not wait for it.
+            let _ = response.map(|response| response.send(result));
+        }
+        inventory.update(|state| {
+            state.is_settling = false;
+            requests.iter().for_each(|(receipt, _)| drop(state.holds.remove(receipt)));
+        });
+    }
+}
+
+fn next_batch(state: &mut State) -> Option<Vec<QueuedOutcome>> {
+    let mut bytes = 0;
+    let fitting = state.outcomes.iter().take(BATCH_MESSAGES_MAX).take_while(|outcome| {
+        bytes += outcome.request.1.size();
+        bytes <= BATCH_BYTES_MAX
+    });
+    let count = fitting.count().max(1).min(state.outcomes.len());
+    state.is_settling = count > 0;
+    state.is_settling.then(|| state.outcomes.drain(..count).collect())
+}
+
+fn lost_error() -> Error {
+    Error::new(ErrorKind::Lost, "the message was taken over by another consumer, or purged")
+        .with_hint("make the work idempotent, or use a longer lease")
+}
+
+/// The consecutive failures of one request.
+#[derive(Default)]
+struct Failures {
+    count: u32,
+    /// When the current series of server errors began.
+    server_errors_since: Option<Duration>,
+}
+
+impl Failures {
+    fn may_retry(&mut self, error: &Error) -> bool {
+        if error.kind() != ErrorKind::Server {
+            self.server_errors_since = None;
+            return error.is_transient();
+        }
+        clock::since(*self.server_errors_since.get_or_insert_with(clock::now)) < SERVER_ERROR_GRACE
+    }
+
+    async fn pause(&mut self, inventory: &Inventory, what: &str, error: &Error) {
+        if self.count == 0 {
+            tracing::warn!(group = %inventory.name, %error, "{what}; retrying");
+        }
+        let pause = PAUSE.0.saturating_mul(1 << self.count.min(16)).min(PAUSE.1);
+        self.count = self.count.saturating_add(1);
+        sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
+    }
+}

@@ -1,0 +1,289 @@
+//! The messages of one group in memory. This is the plainest form of the queue contract.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use althing_engine_api::engine::Token;
+use althing_engine_api::queue::{
+    BATCH_BYTES_MAX, Claimed, ConsumerSettings, Counts, LEASE_EXPIRED_REASON, Listing, Message,
+    Outcome, Purge, Receipt, Record, State,
+};
+
+/// A message's position in its group, from 1.
+type Position = u64;
+
+/// All groups share the counter, so a receipt of a deleted group matches nothing in its successor.
+static NEXT_TOKEN: AtomicU64 = AtomicU64::new(1);
+
+/// One group. Times are readings of the monotonic clock.
+#[derive(Debug, Default)]
+pub(super) struct Group {
+    /// Only `sent`, `done`, `purged` and `duplicates` are kept here.
+    totals: Counts,
+    last_completion: u64,
+    unfinished: BTreeMap<Position, Unfinished>,
+    /// The unleased messages that no earlier one blocks, by the time at which they are ready.
+    waiting: BTreeSet<(Duration, Position)>,
+    /// The messages that an earlier one with their key blocks, in the same order.
+    blocked: BTreeSet<(Duration, Position)>,
+    /// The leased messages, by the end of their lease.
+    leased: BTreeSet<(Duration, Position)>,
+    /// The blocked messages of each key that has an unfinished message.
+    keys: BTreeMap<String, BTreeSet<Position>>,
+    ids: BTreeSet<String>,
+    /// The dead messages and the results. Their cursor is their completion number.
+    finished: BTreeMap<Position, Record>,
+    by_completion: BTreeMap<u64, Position>,
+    dead: BTreeSet<Position>,
+    /// The done messages by the end of their retention, each with its ID.
+    retained: BTreeMap<(Duration, Position), Option<String>>,
+}
+
+#[derive(Debug)]
+struct Unfinished {
+    message: Message,
+    attempts: u32,
+    ready_at: Duration,
+    /// The token and the end of the current lease.
+    lease: Option<(Token, Duration)>,
+}
+
+impl Group {
+    /// Stores a message, unless its ID is known. Returns whether it did.
+    pub(super) fn send(&mut self, message: &Message, now: Duration) -> bool {
+        self.forget_expired(now);
+        if message.id.as_ref().is_some_and(|id| !self.ids.insert(id.clone())) {
+            self.totals.duplicates += 1;
+            return false;
+        }
+        self.totals.sent += 1;
+        self.insert(self.totals.sent, message.clone().delay(Duration::ZERO), now + message.delay);
+        true
+    }
+
+    pub(super) fn claim(
+        &mut self,
+        limit: usize,
+        settings: &ConsumerSettings,
+        now: Duration,
+    ) -> Vec<Claimed> {
+        let (mut claimed, mut bytes) = (Vec::new(), 0);
+        while claimed.len() < limit {
+            let due = |set: &BTreeSet<(Duration, Position)>| {
+                set.first().filter(|it| it.0 <= now).copied()
+            };
+            let Some(next @ (_, position)) = due(&self.leased).or_else(|| due(&self.waiting))
+            else {
+                break;
+            };
+            let entry = self.unfinished.get_mut(&position).expect("an indexed message exists");
+            bytes += entry.message.size();
+            if bytes > BATCH_BYTES_MAX && !claimed.is_empty() {
+                break;
+            }
+            self.waiting.remove(&next);
+            if self.leased.remove(&next) && entry.attempts >= settings.attempts_max {
+                self.finish(position, State::Dead { reason: LEASE_EXPIRED_REASON.into() }, None);
+                continue;
+            }
+            let token =
+                Token::new(NEXT_TOKEN.fetch_add(1, Ordering::Relaxed)).expect("it is positive");
+            entry.attempts += 1;
+            entry.lease = Some((token, now + settings.lease));
+            self.leased.insert((now + settings.lease, position));
+            let receipt = Receipt { handle: position, token };
+            claimed.push(Claimed {
+                message: entry.message.clone(),
+                attempt: entry.attempts,
+                receipt,
+            });
+        }
+        claimed
+    }
+
+    /// Returns the next time at which a message becomes claimable without a call.
+    pub(super) fn next_due(&self) -> Option<Duration> {
+        self.leased.first().into_iter().chain(self.waiting.first()).map(|(time, _)| *time).min()
+    }
+
+    pub(super) fn renew(&mut self, receipt: Receipt, until: Duration) -> bool {
+        let Some(entry) = self.end_lease(receipt) else { return false };
+        entry.lease = Some((receipt.token, until));
+        self.leased.insert((until, receipt.handle));
+        true
+    }
+
+    pub(super) fn settle(
+        &mut self,
+        (receipt, outcome): &(Receipt, Outcome),
+        retention: Duration,
+        now: Duration,
+    ) -> bool {
+        let position = receipt.handle;
+        let Some(entry) = self.end_lease(*receipt) else { return false };
+        match outcome.clone() {
+            Outcome::Release => {
+                entry.attempts -= 1;
+                let ready_at = entry.ready_at;
+                self.waiting.insert((ready_at, position));
+            }
+            Outcome::Retry { delay } => {
+                entry.ready_at = now + delay;
+                self.waiting.insert((now + delay, position));
+            }
+            Outcome::Done { result } => {
+                let id = entry.message.id.clone();
+                if id.is_some() || result.is_some() {
+                    self.retained.insert((now + retention, position), id);
+                }
+                self.finish(position, State::Done, result);
+            }
+            Outcome::Dead { reason, result } => {
+                self.finish(position, State::Dead { reason }, result)
+            }
+        }
+        true
+    }
+
+    pub(super) fn counts(&self, now: Duration) -> Counts {
+        let later = |set: &BTreeSet<_>| set.range((now, Position::MAX)..).count() as u64;
+        let (leased, delayed) = (later(&self.leased), later(&self.waiting) + later(&self.blocked));
+        Counts {
+            ready: self.unfinished.len() as u64 - leased - delayed,
+            leased,
+            delayed,
+            dead: self.dead.len() as u64,
+            oldest: self.next_due().and_then(|due| now.checked_sub(due)),
+            ..self.totals
+        }
+    }
+
+    pub(super) fn list(
+        &mut self,
+        listing: Listing,
+        after: u64,
+        limit: usize,
+        now: Duration,
+    ) -> Vec<Record> {
+        self.forget_expired(now);
+        let later = after.saturating_add(1)..;
+        let cursors: Box<dyn Iterator<Item = (&u64, &Position)>> = match listing {
+            Listing::Dead => Box::new(self.dead.range(later).map(|it| (it, it))),
+            Listing::ResultsByPosition => {
+                Box::new(self.finished.range(later).map(|(it, _)| (it, it)))
+            }
+            Listing::ResultsByCompletion => Box::new(self.by_completion.range(later)),
+        };
+        let (mut records, mut bytes) = (Vec::new(), 0);
+        for (cursor, position) in cursors.take(limit) {
+            let record = &self.finished[position];
+            bytes += record.message.size() + record.result.as_ref().map_or(0, Vec::len);
+            if bytes > BATCH_BYTES_MAX && !records.is_empty() {
+                break;
+            }
+            records.push(Record { cursor: *cursor, ..record.clone() });
+        }
+        records
+    }
+
+    pub(super) fn replay(&mut self, id: Option<&str>, now: Duration) -> u64 {
+        let has_id =
+            |it: &&Position| id.is_none() || self.finished[*it].message.id.as_deref() == id;
+        let positions: Vec<Position> = self.dead.iter().filter(has_id).copied().collect();
+        for position in &positions {
+            let record = self.remove_finished(*position).expect("a dead message is listed");
+            self.insert(*position, record.message, now);
+        }
+        positions.len() as u64
+    }
+
+    pub(super) fn purge(&mut self, what: Purge) -> u64 {
+        let messages: Vec<Message> = match what {
+            Purge::Dead => {
+                let dead = self.dead.clone().into_iter();
+                dead.filter_map(|it| Some(self.remove_finished(it)?.message)).collect()
+            }
+            Purge::Unfinished => {
+                (self.waiting, self.blocked, self.leased, self.keys) = Default::default();
+                std::mem::take(&mut self.unfinished).into_values().map(|it| it.message).collect()
+            }
+        };
+        for id in messages.iter().filter_map(|message| message.id.as_ref()) {
+            self.ids.remove(id);
+        }
+        self.totals.purged += messages.len() as u64;
+        messages.len() as u64
+    }
+
+    fn insert(&mut self, position: Position, message: Message, ready_at: Duration) {
+        match message.key.as_ref().and_then(|key| self.keys.get_mut(key)) {
+            Some(blocked) => {
+                blocked.insert(position);
+                self.blocked.insert((ready_at, position));
+            }
+            None => {
+                self.keys.extend(message.key.clone().map(|key| (key, BTreeSet::new())));
+                self.waiting.insert((ready_at, position));
+            }
+        }
+        self.unfinished
+            .insert(position, Unfinished { message, attempts: 0, ready_at, lease: None });
+    }
+
+    /// Takes the lease off a message, if `receipt` names its current delivery.
+    fn end_lease(&mut self, receipt: Receipt) -> Option<&mut Unfinished> {
+        let entry = self.unfinished.get_mut(&receipt.handle)?;
+        let (_, until) = entry.lease.take_if(|(token, _)| *token == receipt.token)?;
+        self.leased.remove(&(until, receipt.handle));
+        Some(entry)
+    }
+
+    fn finish(&mut self, position: Position, state: State, result: Option<Vec<u8>>) {
+        let Unfinished { message, attempts, .. } =
+            self.unfinished.remove(&position).expect("the message is unfinished");
+        if let Some(key) = &message.key {
+            self.unblock_next(key);
+        }
+        if state == State::Done {
+            self.totals.done += 1;
+            if result.is_none() {
+                return;
+            }
+        } else {
+            self.dead.insert(position);
+        }
+        self.last_completion += 1;
+        let cursor = self.last_completion;
+        self.by_completion.insert(cursor, position);
+        self.finished.insert(position, Record { cursor, message, attempts, state, result });
+    }
+
+    fn unblock_next(&mut self, key: &str) {
+        let Some(next) = self.keys.get_mut(key).and_then(BTreeSet::pop_first) else {
+            self.keys.remove(key);
+            return;
+        };
+        let indexed = (self.unfinished[&next].ready_at, next);
+        self.blocked.remove(&indexed);
+        self.waiting.insert(indexed);
+    }
+
+    fn remove_finished(&mut self, position: Position) -> Option<Record> {
+        let record = self.finished.remove(&position)?;
+        self.by_completion.remove(&record.cursor);
+        self.dead.remove(&position);
+        Some(record)
+    }
+
+    /// Forgets the done messages whose retention has ended.
+    fn forget_expired(&mut self, now: Duration) {
+        while let Some(first) = self.retained.first_entry().filter(|first| first.key().0 <= now) {
+            let ((_, position), id) = first.remove_entry();
+            self.remove_finished(position);
+            if let Some(id) = id {
+                self.ids.remove(&id);
+            }
+        }
+    }
+}
