@@ -21,6 +21,7 @@ mod deployment;
 mod faulty_engine;
 mod holder;
 mod proxy;
+pub mod queue;
 mod runner;
 pub mod servers;
 mod table;

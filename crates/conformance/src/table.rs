@@ -6,20 +6,25 @@ use althing::engine::{Durability, Guarantees, Kind, Reach, Wakes};
 /// The page in the checkout that this crate was built from.
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/engines.md");
 
-/// Compares the row of `engine` with the page. Rewrites the row if `UPDATE_GOLDENFILES` is set.
+/// Compares the row of `engine` with the page.
+pub(crate) fn assert_row_up_to_date(engine: &str, guarantees: &Guarantees) {
+    assert_row(PAGE, engine, &cells(guarantees));
+}
+
+/// Compares the row of `engine` in the file `path`. Rewrites it if `UPDATE_GOLDENFILES` is set.
 ///
 /// # Panics
 /// Panics if the row differs.
-pub(crate) fn assert_row_up_to_date(engine: &str, guarantees: &Guarantees) {
+pub(crate) fn assert_row(path: &str, engine: &str, cells: &[String]) {
     // A third-party engine has no page or no row here.
-    let Ok(page) = std::fs::read_to_string(PAGE) else { return };
+    let Ok(page) = std::fs::read_to_string(path) else { return };
     let start = format!("| `{engine}` |");
     let Some(written) = page.lines().find(|line| line.starts_with(&start)) else { return };
-    let row = format!("{start} {} |", cells(guarantees).join(" | "));
+    let row = format!("{start} {} |", cells.join(" | "));
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        std::fs::write(PAGE, page.replace(written, &row)).expect("the page can be written");
+        std::fs::write(path, page.replace(written, &row)).expect("the page can be written");
     } else {
-        assert_eq!(written, row, "{PAGE} is out of date; run with UPDATE_GOLDENFILES=1");
+        assert_eq!(written, row, "{path} is out of date; run with UPDATE_GOLDENFILES=1");
     }
 }
 

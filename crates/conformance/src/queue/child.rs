@@ -1,0 +1,138 @@
+//! Producers and consumers in child processes that the cases kill and pause. A child is the current
+//! executable, and reports by appending lines to a file.
+
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+use std::time::{Duration, Instant};
+
+use althing::queue::{ConsumerBuilder, Delivery, Feature, Message};
+use althing::{Error, Queue};
+use althing_testbed::Process;
+use tokio::time::sleep;
+
+use super::{Context, text};
+use crate::{TEST_TIMEOUT, connect};
+
+/// Holds the role, the queue, the lease in milliseconds, the report's path and the URL, one a line.
+const VARIABLE: &str = "ALTHING_QUEUE_CHILD";
+
+/// The number of messages in one request of a producer.
+pub(super) const BATCH: u64 = 5;
+/// The number of keys that a producer uses.
+pub(super) const KEYS: u64 = 40;
+
+/// The lines that children append.
+#[derive(Debug)]
+pub(super) struct Report {
+    path: PathBuf,
+    _folder: tempfile::TempDir,
+}
+
+impl Report {
+    pub(super) fn new() -> Self {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        Self { path: folder.path().join("report"), _folder: folder }
+    }
+
+    /// Starts a child. It exits when its standard input closes, so it cannot outlive the suite.
+    pub(super) fn spawn(&self, role: &str, context: &Context) -> Process {
+        let (lease, path) = (context.short_lease().as_millis(), self.path.display());
+        let task = format!("{role}\n{}\n{lease}\n{path}\n{}", context.name, context.url);
+        let program = std::env::current_exe().expect("the path of this executable");
+        Process::spawn(Command::new(program).env(VARIABLE, task).stdin(Stdio::piped()))
+    }
+
+    /// Returns the rest of each line that starts with `word`.
+    pub(super) fn lines(&self, word: &str) -> Vec<String> {
+        lines(&self.path, word)
+    }
+
+    /// Waits until `count` lines start with `word`, and returns the rest of the last.
+    pub(super) async fn wait_for(&self, word: &str, count: usize) -> String {
+        let start = Instant::now();
+        loop {
+            if let Some(line) = self.lines(word).get(count - 1) {
+                return line.clone();
+            }
+            assert!(start.elapsed() < TEST_TIMEOUT, "no child reports `{word}`");
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+}
+
+fn lines(path: &Path, word: &str) -> Vec<String> {
+    let report = fs::read_to_string(path).unwrap_or_default();
+    let complete = report.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+    complete.filter_map(|line| Some(line.strip_prefix(word)?.trim().to_owned())).collect()
+}
+
+/// Returns the batch that starts with message `first`. Every second message has a key.
+pub(super) fn numbered(first: u64, has_keys: bool) -> impl Iterator<Item = Message> {
+    (first..first + BATCH).map(move |number| {
+        let message = Message::new(number.to_string()).id(number.to_string());
+        match has_keys && number % 2 == 0 {
+            true => message.key((number % KEYS).to_string()),
+            false => message,
+        }
+    })
+}
+
+/// Runs the role if [`Report::spawn`] started this process, and otherwise returns `None`.
+pub(super) fn run_if_child() -> Option<ExitCode> {
+    let task = std::env::var(VARIABLE).ok()?;
+    let [role, name, lease, path, url] = task.lines().collect::<Vec<_>>().try_into().ok()?;
+    std::thread::spawn(|| {
+        std::io::stdin().lines().for_each(drop);
+        std::process::exit(1);
+    });
+    let file = File::options().create(true).append(true).open(path).ok()?;
+    let report =
+        |line: String| (&file).write_all((line + "\n").as_bytes()).expect("it is writable");
+    let lease = Duration::from_millis(lease.parse().ok()?);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+    runtime.block_on(async {
+        let queue = connect(url).await.queue(name);
+        let consumer = queue.consumer().lease(lease);
+        loop {
+            // An error comes from a server that was killed.
+            let _ = match role {
+                "produce" => produce(&queue, Path::new(path), &report).await,
+                "apply" => apply(consumer.clone().attempts(1000), &report).await,
+                _ => hold(consumer.clone().attempts(2), &report).await,
+            };
+            sleep(Duration::from_millis(50)).await;
+        }
+    })
+}
+
+/// Sends numbered messages, from the first one that no earlier producer has seen acknowledged.
+async fn produce(queue: &Queue, path: &Path, report: &impl Fn(String)) -> Result<(), Error> {
+    let has_keys = queue.guarantees().await?.supports(Feature::OrderByKey);
+    for batch in lines(path, "sent").len() as u64.. {
+        queue.send_all(numbered(batch * BATCH, has_keys)).await?;
+        report("sent".to_owned());
+        sleep(Duration::from_millis(20)).await;
+    }
+    Ok(())
+}
+
+async fn apply(consumer: ConsumerBuilder, report: &impl Fn(String)) -> Result<(), Error> {
+    let handler = async |delivery: &Delivery| {
+        sleep(Duration::from_millis(2)).await;
+        report(format!("applied {}", text(delivery)));
+        Ok::<_, Error>(())
+    };
+    consumer.start().await?.run(4, handler).await.map(drop)
+}
+
+/// Holds one message until its lease is lost, and then tries to complete it.
+async fn hold(consumer: ConsumerBuilder, report: &impl Fn(String)) -> Result<(), Error> {
+    let consumer = consumer.start().await?;
+    let delivery = consumer.receive().await?;
+    report(format!("holds {}", delivery.token().number()));
+    delivery.lost().await;
+    report(format!("completed {:?}", delivery.done().await.map_err(|error| error.kind())));
+    std::future::pending().await
+}

@@ -1,0 +1,215 @@
+//! The conformance suite for message queues.
+//!
+//! To test your own engine, add a test with `harness = false` whose `main` calls [`run`]. An engine
+//! declares the features that it lacks, and the suite checks that it refuses them.
+
+mod child;
+mod contract;
+mod faults;
+mod table;
+
+use std::process::ExitCode;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use althing::queue::{Consumer, ConsumerBuilder, Counts, Delivery, Feature, QueueGuarantees};
+use althing::{Althing, Queue};
+use futures_util::future::{BoxFuture, LocalBoxFuture};
+use libtest_mimic::{Arguments, Trial};
+use tokio::time::{sleep, timeout};
+
+use crate::runner::runtime;
+use crate::{Deployment, TEST_TIMEOUT, connect};
+
+/// The name of an engine, and the function that starts it. If that returns `None`, the engine is
+/// skipped, and the function must report why.
+pub type Engine = (&'static str, fn() -> Option<Deployment>);
+
+type Case = (&'static str, fn(Context) -> LocalBoxFuture<'static, ()>);
+type FaultCase = (&'static str, for<'a> fn(Context, &'a mut Deployment) -> BoxFuture<'a, ()>);
+
+macro_rules! cases {
+    ($($module:ident: $($case:ident)*;)*) => {
+        &[$($((stringify!($case), |context| Box::pin($module::$case(context))),)*)*]
+    };
+}
+
+/// The cases that share the servers and run in parallel.
+const CASES: &[Case] = cases! {
+    contract:
+        a_message_arrives_unchanged
+        invalid_messages_and_names_are_rejected
+        competing_consumers_get_each_message_once
+        every_group_gets_every_message
+        a_known_id_is_dropped_until_its_retention_ends
+        messages_with_one_key_arrive_one_at_a_time_in_order
+        delayed_messages_arrive_after_their_time
+        a_lease_renews_itself
+        a_message_that_is_given_back_arrives_again
+        a_poison_message_ends_among_the_dead_and_is_replayed
+        the_counts_add_up_after_a_purge
+        results_are_listed_by_position_and_by_completion;
+    faults:
+        a_stopped_consumer_cannot_complete_what_another_took_over
+        a_message_that_kills_its_consumers_ends_among_the_dead;
+};
+
+/// The cases that kill servers. They run one at a time, after the others.
+const FAULT_CASES: &[FaultCase] = &[
+    ("consumers_go_on_after_a_server_restart", |context, deployment| {
+        Box::pin(faults::consumers_go_on_after_a_server_restart(context, deployment))
+    }),
+    ("a_hundred_kills_lose_nothing", |context, deployment| {
+        Box::pin(faults::a_hundred_kills_lose_nothing(context, deployment))
+    }),
+];
+
+/// Runs the suite on each engine in turn. A test is named `ENGINE::CASE`.
+pub fn run(engines: &[Engine]) -> ExitCode {
+    if let Some(code) = child::run_if_child() {
+        return code;
+    }
+    let arguments = Arguments::from_args();
+    let mut code = ExitCode::SUCCESS;
+    for engine in engines {
+        if !run_on(*engine, &arguments) {
+            code = ExitCode::FAILURE;
+        }
+    }
+    code
+}
+
+/// Returns whether all selected cases passed. The servers start with the first case.
+fn run_on((engine, start): Engine, arguments: &Arguments) -> bool {
+    let servers = Arc::new(Servers { start, deployment: Mutex::default() });
+    let cases = CASES.iter().map(|&(name, case)| {
+        trial(engine, name, &servers, move |context, _| {
+            runtime().block_on(async { timeout(3 * TEST_TIMEOUT, case(context)).await }).is_ok()
+        })
+    });
+    let row = trial(engine, "the_table_is_up_to_date", &servers, move |context, _| {
+        table::assert_row_up_to_date(engine, &context.guarantees);
+        true
+    });
+    let faults = FAULT_CASES.iter().map(|&(name, case)| {
+        trial(engine, name, &servers, move |context, servers| {
+            let case = async |deployment: &mut Deployment| {
+                timeout(5 * TEST_TIMEOUT, case(context, deployment)).await.is_ok()
+            };
+            servers.with(|deployment| runtime().block_on(case(deployment))).unwrap_or(true)
+        })
+    });
+    let run = |threads, mut trials: Vec<Trial>| {
+        trials.retain(|trial| !arguments.is_filtered_out(trial));
+        let arguments = Arguments { test_threads: Some(threads), ..arguments.clone() };
+        trials.is_empty() || !libtest_mimic::run(&arguments, trials).has_failed()
+    };
+    // The cases mostly wait.
+    run(8, cases.chain([row]).collect()) & run(1, faults.collect())
+}
+
+/// `case` returns whether it finished in time.
+fn trial(
+    engine: &str,
+    name: &'static str,
+    servers: &Arc<Servers>,
+    case: impl FnOnce(Context, &Servers) -> bool + Send + 'static,
+) -> Trial {
+    let servers = servers.clone();
+    Trial::test(format!("{engine}::{name}"), move || {
+        let Some(url) = servers.with(|deployment| deployment.url()) else { return Ok(()) };
+        let context = runtime().block_on(Context::new(url, name));
+        if case(context, &servers) { Ok(()) } else { Err("timed out".into()) }
+    })
+}
+
+/// The servers of one engine, started on first use.
+struct Servers {
+    start: fn() -> Option<Deployment>,
+    /// `Some(None)` if the engine is skipped.
+    deployment: Mutex<Option<Option<Deployment>>>,
+}
+
+impl Servers {
+    fn with<T>(&self, action: impl FnOnce(&mut Deployment) -> T) -> Option<T> {
+        let mut deployment = self.deployment.lock().unwrap_or_else(PoisonError::into_inner);
+        deployment.get_or_insert_with(self.start).as_mut().map(action)
+    }
+}
+
+/// An engine, and a queue name that no other case uses.
+#[derive(Clone, Debug)]
+struct Context {
+    url: String,
+    name: &'static str,
+    guarantees: QueueGuarantees,
+    has_processes: bool,
+}
+
+impl Context {
+    async fn new(url: String, name: &'static str) -> Self {
+        let althing = connect(&url).await;
+        let has_processes = althing.guarantees().reach > althing::engine::Reach::Process;
+        let guarantees = althing.queue(name).guarantees().await.expect("the queues open").clone();
+        Self { url, name, guarantees, has_processes }
+    }
+
+    async fn connect(&self) -> Althing {
+        connect(&self.url).await
+    }
+
+    /// Returns the case's queue on a new connection.
+    async fn queue(&self) -> Queue {
+        self.connect().await.queue(self.name)
+    }
+
+    /// Returns the shortest lease that is reliable on a busy server.
+    fn short_lease(&self) -> Duration {
+        self.guarantees.lease.0.max(Duration::from_secs(2))
+    }
+
+    fn supports(&self, feature: Feature) -> bool {
+        self.guarantees.supports(feature)
+    }
+
+    /// Waits until the counts are `expected`, as far as the engine keeps them. Brokers update
+    /// their counts with a delay.
+    async fn expect_counts(&self, queue: &Queue, mut expected: Counts) {
+        if !self.supports(Feature::Totals) {
+            expected = Counts { done: 0, purged: 0, duplicates: 0, ..expected };
+        }
+        expected.sent = expected.done + expected.unfinished() + expected.dead + expected.purged;
+        let start = Instant::now();
+        loop {
+            let found = Counts { oldest: None, ..queue.counts().await.expect("the counts") };
+            if found == expected || start.elapsed() > TEST_TIMEOUT / 2 {
+                return assert_eq!(found, expected);
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
+
+async fn start(consumer: ConsumerBuilder) -> Consumer {
+    consumer.start().await.expect("the consumer starts")
+}
+
+async fn receive(consumer: &Consumer) -> Delivery {
+    let received = timeout(TEST_TIMEOUT, consumer.receive()).await;
+    received.expect("a message arrives in time").expect("the engine works")
+}
+
+/// Asserts that `consumer` receives nothing for `time`.
+async fn receives_nothing(consumer: &Consumer, time: Duration) {
+    if let Ok(delivery) = timeout(time, consumer.receive()).await {
+        panic!("unexpected: {:?}", delivery.map(|it| it.message().clone()));
+    }
+}
+
+fn text(delivery: &Delivery) -> &str {
+    std::str::from_utf8(delivery.body()).expect("the body is text")
+}
+
+fn is_soak() -> bool {
+    std::env::var_os("ALTHING_SOAK").is_some()
+}
