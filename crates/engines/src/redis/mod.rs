@@ -26,6 +26,7 @@
 mod checks;
 mod entries;
 mod failure;
+mod messages;
 mod pubsub;
 mod queues;
 mod server;
@@ -36,6 +37,8 @@ use std::time::Duration;
 use althing_engine_api::EngineUrl;
 use althing_engine_api::Error;
 use althing_engine_api::engine::{Engine, Guarantees};
+use althing_engine_api::queue::MessageQueues;
+use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
 use pubsub::Listener;
@@ -44,7 +47,7 @@ use server::Server;
 /// The engine on one Redis server.
 #[derive(Debug)]
 struct Redis {
-    server: Server,
+    server: Arc<Server>,
     guarantees: Guarantees,
 }
 
@@ -53,7 +56,7 @@ struct Redis {
 /// The option `prefix` separates applications that share a server. `ca` names a CA certificate
 /// file. `socket` names a Unix socket in place of the host.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
-    let server = Server::new(url)?;
+    let server = Arc::new(Server::new(url)?);
     url.finish()?;
     let guarantees = checks::check_server(&server).await?;
     // Detect missing permissions now instead of during the first wait.
@@ -65,6 +68,10 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
 impl Engine for Redis {
     fn guarantees(&self) -> &Guarantees {
         &self.guarantees
+    }
+
+    fn queues(&self) -> BoxFuture<'_, Result<Arc<dyn MessageQueues>, Error>> {
+        Box::pin(async { Ok(Arc::new(messages::Queues::new(self.server.clone())) as _) })
     }
 
     fn breaks(&self) -> u64 {

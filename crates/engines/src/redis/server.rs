@@ -114,7 +114,7 @@ impl Server {
             client,
             address,
             root: format!("{{{prefix}}}"),
-            script: Script::new(include_str!("state.lua")),
+            script: Script::new(concat!(include_str!("prelude.lua"), include_str!("state.lua"))),
             pubsub: Arc::default(),
             commands: Mutex::default(),
             subscriptions: Mutex::default(),
@@ -143,7 +143,17 @@ impl Server {
         operation: &str,
         arguments: impl ToRedisArgs,
     ) -> Result<T, Error> {
-        let mut invocation = self.script.key(&*self.root);
+        self.run(&self.script, operation, arguments).await
+    }
+
+    /// Runs one operation of `script`.
+    pub(super) async fn run<T: FromRedisValue>(
+        &self,
+        script: &Script,
+        operation: &str,
+        arguments: impl ToRedisArgs,
+    ) -> Result<T, Error> {
+        let mut invocation = script.key(&*self.root);
         invocation.arg(operation).arg(arguments);
         self.send(|mut connection| async move { invocation.invoke_async(&mut connection).await })
             .await

@@ -1,0 +1,455 @@
+-- The message queues on one Redis server. Each operation at the end of this file is atomic.
+--
+-- A group's messages are in a stream, under the ID `POSITION-0`. Sorted sets index them, because a
+-- stream's own consumer groups accept an acknowledgement from any consumer, and know neither delays
+-- nor keys. Members are positions of 15 digits, so equal scores sort by position.
+--
+--   :queues          all groups, as `QUEUE/GROUP`, sorted by name
+--   :q:QUEUE/GROUP   the totals, and these suffixes:
+--     :stream        the messages: `m` (delay, ID, key and headers, a line each) and `b` (body)
+--     :waiting       unleased messages that no earlier one blocks, by the time they are ready
+--     :blocked       messages behind an earlier one with their key, by the same time
+--     :leased        leased messages, by the end of their lease
+--     :claims        position -> `TOKEN ATTEMPTS READY_AT`, after the first claim
+--     :names         position -> ID and key, a line each, if the message has either
+--     :sizes         position -> bytes, if the message is large
+--     :ids           ID -> position
+--     :active        the keys that have an unfinished message
+--     :behind        `KEY\nPOSITION` of each blocked message
+--     :outcomes      position -> attempts, a line feed, and `+` for done or `-` and the reason
+--     :results       position -> result
+--     :finished, :completed, :dead   the outcomes by position, by completion, and the dead ones
+--     :retained      done messages by the end of their retention
+--
+-- The channel `:q:QUEUE/GROUP` announces messages.
+
+local SUFFIXES = { '', ':stream', ':waiting', ':blocked', ':leased', ':claims', ':names', ':sizes',
+  ':ids', ':active', ':behind', ':outcomes', ':results', ':finished', ':completed', ':dead',
+  ':retained' }
+-- Maximum number of messages that one call changes, so that other clients do not wait long.
+local BATCH = 1000
+local BATCH_BYTES = 4 * 1024 * 1024
+-- A message up to this size has no entry in `:sizes`. A full batch of them is within BATCH_BYTES.
+local SMALL = 4096
+
+local name = ARGV[2]
+local group = root .. 'q:' .. (name or '')
+
+local function member(position)
+  return string.format('%015.0f', position)
+end
+
+-- Runs a command with a list of arguments, unless the list is empty.
+local function bulk(command, suffix, arguments)
+  if #arguments == 0 then
+    return {}
+  end
+  return call(command, group .. suffix, unpack(arguments))
+end
+
+local function add(counter, count)
+  return count > 0 and call('HINCRBY', group, counter, count)
+end
+
+local function announce()
+  tell('q:' .. name)
+end
+
+-- Returns the IDs and keys of messages. Both are empty if a message has none.
+local function names_of(positions)
+  local ids, keys = {}, {}
+  if call('EXISTS', group .. ':names') == 1 then
+    for index, names in ipairs(bulk('HMGET', ':names', positions)) do
+      if names then
+        ids[index], keys[index] = string.match(names, '^([^\n]*)\n(.*)$')
+      end
+    end
+  end
+  return ids, keys
+end
+
+local function forget_ids(positions)
+  for _, id in pairs((names_of(positions))) do
+    call('HDEL', group .. ':ids', id)
+  end
+  bulk('HDEL', ':names', positions)
+end
+
+local function drop_messages(positions)
+  bulk('XDEL', ':stream', positions)
+  bulk('HDEL', ':sizes', positions)
+end
+
+local function drop_outcomes(positions)
+  for _, suffix in ipairs({ ':finished', ':completed', ':dead' }) do
+    bulk('ZREM', suffix, positions)
+  end
+  bulk('HDEL', ':outcomes', positions)
+  bulk('HDEL', ':results', positions)
+end
+
+local function forget_expired()
+  local due = call('ZRANGEBYSCORE', group .. ':retained', 0, text(now), 'LIMIT', 0, BATCH)
+  if #due > 0 then
+    bulk('ZREM', ':retained', due)
+    forget_ids(due)
+    drop_outcomes(due)
+    drop_messages(due)
+  end
+end
+
+-- Returns whether an earlier message with this key is unfinished. If so, this one waits behind it.
+local function block(position, key, ready_at)
+  if not key or key == '' or call('SADD', group .. ':active', key) == 1 then
+    return false
+  end
+  call('ZADD', group .. ':blocked', ready_at, position)
+  call('ZADD', group .. ':behind', 0, key .. '\n' .. position)
+  return true
+end
+
+local function unblock_next(key)
+  if not key or key == '' then
+    return
+  end
+  local behind = group .. ':behind'
+  local first = call('ZRANGEBYLEX', behind, '[' .. key .. '\n', '(' .. key .. '\11', 'LIMIT', 0, 1)
+  if not first[1] then
+    return call('SREM', group .. ':active', key)
+  end
+  local position = string.sub(first[1], #key + 2)
+  call('ZADD', group .. ':waiting', call('ZSCORE', group .. ':blocked', position), position)
+  call('ZREM', group .. ':blocked', position)
+  call('ZREM', behind, first[1])
+end
+
+-- Lists a finished message. `state` is `+`, or `-` and the reason.
+local function record(position, attempts, state, result)
+  call('HSET', group .. ':outcomes', position, attempts .. '\n' .. state)
+  if result then
+    call('HSET', group .. ':results', position, result)
+  end
+  call('ZADD', group .. ':finished', position, position)
+  call('ZADD', group .. ':completed', add('completions', 1), position)
+  if state ~= '+' then
+    call('ZADD', group .. ':dead', position, position)
+  end
+end
+
+-- Returns the fields of a claim: token, attempts, and the time at which the message became ready.
+local function parse(claim)
+  return string.match(claim or '', '^(%d+) (%d+) (%d+)$')
+end
+
+-- Passes the index, metadata and body of each message to `visit`. Adjacent ones share a read.
+local function read(positions, visit)
+  local first = 1
+  while first <= #positions do
+    local last, start = first, tonumber(positions[first])
+    while positions[last + 1] and tonumber(positions[last + 1]) == start + last + 1 - first do
+      last = last + 1
+    end
+    local entries = call('XRANGE', group .. ':stream', positions[first], positions[last])
+    for offset, entry in ipairs(entries) do
+      visit(first + offset - 1, entry[2][2], entry[2][4])
+    end
+    first = last + 1
+  end
+end
+
+local function create()
+  call('ZADD', root .. 'queues', 0, name)
+  call('HINCRBY', group, 'sent', 0)
+end
+
+-- Stores the messages of ARGV in the current group, and marks them in `is_stored`.
+local function store(is_stored)
+  forget_expired()
+  local sent = tonumber(call('HGET', group, 'sent'))
+  local before, waiting, immediately = sent, {}, text(now)
+  for index = 3, #ARGV, 2 do
+    local meta, body, position = ARGV[index], ARGV[index + 1], member(sent + 1)
+    local delay, id, key = string.match(meta, '^(%d+)\n([^\n]*)\n([^\n]*)\n')
+    if not id or id == '' or call('HSETNX', group .. ':ids', id, position) == 1 then
+      sent, is_stored[index] = sent + 1, true
+      call('XADD', group .. ':stream', position, 'm', meta, 'b', body)
+      if #meta + #body > SMALL then
+        call('HSET', group .. ':sizes', position, #meta + #body)
+      end
+      if id and (id ~= '' or key ~= '') then
+        call('HSET', group .. ':names', position, id .. '\n' .. key)
+      end
+      local ready_at = delay and delay ~= '0' and text(now + delay) or immediately
+      if not block(position, key, ready_at) then
+        waiting[#waiting + 1] = ready_at
+        waiting[#waiting + 1] = position
+      end
+    end
+  end
+  bulk('ZADD', ':waiting', waiting)
+  add('sent', sent - before)
+  add('duplicates', (#ARGV - 2) / 2 - (sent - before))
+  announce()
+end
+
+-- Returns the positions to claim: expired leases, then ready messages. Also returns the time at
+-- which each of the latter became ready.
+local function due_messages(limit, attempts_max, reason)
+  local positions, ready_at, moment = {}, {}, text(now)
+  local expired = call('ZRANGEBYSCORE', group .. ':leased', 0, moment, 'LIMIT', 0, limit)
+  for index, claim in ipairs(bulk('HMGET', ':claims', expired)) do
+    local position, _, attempts = expired[index], parse(claim)
+    if tonumber(attempts) < attempts_max then
+      positions[#positions + 1] = position
+    else
+      call('ZREM', group .. ':leased', position)
+      call('HDEL', group .. ':claims', position)
+      record(position, attempts, '-' .. reason)
+      unblock_next(select(2, names_of({ position }))[1])
+    end
+  end
+  local ready = call('ZRANGEBYSCORE', group .. ':waiting', 0, moment, 'WITHSCORES', 'LIMIT', 0,
+    limit - #positions)
+  for index = 1, #ready, 2 do
+    positions[#positions + 1] = ready[index]
+    ready_at[#positions] = ready[index + 1]
+  end
+  if call('EXISTS', group .. ':sizes') == 1 then
+    local bytes = 0
+    for index, size in ipairs(bulk('HMGET', ':sizes', positions)) do
+      bytes = bytes + (tonumber(size) or SMALL)
+      if bytes > BATCH_BYTES and index > 1 then
+        positions[index], ready_at[index] = nil, nil
+      end
+    end
+  end
+  return positions, ready_at
+end
+
+-- Returns the microseconds until a message becomes claimable without a call, or false.
+local function next_due()
+  local due = math.huge
+  for _, suffix in ipairs({ ':leased', ':waiting' }) do
+    local score = call('ZRANGE', group .. suffix, 0, 0, 'WITHSCORES')[2]
+    due = math.min(due, tonumber(score) or due)
+  end
+  return due < math.huge and due - now or false
+end
+
+-- Returns the position and the attempts of each receipt in ARGV that names the current delivery.
+local function current(first, step)
+  local positions, attempts, ready_at = {}, {}, {}
+  for index = first, #ARGV, step do
+    positions[#positions + 1] = ARGV[index]
+  end
+  for index, claim in ipairs(bulk('HMGET', ':claims', positions)) do
+    local token, count, ready = parse(claim)
+    if token == ARGV[first + (index - 1) * step + 1] then
+      attempts[index], ready_at[index] = count, ready
+    end
+  end
+  return positions, attempts, ready_at
+end
+
+local operations = {}
+
+function operations.create()
+  create()
+end
+
+function operations.delete()
+  call('ZREM', root .. 'queues', name)
+  for _, suffix in ipairs(SUFFIXES) do
+    call('UNLINK', group .. suffix)
+  end
+end
+
+function operations.groups()
+  return call('ZRANGE', root .. 'queues', 0, -1)
+end
+
+-- QUEUE, then the metadata and body of each message. Returns the number of duplicates.
+function operations.send()
+  local names = call('ZRANGEBYLEX', root .. 'queues', '[' .. name .. '/', '(' .. name .. '0')
+  local is_new, is_stored, duplicates = #names == 0, {}, (#ARGV - 2) / 2
+  for _, found in ipairs(is_new and { name .. '/default' } or names) do
+    name, group = found, root .. 'q:' .. found
+    if is_new then
+      create()
+    end
+    store(is_stored)
+  end
+  for _ in pairs(is_stored) do
+    duplicates = duplicates - 1
+  end
+  return duplicates
+end
+
+-- GROUP LIMIT LEASE ATTEMPTS_MAX REASON. Returns the token and the position, attempt, metadata and
+-- body of each message. Without messages, it returns the microseconds until the next one instead.
+function operations.claim()
+  local positions, ready_at = due_messages(tonumber(ARGV[3]), tonumber(ARGV[5]), ARGV[6])
+  if #positions == 0 then
+    forget_expired()
+    return { math.max(next_due() or 2 ^ 50, 0), {} }
+  end
+  -- A removal is the first write, so a server that is out of memory still lets consumers drain it.
+  bulk('ZREM', ':waiting', positions)
+  local token, lease_end = next_number(), text(now + ARGV[4])
+  local earlier, prefix = bulk('HMGET', ':claims', positions), text(token) .. ' '
+  local leased, claims, messages = {}, {}, {}
+  read(positions, function(index, meta, body)
+    local position, attempt, ready = positions[index], 1, ready_at[index]
+    if earlier[index] then
+      local _, attempts, before = parse(earlier[index])
+      attempt, ready = attempts + 1, ready or before
+    end
+    leased[2 * index - 1], leased[2 * index] = lease_end, position
+    claims[2 * index - 1], claims[2 * index] = position, prefix .. attempt .. ' ' .. ready
+    messages[4 * index - 3], messages[4 * index - 2] = tonumber(position), attempt
+    messages[4 * index - 1], messages[4 * index] = meta, body
+  end)
+  bulk('ZADD', ':leased', leased)
+  bulk('HSET', ':claims', claims)
+  return { token, messages }
+end
+
+-- GROUP LEASE, then the position and token of each delivery. Returns a `1` or `0` for each.
+function operations.renew()
+  local positions, attempts = current(4, 2)
+  local is_held, lease_end = {}, text(now + ARGV[3])
+  for index, position in ipairs(positions) do
+    is_held[index] = attempts[index] and '1' or '0'
+    if attempts[index] then
+      call('ZADD', group .. ':leased', lease_end, position)
+    end
+  end
+  return table.concat(is_held)
+end
+
+-- GROUP RETENTION, then the position, token, outcome and result of each delivery. An outcome is `+`
+-- (done), `-REASON` (dead), `<` (release) or the delay of a retry. A result starts with `=`.
+function operations.settle()
+  local positions, attempts, ready_at = current(4, 4)
+  local ids, keys = names_of(positions)
+  local is_stored, ended, finished, dropped, unnamed, done = {}, {}, {}, {}, {}, 0
+  for index, position in ipairs(positions) do
+    is_stored[index] = attempts[index] and '1' or '0'
+    ended[#ended + 1] = attempts[index] and position or nil
+  end
+  bulk('ZREM', ':leased', ended)
+  for index, count in pairs(attempts) do
+    local position, outcome, result = positions[index], ARGV[4 * index + 2], ARGV[4 * index + 3]
+    result = result ~= '' and string.sub(result, 2)
+    if outcome == '+' or string.byte(outcome) == string.byte('-') then
+      finished[#finished + 1] = position
+      unblock_next(keys[index])
+      if result or outcome ~= '+' then
+        record(position, count, outcome, result)
+      else
+        dropped[#dropped + 1] = position
+      end
+    else
+      local ready = outcome == '<' and ready_at[index] or text(now + outcome)
+      count = outcome == '<' and count - 1 or count
+      call('HSET', group .. ':claims', position, '0 ' .. count .. ' ' .. ready)
+      call('ZADD', group .. ':waiting', ready, position)
+    end
+    if outcome == '+' then
+      done = done + 1
+      if result or (ids[index] or '') ~= '' then
+        call('ZADD', group .. ':retained', text(now + ARGV[3]), position)
+      elseif keys[index] then
+        unnamed[#unnamed + 1] = position
+      end
+    end
+  end
+  bulk('HDEL', ':claims', finished)
+  bulk('HDEL', ':names', unnamed)
+  drop_messages(dropped)
+  add('done', done)
+  if #finished < #ended or next(keys) then
+    announce()
+  end
+  return table.concat(is_stored)
+end
+
+-- GROUP. Returns sent, done, purged, duplicates, leased, delayed, dead and the age of the oldest.
+function operations.counts()
+  local totals = call('HMGET', group, 'sent', 'done', 'purged', 'duplicates')
+  if not totals[1] then
+    return {}
+  end
+  local function later(suffix)
+    return call('ZCOUNT', group .. suffix, '(' .. text(now), '+inf')
+  end
+  return { tonumber(totals[1]), tonumber(totals[2]) or 0, tonumber(totals[3]) or 0,
+    tonumber(totals[4]) or 0, later(':leased'), later(':waiting') + later(':blocked'),
+    call('ZCARD', group .. ':dead'), -(next_due() or 1) }
+end
+
+-- GROUP INDEX AFTER LIMIT. Returns the cursor, metadata, body, outcome and result of each message.
+function operations.list()
+  forget_expired()
+  local found = call('ZRANGEBYSCORE', group .. ARGV[3], '(' .. ARGV[4], '+inf', 'WITHSCORES',
+    'LIMIT', 0, ARGV[5])
+  local records, bytes = {}, 0
+  for index = 1, #found, 2 do
+    local position = found[index]
+    local fields = call('XRANGE', group .. ':stream', position, position)[1][2]
+    local result = call('HGET', group .. ':results', position)
+    bytes = bytes + #fields[2] + #fields[4] + #(result or '')
+    if bytes > BATCH_BYTES and index > 1 then
+      break
+    end
+    local outcome = call('HGET', group .. ':outcomes', position)
+    records[#records + 1] = { tonumber(found[index + 1]), fields[2], fields[4], outcome, result }
+  end
+  return records
+end
+
+-- GROUP AFTER [ID]. Returns the number of replayed messages, and the position to continue after.
+function operations.replay()
+  local first, last = '(' .. ARGV[3], '+inf'
+  if ARGV[4] then
+    first = call('HGET', group .. ':ids', ARGV[4]) or 0
+    last = first
+  end
+  local dead = call('ZRANGEBYSCORE', group .. ':dead', first, last, 'LIMIT', 0, BATCH)
+  local _, keys = names_of(dead)
+  drop_outcomes(dead)
+  for index, position in ipairs(dead) do
+    if not block(position, keys[index], text(now)) then
+      call('ZADD', group .. ':waiting', text(now), position)
+    end
+  end
+  announce()
+  return { #dead, tonumber(dead[#dead]) or 0 }
+end
+
+-- GROUP, then the indexes to empty. Returns the number of purged messages, at most BATCH. Blocked
+-- messages go first, so that none is left behind a purged one.
+function operations.purge()
+  local count = 0
+  for index = 3, #ARGV do
+    local suffix = ARGV[index]
+    local positions = count < BATCH and call('ZRANGE', group .. suffix, 0, BATCH - count - 1) or {}
+    bulk('ZREM', suffix, positions)
+    for at, key in pairs(suffix ~= ':dead' and select(2, names_of(positions)) or {}) do
+      if suffix == ':blocked' then
+        call('ZREM', group .. ':behind', key .. '\n' .. positions[at])
+      else
+        call('SREM', group .. ':active', key)
+      end
+    end
+    bulk('HDEL', ':claims', positions)
+    forget_ids(positions)
+    drop_outcomes(positions)
+    drop_messages(positions)
+    count = count + #positions
+  end
+  add('purged', count)
+  return count
+end
+
+return operations[ARGV[1]]()
