@@ -53,6 +53,10 @@ struct Readme;
 struct LibraryPage;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/queues.md")]
+struct QueuesPage;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/transactions.md")]
 struct TransactionsPage;
 

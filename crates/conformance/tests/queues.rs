@@ -1,7 +1,12 @@
 //! Runs the queue suite on every engine.
 
-use althing_conformance::{Deployment, queue};
+use althing_conformance::{Deployment, queue, servers};
 
 fn main() -> std::process::ExitCode {
-    queue::run(&[("memory", || Some(Deployment::local("mem:")))])
+    queue::run(&[
+        ("memory", || Some(Deployment::local("mem:"))),
+        ("redis", servers::redis),
+        ("etcd", servers::etcd),
+        ("althing", || Some(servers::althing("raft"))),
+    ])
 }

@@ -20,6 +20,7 @@ mod errors;
 pub mod fenced_range;
 mod keys;
 mod leases;
+mod messages;
 pub mod optimistic;
 mod queues;
 mod store;
@@ -31,11 +32,13 @@ use std::time::Duration;
 
 use althing_engine_api::EngineUrl;
 use althing_engine_api::engine::{Durability, Engine, Guarantees, Reach, Wakes, Weakness};
+use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::{Error, ErrorKind};
 use althing_etcd_api::etcdserverpb::cluster_client::ClusterClient;
 use althing_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use althing_etcd_api::etcdserverpb::{MemberListRequest, StatusRequest, StatusResponse};
 use althing_etcd_client::{Client, Retry};
+use futures_util::future::BoxFuture;
 
 use super::member_names::MemberNameCache;
 use connection::client_from_url;
@@ -50,8 +53,8 @@ const VERSION_MIN: (u32, u32) = (3, 4);
 struct Etcd {
     /// Prepended to every key.
     prefix: String,
-    store: Store,
-    leases: Leases,
+    store: Arc<Store>,
+    leases: Arc<Leases>,
     names: MemberNameCache,
     guarantees: Guarantees,
     /// The node of the embedded engine. It stops when this engine is dropped.
@@ -70,8 +73,13 @@ impl Engine for Etcd {
         &self.guarantees
     }
 
+    fn queues(&self) -> BoxFuture<'_, Result<Arc<dyn MessageQueues>, Error>> {
+        let queues = messages::Queues::new(&self.prefix, self.store.clone(), self.leases.clone());
+        Box::pin(async { Ok(Arc::new(queues) as _) })
+    }
+
     #[cfg(feature = "embedded")]
-    fn stopped(&self) -> futures_util::future::BoxFuture<'static, ()> {
+    fn stopped(&self) -> BoxFuture<'static, ()> {
         self.embedded.as_ref().map_or_else(|| Box::pin(async {}) as _, |node| node.stopped())
     }
 }
@@ -98,10 +106,10 @@ async fn connect(url: &mut EngineUrl) -> Result<Etcd, Error> {
         let hint = "set a key prefix with `?prefix=`";
         return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
     }
-    let store = Store::new(&client);
+    let store = Arc::new(Store::new(&client));
     let guarantees =
         query_guarantees(&store, &client).await.map_err(errors::unknown_to_unreachable)?;
-    let leases = Leases::new(&client);
+    let leases = Arc::new(Leases::new(&client));
     let names = MemberNameCache::default();
     Ok(Etcd {
         prefix,

@@ -1,0 +1,390 @@
+//! Claims, renews and settles messages. One lease of the cluster covers all that a consumer holds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use althing_engine_api::engine::Token;
+use althing_engine_api::queue::{
+    BATCH_BYTES_MAX, Claimed, ConsumerSettings, LEASE_EXPIRED_REASON, Outcome, Receipt,
+    Subscription,
+};
+use althing_engine_api::{Error, clock};
+use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
+use althing_etcd_api::etcdserverpb::{RangeRequest, RangeResponse};
+use async_trait::async_trait;
+use tokio::sync::Mutex;
+
+use super::group::{Change, Conflicts, Group, between};
+use super::layout::{Claim, Head, Slot, Stored, Tail, due_ms, modified_error, now_ms};
+use crate::etcd::leases::{Leases, parse_lease_id};
+use crate::etcd::store::{delete, get_key, get_prefix, put};
+
+/// The first and the longest pause of an idle consumer.
+pub(super) const POLL_INTERVAL: (Duration, Duration) =
+    (Duration::from_millis(2), Duration::from_millis(100));
+
+/// Maximum number of messages in one transaction.
+const CLAIM_MAX: usize = 120;
+/// Maximum number of claims in a group, which keeps its head below 400 KiB.
+const CLAIMS_MAX: usize = 4000;
+
+/// One consumer of a group.
+pub(super) struct Consumer {
+    group: Group,
+    leases: Arc<Leases>,
+    settings: ConsumerSettings,
+    /// The current lease, or zero before the first claim.
+    lease: AtomicI64,
+    /// Locked during a change of the head, so that a claim and an outcome do not conflict.
+    local: Mutex<Local>,
+}
+
+#[derive(Default)]
+struct Local {
+    /// The positions that the library has. A claim of this lease without one had no response.
+    delivered: BTreeSet<u64>,
+    /// The lease that keeps the IDs of done messages, and the time until which it takes more.
+    retention: Option<(i64, Duration)>,
+    pause: Duration,
+}
+
+impl fmt::Debug for Consumer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Consumer").field("keys", &self.group.keys).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl Subscription for Consumer {
+    async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
+        let lease = self.renew_or_replace_lease().await?;
+        let mut local = self.local.lock().await;
+        let claimed = self.claim_now(&mut local, lease, limit.min(CLAIM_MAX)).await?;
+        local.delivered.extend(claimed.iter().map(|it| it.receipt.handle));
+        let pause = (local.pause * 2).clamp(POLL_INTERVAL.0, POLL_INTERVAL.1);
+        local.pause = if claimed.is_empty() { pause } else { Duration::ZERO };
+        drop(local);
+        if claimed.is_empty() {
+            tokio::time::sleep(pause.min(wait)).await;
+        }
+        Ok(claimed)
+    }
+
+    async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
+        let lease = self.lease.load(Ordering::Relaxed);
+        let state = match self.leases.renew(lease).await? {
+            true => self.group.state(Vec::new()).await?,
+            false => None,
+        };
+        let head = state.map(|(head, ..)| head).unwrap_or_default();
+        Ok(receipts
+            .iter()
+            .map(|it| current(&head, it).is_some_and(|it| it.owner == lease))
+            .collect())
+    }
+
+    async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
+        let mut local = self.local.lock().await;
+        let (mut stored, mut conflicts) = (Vec::new(), Conflicts::default());
+        let result = async {
+            let mut known = None;
+            while stored.len() < outcomes.len() {
+                let state = match known.take() {
+                    None => self.group.state(Vec::new()).await?.map(|(head, tail, _)| (head, tail)),
+                    known => known,
+                };
+                let Some(mut state) = state else { break };
+                let rest = &outcomes[stored.len()..];
+                if let Some(part) =
+                    self.settle_some(&mut local, &mut state, rest, &mut conflicts).await?
+                {
+                    stored.extend(part);
+                    known = Some(state);
+                }
+            }
+            Ok(())
+        };
+        let result: Result<(), Error> = result.await;
+        for (index, (receipt, _)) in outcomes.iter().enumerate() {
+            // A refused receipt is outdated, and its position can be delivered again here.
+            if stored.get(index) != Some(&false) {
+                local.delivered.remove(&receipt.handle);
+            }
+        }
+        stored.resize(outcomes.len(), false);
+        result.map(|()| stored)
+    }
+
+    async fn close(&self) {
+        if let lease @ 1.. = self.lease.load(Ordering::Relaxed) {
+            // Otherwise the lease expires.
+            let _ = self.leases.revoke(lease).await;
+        }
+    }
+}
+
+impl Consumer {
+    pub(super) fn new(group: Group, leases: Arc<Leases>, settings: ConsumerSettings) -> Self {
+        Self { group, leases, settings, lease: AtomicI64::new(0), local: Mutex::default() }
+    }
+
+    async fn renew_or_replace_lease(&self) -> Result<i64, Error> {
+        let lease = self.lease.load(Ordering::Relaxed);
+        if lease != 0 && self.leases.renew(lease).await? {
+            return Ok(lease);
+        }
+        let lease = parse_lease_id(&self.leases.grant(self.settings.lease, 0).await?)?;
+        self.lease.store(lease, Ordering::Relaxed);
+        Ok(lease)
+    }
+
+    async fn claim_now(
+        &self,
+        local: &mut Local,
+        lease: i64,
+        limit: usize,
+    ) -> Result<Vec<Claimed>, Error> {
+        let (keys, mut conflicts) = (&self.group.keys, Conflicts::default());
+        loop {
+            let consumers = vec![get_prefix(&keys.at("consumer/"))];
+            let Some((mut head, tail, found)) = self.group.state(consumers).await? else {
+                return Ok(Vec::new());
+            };
+            let live = live_consumers(&found[0]);
+            local.delivered.retain(|position| head.claims.contains_key(position));
+            let is_lost =
+                |it: &Claim| it.owner == lease && !local.delivered.contains(&it.slot.position);
+            let free = head.claims.values().filter(|it| !live.contains(&it.owner) || is_lost(it));
+            let (exhausted, mut candidates): (Vec<Claim>, Vec<Claim>) =
+                free.partition(|it| it.owner != 0 && it.attempts >= self.settings.attempts_max);
+            if !exhausted.is_empty() {
+                self.bury(local, (head, tail), &exhausted, &mut conflicts).await?;
+                continue;
+            }
+            let room = CLAIMS_MAX.saturating_sub(head.claims.len());
+            candidates.extend(
+                self.unclaimed(&head, limit.saturating_sub(candidates.len()).min(room)).await?,
+            );
+            let mut bytes = 0;
+            candidates.truncate(limit);
+            candidates.retain(|claim| {
+                bytes += claim.slot.size;
+                bytes <= BATCH_BYTES_MAX
+            });
+            if candidates.is_empty() {
+                return Ok(Vec::new());
+            }
+            // Every earlier token is at most the revision at which the head stored it.
+            let (token, mut change) = (head.revision.unsigned_abs() + 1, Change::default());
+            for claim in &mut candidates {
+                *claim = Claim { attempts: claim.attempts + 1, owner: lease, token, ..*claim };
+                head.claims.insert(claim.slot.position, *claim);
+                change.push(Operation::RequestRange(get_key(&keys.waiting(claim.slot))));
+            }
+            if !live.contains(&lease) {
+                change.push(put(&keys.consumer(lease), b"", lease));
+            }
+            change.set_head(keys, &head);
+            match self.group.commit(change, &mut conflicts).await {
+                Ok(Some(result)) => {
+                    return candidates.iter().zip(&result.ranges).map(claimed).collect();
+                }
+                Ok(None) => {}
+                // The lease has just expired. The next claim replaces it.
+                Err(error) if error.is_lost() => return Ok(Vec::new()),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Returns up to `limit` ready messages without a claim. Those whose delay has ended come first.
+    async fn unclaimed(&self, head: &Head, limit: usize) -> Result<Vec<Claim>, Error> {
+        let keys = &self.group.keys;
+        let read = |first_ms, end_ms| RangeRequest {
+            keys_only: true,
+            ..between(keys.due_from(first_ms), keys.due_from(end_ms), limit + head.claims.len())
+        };
+        let reads = if limit > 0 { vec![read(1, now_ms() + 1), read(0, 1)] } else { Vec::new() };
+        let mut claims = Vec::new();
+        for pair in self.group.read(reads).await?.iter().flat_map(|response| &response.kvs) {
+            let slot = Slot::decode(&pair.key)?;
+            if claims.len() < limit && !head.claims.contains_key(&slot.position) {
+                claims.push(Claim { slot, attempts: slot.attempts, owner: 0, token: 0 });
+            }
+        }
+        Ok(claims)
+    }
+
+    /// Makes messages dead whose lease expired on the last attempt.
+    async fn bury(
+        &self,
+        local: &mut Local,
+        mut state: (Head, Tail),
+        claims: &[Claim],
+        conflicts: &mut Conflicts,
+    ) -> Result<(), Error> {
+        let dead = Outcome::Dead { reason: LEASE_EXPIRED_REASON.to_owned(), result: None };
+        let outcomes = claims.iter().map(|claim| Ok((receipt(claim)?, dead.clone())));
+        let outcomes = outcomes.collect::<Result<Vec<_>, Error>>()?;
+        self.settle_some(local, &mut state, &outcomes, conflicts).await.map(drop)
+    }
+
+    /// Stores the first outcomes that fit in one transaction, and updates `state`. Returns for each
+    /// of them whether it took effect, or `None` after a conflict.
+    async fn settle_some(
+        &self,
+        local: &mut Local,
+        (head, tail): &mut (Head, Tail),
+        outcomes: &[(Receipt, Outcome)],
+        conflicts: &mut Conflicts,
+    ) -> Result<Option<Vec<bool>>, Error> {
+        let (keys, outcomes) = (&self.group.keys, &outcomes[..outcomes.len().min(CLAIM_MAX)]);
+        let mut contents = self.read_contents(head, outcomes).await?;
+        let (mut change, mut stored, mut changes_keys) = (Change::default(), Vec::new(), false);
+        for (receipt, outcome) in outcomes {
+            if change.is_full() {
+                break;
+            }
+            let claim = current(head, receipt).copied();
+            stored.push(claim.is_some());
+            let Some(claim) = claim else { continue };
+            if *outcome == Outcome::Release {
+                let released = Claim { attempts: claim.attempts - 1, owner: 0, token: 0, ..claim };
+                head.claims.insert(receipt.handle, released);
+                continue;
+            }
+            head.claims.remove(&receipt.handle);
+            head.done += u64::from(matches!(outcome, Outcome::Done { .. }));
+            change.push(delete(&keys.waiting(claim.slot)));
+            if let Some((message, next)) = contents.remove(&receipt.handle) {
+                changes_keys |= message.message.key.is_some();
+                let message = Stored { attempts: claim.attempts, ..message };
+                self.record(local, &mut change, message, next, outcome).await?;
+            }
+        }
+        change.set_head(keys, head);
+        if changes_keys {
+            change.set_tail(keys, tail);
+        }
+        let result = self.group.commit(change, conflicts).await;
+        let Some(result) = result.inspect_err(|_| local.retention = None)? else { return Ok(None) };
+        head.revision = result.revision;
+        if changes_keys {
+            tail.revision = result.revision;
+        }
+        Ok(Some(stored))
+    }
+
+    /// Reads the messages that an outcome moves or whose names it needs, each with the next message
+    /// of its key. A message is missing only if the head has changed, which fails the transaction.
+    async fn read_contents(
+        &self,
+        head: &Head,
+        outcomes: &[(Receipt, Outcome)],
+    ) -> Result<BTreeMap<u64, (Stored, Option<Stored>)>, Error> {
+        let keys = &self.group.keys;
+        let reads: Vec<_> = outcomes
+            .iter()
+            .filter_map(|(receipt, outcome)| {
+                let slot = current(head, receipt)?.slot;
+                let is_needed = match outcome {
+                    Outcome::Release => false,
+                    Outcome::Done { .. } => slot.has_names,
+                    Outcome::Retry { .. } | Outcome::Dead { .. } => true,
+                };
+                is_needed.then(|| get_key(&keys.waiting(slot)))
+            })
+            .collect();
+        let found = self.group.first_of_each(reads).await?.into_iter().flatten();
+        let messages =
+            found.map(|pair| Stored::decode(&pair.value)).collect::<Result<Vec<_>, _>>()?;
+        let behind = messages.iter().filter_map(|it| it.message.key.as_ref());
+        let behind = behind.map(|key| RangeRequest { limit: 1, ..get_prefix(&keys.behind(key)) });
+        let mut next = self.group.first_of_each(behind.collect::<Vec<_>>()).await?.into_iter();
+        let with_next = |stored: Stored| {
+            let next = stored.message.key.as_ref().and_then(|_| next.next().flatten());
+            let next = next.map(|pair| Stored::decode(&pair.value)).transpose()?;
+            Ok((stored.position, (stored, next)))
+        };
+        messages.into_iter().map(with_next).collect()
+    }
+
+    /// Adds the writes of a retry, or of a message that is done or dead.
+    async fn record(
+        &self,
+        local: &mut Local,
+        change: &mut Change,
+        stored: Stored,
+        next: Option<Stored>,
+        outcome: &Outcome,
+    ) -> Result<(), Error> {
+        let keys = &self.group.keys;
+        if let Outcome::Retry { delay } = outcome {
+            let retried = Stored { due_ms: due_ms(*delay), ..stored };
+            change.put(&keys.waiting(retried.slot()), &retried.encode());
+            return Ok(());
+        }
+        match (&stored.message.key, next) {
+            (None, _) => {}
+            (Some(key), None) => change.push(delete(&keys.active(key))),
+            (Some(key), Some(next)) => {
+                change.push(delete(&format!("{}{:016x}", keys.behind(key), next.position)));
+                change.put(&keys.waiting(next.slot()), &next.encode());
+            }
+        }
+        if let Some(id) = &stored.message.id {
+            change.push(delete(&keys.id("unfinished", id)));
+            match outcome {
+                Outcome::Dead { .. } => {
+                    change.put(&keys.id("dead", id), format!("{:x}", stored.position).as_bytes());
+                }
+                _ => {
+                    change.push(put(&keys.id("done", id), b"", self.retention_lease(local).await?))
+                }
+            }
+        }
+        if let Outcome::Dead { reason, .. } = outcome {
+            let dead = Stored { reason: reason.clone(), ..stored };
+            change.put(&keys.dead(dead.position), &dead.encode());
+        }
+        Ok(())
+    }
+
+    /// Returns a lease that lasts at least the retention. The IDs of ten seconds or more share one.
+    async fn retention_lease(&self, local: &mut Local) -> Result<i64, Error> {
+        if let Some((lease, _)) = local.retention.filter(|(_, until)| clock::now() < *until) {
+            return Ok(lease);
+        }
+        let retention = self.settings.retention;
+        let (start, shared) = (clock::now(), (retention / 64).max(Duration::from_secs(10)));
+        // The margin keeps a short retention from ending before the transaction arrives.
+        let lease = parse_lease_id(&self.leases.grant(retention + 2 * shared, 0).await?)?;
+        local.retention = Some((lease, start + shared));
+        Ok(lease)
+    }
+}
+
+/// Returns the leases in a read of the `consumer/` keys.
+pub(super) fn live_consumers(response: &RangeResponse) -> BTreeSet<i64> {
+    response.kvs.iter().map(|pair| pair.lease).collect()
+}
+
+/// Returns the claim that `receipt` names, unless the message has been claimed again or settled.
+fn current<'a>(head: &'a Head, receipt: &Receipt) -> Option<&'a Claim> {
+    head.claims.get(&receipt.handle).filter(|claim| claim.token == receipt.token.number())
+}
+
+fn receipt(claim: &Claim) -> Result<Receipt, Error> {
+    Ok(Receipt {
+        handle: claim.slot.position,
+        token: Token::new(claim.token).ok_or_else(modified_error)?,
+    })
+}
+
+fn claimed((claim, response): (&Claim, &RangeResponse)) -> Result<Claimed, Error> {
+    let message = Stored::decode(&response.kvs.first().ok_or_else(modified_error)?.value)?.message;
+    Ok(Claimed { message, attempt: claim.attempts, receipt: receipt(claim)? })
+}

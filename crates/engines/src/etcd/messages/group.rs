@@ -1,0 +1,183 @@
+//! Reads one group and changes it in conditional transactions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_engine_api::{Error, ErrorKind};
+use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
+use althing_etcd_api::etcdserverpb::{Compare, DeleteRangeRequest, RangeRequest, RangeResponse};
+use althing_etcd_api::mvccpb::KeyValue;
+use althing_etcd_client::Retry;
+use futures_util::future::try_join_all;
+
+use super::layout::{Head, Keys, Stored, Tail};
+use crate::etcd::keys::prefix_end;
+use crate::etcd::store::{Store, TxnResult, get_key, get_key_only, mod_revision_is, put};
+
+/// etcd's default limit of operations in one transaction.
+const OPERATIONS_MAX: usize = 128;
+/// The most operations that the change of one message needs, plus the head and the tail.
+const OPERATIONS_RESERVED: usize = 9;
+/// A transaction takes no further message above this size. That leaves room for two of the largest
+/// messages and the head below etcd's default limit of 1.5 MiB.
+const BYTES_FULL: usize = 500 << 10;
+
+/// One group on a cluster.
+#[derive(Clone)]
+pub(super) struct Group {
+    pub(super) store: Arc<Store>,
+    pub(super) keys: Keys,
+}
+
+/// The writes of one transaction, and the revisions on which they depend.
+#[derive(Default)]
+pub(super) struct Change {
+    conditions: Vec<Compare>,
+    operations: Vec<Operation>,
+    bytes: usize,
+}
+
+impl Change {
+    pub(super) fn is_full(&self) -> bool {
+        self.operations.len() + OPERATIONS_RESERVED > OPERATIONS_MAX || self.bytes > BYTES_FULL
+    }
+
+    pub(super) fn put(&mut self, key: &str, value: &[u8]) {
+        self.bytes += key.len() + value.len();
+        self.push(put(key, value, 0));
+    }
+
+    pub(super) fn delete_prefix(&mut self, prefix: &str) {
+        let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix).into());
+        self.push(Operation::RequestDeleteRange(DeleteRangeRequest {
+            key,
+            range_end,
+            prev_kv: false,
+        }));
+    }
+
+    pub(super) fn push(&mut self, operation: Operation) {
+        self.operations.push(operation);
+    }
+
+    /// Writes the head, if it is still the one that was read.
+    pub(super) fn set_head(&mut self, keys: &Keys, head: &Head) {
+        self.conditions.push(mod_revision_is(&keys.at("head"), head.revision));
+        self.put(&keys.at("head"), head.encode().as_bytes());
+    }
+
+    /// Writes the tail, if it is still the one that was read.
+    pub(super) fn set_tail(&mut self, keys: &Keys, tail: &Tail) {
+        self.conditions.push(mod_revision_is(&keys.tail, tail.revision));
+        self.put(&keys.tail, tail.encode().as_bytes());
+    }
+
+    /// Adds an unfinished message. It is blocked if its key is in `active`, which gains the key.
+    pub(super) fn insert(&mut self, keys: &Keys, stored: &Stored, active: &mut BTreeSet<String>) {
+        if let Some(id) = &stored.message.id {
+            self.put(&keys.id("unfinished", id), b"");
+        }
+        if let Some(key) = &stored.message.key {
+            if !active.insert(key.clone()) {
+                let blocked = format!("{}{:016x}", keys.behind(key), stored.position);
+                return self.put(&blocked, &stored.encode());
+            }
+            self.put(&keys.active(key), b"");
+        }
+        self.put(&keys.waiting(stored.slot()), &stored.encode());
+    }
+}
+
+impl Group {
+    /// Runs linearizable reads. Each run of 126 sees one revision.
+    pub(super) async fn read(
+        &self,
+        ranges: Vec<RangeRequest>,
+    ) -> Result<Vec<RangeResponse>, Error> {
+        let transactions = ranges.chunks(OPERATIONS_MAX - 2).map(|ranges| {
+            let reads = ranges.iter().cloned().map(Operation::RequestRange).collect();
+            self.store.transact(Retry::Safe, Vec::new(), reads, Vec::new())
+        });
+        Ok(try_join_all(transactions).await?.into_iter().flat_map(|it| it.ranges).collect())
+    }
+
+    /// Returns the first pair of each range.
+    pub(super) async fn first_of_each(
+        &self,
+        ranges: impl IntoIterator<Item = RangeRequest>,
+    ) -> Result<Vec<Option<KeyValue>>, Error> {
+        let responses = self.read(ranges.into_iter().collect()).await?;
+        Ok(responses.into_iter().map(|response| response.kvs.into_iter().next()).collect())
+    }
+
+    /// Reads the head, the tail and `more` at one revision. Returns `None` if the group is missing.
+    pub(super) async fn state(
+        &self,
+        more: Vec<RangeRequest>,
+    ) -> Result<Option<(Head, Tail, Vec<RangeResponse>)>, Error> {
+        let ends = vec![get_key(&self.keys.at("head")), get_key(&self.keys.tail)];
+        let mut ends = self.read([ends, more].concat()).await?;
+        let more = ends.split_off(2);
+        let (Some(head), Some(tail)) = (ends[0].kvs.first(), ends[1].kvs.first()) else {
+            return Ok(None);
+        };
+        let head = Head::decode(&head.value, head.mod_revision)?;
+        Ok(Some((head, Tail::decode(&tail.value, tail.mod_revision)?, more)))
+    }
+
+    /// Returns those of `keys` that have an unfinished message.
+    pub(super) async fn active_among<'a>(
+        &self,
+        keys: impl Iterator<Item = &'a String>,
+    ) -> Result<BTreeSet<String>, Error> {
+        let keys: BTreeSet<&String> = keys.collect();
+        let reads: Vec<_> = keys.iter().map(|key| get_key_only(&self.keys.active(key))).collect();
+        let found = self.first_of_each(reads).await?;
+        Ok(keys.into_iter().zip(found).filter_map(|(key, it)| it.map(|_| key.clone())).collect())
+    }
+
+    /// Commits a change. Returns `None`, after a random pause, if another client came first.
+    pub(super) async fn commit(
+        &self,
+        change: Change,
+        conflicts: &mut Conflicts,
+    ) -> Result<Option<TxnResult>, Error> {
+        let Change { conditions, operations, .. } = change;
+        // A resent change would fail its condition, and look like a conflict that had no effect.
+        let result = self.store.transact(Retry::Never, conditions, operations, Vec::new()).await?;
+        if result.succeeded {
+            *conflicts = Conflicts::default();
+            return Ok(Some(result));
+        }
+        conflicts.pause().await.map(|()| None)
+    }
+}
+
+/// Counts the consecutive conflicts of one request.
+#[derive(Default)]
+pub(super) struct Conflicts(u32);
+
+impl Conflicts {
+    const COUNT_MAX: u32 = 200;
+
+    async fn pause(&mut self) -> Result<(), Error> {
+        self.0 += 1;
+        if self.0 > Self::COUNT_MAX {
+            return Err(Error::new(
+                ErrorKind::Unknown,
+                "too many clients change this queue at the same time",
+            )
+            .with_hint("use fewer processes with larger batches, or a database"));
+        }
+        let longest = 1000 << self.0.min(5);
+        tokio::time::sleep(Duration::from_micros(rand::random_range(0..longest))).await;
+        Ok(())
+    }
+}
+
+/// Returns a read of the keys in `start..end`.
+pub(super) fn between(start: String, end: impl Into<Vec<u8>>, limit: usize) -> RangeRequest {
+    let (key, range_end) = (start.into(), end.into().into());
+    RangeRequest { key, range_end, limit: limit as i64, ..RangeRequest::default() }
+}

@@ -1,0 +1,305 @@
+//! Message queues on an etcd or Althing cluster.
+//!
+//! The cluster runs no scripts, so a client reads, decides, and writes on condition that the group's
+//! head or tail is unchanged. [`layout`] lists the keys. Leases are the cluster's. Delays follow the
+//! clocks of the clients.
+
+mod consumer;
+mod group;
+mod layout;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use althing_engine_api::Error;
+use althing_engine_api::engine::Wakes;
+use althing_engine_api::queue::{
+    BATCH_BYTES_MAX, ConsumerSettings, Counts, Feature, GroupName, Listing, Message, MessageQueues,
+    Purge, QueueGuarantees, Record, State, Subscription,
+};
+use althing_etcd_api::etcdserverpb::RangeRequest;
+use althing_etcd_client::Retry;
+use async_trait::async_trait;
+
+use self::consumer::{Consumer, POLL_INTERVAL, live_consumers};
+use self::group::{Change, Conflicts, Group, between};
+use self::layout::{Head, ID_STATES, Keys, Stored, Tail, due_ms, now_ms, numbers, tails};
+use super::keys::prefix_end;
+use super::leases::Leases;
+use super::store::{Store, create_revision_is, delete, get_key, get_key_only, get_prefix, put};
+
+const MESSAGE_BYTES_MAX: usize = 256 << 10;
+/// The number of messages in one read whose size is not known beforehand.
+const PAGE: usize = BATCH_BYTES_MAX / MESSAGE_BYTES_MAX;
+
+static GUARANTEES: LazyLock<QueueGuarantees> = LazyLock::new(|| QueueGuarantees {
+    lease: (Duration::from_secs(2), Duration::from_secs(366 * 24 * 3600)),
+    message_bytes_max: MESSAGE_BYTES_MAX,
+    refused: vec![(
+        Feature::Results,
+        "every node keeps all keys in memory; use a database or Redis",
+    )],
+    ..QueueGuarantees::complete(Wakes::Asks(POLL_INTERVAL.1))
+});
+
+/// The queues under one key prefix.
+pub(super) struct Queues {
+    prefix: String,
+    store: Arc<Store>,
+    leases: Arc<Leases>,
+}
+
+impl fmt::Debug for Queues {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Queues").field("prefix", &self.prefix).finish_non_exhaustive()
+    }
+}
+
+impl Queues {
+    pub(super) fn new(prefix: &str, store: Arc<Store>, leases: Arc<Leases>) -> Self {
+        Self { prefix: prefix.to_owned(), store, leases }
+    }
+
+    fn group(&self, name: &GroupName) -> Group {
+        Group { store: self.store.clone(), keys: Keys::new(&self.prefix, name) }
+    }
+
+    /// Returns the groups whose `QUEUE/GROUP` starts with `start`, with their tails.
+    async fn tails(&self, start: &str) -> Result<Vec<(GroupName, Tail)>, Error> {
+        let root = tails(&self.prefix);
+        let found = self.store.range(get_prefix(&format!("{root}{start}"))).await?.kvs;
+        let groups = found.iter().map(|pair| {
+            let name = String::from_utf8_lossy(&pair.key[root.len()..]);
+            let (queue, group) = name.split_once('/').unwrap_or_default();
+            Ok((GroupName::new(queue, group)?, Tail::decode(&pair.value, pair.mod_revision)?))
+        });
+        groups.collect()
+    }
+}
+
+#[async_trait]
+impl MessageQueues for Queues {
+    fn guarantees(&self) -> &QueueGuarantees {
+        &GUARANTEES
+    }
+
+    async fn create_group(&self, name: &GroupName) -> Result<(), Error> {
+        let keys = Keys::new(&self.prefix, name);
+        let tail = put(&keys.tail, Tail::default().encode().as_bytes(), 0);
+        let head = put(&keys.at("head"), Head::default().encode().as_bytes(), 0);
+        let is_new = vec![create_revision_is(&keys.tail, 0)];
+        self.store.transact(Retry::ByCaller, is_new, vec![tail, head], Vec::new()).await.map(drop)
+    }
+
+    async fn delete_group(&self, name: &GroupName) -> Result<(), Error> {
+        let (group, mut change) = (self.group(name), Change::default());
+        change.push(delete(&group.keys.tail));
+        change.delete_prefix(&group.keys.root);
+        group.commit(change, &mut Conflicts::default()).await.map(drop)
+    }
+
+    async fn groups(&self) -> Result<Vec<GroupName>, Error> {
+        let names: BTreeSet<_> = self.tails("").await?.into_iter().map(|(name, _)| name).collect();
+        Ok(names.into_iter().collect())
+    }
+
+    async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
+        let mut groups = self.tails(&format!("{queue}/")).await?;
+        if groups.is_empty() {
+            self.create_group(&GroupName::new(queue, GroupName::DEFAULT)?).await?;
+            groups = self.tails(&format!("{queue}/")).await?;
+        }
+        let due: Vec<u64> = messages.iter().map(|message| due_ms(message.delay)).collect();
+        let mut is_duplicate = vec![!groups.is_empty(); messages.len()];
+        for (name, tail) in groups {
+            let duplicates = send_to(&self.group(&name), tail, messages, &due).await?;
+            is_duplicate.iter_mut().zip(duplicates).for_each(|(all, here)| *all &= here);
+        }
+        Ok(is_duplicate.into_iter().filter(|it| *it).count() as u64)
+    }
+
+    async fn subscribe(
+        &self,
+        name: &GroupName,
+        settings: &ConsumerSettings,
+    ) -> Result<Arc<dyn Subscription>, Error> {
+        self.create_group(name).await?;
+        Ok(Arc::new(Consumer::new(self.group(name), self.leases.clone(), settings.clone())))
+    }
+
+    async fn counts(&self, name: &GroupName) -> Result<Option<Counts>, Error> {
+        let (group, now) = (self.group(name), now_ms());
+        let keys = &group.keys;
+        let count = |range| RangeRequest { count_only: true, ..range };
+        let reads = vec![
+            get_prefix(&keys.at("consumer/")),
+            count(between(keys.due_from(now + 1), prefix_end(&keys.at("waiting/")), 0)),
+            count(get_prefix(&keys.at("dead/"))),
+            between(keys.due_from(0), keys.due_from(now + 1), 1),
+        ];
+        let Some((head, tail, found)) = group.state(reads).await? else { return Ok(None) };
+        let live = live_consumers(&found[0]);
+        let leased = head.claims.values().filter(|it| live.contains(&it.owner)).count() as u64;
+        let (delayed, dead) = (found[1].count.unsigned_abs(), found[2].count.unsigned_abs());
+        let ready = tail.sent.saturating_sub(head.done + head.purged + leased + delayed + dead);
+        let first = found[3].kvs.first().filter(|_| ready > 0);
+        let first = first.map(|pair| Stored::decode(&pair.value)).transpose()?;
+        let age = |it: Stored| Duration::from_millis(now.saturating_sub(it.due_ms.max(it.sent_ms)));
+        let (Head { done, purged, .. }, Tail { sent, duplicates, .. }) = (head, tail);
+        let oldest = first.map(age);
+        Ok(Some(Counts { sent, done, ready, leased, delayed, dead, purged, duplicates, oldest }))
+    }
+
+    async fn list(
+        &self,
+        name: &GroupName,
+        listing: Listing,
+        after: u64,
+        limit: usize,
+    ) -> Result<Vec<Record>, Error> {
+        if listing != Listing::Dead {
+            GUARANTEES.require(Feature::Results)?;
+        }
+        let page = dead_after(&Keys::new(&self.prefix, name), after, limit.clamp(1, PAGE));
+        let record = |Stored { message, position, attempts, reason, .. }| Record {
+            cursor: position,
+            message,
+            attempts,
+            state: State::Dead { reason },
+            result: None,
+        };
+        let found = self.store.range(page).await?.kvs;
+        found.iter().map(|pair| Stored::decode(&pair.value).map(record)).collect()
+    }
+
+    async fn replay(&self, name: &GroupName, id: Option<&str>) -> Result<u64, Error> {
+        let (group, mut conflicts) = (self.group(name), Conflicts::default());
+        let keys = &group.keys;
+        let mut only = None;
+        if let Some(id) = id {
+            let found = self.store.range(get_key(&keys.id("dead", id))).await?.kvs;
+            let Some(position) = found.first() else { return Ok(0) };
+            only = Some(get_key(&keys.dead(numbers::<1>(&position.value)?[0])));
+        }
+        let (mut total, mut after) = (0, 0);
+        loop {
+            let page = only.clone().unwrap_or_else(|| dead_after(keys, after, PAGE));
+            let Some((_, tail, found)) = group.state(vec![page]).await? else { return Ok(total) };
+            let dead = found[0].kvs.iter().map(|pair| Stored::decode(&pair.value));
+            let mut dead = dead.collect::<Result<Vec<_>, _>>()?;
+            dead.retain(|it| it.position > after);
+            let named: Vec<_> = dead.iter().filter_map(|it| it.message.key.as_ref()).collect();
+            let mut active = group.active_among(named.into_iter()).await?;
+            let (mut change, mut count, mut last) = (Change::default(), 0, after);
+            for stored in dead {
+                if change.is_full() {
+                    break;
+                }
+                (count, last) = (count + 1, stored.position);
+                change.push(delete(&keys.dead(last)));
+                stored.message.id.iter().for_each(|id| change.push(delete(&keys.id("dead", id))));
+                let revived = Stored { due_ms: 0, attempts: 0, reason: String::new(), ..stored };
+                change.insert(keys, &revived, &mut active);
+            }
+            if count == 0 {
+                return Ok(total);
+            }
+            change.set_tail(keys, &tail);
+            if group.commit(change, &mut conflicts).await?.is_some() {
+                (total, after) = (total + count, last);
+            }
+        }
+    }
+
+    async fn purge(&self, name: &GroupName, what: Purge) -> Result<u64, Error> {
+        let (group, mut conflicts) = (self.group(name), Conflicts::default());
+        let keys = &group.keys;
+        loop {
+            let dead = RangeRequest { count_only: true, ..get_prefix(&keys.at("dead/")) };
+            let Some((mut head, tail, found)) = group.state(vec![dead]).await? else {
+                return Ok(0);
+            };
+            let dead = found[0].count.unsigned_abs();
+            let (count, prefixes): (_, &[&str]) = match what {
+                Purge::Dead => (dead, &["dead/", "id/dead/"]),
+                Purge::Unfinished => {
+                    head.claims.clear();
+                    let count = tail.sent.saturating_sub(head.done + head.purged + dead);
+                    (count, &["waiting/", "active/", "blocked/", "id/unfinished/"])
+                }
+            };
+            head.purged += count;
+            let mut change = Change::default();
+            prefixes.iter().for_each(|prefix| change.delete_prefix(&keys.at(prefix)));
+            change.set_head(keys, &head);
+            change.set_tail(keys, &tail);
+            if group.commit(change, &mut conflicts).await?.is_some() {
+                return Ok(count);
+            }
+        }
+    }
+}
+
+fn dead_after(keys: &Keys, position: u64, limit: usize) -> RangeRequest {
+    between(keys.dead(position.saturating_add(1)), prefix_end(&keys.at("dead/")), limit)
+}
+
+/// Stores messages in one group, in as many transactions as they need. Returns for each whether it
+/// is a duplicate. The result ends early if the group is deleted meanwhile.
+async fn send_to(
+    group: &Group,
+    mut tail: Tail,
+    messages: &[Message],
+    due: &[u64],
+) -> Result<Vec<bool>, Error> {
+    let (keys, mut conflicts, mut is_duplicate) = (&group.keys, Conflicts::default(), Vec::new());
+    while is_duplicate.len() < messages.len() {
+        let next = &messages[is_duplicate.len()..];
+        let next = &next[..next.len().min(128)];
+        let named: Vec<&String> = next.iter().filter_map(|it| it.key.as_ref()).collect();
+        let (mut known, mut active) =
+            tokio::try_join!(known_ids(group, next), group.active_among(named.into_iter()))?;
+        let (mut change, mut planned, mut new_tail) = (Change::default(), Vec::new(), tail);
+        for (message, due_ms) in next.iter().zip(&due[is_duplicate.len()..]) {
+            if change.is_full() {
+                break;
+            }
+            let is_known = message.id.as_ref().is_some_and(|id| !known.insert(id));
+            planned.push(is_known);
+            new_tail.duplicates += u64::from(is_known);
+            if !is_known {
+                new_tail.sent += 1;
+                let (message, position, reason) = (message.clone(), new_tail.sent, String::new());
+                let (sent_ms, due_ms) = (now_ms(), *due_ms);
+                let stored = Stored { message, position, sent_ms, due_ms, attempts: 0, reason };
+                change.insert(keys, &stored, &mut active);
+            }
+        }
+        change.set_tail(keys, &new_tail);
+        tail = match group.commit(change, &mut conflicts).await? {
+            Some(result) => {
+                is_duplicate.extend(planned);
+                Tail { revision: result.revision, ..new_tail }
+            }
+            None => match group.store.range(get_key(&keys.tail)).await?.kvs.first() {
+                Some(pair) => Tail::decode(&pair.value, pair.mod_revision)?,
+                None => break,
+            },
+        };
+    }
+    Ok(is_duplicate)
+}
+
+/// Returns the IDs of `messages` that the group knows. The three states of an ID are read together.
+async fn known_ids<'a>(
+    group: &Group,
+    messages: &'a [Message],
+) -> Result<BTreeSet<&'a String>, Error> {
+    let ids: Vec<&String> = messages.iter().filter_map(|message| message.id.as_ref()).collect();
+    let reads = ids.iter().flat_map(|id| ID_STATES.map(|it| get_key_only(&group.keys.id(it, id))));
+    let found = group.first_of_each(reads.collect::<Vec<_>>()).await?;
+    let known = ids.into_iter().zip(found.chunks(ID_STATES.len()));
+    Ok(known.filter(|(_, found)| found.iter().any(Option::is_some)).map(|(id, _)| id).collect())
+}
