@@ -25,6 +25,7 @@ use crate::lock::LockArguments;
 use crate::locks::LocksArguments;
 use crate::member::MemberCommand;
 use crate::output::Format;
+use crate::queue::QueueCommand;
 use crate::ring::RingCommand;
 use crate::settings::ServeArguments;
 use crate::sim::SimArguments;
@@ -70,6 +71,9 @@ pub(crate) enum Command {
     Locks(LocksArguments),
     /// Run a command as the elected leader, or show the leader
     Elect(ElectArguments),
+    /// Send, receive and inspect messages
+    #[command(subcommand)]
+    Queue(QueueCommand),
     /// Run and recover transactions across services and databases
     #[command(subcommand)]
     Txn(TxnCommand),

@@ -5,10 +5,11 @@ use clap::{Command, CommandFactory as _};
 use crate::arguments::Arguments;
 
 /// The top-level commands under their headings, most common first.
-pub(crate) const COMMAND_GROUPS: [(&str, &[&str]); 6] = [
+pub(crate) const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
     ("Run a server", &["dev", "serve", "etcd"]),
     ("Keys and leases", &["kv", "watch", "lease", "compact"]),
     ("Coordination", &["lock", "elect", "locks", "txn"]),
+    ("Messages and jobs", &["queue"]),
     ("Cluster administration", &["status", "health", "member", "snapshot", "import", "alarm"]),
     ("Security", &["auth", "user", "role", "certificate"]),
     ("Tools", &["ring", "sim", "version", "completions", "manual"]),

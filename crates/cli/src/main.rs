@@ -30,7 +30,10 @@ mod member;
 mod output;
 #[cfg(test)]
 mod pages;
+mod process_group;
+mod queue;
 mod ring;
+mod runner;
 mod serve;
 mod settings;
 mod signals;
@@ -70,7 +73,7 @@ enum Outcome {
 }
 
 fn main() -> ExitCode {
-    if let Some(code) = with_lock::run_if_wrapper().or_else(with_lock::run_if_watchdog) {
+    if let Some(code) = with_lock::run_if_wrapper().or_else(process_group::run_if_watchdog) {
         return code;
     }
     let (format, outcome) = if let Some(flags) = etcd::flags_of_this_process() {
@@ -107,6 +110,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Lock(arguments) => block_on(lock::run(global, arguments)),
         Command::Locks(arguments) => block_on(locks::run(global, arguments)),
         Command::Elect(arguments) => block_on(elect::run(global, arguments)),
+        Command::Queue(command) => block_on(queue::run(global, command)),
         Command::Txn(command) => block_on(txn::run(global, command)),
         Command::Health(arguments) => block_on(health::run(global, arguments)),
         Command::Alarm(command) => block_on(alarm::run(global, command)),

@@ -1,5 +1,6 @@
-//! Tracks the process group of the child command, and kills it if this process crashes.
+//! Tracks the process groups of child commands, and kills them if this process crashes.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
@@ -11,14 +12,14 @@ use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 /// The first argument of a watchdog process.
 const WATCHDOG_FLAG: &str = "--kill-a-group-at-end-of-input";
 
-/// A process that kills a process group if this process crashes. It waits for end of file on a
-/// pipe, which the kernel closes even after SIGKILL. Dropping the watchdog leaves the group
+/// A process that kills process groups if this process crashes. It waits for end of file on a
+/// pipe, which the kernel closes even after SIGKILL. Dropping the watchdog leaves the groups
 /// running.
 #[derive(Debug)]
-pub(super) struct Watchdog(Child);
+pub(crate) struct Watchdog(Child);
 
 impl Watchdog {
-    pub(super) fn start() -> io::Result<Self> {
+    pub(crate) fn start() -> io::Result<Self> {
         // This path stays valid if an upgrade replaces the program's file.
         let running = PathBuf::from("/proc/self/exe");
         let mut command =
@@ -28,10 +29,19 @@ impl Watchdog {
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Self)
     }
 
-    /// Sends the watchdog the ID of the group to kill.
-    pub(super) fn watch(&mut self, group: Pid) -> io::Result<()> {
-        let pipe = self.0.stdin.as_mut().expect("the watchdog's standard input is a pipe");
-        pipe.write_all(&group.as_raw_nonzero().get().to_be_bytes())
+    /// Sends the watchdog the ID of a group to kill.
+    pub(crate) fn watch(&self, group: Pid) -> io::Result<()> {
+        self.send(group.as_raw_nonzero().get())
+    }
+
+    /// Takes a group back, because its ID can be reused.
+    pub(crate) fn forget(&self, group: Pid) -> io::Result<()> {
+        self.send(-group.as_raw_nonzero().get())
+    }
+
+    fn send(&self, number: i32) -> io::Result<()> {
+        let mut pipe = self.0.stdin.as_ref().expect("the watchdog's standard input is a pipe");
+        pipe.write_all(&number.to_be_bytes())
     }
 }
 
@@ -48,20 +58,23 @@ pub(crate) fn run_if_watchdog() -> Option<ExitCode> {
     if std::env::args_os().nth(1)? != WATCHDOG_FLAG {
         return None;
     }
-    let mut number = [0; 4];
-    if io::stdin().read_exact(&mut number).is_ok()
-        && io::stdin().read_exact(&mut [0]).is_err()
-        && let group @ 2.. = i32::from_be_bytes(number)
-    {
+    let (mut number, mut groups) = ([0; 4], BTreeSet::new());
+    while io::stdin().read_exact(&mut number).is_ok() {
+        match i32::from_be_bytes(number) {
+            group @ 2.. => groups.insert(group),
+            other => groups.remove(&other.saturating_neg()),
+        };
+    }
+    for group in groups.into_iter().filter_map(Pid::from_raw) {
         // The group may already be empty.
-        let _ = kill_process_group(Pid::from_raw(group)?, Signal::KILL);
+        let _ = kill_process_group(group, Signal::KILL);
     }
     Some(ExitCode::SUCCESS)
 }
 
 /// Returns whether any process of the group is running. Zombies are ignored, because in a container
 /// without an init process they are never reaped.
-pub(super) fn is_running(group: Pid) -> bool {
+pub(crate) fn is_running(group: Pid) -> bool {
     if test_kill_process_group(group) == Err(Errno::SRCH) {
         return false;
     }

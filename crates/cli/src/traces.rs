@@ -5,6 +5,7 @@ use althing_node::client::TRACES_TARGET;
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_otlp::SpanExporter;
 use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use tracing::Subscriber;
 use tracing_subscriber::Layer;
@@ -31,6 +32,7 @@ impl Traces {
                 .cause(error)
                 .hint("set it to http://HOST:4317, or unset it")
         })?;
+        opentelemetry::global::set_text_map_propagator(TraceContextPropagator::new());
         let mut resource = Resource::builder();
         if std::env::var_os("OTEL_SERVICE_NAME").is_none() {
             resource = resource.with_service_name("althing");
@@ -48,7 +50,9 @@ impl Traces {
         S: Subscriber + for<'span> LookupSpan<'span>,
     {
         let tracer = self.0.as_ref()?.tracer("althing");
-        let is_request = filter_fn(|metadata| metadata.target() == TRACES_TARGET);
+        let is_request = filter_fn(|metadata| {
+            metadata.target() == TRACES_TARGET || metadata.target().starts_with("althing::queue")
+        });
         Some(tracing_opentelemetry::layer().with_tracer(tracer).with_filter(is_request))
     }
 

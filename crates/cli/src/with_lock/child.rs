@@ -11,9 +11,9 @@ use rustix::termios::tcgetpgrp;
 use tokio::process::Child;
 
 use super::parent_death;
-use super::process_group::{self, Watchdog};
 use crate::failure::{Failure, Kind};
 use crate::output::{Format, warn};
+use crate::process_group::{self, Watchdog};
 use crate::signals::{exit_status_code, is_shutdown};
 use althing::clock;
 
@@ -55,11 +55,11 @@ impl ChildCommand {
             let message = format!("cannot run `{}`", program.display());
             Failure::new(Kind::Other, message).cause(error)
         };
-        let mut watchdog = has_group.then(Watchdog::start).transpose().map_err(failed)?;
+        let watchdog = has_group.then(Watchdog::start).transpose().map_err(failed)?;
         let child = builder.spawn().map_err(failed)?;
         let id = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         let id = id.expect("a child has a process ID until it is reaped");
-        if let Some(watchdog) = &mut watchdog {
+        if let Some(watchdog) = &watchdog {
             watchdog.watch(id).map_err(failed)?;
         }
         Ok(Self { child, id, has_group, is_signalled: false, _watchdog: watchdog })

@@ -2,11 +2,9 @@
 
 mod child;
 mod parent_death;
-mod process_group;
 mod wait;
 
 pub(crate) use parent_death::run_if_wrapper;
-pub(crate) use process_group::run_if_watchdog;
 pub(crate) use wait::WaitArguments;
 
 use std::convert::Infallible;
