@@ -5,9 +5,10 @@
 //! in machine load affect both. Only one cluster runs at a time. A failed verification discards the
 //! results.
 //!
-//! Three more subcommands each need the Cargo feature of the same name:
+//! More subcommands each need the Cargo feature of the same name:
 //! - `ring` compares Althing's ring with other consistent-hashing crates.
 //! - `locks` compares its locks with the usual ones on each engine.
+//! - `queues` compares its queues with each engine's bare client.
 //! - `transactions` measures transfers between two PostgreSQL servers.
 
 mod cluster;
@@ -20,6 +21,8 @@ mod load;
 mod locks;
 mod metrics;
 mod process;
+#[cfg(feature = "queues")]
+mod queues;
 mod report;
 #[cfg(feature = "ring")]
 mod ring;
@@ -63,6 +66,11 @@ Example:
     #[command(after_help = "\
 Example: cargo run --profile dist -p althing-bench --features locks -- locks --engines redis")]
     Locks(locks::Plan),
+    /// Compare queues on each engine with its bare client: messages per second
+    #[cfg(feature = "queues")]
+    #[command(after_help = "\
+Example: cargo run --profile dist -p althing-bench --features queues -- queues --engines redis")]
+    Queues(queues::Options),
     /// Compare atomic transfers between two PostgreSQL servers with plain commits and serial 2PC
     #[cfg(feature = "transactions")]
     #[command(after_help = "\
@@ -136,6 +144,8 @@ fn main() -> ExitCode {
         Benchmark::Ring(plan) => ring::run(&plan),
         #[cfg(feature = "locks")]
         Benchmark::Locks(plan) => locks::run(&plan),
+        #[cfg(feature = "queues")]
+        Benchmark::Queues(options) => queues::run(&options),
         #[cfg(feature = "transactions")]
         Benchmark::Transactions(plan) => transactions::run(&plan),
     };
