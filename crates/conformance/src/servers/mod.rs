@@ -6,6 +6,7 @@ mod etcd;
 mod mysql;
 mod postgres;
 mod redis;
+mod sqlite;
 mod zookeeper;
 
 pub use althing_testbed::SmallDisk;
@@ -16,6 +17,7 @@ pub use postgres::{
     pgbouncer, postgres, postgres_advisory, postgres_on, postgres_standby, postgres_with,
 };
 pub use redis::{redis, redis_with, redis_with_tls};
+pub use sqlite::sqlite;
 pub use zookeeper::{zookeeper, zookeeper_with};
 
 use std::path::PathBuf;

@@ -112,15 +112,23 @@ fn weaknesses(is_unsynced: bool, replicas: usize) -> Vec<Weakness> {
 
 /// Creates the tables and procedures if they are missing or outdated.
 pub(super) async fn install_schema(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<(), Error> {
-    /// Error codes for a procedure or column that a concurrent client has already created.
-    const ALREADY_EXISTS_CODES: [u16; 2] = [1304, 1060];
-    const ACCESS_DENIED_CODES: [u16; 4] = [1044, 1142, 1227, 1370];
     if has_schema(pool, prefix, 2).await? {
         return Ok(());
     }
     // Procedures of version 1 are replaced. Clients of that version work with the new ones.
     let is_older = has_schema(pool, prefix, 1).await?;
-    let schema = SCHEMA.replace("{prefix}", prefix);
+    run_script(pool, &SCHEMA.replace("{prefix}", prefix), is_older).await
+}
+
+/// Runs the statements of `schema`. With `is_older`, its procedures replace the existing ones.
+pub(super) async fn run_script(
+    pool: &Arc<Pool<MySql>>,
+    schema: &str,
+    is_older: bool,
+) -> Result<(), Error> {
+    /// Error codes for a procedure or column that a concurrent client has already created.
+    const ALREADY_EXISTS_CODES: [u16; 2] = [1304, 1060];
+    const ACCESS_DENIED_CODES: [u16; 4] = [1044, 1142, 1227, 1370];
     let statements = schema.split("$$").map(str::trim).filter(|statement| !statement.is_empty());
     for statement in statements {
         if let Some(procedure) = created_procedure_name(statement).filter(|_| is_older) {
@@ -148,7 +156,11 @@ pub(super) async fn install_schema(pool: &Arc<Pool<MySql>>, prefix: &str) -> Res
 }
 
 /// Returns whether this version of the schema is fully installed.
-async fn has_schema(pool: &Arc<Pool<MySql>>, prefix: &str, version: u32) -> Result<bool, Error> {
+pub(super) async fn has_schema(
+    pool: &Arc<Pool<MySql>>,
+    prefix: &str,
+    version: u32,
+) -> Result<bool, Error> {
     match pool.run(format!("CALL {prefix}_schema_{version}()")).await {
         Err(error) if matches!(failure::code(&error), Some(1305 | 1146)) => Ok(false),
         response => response.map(|_| true),

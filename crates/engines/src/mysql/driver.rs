@@ -167,6 +167,7 @@ fn to_parameter(value: &Value) -> mysql_async::Value {
         Value::Number(number) => (*number).into(),
         Value::Text(text) => text.as_str().into(),
         Value::Bytes(bytes) => bytes.as_slice().into(),
+        Value::Numbers(_) | Value::Texts(_) | Value::Blobs(_) => unreachable!("lists are packed"),
     }
 }
 

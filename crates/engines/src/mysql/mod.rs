@@ -16,6 +16,7 @@
 mod checks;
 mod driver;
 mod failure;
+mod messages;
 mod tls;
 
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use std::time::Duration;
 use althing_engine_api::EngineUrl;
 use althing_engine_api::Error;
 use althing_engine_api::engine::{Engine, Guarantees};
+use althing_engine_api::queue::MessageQueues;
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -86,6 +88,10 @@ impl Server for StoredProcedures {
         let placeholders = vec!["?"; arguments.len()].join(",");
         let query = format!("CALL {}_{routine}({placeholders})", self.prefix);
         self.pool.query(query, arguments.to_vec(), routine == "renew").await
+    }
+
+    async fn queues(&self) -> Result<Arc<dyn MessageQueues>, Error> {
+        messages::open(self).await
     }
 
     fn listen(&self, topic: Topic) -> Subscription {

@@ -152,6 +152,9 @@ fn to_parameter(value: &Value) -> (&(dyn ToSql + Sync), Type) {
         Value::Number(number) => (number, Type::INT8),
         Value::Text(text) => (text, Type::TEXT),
         Value::Bytes(bytes) => (bytes, Type::BYTEA),
+        Value::Numbers(numbers) => (numbers, Type::INT8_ARRAY),
+        Value::Texts(texts) => (texts, Type::TEXT_ARRAY),
+        Value::Blobs(blobs) => (blobs, Type::BYTEA_ARRAY),
     }
 }
 

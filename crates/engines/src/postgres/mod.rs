@@ -20,6 +20,7 @@ mod config;
 mod driver;
 mod errors;
 mod listener;
+mod messages;
 mod release_batch;
 mod schema;
 mod tls;
@@ -28,6 +29,7 @@ use std::sync::Arc;
 
 use althing_engine_api::EngineUrl;
 use althing_engine_api::engine::{Engine, Guarantees, Wakes};
+use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
@@ -121,6 +123,10 @@ impl Server for StoredFunctions {
             self.releases.push(claim.clone());
         }
         Ok(rows)
+    }
+
+    async fn queues(&self) -> Result<Arc<dyn MessageQueues>, Error> {
+        messages::open(self.schema.clone()).await
     }
 
     fn listen(&self, topic: Topic) -> Subscription {

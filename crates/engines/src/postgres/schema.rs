@@ -34,7 +34,7 @@ impl Schema {
         if let Some(FoundSchema { name, is_complete: true }) = locate(&pool, &prefix).await? {
             return Ok(Self { pool, prefix, name });
         }
-        let installed = install(&pool, &prefix).await;
+        let installed = install(&pool, &prefix, &SCHEMA_SQL.replace("{prefix}", &prefix)).await;
         // The installation fails harmlessly if another role has just created the tables.
         if let Some(FoundSchema { name, is_complete: true }) = locate(&pool, &prefix).await? {
             return Ok(Self { pool, prefix, name });
@@ -52,8 +52,32 @@ impl Schema {
         format!("{}, pg_temp", self.name)
     }
 
+    /// Returns whether the schema has these tables and this function, all named without the prefix.
+    pub(super) async fn has(&self, tables: [&str; 2], function: &str) -> Result<bool, Error> {
+        let query = "SELECT to_regclass($1) IS NOT NULL AND to_regclass($2) IS NOT NULL
+                        AND to_regproc($3) IS NOT NULL";
+        let qualified = |name| format!("{}.{}_{name}", self.name, self.prefix).into();
+        let names = tables.into_iter().chain([function]).map(qualified).collect();
+        let rows = self.pool.query(query.to_owned(), names, false).await?;
+        rows.first().map_or(Ok(false), |row| row.flag(0))
+    }
+
+    /// Creates more tables and functions in this schema.
+    pub(super) async fn extend(&self, definitions: &str) -> Result<(), Error> {
+        install(&self.pool, &self.prefix, definitions).await
+    }
+
     /// Calls a function in one round trip.
     pub(super) async fn call(&self, routine: &str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
+        self.call_owned(routine, arguments.to_vec()).await
+    }
+
+    /// Like [`Self::call`], without copying the arguments.
+    pub(super) async fn call_owned(
+        &self,
+        routine: &str,
+        mut arguments: Vec<Value>,
+    ) -> Result<Vec<Row>, Error> {
         let Self { pool, prefix, name } = self;
         let last = arguments.len() + 1;
         let parameters: Vec<String> = (1..last).map(|number| format!("${number}")).collect();
@@ -68,8 +92,8 @@ impl Schema {
         if matches!(routine, "grant" | "renew") {
             query += &format!(" AND (SELECT count(*) FROM {}) <= 1", lease_tables_sql(prefix));
         }
-        let arguments = [arguments, &[self.search_path().into()]].concat();
-        let rows = pool.query(query, arguments, routine == "renew").await?;
+        arguments.push(self.search_path().into());
+        let rows = pool.query(query, arguments, matches!(routine, "renew" | "queue_renew")).await?;
         if routine == "grant" && rows.is_empty() {
             locate(pool, prefix).await?;
         }
@@ -126,8 +150,7 @@ async fn locate(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<Option<Found
 }
 
 /// Creates missing tables and functions, in the schema of the existing ones if there are any.
-async fn install(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<(), Error> {
-    let definitions = SCHEMA_SQL.replace("{prefix}", prefix);
+async fn install(pool: &Arc<Pool<Postgres>>, prefix: &str, definitions: &str) -> Result<(), Error> {
     // The lock lets concurrent clients see the schema that the first one chose.
     let statements = format!(
         "SELECT pg_advisory_xact_lock(hashtextextended('{prefix} schema', 0));

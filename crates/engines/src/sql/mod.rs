@@ -13,6 +13,7 @@
 //!   clock step, and restarts from now.
 
 mod backoff;
+pub(crate) mod messages;
 mod pool;
 mod prefix;
 mod subscriptions;
@@ -21,14 +22,17 @@ mod value;
 use std::cmp::Reverse;
 use std::fmt;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::engine::{
     Access, Claim, Condition, Engine, Entries, Entry, Guarantees, Kind, Lease, Member,
     QueuePosition, Resource, Token, WaitQueues, Write, Written,
 };
+use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 
 pub(super) use backoff::Backoff;
 pub(super) use pool::REQUEST_TIMEOUT;
@@ -52,6 +56,9 @@ pub(super) trait Server: fmt::Debug + Send + Sync + 'static {
 
     /// Calls a routine, in one round trip and one transaction.
     async fn call(&self, routine: &'static str, arguments: &[Value]) -> Result<Vec<Row>, Error>;
+
+    /// Opens the message queues, and creates their tables if necessary.
+    async fn queues(&self) -> Result<Arc<dyn MessageQueues>, Error>;
 
     /// Subscribes to changes of `topic` from now on.
     fn listen(&self, topic: Topic) -> Self::ChangeWaiter;
@@ -197,6 +204,10 @@ fn parse_position(rows: &[Row]) -> Result<Option<QueuePosition>, Error> {
 impl<S: Server> Engine for Database<S> {
     fn guarantees(&self) -> &Guarantees {
         self.0.guarantees()
+    }
+
+    fn queues(&self) -> BoxFuture<'_, Result<Arc<dyn MessageQueues>, Error>> {
+        self.0.queues()
     }
 
     fn breaks(&self) -> u64 {
@@ -410,6 +421,10 @@ mod tests {
                 }
                 _ => vec!["key".into(), number(1), number(1)],
             })])
+        }
+
+        async fn queues(&self) -> Result<Arc<dyn MessageQueues>, Error> {
+            unreachable!("the test opens no queues")
         }
 
         fn listen(&self, _: Topic) -> NotifiedWaiter {

@@ -13,6 +13,22 @@ pub(crate) enum Value {
     Number(i64),
     Text(String),
     Bytes(Vec<u8>),
+    /// A list. Lists are only arguments, and only of the routines of message queues.
+    Numbers(Vec<i64>),
+    Texts(Vec<Option<String>>),
+    Blobs(Vec<Option<Vec<u8>>>),
+}
+
+impl Value {
+    /// Returns the number of elements if this is a list.
+    pub(crate) const fn list_length(&self) -> Option<usize> {
+        match self {
+            Self::Numbers(list) => Some(list.len()),
+            Self::Texts(list) => Some(list.len()),
+            Self::Blobs(list) => Some(list.len()),
+            _ => None,
+        }
+    }
 }
 
 impl From<i64> for Value {
@@ -63,6 +79,11 @@ impl Row {
         }
     }
 
+    /// Reads a number that cannot be negative.
+    pub(crate) fn count(&self, column: usize) -> Result<u64, Error> {
+        self.number(column)?.try_into().map_err(|_| self.unexpected_value_error(column))
+    }
+
     pub(crate) fn token(&self, column: usize) -> Result<Token, Error> {
         let number = u64::try_from(self.number(column)?).ok();
         number.and_then(Token::new).ok_or_else(|| self.unexpected_value_error(column))
@@ -87,6 +108,18 @@ impl Row {
     pub(crate) fn bytes(&self, column: usize) -> Result<Vec<u8>, Error> {
         match self.0.get(column) {
             Some(Value::Bytes(bytes)) => Ok(bytes.clone()),
+            _ => Err(self.unexpected_value_error(column)),
+        }
+    }
+
+    pub(crate) fn optional_text(&self, column: usize) -> Result<Option<String>, Error> {
+        if self.is_null(column) { Ok(None) } else { self.text(column).map(Some) }
+    }
+
+    /// Like [`Self::bytes`], but moves them out of the row.
+    pub(crate) fn take_bytes(&mut self, column: usize) -> Result<Vec<u8>, Error> {
+        match self.0.get_mut(column) {
+            Some(Value::Bytes(bytes)) => Ok(std::mem::take(bytes)),
             _ => Err(self.unexpected_value_error(column)),
         }
     }

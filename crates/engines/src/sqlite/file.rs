@@ -11,7 +11,7 @@ use rusqlite::{Connection, ErrorCode, Transaction, TransactionBehavior};
 use tokio::sync::{mpsc, oneshot};
 
 use super::identity::FileIdentity;
-use super::routines;
+use super::{messages, routines};
 use crate::sql::{Row, Value};
 
 const SCHEMA: &str = include_str!("schema.sql");
@@ -70,13 +70,21 @@ impl File {
         routine: &'static str,
         arguments: &[Value],
     ) -> Result<Vec<Row>, Error> {
+        self.call_owned(routine, arguments.to_vec()).await
+    }
+
+    /// Like [`Self::call`], without copying the arguments.
+    pub(super) async fn call_owned(
+        self: &Arc<Self>,
+        routine: &'static str,
+        arguments: Vec<Value>,
+    ) -> Result<Vec<Row>, Error> {
         if let Err(error) = self.identity.check_not_replaced() {
             // An empty result means that the lease or the claim no longer exists.
             let is_about_lease = ["renew", "revoke", "look", "leave", "say"].contains(&routine);
             return if is_about_lease { Ok(Vec::new()) } else { Err(error) };
         }
-        let arguments = arguments.to_vec();
-        if routines::is_read_only(routine) {
+        if routines::is_read_only(routine) || messages::may_be_read_only(routine) {
             let (file, arguments) = (self.clone(), arguments.clone());
             let read = tokio::task::spawn_blocking(move || file.run_read_only(routine, &arguments));
             if let Some(response) = read.await.map_err(|_| shutting_down_error())?? {
@@ -89,7 +97,7 @@ impl File {
         receiver.await.map_err(|_| shutting_down_error())?
     }
 
-    /// Runs a read-only routine. Returns `None` if expired rows must be deleted first.
+    /// Runs a read-only routine. Returns `None` if something must be written first.
     pub(super) fn run_read_only(
         &self,
         routine: &'static str,
@@ -97,6 +105,10 @@ impl File {
     ) -> Result<Option<Vec<Row>>, Error> {
         let mut reader = self.reader();
         let transaction = reader.transaction().map_err(query_error)?;
+        if messages::has_routine(routine) {
+            let rows = messages::run_if_read_only(&transaction, &self.prefix, routine, arguments);
+            return rows.map_err(query_error);
+        }
         if routines::has_expired_rows(&transaction, &self.prefix).map_err(query_error)? {
             return Ok(None);
         }
@@ -136,15 +148,17 @@ fn write_loop(
     while let Some(first) = calls.blocking_recv() {
         let others = std::iter::from_fn(|| calls.try_recv().ok()).take(File::CALLS_MAX - 1);
         let batch: Vec<QueuedCall> = std::iter::once(first).chain(others).collect();
-        let responses = write_batch(&mut connection, prefix, &batch);
+        let mut responses = write_batch(&mut connection, prefix, &batch);
         for (position, call) in batch.into_iter().enumerate() {
-            let response = match &responses {
-                Ok(responses) => responses[position].clone(),
+            let response = match &mut responses {
+                Ok(responses) => std::mem::replace(&mut responses[position], Ok(Vec::new())),
                 Err(error) => Err(error.clone()),
             };
             let has_rows = response.as_ref().is_ok_and(|rows| !rows.is_empty());
+            let needs_sync = has_rows && routines::needs_sync(call.routine)
+                || response.is_ok() && messages::needs_sync(call.routine);
             // The caller may have been cancelled.
-            if has_rows && routines::needs_sync(call.routine) {
+            if needs_sync {
                 let _ = sync_queue.send((call.response, response));
             } else {
                 let _ = call.response.send(response);
@@ -213,7 +227,8 @@ fn write_one(
     call: &QueuedCall,
 ) -> rusqlite::Result<Vec<Row>> {
     let savepoint = transaction.savepoint()?;
-    let response = routines::run(&savepoint, prefix, call.routine, &call.arguments)?;
+    let run = if messages::has_routine(call.routine) { messages::run } else { routines::run };
+    let response = run(&savepoint, prefix, call.routine, &call.arguments)?;
     savepoint.commit().map(|()| response)
 }
 

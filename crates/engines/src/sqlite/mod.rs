@@ -13,6 +13,7 @@
 
 mod file;
 mod identity;
+mod messages;
 mod routines;
 mod watcher;
 
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 use althing_engine_api::EngineUrl;
 use althing_engine_api::engine::{Durability, Engine, Guarantees, Reach, Wakes, Weakness};
+use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 
@@ -108,6 +110,10 @@ impl Server for SqliteServer {
         let response = self.file.call(routine, arguments).await;
         self.watcher.poll_now();
         response
+    }
+
+    async fn queues(&self) -> Result<Arc<dyn MessageQueues>, Error> {
+        messages::open(self.file.clone()).await
     }
 
     fn listen(&self, topic: Topic) -> Subscription {

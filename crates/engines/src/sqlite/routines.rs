@@ -203,6 +203,9 @@ impl RoutineContext<'_> {
                 Value::Number(number) => statement.raw_bind_parameter(index, number)?,
                 Value::Text(text) => statement.raw_bind_parameter(index, text)?,
                 Value::Bytes(bytes) => statement.raw_bind_parameter(index, bytes)?,
+                Value::Numbers(_) | Value::Texts(_) | Value::Blobs(_) => {
+                    unreachable!("the routines of locks take no lists")
+                }
             }
         }
         let columns = statement.column_count();
@@ -233,6 +236,6 @@ fn lease_clock_micros() -> i64 {
 }
 
 /// Returns the Unix time in microseconds. Entries use it because they survive reboots.
-fn unix_micros() -> i64 {
+pub(super) fn unix_micros() -> i64 {
     microseconds(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }

@@ -74,9 +74,10 @@ use althing_engine_api::engine::{
     Claim, Durability, Engine, Entries, Entry, Guarantees, Kind, Lease, Member, QueuePosition,
     Resource, Token, WaitQueues, Wakes, Write, Written,
 };
+use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::{Error, ErrorKind, clock};
 use async_trait::async_trait;
-use futures_util::future::{FutureExt as _, join, join_all, select_all};
+use futures_util::future::{BoxFuture, FutureExt as _, join, join_all, select_all};
 
 use super::StoredFunctions;
 use super::driver::Postgres;
@@ -203,6 +204,10 @@ fn is_advisory(resource: &Resource) -> bool {
 impl Engine for Advisory {
     fn guarantees(&self) -> &Guarantees {
         &self.guarantees
+    }
+
+    fn queues(&self) -> BoxFuture<'_, Result<Arc<dyn MessageQueues>, Error>> {
+        self.rows.queues()
     }
 
     fn breaks(&self) -> u64 {

@@ -1,0 +1,76 @@
+//! Installs and calls the procedures of message queues, which are in `messages.sql`.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use althing_engine_api::queue::MessageQueues;
+use althing_engine_api::{Error, ErrorKind};
+use async_trait::async_trait;
+
+use super::driver::MySql;
+use super::{StoredProcedures, checks};
+use crate::sql::messages::{self, MessageRoutines};
+use crate::sql::{Pool, Row, Value};
+
+/// Creates the tables and procedures if they are missing.
+pub(super) async fn open(server: &StoredProcedures) -> Result<Arc<dyn MessageQueues>, Error> {
+    let StoredProcedures { pool, prefix, guarantees, .. } = server;
+    // `SKIP LOCKED` and `JSON_TABLE` came with 10.6. Connecting refuses versions before 10.5.
+    if guarantees.engine.starts_with("MariaDB 10.5.") {
+        let message = format!("{} is too old for message queues", guarantees.engine);
+        let hint = "upgrade to MariaDB 10.6 or newer";
+        return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
+    }
+    if !checks::has_schema(pool, &format!("{prefix}_queue"), 1).await? {
+        let schema = messages::expand_schema(include_str!("messages.sql"), prefix);
+        checks::run_script(pool, &schema, false).await?;
+    }
+    Ok(messages::open(Procedures { pool: pool.clone(), prefix: prefix.clone() }))
+}
+
+#[derive(Debug)]
+struct Procedures {
+    pool: Arc<Pool<MySql>>,
+    prefix: String,
+}
+
+#[async_trait]
+impl MessageRoutines for Procedures {
+    async fn call(&self, routine: &'static str, arguments: Vec<Value>) -> Result<Vec<Row>, Error> {
+        let (lists, mut arguments): (Vec<_>, Vec<_>) =
+            arguments.into_iter().partition(|value| value.list_length().is_some());
+        if let Some(length) = lists.first().and_then(Value::list_length) {
+            arguments.extend(pack(&lists, length));
+        }
+        let placeholders = vec!["?"; arguments.len()].join(",");
+        let query = format!("CALL {}_{routine}({placeholders})", self.prefix);
+        self.pool.query(query, arguments, routine == "queue_renew").await
+    }
+}
+
+/// Encodes lists as a JSON array of rows and one string of bytes, because a procedure takes no
+/// arrays. A row holds each string as its start in the bytes, from 1, and its length. The start of
+/// NULL is 0.
+fn pack(lists: &[Value], length: usize) -> [Value; 2] {
+    let (mut json, mut bytes) = (String::from("["), Vec::new());
+    for index in 0..length {
+        json += if index == 0 { "[" } else { ",[" };
+        for list in lists {
+            let string = match list {
+                Value::Numbers(numbers) => {
+                    write!(json, "{},", numbers[index]).expect("a string accepts text");
+                    continue;
+                }
+                Value::Texts(texts) => texts[index].as_deref().map(str::as_bytes),
+                Value::Blobs(blobs) => blobs[index].as_deref(),
+                _ => unreachable!("only lists are packed"),
+            };
+            let (start, size) = string.map_or((0, 0), |it| (bytes.len() + 1, it.len()));
+            write!(json, "{start},{size},").expect("a string accepts text");
+            bytes.extend_from_slice(string.unwrap_or_default());
+        }
+        json.pop();
+        json.push(']');
+    }
+    [Value::Text(json + "]"), Value::Bytes(bytes)]
+}
