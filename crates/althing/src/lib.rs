@@ -23,6 +23,8 @@ mod shutdown;
 mod watch;
 
 pub mod kv;
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+pub mod outbox;
 pub mod queue;
 #[cfg(feature = "services")]
 pub mod services;

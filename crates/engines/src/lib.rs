@@ -38,6 +38,9 @@ pub mod sqlite;
 #[cfg(feature = "zookeeper")]
 mod zookeeper;
 
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+pub use sql::outbox;
+
 use std::sync::Arc;
 
 use althing_engine_api::EngineUrl;

@@ -15,7 +15,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Returns the span of sending `batch`. With the feature `opentelemetry`, adds its context to each
 /// message that has none.
-pub(super) fn send_span(name: &GroupName, batch: &mut [Message]) -> Span {
+pub(crate) fn send_span(name: &GroupName, batch: &mut [Message]) -> Span {
     let span = info_span!(
         "send",
         otel.name = %format_args!("send {}", name.queue()),

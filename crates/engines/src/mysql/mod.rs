@@ -31,6 +31,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use mysql_async::Conn;
 
+use super::sql::outbox::Statements;
 use super::sql::{
     Backoff, Database, Pool, Row, Server, Subscription, Subscriptions, Topic, Value, take_prefix,
 };
@@ -70,6 +71,11 @@ pub fn connector(
         let server = server.clone();
         async move { server.connect().await }.boxed()
     })
+}
+
+/// Returns a pool for the statements of an outbox. Does not connect.
+pub(crate) fn statements(url: &mut EngineUrl) -> Result<Arc<dyn Statements>, Error> {
+    Ok(Arc::new(Pool::new(MySql::new(url)?)))
 }
 
 #[async_trait]

@@ -36,6 +36,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio_postgres::Client;
 
+use super::sql::outbox::Statements;
 use super::sql::{Database, Pool, Row, Server, Subscription, Topic, Value, take_prefix};
 use advisory::Advisory;
 use listener::Listener;
@@ -79,6 +80,11 @@ pub fn connector(
         let server = server.clone();
         async move { server.connect_for_transactions().await }.boxed()
     })
+}
+
+/// Returns a pool for the statements of an outbox. Does not connect.
+pub(crate) fn statements(url: &mut EngineUrl) -> Result<Arc<dyn Statements>, Error> {
+    Ok(Arc::new(Pool::new(driver_from_url(url)?.0)))
 }
 
 /// Parses a URL into a connection factory and its address for messages. Does not connect.

@@ -285,7 +285,7 @@ fn is_busy(error: &rusqlite::Error) -> bool {
 }
 
 /// Maps an SQLite error. The operation had no effect.
-fn query_error(error: rusqlite::Error) -> Error {
+pub(super) fn query_error(error: rusqlite::Error) -> Error {
     let message = format!("SQLite error: {error}");
     map_error(error, message)
 }

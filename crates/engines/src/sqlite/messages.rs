@@ -102,7 +102,7 @@ fn numbers<const COUNT: usize>(numbers: [i64; COUNT]) -> Row {
     Row(numbers.map(Value::Number).into())
 }
 
-fn read_row(row: &rusqlite::Row<'_>) -> Result<Row> {
+pub(super) fn read_row(row: &rusqlite::Row<'_>) -> Result<Row> {
     let value = |column| {
         Ok(match row.get_ref(column)? {
             ValueRef::Integer(number) => Value::Number(number),

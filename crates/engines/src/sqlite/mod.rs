@@ -15,6 +15,7 @@ mod file;
 mod identity;
 mod messages;
 mod routines;
+pub(crate) mod statements;
 mod watcher;
 
 use std::path::Path;

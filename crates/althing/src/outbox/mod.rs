@@ -1,0 +1,155 @@
+//! The transactional outbox and inbox: a message takes effect once if its transaction commits.
+//!
+//! [`send`] writes a message into the table `althing_outbox`, in the application's own
+//! transaction. A [`Relay`] moves it to a queue, at least once. The consumer records its ID in an
+//! [`Inbox`], in the transaction that applies it, and skips an ID that is already there.
+//!
+//! [`Outbox::create_tables`] creates both tables. With `rusqlite`, use the functions whose names
+//! end in `_blocking`.
+
+mod executor;
+mod inbox;
+mod relay;
+
+pub use althing_engines::outbox::{Backlog, Dialect};
+pub use executor::{Executor, Parameter};
+pub use inbox::Inbox;
+pub use relay::Relay;
+
+use althing_engines::outbox::Table;
+
+use crate::queue::engine::BATCH_BYTES_MAX;
+use crate::queue::{GroupName, Message, telemetry};
+use crate::{Althing, EngineUrl, Error};
+
+/// Writes a message for `queue` into the outbox, as part of the open transaction of `transaction`.
+/// A message without an ID gets a random one.
+///
+/// # Errors
+/// The queue's name or the message is invalid, or the statement fails. The error's source is then
+/// that of the driver. Roll the transaction back.
+pub async fn send<E: Executor>(
+    mut transaction: E,
+    queue: &str,
+    message: impl Into<Message>,
+) -> Result<(), Error> {
+    let row = NewRow::new(queue, message.into())?;
+    transaction.execute(NewRow::insert(E::DIALECT), &row.parameters()).await.map(drop)
+}
+
+/// Like [`send`], for `rusqlite`.
+///
+/// # Errors
+/// See [`send`].
+#[cfg(feature = "sqlite")]
+pub fn send_blocking(
+    transaction: &rusqlite::Connection,
+    queue: &str,
+    message: impl Into<Message>,
+) -> Result<(), Error> {
+    let (row, insert) = (NewRow::new(queue, message.into())?, NewRow::insert(Dialect::Sqlite));
+    executor::execute_blocking(transaction, insert, &row.parameters()).map(drop)
+}
+
+/// The outbox of one database, for relays and operators.
+#[derive(Clone, Debug)]
+pub struct Outbox {
+    table: Table,
+    url: EngineUrl,
+}
+
+impl Outbox {
+    /// Opens the outbox in the database of a `postgres://`, `mysql://` or `sqlite:` URL. A server
+    /// is first contacted by the next call.
+    ///
+    /// # Errors
+    /// The URL is invalid, or names another kind of engine.
+    pub async fn open(url: &str) -> Result<Self, Error> {
+        let url: EngineUrl = url.parse()?;
+        Ok(Self { table: Table::open(url.clone()).await?, url })
+    }
+
+    /// Creates the tables of the outbox and the inbox if they are missing. [`Dialect::schema`]
+    /// returns the statements, for a migration.
+    ///
+    /// # Errors
+    /// The database is unreachable, or fails the request.
+    pub async fn create_tables(&self) -> Result<(), Error> {
+        self.table.create().await
+    }
+
+    /// Counts the rows of each queue that has any.
+    ///
+    /// # Errors
+    /// The table is missing, or the database is unreachable or fails the request.
+    pub async fn backlogs(&self) -> Result<Vec<Backlog>, Error> {
+        self.table.backlogs().await
+    }
+
+    /// Offers the rows that were set aside to the relays again.
+    ///
+    /// # Errors
+    /// See [`Self::backlogs`].
+    pub async fn retry_refused(&self) -> Result<(), Error> {
+        self.table.retry().await
+    }
+
+    /// Returns a relay from this outbox to the queues of `destination`. Relays find each other
+    /// through a [group](Althing::group) in the outbox's database.
+    ///
+    /// # Errors
+    /// See [`Self::backlogs`] and [`Althing::connect`]. It also fails if the destination has no
+    /// queues.
+    pub async fn relay(&self, destination: &Althing) -> Result<Relay, Error> {
+        let name = self.table.identify().await?;
+        let guarantees = destination.queue("outbox").guarantees().await?.clone();
+        let relays = Althing::connect_with(self.url.clone()).await?.group(&name);
+        Ok(Relay::new(self.table.clone(), relays, destination.clone(), guarantees))
+    }
+}
+
+/// A validated message on its way into the outbox.
+struct NewRow<'a> {
+    queue: &'a str,
+    message: Message,
+    headers: String,
+}
+
+impl<'a> NewRow<'a> {
+    fn new(queue: &'a str, message: Message) -> Result<Self, Error> {
+        let name = GroupName::new(queue, GroupName::DEFAULT)?;
+        let mut batch = [message];
+        // The consumer's span then continues this trace, and not the relay's.
+        drop(telemetry::send_span(&name, &mut batch));
+        let [mut message] = batch;
+        message.id.get_or_insert_with(|| format!("{:032x}", rand::random::<u128>()));
+        // Only the relay knows the limit of the destination.
+        message.validate(BATCH_BYTES_MAX)?;
+        Ok(Self { queue, headers: message.encode_headers(), message })
+    }
+
+    const fn insert(dialect: Dialect) -> &'static str {
+        match dialect {
+            Dialect::Postgres => {
+                "INSERT INTO althing_outbox (queue, body, id, order_key, headers, delay_ms)
+                 VALUES ($1, $2, $3, $4, $5, $6)"
+            }
+            Dialect::MySql | Dialect::Sqlite => {
+                "INSERT INTO althing_outbox (queue, body, id, order_key, headers, delay_ms)
+                 VALUES (?, ?, ?, ?, ?, ?)"
+            }
+        }
+    }
+
+    fn parameters(&self) -> [Parameter<'_>; 6] {
+        let delay_ms = self.message.delay.as_micros().div_ceil(1000);
+        [
+            Parameter::Text(Some(self.queue)),
+            Parameter::Bytes(&self.message.body),
+            Parameter::Text(self.message.id.as_deref()),
+            Parameter::Text(self.message.key.as_deref()),
+            Parameter::Text(Some(&self.headers)),
+            Parameter::Number(delay_ms.try_into().expect("the delay is validated")),
+        ]
+    }
+}

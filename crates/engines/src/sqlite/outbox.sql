@@ -1,0 +1,18 @@
+CREATE TABLE IF NOT EXISTS althing_outbox (
+  seq INTEGER PRIMARY KEY AUTOINCREMENT,
+  queue TEXT NOT NULL,
+  body BLOB NOT NULL,
+  id TEXT NOT NULL DEFAULT (lower(hex(randomblob(16)))),
+  order_key TEXT,
+  headers TEXT,
+  delay_ms INTEGER NOT NULL DEFAULT 0,
+  created_at TEXT NOT NULL DEFAULT (strftime('%Y-%m-%d %H:%M:%f', 'now')),
+  refusal TEXT
+);
+CREATE TABLE IF NOT EXISTS althing_inbox (
+  consumer TEXT NOT NULL,
+  id TEXT NOT NULL,
+  received_at TEXT NOT NULL DEFAULT (strftime('%Y-%m-%d %H:%M:%f', 'now')),
+  PRIMARY KEY (consumer, id)
+) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS althing_inbox_by_age ON althing_inbox (consumer, received_at);
