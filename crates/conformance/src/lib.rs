@@ -20,6 +20,7 @@ mod context;
 mod deployment;
 mod faulty_engine;
 mod holder;
+pub mod orders;
 mod proxy;
 pub mod queue;
 mod runner;
@@ -55,6 +56,10 @@ struct LibraryPage;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/queues.md")]
 struct QueuesPage;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/outbox.md")]
+struct OutboxPage;
 
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/transactions.md")]

@@ -1,9 +1,16 @@
-//! Runs the queue suite on every engine.
+//! Runs the queue suite on every engine, and the tests of the outbox.
 
-use althing_conformance::{Deployment, queue, servers};
+mod outbox;
 
-fn main() -> std::process::ExitCode {
-    queue::run(&[
+use std::process::ExitCode;
+
+use althing_conformance::{Deployment, orders, queue, servers};
+
+fn main() -> ExitCode {
+    if let Some(code) = orders::run_if_child() {
+        return code;
+    }
+    let code = queue::run(&[
         ("memory", || Some(Deployment::local("mem:"))),
         ("sqlite", servers::sqlite),
         ("postgres", servers::postgres),
@@ -11,5 +18,6 @@ fn main() -> std::process::ExitCode {
         ("redis", servers::redis),
         ("etcd", servers::etcd),
         ("althing", || Some(servers::althing("raft"))),
-    ])
+    ]);
+    if outbox::run() { code } else { ExitCode::FAILURE }
 }

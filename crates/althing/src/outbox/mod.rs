@@ -103,8 +103,9 @@ impl Outbox {
     pub async fn relay(&self, destination: &Althing) -> Result<Relay, Error> {
         let name = self.table.identify().await?;
         let guarantees = destination.queue("outbox").guarantees().await?.clone();
-        let relays = Althing::connect_with(self.url.clone()).await?.group(&name);
-        Ok(Relay::new(self.table.clone(), relays, destination.clone(), guarantees))
+        let source = Althing::connect_with(self.url.clone()).await?;
+        let relays = source.group(&name);
+        Ok(Relay::new(self.table.clone(), source, relays, destination.clone(), guarantees))
     }
 }
 

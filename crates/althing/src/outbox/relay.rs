@@ -27,9 +27,11 @@ const SHARE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Moves messages from an outbox to their queues. [`Outbox::relay`](super::Outbox::relay) creates
 /// it. Any number of relays can serve one outbox, and they share its keys.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Relay {
     table: Table,
+    /// The outbox's database as an engine.
+    source: Althing,
     relays: Group,
     destination: Althing,
     guarantees: QueueGuarantees,
@@ -48,11 +50,12 @@ struct Progress {
 impl Relay {
     pub(super) const fn new(
         table: Table,
+        source: Althing,
         relays: Group,
         destination: Althing,
         guarantees: QueueGuarantees,
     ) -> Self {
-        Self { table, relays, destination, guarantees, lease: Acquire::LEASE }
+        Self { table, source, relays, destination, guarantees, lease: Acquire::LEASE }
     }
 
     /// Sets how long the keys of a crashed relay wait for another. The default is 10 seconds.
@@ -74,6 +77,12 @@ impl Relay {
             tracing::warn!(%error, hint = error.next_step(), "cannot relay messages; retrying");
             sleep(progress.retry_pause).await;
         }
+    }
+
+    /// Leaves the group of relays, so that the others need not wait for the lease. Call it after
+    /// cancelling [`Self::run`].
+    pub async fn close(self) {
+        self.source.close().await;
     }
 
     async fn serve(&self, progress: &mut Progress) -> Result<Infallible, Error> {
