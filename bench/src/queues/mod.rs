@@ -3,7 +3,11 @@
 //! Each side sends all messages to a new queue and then consumes them, with the same durability.
 
 mod etcd;
+mod mysql;
+mod postgres;
 mod redis;
+mod relay;
+mod sqlite;
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -50,6 +54,9 @@ struct Plan {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Engine {
+    Sqlite,
+    Postgres,
+    Mysql,
     Redis,
     Etcd,
 }
@@ -57,6 +64,9 @@ enum Engine {
 impl Engine {
     fn start(self) -> Option<Deployment> {
         match self {
+            Self::Sqlite => servers::sqlite(),
+            Self::Postgres => servers::postgres(),
+            Self::Mysql => servers::mysql(),
             Self::Redis => servers::redis(),
             Self::Etcd => servers::etcd(),
         }
@@ -72,6 +82,9 @@ impl Engine {
             };
         }
         Ok(match self {
+            Self::Sqlite => both!(sqlite),
+            Self::Postgres => both!(postgres),
+            Self::Mysql => both!(mysql),
             Self::Redis => both!(redis),
             Self::Etcd => both!(etcd),
         })
@@ -84,10 +97,15 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let engines =
         if options.engines.is_empty() { Engine::value_variants() } else { &options.engines };
-    let mut rows = Vec::new();
+    let (mut rows, outbox) = (Vec::new(), servers::postgres());
     for engine in engines {
         let Some(deployment) = engine.start() else { continue };
-        let row = runtime.block_on(compare(*engine, &deployment.url(), options))?;
+        let mut row = runtime.block_on(compare(*engine, &deployment.url(), options))?;
+        if let Some(outbox) = &outbox {
+            let plan = options.plan("relayed".to_owned());
+            let time = runtime.block_on(relay::measure(&outbox.url(), &deployment.url(), &plan))?;
+            row["relay"] = json!((f64::from(options.messages) / time.as_secs_f64()) as u64);
+        }
         eprintln!("{row}");
         rows.push(row);
     }
@@ -96,7 +114,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         return Ok(());
     }
     let mut table = Table::new();
-    let columns = ["engine", "send", "bare_send", "consume", "bare_consume", "ratio"];
+    let columns = ["engine", "send", "bare_send", "consume", "bare_consume", "ratio", "relay"];
     table.set_header(columns);
     table.add_rows(rows.iter().map(|row| columns.map(|column| row[column].to_string())));
     println!("{table}");
