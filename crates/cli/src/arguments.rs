@@ -24,6 +24,7 @@ use crate::lease::LeaseCommand;
 use crate::lock::LockArguments;
 use crate::locks::LocksArguments;
 use crate::member::MemberCommand;
+use crate::outbox::OutboxCommand;
 use crate::output::Format;
 use crate::queue::QueueCommand;
 use crate::ring::RingCommand;
@@ -74,6 +75,9 @@ pub(crate) enum Command {
     /// Send, receive and inspect messages
     #[command(subcommand)]
     Queue(QueueCommand),
+    /// Relay messages that a database transaction has written
+    #[command(subcommand)]
+    Outbox(OutboxCommand),
     /// Run and recover transactions across services and databases
     #[command(subcommand)]
     Txn(TxnCommand),

@@ -25,6 +25,11 @@ pub(crate) struct EngineArguments {
 }
 
 impl EngineArguments {
+    /// Returns the option as if it had this value.
+    pub(crate) fn from_url(url: &str) -> Self {
+        Self { engine: Some(url.to_owned()) }
+    }
+
     /// Returns whether an engine URL was given.
     pub(crate) fn has_url(&self) -> bool {
         self.engine.is_some()

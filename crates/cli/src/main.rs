@@ -27,6 +27,8 @@ mod lease;
 mod lock;
 mod locks;
 mod member;
+mod metrics_server;
+mod outbox;
 mod output;
 #[cfg(test)]
 mod pages;
@@ -111,6 +113,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Locks(arguments) => block_on(locks::run(global, arguments)),
         Command::Elect(arguments) => block_on(elect::run(global, arguments)),
         Command::Queue(command) => block_on(queue::run(global, command)),
+        Command::Outbox(command) => block_on(outbox::run(global, command)),
         Command::Txn(command) => block_on(txn::run(global, command)),
         Command::Health(arguments) => block_on(health::run(global, arguments)),
         Command::Alarm(command) => block_on(alarm::run(global, command)),

@@ -131,3 +131,36 @@ fn without_an_engine_the_cluster_holds_the_queues() {
     assert_eq!(code(&run(&["queue", "send", "mail", "hello"])), Some(0));
     assert_eq!(run(&["queue", "receive", "mail"]).stdout, b"hello\n");
 }
+
+#[test]
+fn a_relay_moves_rows_to_their_queue_and_reports_the_refused() {
+    let site = Site::new();
+    let outbox = |line: &str| {
+        let mut command = althing();
+        command.current_dir(site.0.path()).env("ALTHING_OUTBOX_FROM", "sqlite:shop.db");
+        command.arg("outbox").args(line.split(' '));
+        command
+    };
+    let run = |line: &str| feed(&mut outbox(line), b"");
+    let missing = run("relay --to sqlite:queues.db");
+    assert!(String::from_utf8_lossy(&missing.stderr).contains("outbox init"), "{missing:?}");
+    assert_eq!(code(&run("status --from redis://localhost")), Some(2));
+    assert_eq!(code(&run("init")), Some(0));
+    let shop = rusqlite::Connection::open(site.0.path().join("shop.db")).expect("it exists");
+    let schema = String::from_utf8(run("schema sqlite").stdout).expect("text");
+    let insert = "INSERT INTO althing_outbox (queue, body) VALUES ('a b', 'x'), ('mail', 'hello')";
+    shop.execute_batch(&(schema + insert)).expect("the statements run");
+
+    let port = althing_testbed::free_port();
+    let line = format!("relay --to sqlite:queues.db --listen-metrics 127.0.0.1:{port}");
+    let mut relay = althing_testbed::Process::spawn(&mut outbox(&line));
+    assert_eq!(site.prints("receive mail"), "hello\n");
+    let has_count = |(_, page): (u16, String)| page.contains("messaging_althing_outbox_relayed{");
+    wait_until("the metric", || support::http_get(port, "/metrics").is_some_and(has_count));
+    relay.signal(Signal::TERM);
+    assert!(relay.wait().expect("it exits").success());
+    let status = || serde_json::from_slice::<Value>(&run("status -o json").stdout).expect("JSON");
+    assert_eq!(status()[0]["reason"], "invalid queue name \"a b\"");
+    assert_eq!(code(&run("retry")), Some(0));
+    assert_eq!((&status()[0]["pending"], &status()[0]["refused"]), (&json!(1), &json!(0)));
+}

@@ -3,7 +3,7 @@
 
 mod api;
 mod grpc;
-mod monitoring;
+pub(crate) mod monitoring;
 mod openapi;
 mod orphans;
 mod serve;

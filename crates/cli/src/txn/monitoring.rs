@@ -22,7 +22,7 @@ const BUCKETS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.
 const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Installs the global Prometheus recorder.
-pub(super) fn install_recorder() -> Result<PrometheusHandle, Failure> {
+pub(crate) fn install_recorder() -> Result<PrometheusHandle, Failure> {
     let builder = PrometheusBuilder::new().set_buckets(BUCKETS);
     let installed = builder.and_then(PrometheusBuilder::install_recorder);
     installed.map_err(|error| {
@@ -31,7 +31,7 @@ pub(super) fn install_recorder() -> Result<PrometheusHandle, Failure> {
 }
 
 /// Aggregates histogram samples periodically. Never returns.
-pub(super) async fn run_upkeep(metrics: PrometheusHandle) {
+pub(crate) async fn run_upkeep(metrics: PrometheusHandle) {
     loop {
         tokio::time::sleep(UPKEEP_INTERVAL).await;
         metrics.run_upkeep();
@@ -40,12 +40,14 @@ pub(super) async fn run_upkeep(metrics: PrometheusHandle) {
 
 /// Returns the router for the health checks and metrics.
 pub(super) fn routes(coordinator: Coordinator, metrics: PrometheusHandle) -> Router {
+    let readiness = Router::new().route("/readyz", get(ready)).with_state(coordinator);
+    process_routes(metrics).merge(readiness)
+}
+
+/// Returns the routes that need no coordinator.
+pub(crate) fn process_routes(metrics: PrometheusHandle) -> Router {
     let page = async move || ([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], metrics.render());
-    Router::new()
-        .route("/livez", get(async || "ok\n"))
-        .route("/readyz", get(ready))
-        .route("/metrics", get(page))
-        .with_state(coordinator)
+    Router::new().route("/livez", get(async || "ok\n")).route("/metrics", get(page))
 }
 
 /// Reports ready if the engine responds, because accepting a transaction needs the engine.
