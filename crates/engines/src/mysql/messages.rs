@@ -1,5 +1,6 @@
 //! Installs and calls the procedures of message queues, which are in `messages.sql`.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
@@ -50,9 +51,10 @@ impl MessageRoutines for Procedures {
 
 /// Encodes lists as a JSON array of rows and one string of bytes, because a procedure takes no
 /// arrays. A row holds each string as its start in the bytes, from 1, and its length. The start of
-/// NULL is 0.
+/// NULL is 0. Equal texts are stored once.
 fn pack(lists: &[Value], length: usize) -> [Value; 2] {
     let (mut json, mut bytes) = (String::from("["), Vec::new());
+    let mut starts = BTreeMap::new();
     for index in 0..length {
         json += if index == 0 { "[" } else { ",[" };
         for list in lists {
@@ -65,9 +67,19 @@ fn pack(lists: &[Value], length: usize) -> [Value; 2] {
                 Value::Blobs(blobs) => blobs[index].as_deref(),
                 _ => unreachable!("only lists are packed"),
             };
-            let (start, size) = string.map_or((0, 0), |it| (bytes.len() + 1, it.len()));
+            let mut append = |string: &[u8]| {
+                bytes.extend_from_slice(string);
+                bytes.len() - string.len() + 1
+            };
+            let start = match (list, string) {
+                (_, None) => 0,
+                (Value::Texts(_), Some(text)) => {
+                    *starts.entry(text).or_insert_with(|| append(text))
+                }
+                (_, Some(blob)) => append(blob),
+            };
+            let size = string.map_or(0, <[u8]>::len);
             write!(json, "{start},{size},").expect("a string accepts text");
-            bytes.extend_from_slice(string.unwrap_or_default());
         }
         json.pop();
         json.push(']');

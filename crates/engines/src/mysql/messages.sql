@@ -1,8 +1,10 @@
 -- Althing's message queues. Every change is one procedure call, which commits before it sends rows.
 --
 -- A batch arrives as a JSON array of rows, `batch`, and a string, `bytes`. A row holds each of its
--- strings as a start in `bytes` and a length. The start of NULL is 0. Every query names its index
--- and its join order, because the statistics of a queue are always out of date.
+-- strings as a start in `bytes` and a length. The start of NULL is 0, and equal texts have equal
+-- starts. Never cast a substring of `bytes`: MySQL pads it in place, over the strings that follow.
+--
+-- Every query names its index and its join order, because a queue's statistics are out of date.
 
 CREATE TABLE IF NOT EXISTS {prefix}_queue_groups (
   id BIGINT AUTO_INCREMENT PRIMARY KEY,
@@ -197,14 +199,13 @@ BEGIN
          moment + INTERVAL delay MICROSECOND, moment + INTERVAL delay MICROSECOND,
          body_size + headers_size + id_size + key_size,
          SUBSTRING(bytes, NULLIF(id_at, 0), id_size), SUBSTRING(bytes, NULLIF(key_at, 0), key_size),
-         SUBSTRING(bytes, body_at + body_size, headers_size), SUBSTRING(bytes, body_at, body_size)
+         SUBSTRING(bytes, headers_at, headers_size), SUBSTRING(bytes, body_at, body_size)
     FROM (SELECT j.*, ROW_NUMBER() OVER (ORDER BY j.n) AS place,
-                 ROW_NUMBER() OVER (
-                   PARTITION BY CAST(SUBSTRING(bytes, j.key_at, j.key_size) AS BINARY(255))
-                   ORDER BY j.n) AS turn
+                 ROW_NUMBER() OVER (PARTITION BY j.key_at ORDER BY j.n) AS turn
             FROM JSON_TABLE(batch, '$[*]' COLUMNS (
                    n FOR ORDINALITY, delay BIGINT PATH '$[0]',
-                   body_at INT PATH '$[1]', body_size INT PATH '$[2]', headers_size INT PATH '$[4]',
+                   body_at INT PATH '$[1]', body_size INT PATH '$[2]',
+                   headers_at INT PATH '$[3]', headers_size INT PATH '$[4]',
                    id_at INT PATH '$[5]', id_size INT PATH '$[6]',
                    key_at INT PATH '$[7]', key_size INT PATH '$[8]')) j
            WHERE known IS NULL OR NOT JSON_CONTAINS(known, CONCAT(j.n))) fresh;
@@ -246,11 +247,12 @@ BEGIN
              (group_id, position, state, ready_at, due, size, headers, body)
       SELECT target, previous + n, 'waiting', moment + INTERVAL delay MICROSECOND,
              moment + INTERVAL delay MICROSECOND, body_size + headers_size,
-             SUBSTRING(bytes, body_at + body_size, headers_size),
+             SUBSTRING(bytes, headers_at, headers_size),
              SUBSTRING(bytes, body_at, body_size)
         FROM JSON_TABLE(batch, '$[*]' COLUMNS (
                n FOR ORDINALITY, delay BIGINT PATH '$[0]', body_at INT PATH '$[1]',
-               body_size INT PATH '$[2]', headers_size INT PATH '$[4]')) j;
+               body_size INT PATH '$[2]', headers_at INT PATH '$[3]',
+               headers_size INT PATH '$[4]')) j;
       SET added = ROW_COUNT();
     ELSE
       CALL {prefix}_queue_store(target, previous, batch, bytes, known);
@@ -280,13 +282,14 @@ BEGIN
   DECLARE moment DATETIME(6) DEFAULT UTC_TIMESTAMP(6);
   DECLARE held_count, plain, keyed, listed, done_count, dead_count, completed BIGINT;
   DECLARE finished JSON;
+  -- MySQL rejects FOR UPDATE beside a JSON_TABLE that is not in a subquery.
   SELECT JSON_ARRAYAGG(JSON_ARRAY(m.position, m.token)),
          JSON_ARRAYAGG(IF(j.kind IN (2, 3), 0, m.position)), COUNT(*),
          SUM(j.kind = 0 AND m.id IS NULL), COUNT(m.order_key), SUM(j.kind IN (1, 4)),
          SUM(j.kind <= 1), SUM(j.kind = 4)
     INTO held, finished, held_count, plain, keyed, listed, done_count, dead_count
-    FROM JSON_TABLE(batch, '$[*]' COLUMNS (
-           position BIGINT PATH '$[0]', token BIGINT PATH '$[1]', kind INT PATH '$[2]')) j
+    FROM (SELECT * FROM JSON_TABLE(batch, '$[*]' COLUMNS (
+           position BIGINT PATH '$[0]', token BIGINT PATH '$[1]', kind INT PATH '$[2]')) given) j
     STRAIGHT_JOIN {prefix}_queue_messages m FORCE INDEX (PRIMARY)
       ON m.group_id = of_group AND m.position = j.position
    WHERE m.token = j.token AND m.state = 'leased' FOR UPDATE;
