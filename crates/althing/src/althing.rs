@@ -143,6 +143,21 @@ impl Althing {
         queues.groups().await
     }
 
+    /// Returns the job with this name, whose inputs have the type `I` and outputs the type `O`.
+    #[cfg(feature = "jobs")]
+    pub fn jobs<I, O>(&self, name: &str) -> crate::jobs::Job<I, O> {
+        crate::jobs::Job::new(self, name)
+    }
+
+    /// Lists the names of all jobs. Each has a revision, which changes if it may have new work.
+    ///
+    /// # Errors
+    /// The engine fails the request.
+    #[cfg(feature = "jobs")]
+    pub async fn list_jobs(&self) -> Result<Vec<(String, u64)>, Error> {
+        crate::jobs::list(self).await
+    }
+
     /// Lists the locks, elections and other resources that have a holder or waiter, sorted by kind
     /// and name.
     ///

@@ -22,6 +22,8 @@ mod session_pool;
 mod shutdown;
 mod watch;
 
+#[cfg(feature = "jobs")]
+pub mod jobs;
 pub mod kv;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub mod outbox;

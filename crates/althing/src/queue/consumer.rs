@@ -112,6 +112,12 @@ impl Consumer {
         self.inventory.receive().await
     }
 
+    /// Returns whether a message is claimed ahead, so that [`Consumer::receive`] needs no request.
+    #[cfg(feature = "jobs")]
+    pub(crate) fn has_buffered(&self) -> bool {
+        self.inventory.has_buffered()
+    }
+
     /// Passes messages to `handler`, up to `concurrency` at a time, until an error or until this
     /// call is cancelled. `Ok` completes a message, and `Err` retries it with that reason.
     ///

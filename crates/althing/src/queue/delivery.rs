@@ -25,11 +25,18 @@ pub struct Delivery {
     /// `None` once the outcome is queued.
     hold: Option<Arc<Hold>>,
     received: Duration,
+    releases_on_drop: bool,
 }
 
 impl Delivery {
     pub(super) fn new(inventory: Arc<Inventory>, claimed: Claimed, hold: Arc<Hold>) -> Self {
-        Self { inventory, claimed, hold: Some(hold), received: clock::now() }
+        Self {
+            inventory,
+            claimed,
+            hold: Some(hold),
+            received: clock::now(),
+            releases_on_drop: false,
+        }
     }
 
     /// Returns the message with its ID, key and headers.
@@ -105,6 +112,12 @@ impl Delivery {
         self.end(Outcome::Release)
     }
 
+    /// Makes a drop give the message back without counting an attempt. That suits a caller that
+    /// handles every failure itself, and drops a delivery only when it shuts down.
+    pub const fn release_on_drop(&mut self) {
+        self.releases_on_drop = true;
+    }
+
     /// Ends the delivery with a result, as done or, with a `failure`, as dead. The result is stored
     /// in the same step, so each message has at most one.
     #[doc(hidden)]
@@ -144,8 +157,8 @@ impl Drop for Delivery {
     fn drop(&mut self) {
         if self.hold.is_some() {
             let reason = "the consumer dropped the message on the last attempt";
-            let outcome = self.failure(Duration::ZERO, &reason);
-            self.end(outcome).detach();
+            let failure = self.failure(Duration::ZERO, &reason);
+            self.end(if self.releases_on_drop { Outcome::Release } else { failure }).detach();
         }
     }
 }

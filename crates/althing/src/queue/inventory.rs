@@ -102,6 +102,11 @@ impl Inventory {
         Ok(Delivery::new(self.clone(), claimed, hold))
     }
 
+    #[cfg(feature = "jobs")]
+    pub(super) fn has_buffered(&self) -> bool {
+        !self.state().buffer.is_empty()
+    }
+
     pub(super) fn queue_outcome(
         &self,
         receipt: Receipt,

@@ -21,6 +21,7 @@
 mod consumer;
 mod delivery;
 mod inventory;
+pub(crate) mod retry;
 mod tasks;
 pub(crate) mod telemetry;
 
@@ -155,7 +156,7 @@ impl Queue {
     /// Streams the dead messages with their reasons, without removing them.
     pub fn dead(&self) -> impl Stream<Item = Result<Record, Error>> + Send + 'static {
         let pages = stream::try_unfold((self.clone(), 0), async |(queue, after)| {
-            let page = queue.list(Listing::Dead, after).await?;
+            let page = queue.list(Listing::Dead, after, BATCH_MESSAGES_MAX).await?;
             let last = page.last().map(|record| record.cursor);
             Ok::<_, Error>(last.map(|last| (stream::iter(page.into_iter().map(Ok)), (queue, last))))
         });
@@ -199,9 +200,14 @@ impl Queue {
     }
 
     /// Returns the next page of finished messages after the cursor `after`.
-    pub(crate) async fn list(&self, listing: Listing, after: u64) -> Result<Vec<Record>, Error> {
+    pub(crate) async fn list(
+        &self,
+        listing: Listing,
+        after: u64,
+        limit: usize,
+    ) -> Result<Vec<Record>, Error> {
         let (queues, name) = self.open().await?;
-        queues.list(name, listing, after, BATCH_MESSAGES_MAX).await
+        queues.list(name, listing, after, limit).await
     }
 
     async fn open(&self) -> Result<(&Arc<dyn MessageQueues>, &GroupName), Error> {

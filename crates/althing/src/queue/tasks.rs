@@ -7,15 +7,12 @@ use tokio::time::sleep;
 
 use super::engine::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Subscription};
 use super::inventory::{Inventory, QueuedOutcome, State};
+use super::retry::Failures;
 use super::{Queue, telemetry};
 use crate::{Error, ErrorKind, clock};
 
 /// Maximum wait within one claim, and maximum interval between two looks at the leases.
 const TICK_MAX: Duration = Duration::from_millis(250);
-/// The first and the longest pause after a failed request.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
-/// How long a server error counts as a restart in progress.
-const SERVER_ERROR_GRACE: Duration = Duration::from_secs(30);
 
 /// Runs until the consumer is closed and all its deliveries have ended.
 pub(super) async fn run(inventory: Arc<Inventory>, engine: Arc<dyn Subscription>, queue: Queue) {
@@ -50,7 +47,7 @@ async fn claim(inventory: &Inventory, engine: &dyn Subscription, wait: Duration)
         match error {
             None => failures = Failures::default(),
             Some(error) if failures.may_retry(&error) => {
-                failures.pause(inventory, "cannot receive messages", &error).await;
+                failures.pause("cannot receive messages", &error).await;
             }
             Some(error) => inventory.update(|state| state.error = Some(error)),
         }
@@ -94,7 +91,7 @@ async fn settle(inventory: &Inventory, engine: &dyn Subscription) {
         let result = loop {
             match engine.settle(&requests).await {
                 Err(error) if failures.may_retry(&error) && clock::now() < deadline => {
-                    failures.pause(inventory, "cannot store outcomes", &error).await;
+                    failures.pause("cannot store outcomes", &error).await;
                     unknown =
                         unknown.or_else(|| (error.kind() == ErrorKind::Unknown).then_some(error));
                 }
@@ -133,31 +130,4 @@ fn next_batch(state: &mut State) -> Option<Vec<QueuedOutcome>> {
 fn lost_error() -> Error {
     Error::new(ErrorKind::Lost, "the message was taken over by another consumer, or purged")
         .with_hint("make the work idempotent, or use a longer lease")
-}
-
-/// The consecutive failures of one request.
-#[derive(Default)]
-struct Failures {
-    count: u32,
-    /// When the current series of server errors began.
-    server_errors_since: Option<Duration>,
-}
-
-impl Failures {
-    fn may_retry(&mut self, error: &Error) -> bool {
-        if error.kind() != ErrorKind::Server {
-            self.server_errors_since = None;
-            return error.is_transient();
-        }
-        clock::since(*self.server_errors_since.get_or_insert_with(clock::now)) < SERVER_ERROR_GRACE
-    }
-
-    async fn pause(&mut self, inventory: &Inventory, what: &str, error: &Error) {
-        if self.count == 0 {
-            tracing::warn!(group = %inventory.name, %error, "{what}; retrying");
-        }
-        let pause = PAUSE.0.saturating_mul(1 << self.count.min(16)).min(PAUSE.1);
-        self.count = self.count.saturating_add(1);
-        sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-    }
 }

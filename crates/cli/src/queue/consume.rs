@@ -171,7 +171,7 @@ async fn run_handlers(
         tokio::select! {
             Some(handled) = running.next() => handled?,
             delivery = next(consumer, wait), if has_room => match delivery? {
-                Some(delivery) => running.push(handle(&runner, arguments, Held(Some(delivery)))),
+                Some(delivery) => running.push(handle(&runner, arguments, delivery)),
                 None => return Ok(Outcome::Done),
             },
             signal = signals.received() => {
@@ -187,19 +187,12 @@ async fn run_handlers(
     Ok(stopped.map_or(Outcome::Done, |signal| Outcome::Exit(exit_code(signal))))
 }
 
-/// Gives a message back without an attempt if this process stops before its command ends.
-struct Held(Option<Delivery>);
-
-impl Drop for Held {
-    fn drop(&mut self) {
-        if let Some(delivery) = self.0.take() {
-            delivery.release().detach();
-        }
-    }
-}
-
-async fn handle(runner: &Runner, arguments: &RunArguments, mut held: Held) -> Result<(), Failure> {
-    let Some(delivery) = &held.0 else { return Ok(()) };
+async fn handle(
+    runner: &Runner,
+    arguments: &RunArguments,
+    mut delivery: Delivery,
+) -> Result<(), Failure> {
+    delivery.release_on_drop();
     let (message, program) = (delivery.message(), &arguments.command[0]);
     let mut command = Command::new(program);
     command.args(&arguments.command[1..]).envs([
@@ -220,7 +213,6 @@ async fn handle(runner: &Runner, arguments: &RunArguments, mut held: Held) -> Re
     let finished = finished.transpose().map_err(|error: io::Error| {
         Failure::new(Kind::Other, format!("cannot run `{}`", program.display())).cause(error)
     })?;
-    let Some(delivery) = held.0.take() else { return Ok(()) };
     let settled = match finished {
         None => delivery.retry_after(Duration::ZERO, "the consumer lost its lease"),
         Some(finished) if finished.status.success() => delivery.done(),

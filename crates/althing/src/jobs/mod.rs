@@ -1,0 +1,183 @@
+//! Jobs: one function over many inputs, on many machines.
+//!
+//! A job is a [queue](crate::queue) of tasks and one key that describes it. Each input ends as
+//! exactly one result, which the engine stores in the step that completes its task.
+//!
+//! ```
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), althing::Error> {
+//! use futures_util::{TryStreamExt as _, stream};
+//!
+//! let althing = althing::Althing::connect("mem:").await?;
+//! let squares = althing.jobs::<u64, u64>("squares");
+//! squares.submit(stream::iter(1..=100)).await?;
+//! squares.worker().slots(8).run(async |task| Ok(task.input * task.input)).await?;
+//! let add = async |sum, task: althing::jobs::Finished<u64, u64>| Ok(sum + task.into_output()?);
+//! assert_eq!(squares.results().try_fold(0, add).await?, 338_350);
+//! # Ok(())
+//! # }
+//! ```
+
+mod options;
+mod record;
+mod results;
+mod status;
+mod submit;
+mod task;
+mod worker;
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt as _};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub use options::{Halt, HaltOn, Options, Threshold};
+pub use status::{Phase, Status};
+pub use submit::Submitted;
+pub use task::{Failed, Finished, Task};
+pub use worker::{Slots, Worker};
+
+use self::record::{Control, Store};
+use self::results::Reading;
+use crate::{Althing, Error};
+
+/// A job whose inputs have the type `I` and whose outputs have the type `O`. Both travel as JSON.
+///
+/// Calls wait without limit while the engine is unreachable, so a restart of it ends no job. They
+/// fail if the name is invalid, or if the engine refuses results or denies access.
+pub struct Job<I, O> {
+    store: Store,
+    types: PhantomData<fn(I) -> O>,
+}
+
+impl<I, O> Job<I, O> {
+    pub(crate) fn new(althing: &Althing, name: &str) -> Self {
+        Self { store: Store::new(althing, name), types: PhantomData }
+    }
+
+    /// Returns the state and the counts, or `None` if the job does not exist. It reads counters, so
+    /// its cost does not grow with the job.
+    ///
+    /// # Errors
+    /// See [`Job`].
+    pub async fn status(&self) -> Result<Option<Status>, Error> {
+        self.store.status().await
+    }
+
+    /// Deletes the open tasks. Running ones stop within their lease, and finished ones stay.
+    ///
+    /// # Errors
+    /// The job does not exist. See also [`Job`].
+    pub async fn cancel(&self) -> Result<(), Error> {
+        let record = self.store.set_control(Control::Cancelled).await?;
+        self.store.for_each_queue(&record, |it| Box::pin(it.purge())).await.map(drop)
+    }
+
+    /// Makes the failed tasks open again, and lets a halted job continue. Returns their number.
+    ///
+    /// # Errors
+    /// The job does not exist or is cancelled. See also [`Job`].
+    pub async fn retry(&self) -> Result<u64, Error> {
+        let record = self.store.require().await?;
+        record.require_not_cancelled(self.store.name())?;
+        let replayed = self.store.for_each_queue(&record, |it| Box::pin(it.replay())).await?;
+        // The new revision tells waiting workers to look again.
+        self.store.set_control(Control::Open).await.map(|_| replayed.into_iter().sum())
+    }
+
+    /// Deletes the job with its tasks and results. Succeeds if it does not exist.
+    ///
+    /// # Errors
+    /// See [`Job`].
+    pub async fn delete(&self) -> Result<(), Error> {
+        if self.store.read().await?.is_none() {
+            return Ok(());
+        }
+        // The record goes last, so that an interrupted call can be repeated.
+        let record = self.store.set_control(Control::Cancelled).await?;
+        self.store.for_each_queue(&record, |it| Box::pin(it.delete())).await?;
+        self.store.remove(&record).await
+    }
+}
+
+impl<I: Serialize, O> Job<I, O> {
+    /// Submits the inputs with the default [`Options`].
+    ///
+    /// # Errors
+    /// See [`Job::submit_with`].
+    pub async fn submit(&self, inputs: impl Stream<Item = I>) -> Result<Submitted, Error> {
+        self.submit_with(&Options::default(), inputs.map(Ok::<_, Error>)).await
+    }
+
+    /// Stores each input as a task. Workers can start with the first batch.
+    ///
+    /// If the job exists, its earlier inputs must be the start of these. They are compared and
+    /// skipped, so a submission that was interrupted can be repeated. A halted job continues.
+    ///
+    /// # Errors
+    /// The job exists with other inputs or options, is cancelled, or is being submitted by another
+    /// client; an input exceeds 1 MiB; or `inputs` yields an error. See also [`Job`].
+    pub async fn submit_with<E: From<Error>>(
+        &self,
+        options: &Options<I>,
+        inputs: impl Stream<Item = Result<I, E>>,
+    ) -> Result<Submitted, E> {
+        submit::submit(&self.store, options, inputs).await
+    }
+}
+
+impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Job<I, O> {
+    /// Returns a worker for this job, with one slot.
+    pub fn worker(&self) -> Worker<I, O> {
+        Worker::new(self.store.clone())
+    }
+}
+
+impl<I: DeserializeOwned + Send + 'static, O: DeserializeOwned + Send + 'static> Job<I, O> {
+    /// Streams the results as tasks finish, from the first one. Ends when the job has stopped. A
+    /// task that fails and is retried meanwhile appears twice.
+    pub fn results(&self) -> Results<I, O> {
+        results::stream(self.store.clone(), Reading::AsTheyCome)
+    }
+
+    /// Like [`Job::results`], in the order of the inputs.
+    pub fn results_in_order(&self) -> Results<I, O> {
+        results::stream(self.store.clone(), Reading::InOrder)
+    }
+
+    /// Streams the results that exist now, in the order of the inputs.
+    pub fn results_so_far(&self) -> Results<I, O> {
+        results::stream(self.store.clone(), Reading::SoFar)
+    }
+
+    /// Streams the failed tasks that exist now.
+    pub fn failed(&self) -> Results<I, O> {
+        results::stream(self.store.clone(), Reading::Failed)
+    }
+}
+
+/// A stream of finished tasks. It holds at most a few pages of them in memory.
+pub type Results<I, O> = BoxStream<'static, Result<Finished<I, O>, Error>>;
+
+impl<I, O> Clone for Job<I, O> {
+    fn clone(&self) -> Self {
+        Self { store: self.store.clone(), types: PhantomData }
+    }
+}
+
+impl<I, O> fmt::Debug for Job<I, O> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Job").field("name", &self.store.name()).finish_non_exhaustive()
+    }
+}
+
+/// Returns the name of every job, with a revision that changes when it may have new work.
+pub(crate) async fn list(althing: &Althing) -> Result<Vec<(String, u64)>, Error> {
+    let kv = althing.kv();
+    let entries = crate::queue::retry::persist(|| kv.list(record::KEY_PREFIX)).await?;
+    let named = |it: crate::kv::Entry| (it.key[record::KEY_PREFIX.len()..].to_owned(), it.revision);
+    Ok(entries.into_iter().map(named).collect())
+}

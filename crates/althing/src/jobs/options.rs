@@ -1,0 +1,148 @@
+//! The settings of a job, which its submitter chooses for all workers.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Status;
+
+/// The settings of a job with inputs of the type `I`.
+pub struct Options<I> {
+    pub(super) settings: Settings,
+    pub(super) sticky_key: Option<Arc<StickyKey<I>>>,
+}
+
+type StickyKey<I> = dyn Fn(&I) -> Vec<u8> + Send + Sync;
+
+/// The part of the options that is stored with the job.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Settings {
+    pub(super) lease: Duration,
+    pub(super) retention: Duration,
+    pub(super) after: Option<String>,
+    pub(super) halt: Option<Halt>,
+    pub(super) description: serde_json::Value,
+}
+
+impl<I> Default for Options<I> {
+    fn default() -> Self {
+        let settings = Settings {
+            lease: Duration::from_secs(15),
+            retention: Duration::from_secs(7 * 24 * 3600),
+            after: None,
+            halt: None,
+            description: serde_json::Value::Null,
+        };
+        Self { settings, sticky_key: None }
+    }
+}
+
+impl<I> Options<I> {
+    /// Sets how long the tasks of a dead worker wait before they start elsewhere. The default is 15
+    /// seconds. The lease renews itself, so a task may take days.
+    #[must_use]
+    pub const fn lease(mut self, lease: Duration) -> Self {
+        self.settings.lease = lease;
+        self
+    }
+
+    /// Sets how long a result is kept after its task is done. The default is 7 days. Failed tasks
+    /// stay until the job is deleted.
+    #[must_use]
+    pub const fn retention(mut self, retention: Duration) -> Self {
+        self.settings.retention = retention;
+        self
+    }
+
+    /// Makes workers wait until all tasks of the job `name` have succeeded.
+    #[must_use]
+    pub fn after(mut self, name: impl Into<String>) -> Self {
+        self.settings.after = Some(name.into());
+        self
+    }
+
+    /// Stops the job early. Its open tasks stay, and [`Job::retry`](super::Job::retry) continues.
+    #[must_use]
+    pub const fn halt(mut self, halt: Halt) -> Self {
+        self.settings.halt = Some(halt);
+        self
+    }
+
+    /// Runs inputs with the same key on the same machine, while the set of machines is unchanged.
+    /// The keys fall into 32 partitions, so at most 32 machines get work.
+    #[must_use]
+    pub fn sticky(mut self, key: impl Fn(&I) -> Vec<u8> + Send + Sync + 'static) -> Self {
+        self.sticky_key = Some(Arc::new(key));
+        self
+    }
+
+    /// Stores what the job does, for [`Status::description`]. A later submission must have the same.
+    #[must_use]
+    pub fn description(mut self, description: serde_json::Value) -> Self {
+        self.settings.description = description;
+        self
+    }
+}
+
+impl<I> fmt::Debug for Options<I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Options").field("settings", &self.settings).finish_non_exhaustive()
+    }
+}
+
+/// When a job stops early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Halt {
+    /// The tasks that count.
+    pub on: HaltOn,
+    /// How many of them stop the job.
+    pub threshold: Threshold,
+    /// Whether running tasks are stopped too. Otherwise they finish.
+    pub is_immediate: bool,
+}
+
+/// The tasks that count towards a [`Halt`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HaltOn {
+    /// The failed ones.
+    Failure,
+    /// The successful ones.
+    Success,
+    /// Both.
+    Either,
+}
+
+/// A number of tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Threshold {
+    /// This many.
+    Count(u64),
+    /// This share of all tasks. It applies once all inputs are submitted.
+    Percent(u8),
+}
+
+impl Halt {
+    pub(super) const fn counts(self, has_failed: bool) -> bool {
+        match self.on {
+            HaltOn::Failure => has_failed,
+            HaltOn::Success => !has_failed,
+            HaltOn::Either => true,
+        }
+    }
+
+    pub(super) fn is_reached(self, status: &Status) -> bool {
+        let count = match self.on {
+            HaltOn::Failure => status.failed,
+            HaltOn::Success => status.done,
+            HaltOn::Either => status.done + status.failed,
+        };
+        match self.threshold {
+            Threshold::Count(limit) => count >= limit,
+            Threshold::Percent(percent) => {
+                status.total.is_some_and(|total| count * 100 >= total * u64::from(percent))
+            }
+        }
+    }
+}

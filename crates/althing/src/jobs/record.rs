@@ -1,0 +1,187 @@
+//! The key that describes a job, and the queues that hold its tasks.
+
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+
+use super::Status;
+use super::options::Settings;
+use crate::kv::Write;
+use crate::queue::GroupName;
+use crate::queue::retry::persist;
+use crate::{Althing, Error, ErrorKind, Group, Queue};
+
+/// The start of every job's key, and of the name of its group of workers.
+pub(super) const KEY_PREFIX: &str = "althing/jobs/";
+/// Maximum size of a job's name in bytes. Its queues' names add the ID and the partition.
+const NAME_BYTES_MAX: usize = 60;
+
+/// A job as it is stored.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Record {
+    /// Distinguishes the job from earlier ones of the same name.
+    pub(super) id: u32,
+    pub(super) partitions: u32,
+    pub(super) settings: Settings,
+    pub(super) control: Control,
+    /// The number of inputs that are certainly stored.
+    pub(super) stored: u64,
+    /// The number of inputs that may be stored. They exceed `stored` by at most one batch.
+    pub(super) announced: u64,
+    /// The hash of the announced inputs.
+    pub(super) digest: u64,
+    /// Whether the submitter has reached the end of its inputs.
+    pub(super) is_complete: bool,
+    #[serde(skip)]
+    pub(super) revision: u64,
+}
+
+/// Whether workers may run tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Control {
+    Open,
+    /// No task starts, and the running ones finish.
+    Draining,
+    /// No task starts, and the running ones are handed back.
+    Halted,
+    /// The open tasks are deleted. This is final.
+    Cancelled,
+}
+
+impl Record {
+    pub(super) fn require_not_cancelled(&self, name: &str) -> Result<(), Error> {
+        if self.control != Control::Cancelled {
+            return Ok(());
+        }
+        Err(Error::new(ErrorKind::Aborted, format!("the job `{name}` is cancelled"))
+            .with_hint("delete it to use the name again"))
+    }
+}
+
+/// Access to the job with one name.
+#[derive(Clone, Debug)]
+pub(super) struct Store {
+    althing: Althing,
+    name: String,
+}
+
+impl Store {
+    pub(super) fn new(althing: &Althing, name: &str) -> Self {
+        Self { althing: althing.clone(), name: name.to_owned() }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the job `name` on the same engine.
+    pub(super) fn sibling(&self, name: &str) -> Self {
+        Self::new(&self.althing, name)
+    }
+
+    /// Returns the group that the job's workers join, each with the name of its machine.
+    pub(super) fn workers(&self) -> Group {
+        self.althing.group(&format!("{KEY_PREFIX}{}", self.name))
+    }
+
+    /// Returns the queue of each partition.
+    pub(super) fn queues(&self, record: &Record) -> Vec<Queue> {
+        let queue = |it| self.althing.queue(&format!("job.{}.{:08x}.{it}", self.name, record.id));
+        (0..record.partitions).map(queue).collect()
+    }
+
+    /// Calls `action` on each queue in turn, and repeats it while the engine is unreachable.
+    pub(super) async fn for_each_queue<T, Action>(
+        &self,
+        record: &Record,
+        action: Action,
+    ) -> Result<Vec<T>, Error>
+    where
+        Action: for<'a> Fn(&'a Queue) -> BoxFuture<'a, Result<T, Error>>,
+    {
+        let mut results = Vec::new();
+        for queue in self.queues(record) {
+            results.push(persist(|| action(&queue)).await?);
+        }
+        Ok(results)
+    }
+
+    pub(super) async fn read(&self) -> Result<Option<Record>, Error> {
+        let (key, kv) = (self.key()?, self.althing.kv());
+        let Some(entry) = persist(|| kv.get(&key)).await? else { return Ok(None) };
+        let record: Record = serde_json::from_slice(&entry.value).map_err(|error| {
+            Error::new(ErrorKind::Server, format!("the key `{key}` does not describe a job"))
+                .with_source(error)
+        })?;
+        Ok(Some(Record { revision: entry.revision, ..record }))
+    }
+
+    pub(super) async fn require(&self) -> Result<Record, Error> {
+        let missing = || Error::new(ErrorKind::Input, format!("there is no job `{}`", self.name));
+        self.read().await?.ok_or_else(missing)
+    }
+
+    /// Writes `record` unless the job has changed since it was read, and updates its revision.
+    /// Returns whether the job now is `record`.
+    pub(super) async fn write(&self, record: &mut Record) -> Result<bool, Error> {
+        let value = serde_json::to_vec(record).expect("a record has only string keys");
+        let write = match (Write::put(self.key()?, value), record.revision) {
+            (write, 0) => write.if_absent(),
+            (write, revision) => write.if_revision(revision),
+        };
+        let kv = self.althing.kv();
+        let revision = match persist(|| kv.write(write.clone())).await? {
+            Some(revision) => Some(revision),
+            // An earlier attempt without a response may have written it.
+            None => {
+                let is_ours =
+                    |it: &Record| Record { revision: record.revision, ..it.clone() } == *record;
+                self.read().await?.filter(is_ours).map(|it| it.revision)
+            }
+        };
+        record.revision = revision.unwrap_or(record.revision);
+        Ok(revision.is_some())
+    }
+
+    /// Changes whether tasks run, unless the job is cancelled. Returns the new record.
+    pub(super) async fn set_control(&self, control: Control) -> Result<Record, Error> {
+        loop {
+            let mut record = self.require().await?;
+            if std::mem::replace(&mut record.control, control) == Control::Cancelled {
+                return Ok(Record { control: Control::Cancelled, ..record });
+            }
+            if self.write(&mut record).await? {
+                return Ok(record);
+            }
+        }
+    }
+
+    /// Deletes the record, unless another job has the name by now.
+    pub(super) async fn remove(&self, record: &Record) -> Result<(), Error> {
+        let (delete, kv) =
+            (Write::delete(self.key()?).if_revision(record.revision), self.althing.kv());
+        persist(|| kv.write(delete.clone())).await.map(drop)
+    }
+
+    pub(super) async fn status(&self) -> Result<Option<Status>, Error> {
+        match self.read().await? {
+            Some(record) => self.status_of(&record).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Counts the tasks. The counts are newer than `record`, so a complete job has all its tasks.
+    pub(super) async fn status_of(&self, record: &Record) -> Result<Status, Error> {
+        let counts = self.for_each_queue(record, |queue| Box::pin(queue.counts())).await?;
+        Ok(Status::new(&self.name, record, &counts))
+    }
+
+    fn key(&self) -> Result<String, Error> {
+        if self.name.len() > NAME_BYTES_MAX
+            || GroupName::new(&self.name, GroupName::DEFAULT).is_err()
+        {
+            return Err(Error::new(ErrorKind::Input, format!("invalid job name {:?}", self.name))
+                .with_hint("use 1 to 60 ASCII letters, digits, `-`, `_` and `.`"));
+        }
+        Ok(format!("{KEY_PREFIX}{}", self.name))
+    }
+}

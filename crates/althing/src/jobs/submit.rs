@@ -1,0 +1,193 @@
+//! Stores inputs as tasks, so that a repeated submission adds none twice and none in a wrong place.
+//!
+//! A task's message has its index as ID. Before each batch, the record announces the number and the
+//! hash of all inputs so far. A later submission compares its own inputs with that hash before it
+//! sends anything.
+
+use std::pin::pin;
+
+use futures_util::{Stream, StreamExt as _};
+use serde::Serialize;
+
+use super::Options;
+use super::record::{Control, Record, Store};
+use crate::queue::engine::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX};
+use crate::queue::retry::persist;
+use crate::queue::{Feature, Message, check_message};
+use crate::{Error, ErrorKind};
+
+/// The number of partitions of a job with sticky keys.
+const STICKY_PARTITIONS: u32 = 32;
+
+/// The result of a submission.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Submitted {
+    /// The number of inputs of the job.
+    pub total: u64,
+    /// How many of them an earlier submission had stored.
+    pub known: u64,
+}
+
+pub(super) async fn submit<I: Serialize, E: From<Error>>(
+    store: &Store,
+    options: &Options<I>,
+    inputs: impl Stream<Item = Result<I, E>>,
+) -> Result<Submitted, E> {
+    let record = open(store, options).await?;
+    let guarantees = store.queues(&record)[0].guarantees().await?.clone();
+    let known = record.stored;
+    let mut submission =
+        Submission { store, record, count: 0, digest: FNV_START, batch: Vec::new(), bytes: 0 };
+    // A slow producer's inputs do not wait for a full batch.
+    let mut chunks = pin!(inputs.ready_chunks(BATCH_MESSAGES_MAX));
+    while let Some(chunk) = chunks.next().await {
+        for input in chunk {
+            let input = input?;
+            let body = serde_json::to_vec(&input).map_err(|error| {
+                Error::new(ErrorKind::Input, "an input cannot be encoded as JSON")
+                    .with_source(error)
+            })?;
+            let message = Message::new(body).id(submission.count.to_string());
+            check_message(&guarantees, &message)?;
+            let key = options.sticky_key.as_ref().map(|key| hash(FNV_START, &key(&input)));
+            submission.push(key.map_or(0, partition_of), message).await?;
+        }
+        submission.flush().await?;
+    }
+    submission.finish().await?;
+    Ok(Submitted { total: submission.count, known })
+}
+
+/// Creates the job, or checks that the existing one does the same.
+async fn open<I>(store: &Store, options: &Options<I>) -> Result<Record, Error> {
+    let partitions = if options.sticky_key.is_some() { STICKY_PARTITIONS } else { 1 };
+    let (id, settings, control) = (rand::random(), options.settings.clone(), Control::Open);
+    let (stored, announced, digest, is_complete, revision) = (0, 0, FNV_START, false, 0);
+    let new = Record {
+        id,
+        partitions,
+        settings,
+        control,
+        stored,
+        announced,
+        digest,
+        is_complete,
+        revision,
+    };
+    let found = store.read().await?;
+    let queue = &store.queues(&new)[0];
+    persist(|| queue.guarantees()).await?.require(Feature::Results)?;
+    let mut record = match found {
+        None => new,
+        Some(found) => {
+            found.require_not_cancelled(store.name())?;
+            if (&found.settings.description, found.partitions)
+                != (&new.settings.description, partitions)
+            {
+                return Err(conflict(store, "does something else"));
+            }
+            Record { settings: new.settings, control, ..found }
+        }
+    };
+    match store.write(&mut record).await? {
+        true => Ok(record),
+        false => Err(second_submitter(store)),
+    }
+}
+
+struct Submission<'a> {
+    store: &'a Store,
+    record: Record,
+    /// The number and the hash of the inputs so far.
+    count: u64,
+    digest: u64,
+    /// The tasks to send, each with its partition.
+    batch: Vec<(u32, Message)>,
+    bytes: usize,
+}
+
+impl Submission<'_> {
+    async fn push(&mut self, partition: u32, message: Message) -> Result<(), Error> {
+        // JSON contains no NUL, so the boundaries between inputs count.
+        self.digest = hash(hash(self.digest, &message.body), &[0, partition as u8]);
+        self.count += 1;
+        if self.count == self.record.announced && self.digest != self.record.digest {
+            return Err(conflict(self.store, "has other inputs"));
+        }
+        if self.count > self.record.stored {
+            self.bytes += message.size();
+            self.batch.push((partition, message));
+        }
+        if self.bytes >= BATCH_BYTES_MAX { self.flush().await } else { Ok(()) }
+    }
+
+    /// Announces and sends the batch, once all earlier inputs have been compared.
+    async fn flush(&mut self) -> Result<(), Error> {
+        if self.batch.is_empty() || self.count < self.record.announced {
+            return Ok(());
+        }
+        self.record_progress(self.count - self.batch.len() as u64, false).await?;
+        let mut partitions = vec![Vec::new(); self.record.partitions as usize];
+        self.bytes = 0;
+        for (partition, message) in self.batch.drain(..) {
+            partitions[partition as usize].push(message);
+        }
+        for (queue, messages) in self.store.queues(&self.record).iter().zip(partitions) {
+            persist(|| queue.send_all(messages.clone())).await?;
+        }
+        Ok(())
+    }
+
+    async fn finish(&mut self) -> Result<(), Error> {
+        if self.count < self.record.announced {
+            return Err(conflict(self.store, "has more inputs"));
+        }
+        self.record_progress(self.count, true).await
+    }
+
+    async fn record_progress(&mut self, stored: u64, is_complete: bool) -> Result<(), Error> {
+        let (announced, digest) = (self.count, self.digest);
+        loop {
+            let mut record =
+                Record { stored, announced, digest, is_complete, ..self.record.clone() };
+            if self.store.write(&mut record).await? {
+                self.record = record;
+                return Ok(());
+            }
+            let found = self.store.read().await?.filter(|found| found.id == record.id);
+            let found = found.unwrap_or(Record { control: Control::Cancelled, ..record });
+            if let Err(cancelled) = found.require_not_cancelled(self.store.name()) {
+                // The last batch may have arrived after the cancellation deleted the tasks.
+                self.store.for_each_queue(&found, |queue| Box::pin(queue.purge())).await?;
+                return Err(cancelled);
+            }
+            if (found.announced, found.digest) != (self.record.announced, self.record.digest) {
+                return Err(second_submitter(self.store));
+            }
+            // Only a halt or a retry came between.
+            self.record = found;
+        }
+    }
+}
+
+fn conflict(store: &Store, difference: &str) -> Error {
+    Error::new(ErrorKind::Input, format!("the job `{}` exists and {difference}", store.name()))
+        .with_hint("use another name, or delete that job first")
+}
+
+fn second_submitter(store: &Store) -> Error {
+    Error::new(ErrorKind::Busy, format!("another client is submitting the job `{}`", store.name()))
+}
+
+const FNV_START: u64 = 0xcbf2_9ce4_8422_2325;
+
+/// Continues an FNV-1a hash. It is stored, so it must not depend on the build.
+fn hash(state: u64, bytes: &[u8]) -> u64 {
+    bytes.iter().fold(state, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+}
+
+/// Folds the halves, because the low bits of FNV depend only on the low bits of each byte.
+const fn partition_of(hash: u64) -> u32 {
+    (hash >> 32 ^ hash) as u32 % STICKY_PARTITIONS
+}

@@ -1,0 +1,362 @@
+//! Runs the tasks of a job.
+
+use std::collections::BTreeSet;
+use std::marker::PhantomData;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_ring::Ring;
+use futures_util::FutureExt as _;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::record::{Control, Record, Store};
+use super::task::{decode, index_of};
+use super::{Failed, Task};
+use crate::queue::retry::persist;
+use crate::queue::{Consumer, Delivery, Settled};
+use crate::{Error, ErrorKind, Guard};
+
+/// The number of workers that a task may kill before it fails.
+const ATTEMPTS_MAX: u32 = 3;
+/// The first and the longest interval at which a worker reads the state of its job.
+const CHECK_INTERVAL: (Duration, Duration) =
+    (Duration::from_millis(20), Duration::from_millis(500));
+/// How long a worker waits for a task of one partition before it tries the next.
+const PARTITION_WAIT: Duration = Duration::from_millis(30);
+
+/// A number of tasks that run at the same time. Workers of several jobs can share it.
+#[derive(Clone, Debug)]
+pub struct Slots {
+    permits: Arc<Semaphore>,
+    count: u32,
+}
+
+impl From<u32> for Slots {
+    /// Zero counts as one.
+    fn from(count: u32) -> Self {
+        let count = count.clamp(1, 1 << 20);
+        Self { permits: Arc::new(Semaphore::new(count as usize)), count }
+    }
+}
+
+impl Slots {
+    async fn acquire(&self, count: u32) -> OwnedSemaphorePermit {
+        let permit = self.permits.clone().acquire_many_owned(count).await;
+        permit.expect("the semaphore is never closed")
+    }
+}
+
+/// The settings of a worker. [`Job::worker`](super::Job::worker) creates it.
+#[derive(Debug)]
+#[must_use = "call `run` to start it"]
+pub struct Worker<I, O> {
+    store: Store,
+    slots: Slots,
+    machine: String,
+    id: Option<u32>,
+    types: PhantomData<fn(I) -> O>,
+}
+
+impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker<I, O> {
+    pub(super) fn new(store: Store) -> Self {
+        let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        Self { store, slots: 1.into(), machine, id: None, types: PhantomData }
+    }
+
+    /// Sets how many tasks run at the same time: a number, or shared [`Slots`].
+    pub fn slots(self, slots: impl Into<Slots>) -> Self {
+        Self { slots: slots.into(), ..self }
+    }
+
+    /// Sets the name by which sticky keys choose a machine. The default is the host name.
+    pub fn machine(self, name: impl Into<String>) -> Self {
+        Self { machine: name.into(), ..self }
+    }
+
+    /// Works only for the job with this [`Status::id`](super::Status::id), not for its successor.
+    pub fn only(self, id: u32) -> Self {
+        Self { id: Some(id), ..self }
+    }
+
+    /// Waits until the job exists, and runs its tasks until it has stopped.
+    ///
+    /// Each task is a tokio task, which is cancelled if its lease is lost. It must not block the
+    /// runtime, which renews the leases: use `spawn_blocking`. A panic fails the task.
+    ///
+    /// # Errors
+    /// The job that must come first has failed. See also [`Job`](super::Job).
+    pub async fn run<F>(
+        self,
+        handler: impl Fn(Task<I>) -> F + Send + Sync + 'static,
+    ) -> Result<(), Error>
+    where
+        F: Future<Output = Result<O, Failed<O>>> + Send + 'static,
+    {
+        self.run_until(std::future::pending(), handler).await
+    }
+
+    /// Like [`Worker::run`]. When `stop` resolves, it cancels the running tasks and hands them back,
+    /// so that other workers start them immediately.
+    ///
+    /// # Errors
+    /// See [`Worker::run`].
+    pub async fn run_until<F>(
+        self,
+        stop: impl Future<Output = ()>,
+        handler: impl Fn(Task<I>) -> F + Send + Sync + 'static,
+    ) -> Result<(), Error>
+    where
+        F: Future<Output = Result<O, Failed<O>>> + Send + 'static,
+    {
+        let mut stop = pin!(stop);
+        let shift = tokio::select! {
+            shift = self.begin() => shift?,
+            () = &mut stop => None,
+        };
+        let Some(shift) = shift else { return Ok(()) };
+        let (handler, mut running) = (Arc::new(handler), JoinSet::new());
+        let start = |mut delivery: Delivery, permit| {
+            delivery.release_on_drop();
+            while running.try_join_next().is_some() {}
+            running.spawn(shift.job.clone().run_task(delivery, permit, handler.clone()));
+        };
+        let result = tokio::select! {
+            result = shift.watch(&self.machine) => result,
+            result = shift.start_tasks(start) => result,
+            () = stop => Ok(()),
+        };
+        running.shutdown().await;
+        futures_util::future::join_all(shift.consumers.into_iter().map(Consumer::close)).await;
+        result
+    }
+
+    /// Waits for the job and for the one before it. Returns `None` if there is nothing to do.
+    async fn begin(&self) -> Result<Option<Shift>, Error> {
+        let mut pause = CHECK_INTERVAL.0 / 4;
+        let record = loop {
+            match self.store.read().await? {
+                found if self.id.is_some() && self.id != found.as_ref().map(|it| it.id) => {
+                    return Ok(None);
+                }
+                Some(record) if self.store.status_of(&record).await?.phase.has_stopped() => {
+                    return Ok(None);
+                }
+                Some(record) if may_start(&self.store, &record).await? => break record,
+                _ => sleep(pause).await,
+            }
+            pause = (pause * 2).min(CHECK_INTERVAL.1);
+        };
+        let mut consumers = Vec::new();
+        for queue in self.store.queues(&record) {
+            let builder = queue.consumer().lease(record.settings.lease).attempts(ATTEMPTS_MAX);
+            let builder = builder.retention(record.settings.retention);
+            consumers.push(persist(|| builder.clone().start()).await?);
+        }
+        let owned = watch::Sender::new(if consumers.len() == 1 { vec![0] } else { Vec::new() });
+        let control = watch::Sender::new((record.revision, record.control));
+        let job = Arc::new(Shared { store: self.store.clone(), record, control });
+        Ok(Some(Shift { job, slots: self.slots.clone(), consumers, owned }))
+    }
+}
+
+/// Returns whether the job that must come first has succeeded. Fails if it no longer can.
+async fn may_start(store: &Store, record: &Record) -> Result<bool, Error> {
+    let Some(name) = &record.settings.after else { return Ok(true) };
+    match store.sibling(name).status().await? {
+        Some(status) if status.has_succeeded() => Ok(true),
+        Some(status) if !status.phase.has_stopped() => Ok(false),
+        _ => {
+            let message =
+                format!("`{}` waits for the job `{name}`, which has not succeeded", store.name());
+            Err(Error::new(ErrorKind::Aborted, message).with_hint("retry or submit that job first"))
+        }
+    }
+}
+
+/// A worker's work on one job.
+struct Shift {
+    job: Arc<Shared>,
+    slots: Slots,
+    /// One for each partition.
+    consumers: Vec<Consumer>,
+    /// The partitions that belong to this machine.
+    owned: watch::Sender<Vec<usize>>,
+}
+
+/// What a shift shares with its tasks.
+struct Shared {
+    store: Store,
+    record: Record,
+    /// The newest known revision of the record, and its control.
+    control: watch::Sender<(u64, Control)>,
+}
+
+impl Shift {
+    /// Follows the state of the job and its machines. Returns when the work is over.
+    async fn watch(&self, machine: &str) -> Result<(), Error> {
+        let Shared { store, record: first, control } = &*self.job;
+        let (mut pause, mut membership) = (CHECK_INTERVAL.0, None);
+        loop {
+            let Some(record) = store.read().await?.filter(|it| it.id == first.id) else {
+                return Ok(());
+            };
+            self.job.observe(&record);
+            let mut changes = control.subscribe();
+            if record.partitions > 1 {
+                self.share_partitions(machine, &mut membership).await?;
+            }
+            let status = store.status_of(&record).await?;
+            if status.phase.has_stopped() || record.control == Control::Halted {
+                return Ok(());
+            }
+            // The end is near when nothing is open.
+            pause = if status.open == 0 && status.running > 0 { pause } else { CHECK_INTERVAL.0 };
+            let _ =
+                timeout(if status.open > 0 { CHECK_INTERVAL.1 } else { pause }, changes.changed())
+                    .await;
+            pause = (pause * 2).min(CHECK_INTERVAL.1);
+        }
+    }
+
+    /// Assigns the partitions to the live machines by consistent hashing.
+    async fn share_partitions(
+        &self,
+        machine: &str,
+        membership: &mut Option<Guard>,
+    ) -> Result<(), Error> {
+        let (workers, lease) = (self.job.store.workers(), self.job.record.settings.lease);
+        let mut members = persist(|| workers.members()).await?;
+        if membership.as_ref().is_none_or(|own| members.iter().all(|it| it.token != own.token())) {
+            *membership = Some(persist(|| workers.join(machine).lease(lease).into_future()).await?);
+            members = persist(|| workers.members()).await?;
+        }
+        let names = members.iter().map(|it| String::from_utf8_lossy(&it.payload).into_owned());
+        let names: BTreeSet<String> = names.chain([machine.to_owned()]).collect();
+        let invalid =
+            |error| Error::new(ErrorKind::Input, format!("invalid machine names: {error}"));
+        let ring = Ring::new(names).map_err(invalid)?;
+        let is_ours = |it: &usize| ring.owner(it.to_string()).is_some_and(|owner| owner == machine);
+        self.owned.send_replace((0..self.consumers.len()).filter(is_ours).collect());
+        Ok(())
+    }
+
+    /// Passes tasks to `start`, each with the slots that it needs. Returns only an error.
+    ///
+    /// A crash costs every running task an attempt. A task on its last attempt therefore runs
+    /// alone, so that only an input that kills workers fails for it.
+    async fn start_tasks(
+        &self,
+        mut start: impl FnMut(Delivery, OwnedSemaphorePermit),
+    ) -> Result<(), Error> {
+        let (mut control, mut partition, mut wanted) = (self.job.control.subscribe(), 0, 1);
+        loop {
+            // The sender outlives this call.
+            let _ = control.wait_for(|(_, control)| *control == Control::Open).await;
+            // Waiting for a task without a slot lets other jobs use it.
+            drop(self.slots.acquire(wanted).await);
+            let delivery = self.receive(&mut partition).await?;
+            wanted = if delivery.is_last_attempt() { self.slots.count } else { 1 };
+            let permit = timeout(PARTITION_WAIT, self.slots.acquire(wanted)).await.ok();
+            match permit.filter(|_| control.borrow().1 == Control::Open) {
+                Some(permit) => {
+                    start(delivery, permit);
+                    wanted = 1;
+                }
+                // After an error the task returns with its lease.
+                None => drop(delivery.release().await),
+            }
+        }
+    }
+
+    /// Waits for a task of an owned partition. It stays with one partition while that has tasks.
+    async fn receive(&self, turn: &mut usize) -> Result<Delivery, Error> {
+        if let [only] = &self.consumers[..] {
+            return only.receive().await;
+        }
+        loop {
+            let owned = self.owned.borrow().clone();
+            // A claim can return after its partition's turn has ended.
+            let buffered = owned.iter().position(|it| self.consumers[*it].has_buffered());
+            *turn = buffered.unwrap_or(*turn);
+            let partition = owned.get(*turn % owned.len().max(1)).copied();
+            let Some(partition) = partition else {
+                sleep(PARTITION_WAIT).await;
+                continue;
+            };
+            if let Ok(delivery) = timeout(PARTITION_WAIT, self.consumers[partition].receive()).await
+            {
+                return delivery;
+            }
+            *turn += 1;
+        }
+    }
+}
+
+impl Shared {
+    /// Publishes the control of `record`, unless a newer one is known.
+    fn observe(&self, record: &Record) {
+        self.control.send_if_modified(|(revision, control)| {
+            let is_changed = record.revision > *revision && record.control != *control;
+            if record.revision > *revision {
+                (*revision, *control) = (record.revision, record.control);
+            }
+            is_changed
+        });
+    }
+
+    async fn run_task<I, O, F>(
+        self: Arc<Self>,
+        delivery: Delivery,
+        _slots: OwnedSemaphorePermit,
+        handler: Arc<impl Fn(Task<I>) -> F>,
+    ) where
+        I: DeserializeOwned,
+        O: Serialize,
+        F: Future<Output = Result<O, Failed<O>>>,
+    {
+        let work = AssertUnwindSafe(async {
+            let input = decode("input", delivery.body())?;
+            let (index, attempt) = (index_of(delivery.message()), delivery.attempt());
+            handler(Task { input, index, attempt, token: delivery.token() }).await
+        });
+        let result = tokio::select! {
+            biased;
+            result = work.catch_unwind() => result.unwrap_or_else(|_| Err("the task panicked".into())),
+            () = delivery.lost() => return,
+        };
+        let halt = self.record.settings.halt.filter(|halt| halt.counts(result.is_err()));
+        let must_be_stored = halt.is_some() || delivery.is_last_attempt();
+        let settled = store_result(delivery, result);
+        if !must_be_stored {
+            return settled.detach();
+        }
+        // Errors here are those of the engine, which the worker's own checks report.
+        let _ = settled.await;
+        if let Some(halt) = halt
+            && self.store.status().await.ok().flatten().is_some_and(|it| halt.is_reached(&it))
+        {
+            let control = if halt.is_immediate { Control::Halted } else { Control::Draining };
+            if let Ok(record) = self.store.set_control(control).await {
+                self.observe(&record);
+            }
+        }
+    }
+}
+
+fn store_result<O: Serialize>(delivery: Delivery, result: Result<O, Failed<O>>) -> Settled {
+    let (failure, output) = match result {
+        Ok(output) => (None, output),
+        Err(Failed { reason, output: Some(output) }) => (Some(reason), output),
+        Err(Failed { reason, output: None }) => return delivery.reject(reason),
+    };
+    match serde_json::to_vec(&output) {
+        Ok(json) => delivery.finish(failure.as_ref().map(|reason| reason as _), json),
+        Err(error) => delivery.reject(format!("the output cannot be encoded as JSON: {error}")),
+    }
+}
