@@ -62,6 +62,10 @@ struct QueuesPage;
 struct OutboxPage;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/jobs.md")]
+struct JobsPage;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/transactions.md")]
 struct TransactionsPage;
 

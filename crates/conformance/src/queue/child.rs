@@ -93,7 +93,12 @@ pub(super) fn run_if_child() -> Option<ExitCode> {
     let lease = Duration::from_millis(lease.parse().ok()?);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     runtime.block_on(async {
-        let queue = connect(url).await.queue(name);
+        let althing = connect(url).await;
+        if role == "work" {
+            super::jobs::work_in_child(&althing, name, file.try_clone().ok()?).await;
+            return Some(ExitCode::SUCCESS);
+        }
+        let queue = althing.queue(name);
         let consumer = queue.consumer().lease(lease);
         loop {
             // An error comes from a server that was killed.

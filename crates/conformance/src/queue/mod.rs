@@ -1,4 +1,4 @@
-//! The conformance suite for message queues.
+//! The conformance suite for message queues, and for the jobs that stand on them.
 //!
 //! To test your own engine, add a test with `harness = false` whose `main` calls [`run`]. An engine
 //! declares the features that it lacks, and the suite checks that it refuses them.
@@ -6,6 +6,7 @@
 mod child;
 mod contract;
 mod faults;
+mod jobs;
 mod table;
 
 use std::process::ExitCode;
@@ -52,12 +53,21 @@ const CASES: &[Case] = cases! {
     faults:
         a_stopped_consumer_cannot_complete_what_another_took_over
         a_message_that_kills_its_consumers_ends_among_the_dead;
+    jobs:
+        each_input_of_a_job_ends_as_one_result
+        a_job_is_submitted_again_only_with_the_same_inputs
+        a_long_task_is_handed_back_on_a_stop_and_ends_on_a_cancel
+        only_the_input_that_kills_workers_is_set_aside
+        sticky_keys_stay_on_one_machine;
 };
 
 /// The cases that kill servers. They run one at a time, after the others.
 const FAULT_CASES: &[FaultCase] = &[
     ("consumers_go_on_after_a_server_restart", |context, deployment| {
         Box::pin(faults::consumers_go_on_after_a_server_restart(context, deployment))
+    }),
+    ("a_job_survives_dead_workers_and_a_server_restart", |context, deployment| {
+        Box::pin(jobs::a_job_survives_dead_workers_and_a_server_restart(context, deployment))
     }),
     ("a_hundred_kills_lose_nothing", |context, deployment| {
         Box::pin(faults::a_hundred_kills_lose_nothing(context, deployment))

@@ -1,0 +1,245 @@
+//! The promises of jobs. An engine without results must refuse them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::Write as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing::jobs::{Finished, Job, Options, Phase, Results, Status, Task};
+use althing::queue::Feature;
+use althing::queue::engine::LEASE_EXPIRED_REASON;
+use althing::{Althing, Error, ErrorKind};
+use futures_util::{TryStreamExt as _, stream};
+use rustix::process::{Signal, getpid, kill_process};
+use tokio::sync::{Notify, mpsc};
+use tokio::time::sleep;
+
+use super::Context;
+use super::child::Report;
+use crate::{Deployment, Node};
+
+/// The input that kills a worker in a child process.
+const KILLER: u64 = u64::MAX;
+/// The input that a worker in a child process holds for a second, on its first attempt.
+const SLOW: u64 = u64::MAX - 1;
+
+/// Returns the case's job, or `None` after checking that the engine refuses jobs.
+async fn job<O>(context: &Context) -> Option<Job<u64, O>> {
+    let job = context.connect().await.jobs(context.name);
+    if context.supports(Feature::Results) {
+        return Some(job);
+    }
+    let refused = job.submit(stream::iter([1])).await.map_err(|error| error.kind());
+    assert_eq!(refused, Err(ErrorKind::Unsupported));
+    None
+}
+
+async fn submit<O>(
+    job: &Job<u64, O>,
+    options: Options<u64>,
+    inputs: impl IntoIterator<Item = u64>,
+) {
+    let inputs = stream::iter(inputs.into_iter().map(Ok::<_, Error>));
+    job.submit_with(&options, inputs).await.expect("the inputs are stored");
+}
+
+async fn collect<O>(results: Results<u64, O>) -> Vec<Finished<u64, O>> {
+    results.try_collect().await.expect("the results are readable")
+}
+
+async fn status<O>(job: &Job<u64, O>) -> Status {
+    job.status().await.expect("the engine works").expect("the job exists")
+}
+
+pub(super) async fn each_input_of_a_job_ends_as_one_result(context: Context) {
+    let Some(job) = job::<u64>(&context).await else { return };
+    let double = async |task: Task<u64>| match task.input {
+        700 => Err("unlucky".into()),
+        input => Ok(2 * input),
+    };
+    let worker = async || {
+        let job = context.connect().await.jobs(context.name);
+        job.worker().slots(4).run(double).await.expect("the engine works");
+    };
+    // Workers and readers can start before the job exists. The inputs fill more than one page.
+    let (in_order, as_they_come, ..) = tokio::join!(
+        collect(job.results_in_order()),
+        collect(job.results()),
+        worker(),
+        worker(),
+        submit(&job, Options::default(), 0..1200),
+    );
+    let expected: Vec<_> = (0..1200).map(|it| (it, it, (it != 700).then_some(2 * it))).collect();
+    let facts = |it: &Finished<u64, u64>| (it.index, it.input, it.output);
+    assert!(in_order.iter().map(facts).eq(expected.iter().copied()));
+    let mut unordered: Vec<_> = as_they_come.iter().map(facts).collect();
+    unordered.sort_unstable();
+    assert!(unordered == expected);
+    let failed = collect(job.failed()).await;
+    assert_eq!((failed.len(), failed[0].failure.as_deref()), (1, Some("unlucky")));
+
+    assert_eq!(job.retry().await.expect("the job exists"), 1);
+    assert_eq!(collect(job.results_so_far()).await.len(), 1199);
+    job.worker().run(async |task| Ok(task.input)).await.expect("the engine works");
+    assert_eq!(collect(job.results_in_order()).await[700].output, Some(700));
+    assert!(status(&job).await.has_succeeded());
+    job.delete().await.expect("the job exists");
+    assert_eq!(job.status().await.expect("the engine works"), None);
+}
+
+pub(super) async fn a_job_is_submitted_again_only_with_the_same_inputs(context: Context) {
+    let Some(job) = job::<u64>(&context).await else { return };
+    let options = Options::default();
+    let interrupted = (0..1500).map(Ok).chain([Err(Error::new(ErrorKind::Aborted, "interrupted"))]);
+    job.submit_with(&options, stream::iter(interrupted)).await.expect_err("the inputs fail");
+    assert_eq!(status(&job).await.phase, Phase::Submitting);
+    for other in [1..2000, 0..999] {
+        let refused = job.submit(stream::iter(other)).await.map_err(|error| error.kind());
+        assert_eq!(refused, Err(ErrorKind::Input));
+    }
+    for (count, known) in [(1500, 0), (1500, 1500), (1600, 1500)] {
+        let submitted = job.submit(stream::iter(0..count)).await.expect("the inputs match");
+        assert_eq!(
+            (submitted.total, submitted.known, status(&job).await.open),
+            (count, known, count)
+        );
+    }
+}
+
+pub(super) async fn a_long_task_is_handed_back_on_a_stop_and_ends_on_a_cancel(context: Context) {
+    let Some(job) = job::<()>(&context).await else { return };
+    let lease = context.short_lease();
+    submit(&job, Options::default().lease(lease), [1]).await;
+    let (starts, mut started) = mpsc::unbounded_channel();
+    let forever = move |task: Task<u64>| {
+        let starts = starts.clone();
+        async move {
+            starts.send(task.attempt).expect("the case listens");
+            std::future::pending().await
+        }
+    };
+    let stop = Notify::new();
+    let second = async {
+        assert_eq!(started.recv().await, Some(1));
+        let directing = async {
+            sleep(2 * lease).await;
+            assert!(started.is_empty(), "the lease is renewed");
+            stop.notify_one();
+            assert_eq!(started.recv().await, Some(1), "an expired lease would count as an attempt");
+            job.cancel().await
+        };
+        tokio::try_join!(job.worker().run(forever.clone()), directing)
+    };
+    let first = job.worker().run_until(stop.notified(), forever.clone());
+    tokio::try_join!(first, second).expect("both workers end");
+    let status = status(&job).await;
+    assert_eq!((status.phase, status.cancelled, status.running), (Phase::Cancelled, 1, 0));
+    assert!(collect(job.results_in_order()).await.is_empty());
+}
+
+pub(super) async fn only_the_input_that_kills_workers_is_set_aside(context: Context) {
+    let Some(job) = job::<u64>(&context).await.filter(|_| context.has_processes) else { return };
+    let inputs = (0..60).map(|it| if it == 30 { KILLER } else { it });
+    submit(&job, Options::default().lease(context.short_lease()), inputs).await;
+    let report = Report::new();
+    while status(&job).await.phase != Phase::Finished {
+        let mut worker = report.spawn("work", &context);
+        while worker.try_wait().expect("it is a child").is_none() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+    let failed = collect(job.failed()).await;
+    let failed: Vec<_> =
+        failed.iter().map(|it| (it.input, it.attempts, it.failure.as_deref())).collect();
+    assert_eq!(failed, [(KILLER, 3, Some(LEASE_EXPIRED_REASON))]);
+    assert_eq!(status(&job).await.done, 59);
+}
+
+pub(super) async fn sticky_keys_stay_on_one_machine(context: Context) {
+    let Some(job) = job::<String>(&context).await else { return };
+    let options = Options::default().sticky(|input: &u64| (input % 20).to_string().into());
+    let (inputs, to_submit) = mpsc::unbounded_channel();
+    let to_submit =
+        stream::unfold(to_submit, async |mut it| Some((Ok::<_, Error>(it.recv().await?), it)));
+    let worker = |machine: &'static str| {
+        job.worker().slots(4).machine(machine).run(move |_| async move { Ok(machine.to_owned()) })
+    };
+    let feed = async {
+        let workers = context.connect().await.group(&format!("althing/jobs/{}", context.name));
+        while workers.members().await?.len() < 2 {
+            sleep(Duration::from_millis(20)).await;
+        }
+        // Each worker learns of the other with its next check.
+        sleep(2 * context.short_lease()).await;
+        (0..200).for_each(move |input| inputs.send(input).expect("the submission runs"));
+        Ok(())
+    };
+    let submit = job.submit_with(&options, to_submit);
+    tokio::try_join!(submit, worker("a"), worker("b"), feed).expect("the job finishes");
+    let (results, mut machines) = (collect(job.results_in_order()).await, BTreeMap::new());
+    assert!(results.iter().map(|it| it.input).eq(0..200));
+    for Finished { input, output, .. } in results {
+        assert_eq!(*machines.entry(input % 20).or_insert_with(|| output.clone()), output);
+    }
+    assert_eq!(BTreeSet::from_iter(machines.into_values()).len(), 2, "both machines get keys");
+}
+
+/// Stops one worker while it holds a task, kills another one twice, and restarts the server.
+pub(super) async fn a_job_survives_dead_workers_and_a_server_restart(
+    context: Context,
+    servers: &mut Deployment,
+) {
+    const COUNT: u64 = 1500;
+    let Some(job) = job::<u64>(&context).await.filter(|_| context.has_processes) else { return };
+    let options = || Options::default().lease(context.short_lease());
+    submit(&job, options(), [SLOW]).await;
+    let report = Report::new();
+    let stopped = report.spawn("work", &context);
+    report.wait_for("slow", 1).await;
+    stopped.signal(Signal::STOP);
+    submit(&job, options(), [SLOW].into_iter().chain(1..COUNT)).await;
+    for _ in 0..2 {
+        let _killed_on_drop = report.spawn("work", &context);
+        report.wait_for("ran", report.lines("ran").len() + 100).await;
+    }
+    let _worker = report.spawn("work", &context);
+    let restart = async {
+        report.wait_for("ran", report.lines("ran").len() + 100).await;
+        servers.nodes().iter_mut().for_each(Node::kill);
+        servers.nodes().iter_mut().for_each(Node::start);
+        report.wait_for("slow", 2).await;
+        stopped.signal(Signal::CONT);
+    };
+    let (results, ()) = tokio::join!(collect(job.results_in_order()), restart);
+    assert!(results.iter().map(|it| it.index).eq(0..COUNT));
+    // A result is the token of its attempt, so the stopped worker's would be the first one.
+    let first_token: u64 = report.wait_for("slow", 1).await.parse().expect("a token");
+    assert!(results[0].attempts > 1 && results[0].output > Some(first_token));
+    let status = status(&job).await;
+    assert_eq!(status.done + status.failed, COUNT);
+    let is_crash_limit =
+        |it: &Finished<u64, u64>| it.failure.as_deref() == Some(LEASE_EXPIRED_REASON);
+    assert!(results.iter().all(|it| it.failure.is_none() || is_crash_limit(it)));
+}
+
+/// Runs tasks until the job has stopped. Each result is the token of its attempt.
+pub(super) async fn work_in_child(althing: &Althing, name: &str, report: File) {
+    let report = Arc::new(report);
+    let handler = move |task: Task<u64>| {
+        let report = report.clone();
+        async move {
+            let token = task.token.number();
+            let word = if task.input == SLOW { "slow" } else { "ran" };
+            (&*report).write_all(format!("{word} {token}\n").as_bytes())?;
+            match (task.input, task.attempt) {
+                (KILLER, _) => kill_process(getpid(), Signal::KILL)?,
+                // The worker is stopped meanwhile, and this ends as soon as it continues.
+                (SLOW, 1) => sleep(Duration::from_secs(1)).await,
+                _ => sleep(Duration::from_millis(5)).await,
+            }
+            Ok(token)
+        }
+    };
+    althing.jobs(name).worker().slots(4).run(handler).await.expect("the engine works");
+}
