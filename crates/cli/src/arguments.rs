@@ -19,6 +19,7 @@ use crate::failure::Failure;
 use crate::health::HealthArguments;
 use crate::import::ImportArguments;
 use crate::input;
+use crate::jobs::{JobsArguments, RunArguments, WorkArguments};
 use crate::kv::KvCommand;
 use crate::lease::LeaseCommand;
 use crate::lock::LockArguments;
@@ -78,6 +79,12 @@ pub(crate) enum Command {
     /// Relay messages that a database transaction has written
     #[command(subcommand)]
     Outbox(OutboxCommand),
+    /// Run a command for each input, on every machine that works along
+    Run(Box<RunArguments>),
+    /// Run the tasks of all open jobs
+    Work(WorkArguments),
+    /// List, retry and cancel jobs, and print their results
+    Jobs(JobsArguments),
     /// Run and recover transactions across services and databases
     #[command(subcommand)]
     Txn(TxnCommand),

@@ -9,7 +9,7 @@ pub(crate) const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
     ("Run a server", &["dev", "serve", "etcd"]),
     ("Keys and leases", &["kv", "watch", "lease", "compact"]),
     ("Coordination", &["lock", "elect", "locks", "txn"]),
-    ("Messages and jobs", &["queue", "outbox"]),
+    ("Messages and jobs", &["queue", "outbox", "run", "work", "jobs"]),
     ("Cluster administration", &["status", "health", "member", "snapshot", "import", "alarm"]),
     ("Security", &["auth", "user", "role", "certificate"]),
     ("Tools", &["ring", "sim", "version", "completions", "manual"]),

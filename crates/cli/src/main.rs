@@ -22,6 +22,7 @@ mod help;
 mod import;
 mod input;
 mod interruption;
+mod jobs;
 mod kv;
 mod lease;
 mod lock;
@@ -53,6 +54,8 @@ mod with_lock;
 
 use std::path::Path;
 use std::process::ExitCode;
+
+use tokio::runtime::Builder;
 
 use crate::arguments::{Arguments, Command, GlobalArguments};
 use crate::failure::{Failure, Kind};
@@ -114,6 +117,9 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Elect(arguments) => block_on(elect::run(global, arguments)),
         Command::Queue(command) => block_on(queue::run(global, command)),
         Command::Outbox(command) => block_on(outbox::run(global, command)),
+        Command::Run(arguments) => block_on_all_cores(jobs::run(global, &arguments)),
+        Command::Work(arguments) => block_on_all_cores(jobs::work(global, &arguments)),
+        Command::Jobs(arguments) => block_on(jobs::manage(global, arguments)),
         Command::Txn(command) => block_on(txn::run(global, command)),
         Command::Health(arguments) => block_on(health::run(global, arguments)),
         Command::Alarm(command) => block_on(alarm::run(global, command)),
@@ -140,8 +146,19 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
 
 /// Runs a command to completion on a single-threaded runtime.
 fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| {
+    block_on_runtime(Builder::new_current_thread(), command)
+}
+
+/// Like [`block_on`], for a command that starts many processes. Each start blocks its thread.
+fn block_on_all_cores<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    block_on_runtime(Builder::new_multi_thread(), command)
+}
+
+fn block_on_runtime<T>(
+    mut builder: Builder,
+    command: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let runtime = builder.enable_all().build().map_err(|error| {
         Failure::new(Kind::Other, "cannot start the async runtime").cause(error)
     })?;
     let outcome = runtime.block_on(command);

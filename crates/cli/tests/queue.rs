@@ -2,78 +2,36 @@
 
 mod support;
 
-use std::process::{Command, Output};
-
 use rustix::process::Signal;
-use serde_json::{Value, json};
-use support::{Background, Cluster, althing, code, feed, wait_until};
-use tempfile::TempDir;
-
-/// A folder with an SQLite engine, in which the commands run.
-struct Site(TempDir);
-
-impl Site {
-    fn new() -> Self {
-        Self(tempfile::tempdir().expect("a temporary folder"))
-    }
-
-    /// Splits `line` at spaces. `script` becomes a shell command after `--`.
-    fn command(&self, line: &str, script: &str) -> Command {
-        let mut command = althing();
-        command.current_dir(self.0.path()).env("ALTHING_ENGINE", "sqlite:queues.db");
-        command.arg("queue").args(line.split(' '));
-        if !script.is_empty() {
-            command.args(["--", "sh", "-c", script]);
-        }
-        command
-    }
-
-    fn feed(&self, line: &str, input: &str) -> Output {
-        feed(&mut self.command(line, ""), input.as_bytes())
-    }
-
-    #[track_caller]
-    fn prints(&self, line: &str) -> String {
-        let output = self.feed(line, "");
-        assert_eq!(code(&output), Some(0), "{line}: {output:?}");
-        String::from_utf8_lossy(&output.stdout).into_owned()
-    }
-
-    fn json(&self, line: &str) -> Value {
-        serde_json::from_str(&self.prints(&format!("{line} -o json"))).expect("JSON")
-    }
-
-    fn file(&self, name: &str) -> String {
-        std::fs::read_to_string(self.0.path().join(name)).unwrap_or_default()
-    }
-}
+use serde_json::json;
+use support::{Background, Cluster, Site, code, wait_until};
 
 #[test]
 fn messages_are_sent_received_and_counted() {
     let site = Site::new();
-    site.prints("create mail");
-    site.prints("create mail --group audit");
-    let sent = site.json("send mail hello --id a --order-key k --header kind=greeting");
+    site.prints("queue create mail");
+    site.prints("queue create mail --group audit");
+    let sent = site.json("queue send mail hello --id a --order-key k --header kind=greeting");
     assert_eq!(sent, json!({ "sent": 1, "duplicates": 0 }));
     for expected in ["2\n", "0\n"] {
-        let output = site.feed("send mail --lines --id batch", "\u{feff}one\r\n\r\ntwo");
+        let output = site.feed("queue send mail --lines --id batch", "\u{feff}one\r\n\r\ntwo");
         assert_eq!(output.stdout, expected.as_bytes(), "{output:?}");
     }
-    site.prints("send mail later --delay 1h");
-    let first = site.json("receive mail");
+    site.prints("queue send mail later --delay 1h");
+    let first = site.json("queue receive mail");
     let expected =
         [json!("hello"), json!("a"), json!("k"), json!({ "kind": "greeting" }), json!(1)];
     assert_eq!(["body", "id", "key", "headers", "attempt"].map(|it| first[it].clone()), expected);
-    assert_eq!(site.prints("receive mail --count 2"), "one\ntwo\n");
-    assert_eq!(code(&site.feed("receive mail --wait 200ms", "")), Some(3));
+    assert_eq!(site.prints("queue receive mail --count 2"), "one\ntwo\n");
+    assert_eq!(code(&site.feed("queue receive mail --wait 200ms", "")), Some(3));
 
-    assert_eq!(site.prints("purge mail --group audit"), "4\n");
+    assert_eq!(site.prints("queue purge mail --group audit"), "4\n");
     let listed =
         "mail\taudit\t4\t0\t0\t0\t0\t0\t4\t2\t-\nmail\tdefault\t4\t3\t0\t0\t1\t0\t0\t2\t-\n";
-    assert_eq!(site.prints("list"), listed);
-    site.prints("delete mail --group audit");
-    assert_eq!(site.json("list mail")["groups"][0]["delayed"], json!(1));
-    for (line, input) in [("send a/b x", ""), ("send mail", &"x".repeat(2 << 20))] {
+    assert_eq!(site.prints("queue list"), listed);
+    site.prints("queue delete mail --group audit");
+    assert_eq!(site.json("queue list mail")["groups"][0]["delayed"], json!(1));
+    for (line, input) in [("queue send a/b x", ""), ("queue send mail", &"x".repeat(2 << 20))] {
         assert_eq!(code(&site.feed(line, input)), Some(2), "{line}");
     }
 }
@@ -81,34 +39,35 @@ fn messages_are_sent_received_and_counted() {
 #[test]
 fn a_handlers_exit_code_completes_retries_or_rejects() {
     let site = Site::new();
-    site.feed("send mail --lines --id m", "0\n1\n65\n");
-    let missing = site.command("run mail -- ./missing", "").output().expect("it starts");
+    site.feed("queue send mail --lines --id m", "0\n1\n65\n");
+    let missing = site.command("queue run mail -- ./missing", "").output().expect("it starts");
     assert!(
         String::from_utf8_lossy(&missing.stderr).contains("cannot run `./missing`"),
         "{missing:?}"
     );
     let script =
         "read code; echo $ALTHING_MESSAGE_ID $ALTHING_ATTEMPT >> log; echo oops >&2; exit $code";
-    let _handler = Background::of(site.command("run mail --attempts 2 --backoff 10ms", script));
-    wait_until("two are dead", || site.json("list")["groups"][0]["dead"] == json!(2));
+    let _handler =
+        Background::of(site.command("queue run mail --attempts 2 --backoff 10ms", script));
+    wait_until("two are dead", || site.json("queue list")["groups"][0]["dead"] == json!(2));
     let mut log: Vec<String> = site.file("log").lines().map(str::to_owned).collect();
     log.sort();
     assert_eq!(log, ["m-1 1", "m-2 1", "m-2 2", "m-3 1"]);
     let dead = "m-2\t2\texit status: 1: oops\t1\nm-3\t1\texit status: 65: oops\t65\n";
-    assert_eq!(site.prints("dead mail"), dead);
-    assert_eq!(code(&site.feed("replay mail --id m-1", "")), Some(3));
-    assert_eq!(site.prints("replay mail --id m-3"), "1\n");
+    assert_eq!(site.prints("queue dead mail"), dead);
+    assert_eq!(code(&site.feed("queue replay mail --id m-1", "")), Some(3));
+    assert_eq!(site.prints("queue replay mail --id m-3"), "1\n");
     wait_until("it ran again", || site.file("log").lines().count() == 5);
 }
 
 #[test]
 fn a_handler_dies_with_its_consumer_and_the_message_returns() {
     let site = Site::new();
-    site.prints("send mail slow");
+    site.prints("queue send mail slow");
     let script = "echo $ALTHING_ATTEMPT $$; exec sleep 60";
     let mut attempts = Vec::new();
     for signal in [Signal::TERM, Signal::KILL, Signal::KILL] {
-        let consumer = Background::of(site.command("run mail --lease 1s", script));
+        let consumer = Background::of(site.command("queue run mail --lease 1s", script));
         let line = consumer.line();
         let (attempt, process) = line.split_once(' ').expect("two words");
         attempts.push(attempt.to_owned());
@@ -117,9 +76,10 @@ fn a_handler_dies_with_its_consumer_and_the_message_returns() {
             consumer.wait_for_error("waiting for the running commands");
             consumer.signal(signal);
         }
-        let state = || std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
-        wait_until("the handler is killed", || state().is_empty() || state().contains(") Z "));
-        wait_until("the message is ready", || site.json("list")["groups"][0]["ready"] == json!(1));
+        support::wait_until_exited(process);
+        wait_until("the message is ready", || {
+            site.json("queue list")["groups"][0]["ready"] == json!(1)
+        });
     }
     assert_eq!(attempts, ["1", "1", "2"], "a shutdown costs no attempt, and a crash does");
 }

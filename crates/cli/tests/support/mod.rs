@@ -8,10 +8,12 @@
 )]
 
 mod link;
+mod site;
 mod system;
 
 pub use althing_testbed::{Process, TEST_TIMEOUT, free_port, skip, tool};
 pub use link::Link;
+pub use site::{Site, wait_until_exited};
 pub use system::{Background, System, code, feed, run, systems, wait_until};
 
 use std::io::Write as _;

@@ -1,0 +1,102 @@
+//! `althing run`, `work` and `jobs` as a user runs them. The conformance suite covers the engines.
+
+mod support;
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use support::{Background, Site, code, wait_until};
+
+#[test]
+fn results_come_in_order_and_a_second_run_repeats_nothing() {
+    let site = Site::new();
+    let script = "sleep 0.0$((4 - {#})); echo {#} {/.} {//}; echo {} >> ran";
+    let run = |input: &str| site.run_script("run parts -j 3 --joblog log", script, input);
+    let (input, expected) =
+        ("a/b c.png\r\n\r\n$(x).tar.gz\n/d\n", "1 b c a\n2 $(x).tar .\n3 d /\n");
+    assert_eq!(run(input).stdout, expected.as_bytes());
+    let again = run(&format!("{input}more\n"));
+    assert_eq!((code(&again), again.stdout), (Some(0), format!("{expected}4 more .\n").into()));
+    assert!(String::from_utf8_lossy(&again.stderr).contains("exists (3 done, 0 failed"));
+    assert_eq!(site.file("ran").lines().count(), 4);
+    let log = site.file("log");
+    let columns: Vec<Vec<_>> = log.lines().map(|line| line.split('\t').collect()).collect();
+    assert_eq!(
+        (columns.len(), columns[0][6], columns[1][5], columns[1][6]),
+        (5, "Exitval", "8", "0")
+    );
+
+    for refused in [run("other\n"), site.feed("run parts -- echo", input)] {
+        assert!(
+            code(&refused) == Some(2)
+                && String::from_utf8_lossy(&refused.stderr).contains("--replace")
+        );
+    }
+    assert_eq!(
+        site.feed("run parts --replace -0 --batch 2 -- echo -{}", "a\nb\0c\0d").stdout,
+        b"-a\nb -c\n-d\n"
+    );
+    assert_eq!(
+        site.feed("run columns --colsep , --sticky {1} -- echo {2}{1}", "a, b\nc,d").stdout,
+        b"ba\ndc\n"
+    );
+    assert_eq!(site.prints("run listed --after columns -- echo ::: x y"), "x\ny\n");
+}
+
+#[test]
+fn failed_tasks_are_listed_and_retried_and_a_halt_stops_the_rest() {
+    let site = Site::new();
+    let script = "test -e fixed || test {} != 2 || { echo broken >&2; exit 7; }; echo {}";
+    let halted =
+        site.run_script("run count -j 1 --machine m --halt soon,fail=1", script, "1\n2\n3\n4\n");
+    assert_eq!((code(&halted), &halted.stdout[..]), (Some(1), &b"1\n"[..]), "{halted:?}");
+    assert_eq!(site.prints("jobs"), "count\thalted\t1\t1\t0\t2\t0\n");
+    assert_eq!(site.prints("jobs retry count --dry-run"), "2\t2\tm\t1\texit status: 7: broken\n");
+    assert_eq!(code(&site.feed("run next --after count -- echo ::: x", "")), Some(1));
+
+    site.run_script("run fix", "touch fixed; echo {}", "x");
+    assert_eq!(site.json("jobs retry count"), json!({ "retried": 1 }));
+    site.prints("work --only count --wait 100ms");
+    assert_eq!(site.prints("jobs results count --follow"), "1\n2\n3\n4\n");
+    site.prints("jobs delete count");
+    assert_eq!(code(&site.feed("jobs results count", "")), Some(3));
+
+    let large = site.feed("run large -o json -- head -c {} /dev/zero ::: 800000", "");
+    let result: Value = serde_json::from_slice(&large.stdout).expect("JSON");
+    assert!(
+        result["stdout"] == "" && result["failure"].to_string().contains("700 KiB"),
+        "{result}"
+    );
+}
+
+#[test]
+fn a_worker_runs_only_what_it_allows_and_stops_its_commands() {
+    let site = Site::new();
+    site.prints("run allowed --detach -- touch ::: made");
+    site.run_script("run script --detach", "touch {}", "forbidden");
+    site.prints("run chosen --detach -- {} forbidden ::: touch");
+    let worker = site.feed("work --allow touch --wait 100ms", "");
+    assert_eq!(String::from_utf8_lossy(&worker.stderr).matches("skipping the job").count(), 2);
+    assert!(site.path("made").exists() && !site.path("forbidden").exists());
+
+    site.run_script(
+        "run long --detach --lease 1h",
+        "echo $ALTHING_ATTEMPT $$ >> {}; exec sleep 60",
+        "started",
+    );
+    for (round, ends) in [(1, None), (2, Some("jobs cancel long"))] {
+        let worker = Background::of(site.command("work --only long", ""));
+        wait_until("the task starts", || site.file("started").lines().count() == round);
+        let started = site.file("started");
+        let (attempt, process) =
+            started.lines().last().and_then(|it| it.split_once(' ')).expect("two words");
+        assert_eq!(attempt, "1", "a task that is handed back keeps its attempt");
+        match ends {
+            Some(line) => drop(site.prints(line)),
+            None => worker.signal(Signal::TERM),
+        }
+        support::wait_until_exited(process);
+        wait_until("the task is not held", || {
+            site.prints("jobs").lines().all(|it| it.split('\t').nth(4) == Some("0"))
+        });
+    }
+}

@@ -1,0 +1,63 @@
+//! Runs commands on an engine of their own.
+
+use std::path::PathBuf;
+use std::process::{Command, Output};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::{althing, code, feed, wait_until};
+
+/// A folder with an SQLite engine, in which the commands run.
+#[derive(Debug)]
+pub struct Site(TempDir);
+
+impl Site {
+    pub fn new() -> Self {
+        Self(tempfile::tempdir().expect("a temporary folder"))
+    }
+
+    /// Splits `line` at spaces. `script` becomes a shell command after `--`.
+    pub fn command(&self, line: &str, script: &str) -> Command {
+        let mut command = althing();
+        command.current_dir(self.0.path()).env("ALTHING_ENGINE", "sqlite:engine.db");
+        command.args(line.split(' '));
+        if !script.is_empty() {
+            command.args(["--", "sh", "-c", script]);
+        }
+        command
+    }
+
+    pub fn feed(&self, line: &str, input: &str) -> Output {
+        feed(&mut self.command(line, ""), input.as_bytes())
+    }
+
+    #[track_caller]
+    pub fn prints(&self, line: &str) -> String {
+        let output = self.feed(line, "");
+        assert_eq!(code(&output), Some(0), "{line}: {output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    pub fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.prints(&format!("{line} -o json"))).expect("JSON")
+    }
+
+    pub fn run_script(&self, line: &str, script: &str, input: &str) -> Output {
+        feed(self.command(line, "").args(["--", script]), input.as_bytes())
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    pub fn file(&self, name: &str) -> String {
+        std::fs::read_to_string(self.path(name)).unwrap_or_default()
+    }
+}
+
+/// Waits until the process with this ID is gone, or is a zombie.
+pub fn wait_until_exited(process: &str) {
+    let state = || std::fs::read_to_string(format!("/proc/{process}/stat")).ok();
+    wait_until("the process exits", || state().is_none_or(|state| state.contains(") Z ")));
+}
