@@ -8,12 +8,15 @@
 //! More subcommands each need the Cargo feature of the same name:
 //! - `ring` compares Althing's ring with other consistent-hashing crates.
 //! - `locks` compares its locks with the usual ones on each engine.
+//! - `jobs` measures the speed-up, survival, growth and cost of jobs.
 //! - `queues` compares its queues with each engine's bare client.
 //! - `transactions` measures transfers between two PostgreSQL servers.
 
 mod cluster;
 mod compare;
 mod figures;
+#[cfg(feature = "jobs")]
+mod jobs;
 #[cfg(any(feature = "locks", feature = "transactions"))]
 mod latency;
 mod load;
@@ -71,6 +74,14 @@ Example: cargo run --profile dist -p althing-bench --features locks -- locks --e
     #[command(after_help = "\
 Example: cargo run --profile dist -p althing-bench --features queues -- queues --engines redis")]
     Queues(queues::Options),
+    /// Measure jobs: speed-up, survival, growth and cost
+    #[cfg(feature = "jobs")]
+    #[command(after_help = "\
+Example: cargo run --profile dist -p althing-bench --features jobs -- jobs --megabytes 100")]
+    Jobs(jobs::Options),
+    #[cfg(feature = "jobs")]
+    #[command(hide = true)]
+    JobWorker(jobs::WorkerOptions),
     /// Compare atomic transfers between two PostgreSQL servers with plain commits and serial 2PC
     #[cfg(feature = "transactions")]
     #[command(after_help = "\
@@ -146,6 +157,10 @@ fn main() -> ExitCode {
         Benchmark::Locks(plan) => locks::run(&plan),
         #[cfg(feature = "queues")]
         Benchmark::Queues(options) => queues::run(&options),
+        #[cfg(feature = "jobs")]
+        Benchmark::Jobs(options) => jobs::run(&options),
+        #[cfg(feature = "jobs")]
+        Benchmark::JobWorker(options) => jobs::work(&options),
         #[cfg(feature = "transactions")]
         Benchmark::Transactions(plan) => transactions::run(&plan),
     };
