@@ -15,7 +15,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 };
 use opentelemetry_proto::tonic::trace::v1::Span;
 use rustix::process::Signal;
-use support::{Cluster, althing, code, run, wait_until};
+use support::{Background, Cluster, Site, althing, code, free_port, http_get, run, wait_until};
 use tonic::{Request, Response, Status};
 
 /// A collector that stores the spans it receives.
@@ -107,4 +107,25 @@ fn request_spans_nest_under_the_clients_span() {
 
     server.signal(Signal::TERM);
     assert_eq!(server.wait().expect("the test owns it").code(), Some(0));
+}
+
+#[test]
+fn a_queue_consumer_continues_the_senders_trace_and_serves_metrics() {
+    let (collector, site, port) = (Collector::default(), Site::new(), free_port());
+    let context = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+    let sent = site.command("queue send mail hello", "").env("TRACEPARENT", context).output();
+    assert_eq!(code(&sent.expect("it starts")), Some(0));
+    let line = format!("queue run mail --listen-metrics 127.0.0.1:{port}");
+    let mut command = site.command(&line, "echo $TRACEPARENT");
+    command.env("OTEL_EXPORTER_OTLP_ENDPOINT", collector.serve());
+    command.env("OTEL_BSP_SCHEDULE_DELAY", "50");
+    let consumer = Background::of(command);
+    assert_eq!(consumer.line(), context);
+    wait_until("the span is exported", || !collector.named("process mail").is_empty());
+    let span = collector.named("process mail").remove(0);
+    assert_eq!(span.parent_span_id, 0xb7ad_6b71_6920_3331_u64.to_be_bytes());
+    let (_, page) = http_get(port, "/metrics").expect("a response");
+    let is_count = |line: &&str| line.starts_with("messaging_client_consumed_messages{");
+    let count = page.lines().find(is_count).unwrap_or_else(|| panic!("{page}"));
+    assert!(count.contains(r#"messaging_destination_name="mail""#) && count.ends_with(" 1"));
 }

@@ -19,6 +19,7 @@ use super::Target;
 use super::inspect::message_json;
 use crate::arguments::GlobalArguments;
 use crate::failure::{Failure, Kind};
+use crate::metrics_server::MetricsArguments;
 use crate::output::{Format, escaped_json, note, print_unless_closed, printable, warn};
 use crate::runner::{Capture, Runner};
 use crate::signals::{Signals, exit_code};
@@ -82,6 +83,8 @@ pub(crate) struct RunArguments {
     /// Exit after this time without a message
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     wait: Option<Duration>,
+    #[command(flatten)]
+    metrics: MetricsArguments,
     /// Command and its arguments
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
@@ -149,6 +152,7 @@ pub(super) async fn run(
 ) -> Result<Outcome, Failure> {
     let traces = Traces::start()?;
     serve::init_logging("warn", None, &traces);
+    arguments.metrics.start().await?;
     let builder = arguments.target.open(global).await?.consumer().lease(arguments.lease);
     let builder = builder.backoff(arguments.backoff, arguments.backoff.saturating_mul(300));
     let consumer = builder.attempts(arguments.attempts.get()).start().await?;
