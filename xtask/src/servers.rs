@@ -1,4 +1,4 @@
-//! Installs etcd 3.5 and Kubernetes for the tests, in cargo's target folder.
+//! Installs etcd 3.5, Kubernetes and RabbitMQ 4 for the tests, in cargo's target folder.
 //!
 //! They are not installed on the system, where the tests expect Debian's older etcd.
 //! `crates/testbed/src/tools.rs` finds them.
@@ -24,6 +24,7 @@ const ETCD_PACKAGES: [(&str, &str); 2] = [
 ];
 /// Packages from conda-forge.
 const KUBERNETES_PACKAGES: [&str; 2] = ["kubernetes-server=1.34", "kubernetes-client=1.34"];
+const RABBITMQ_PACKAGES: [&str; 1] = ["rabbitmq-server=4.2"];
 
 /// Part of the skip reason of tests that need these programs. It is allowed even with `--no-skip`,
 /// because no code change can fix an unreachable registry.
@@ -37,8 +38,13 @@ pub(crate) fn install(root: &Path) -> Result<()> {
         let packages = ETCD_PACKAGES.map(|(file, _)| file);
         install_once(&folder.join("etcd-3.5"), &packages, install_etcd)?;
     }
-    if std::env::var_os("ALTHING_KUBERNETES").is_none() {
-        install_once(&folder.join("kubernetes"), &KUBERNETES_PACKAGES, install_kubernetes)?;
+    for (variable, name, packages) in [
+        ("ALTHING_KUBERNETES", "kubernetes", &KUBERNETES_PACKAGES[..]),
+        ("ALTHING_RABBITMQ", "rabbitmq", &RABBITMQ_PACKAGES),
+    ] {
+        if std::env::var_os(variable).is_none() {
+            install_once(&folder.join(name), packages, |it| install_from_conda(it, packages))?;
+        }
     }
     Ok(())
 }
@@ -104,10 +110,10 @@ fn debian_mirror() -> Option<String> {
     })
 }
 
-fn install_kubernetes(folder: &Path) -> Result<(), String> {
+fn install_from_conda(folder: &Path, packages: &[&str]) -> Result<(), String> {
     let mut create = Command::new(find_in_path("micromamba").ok_or("micromamba is not in PATH")?);
     create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]);
-    create.arg("--prefix").arg(folder).args(KUBERNETES_PACKAGES);
+    create.arg("--prefix").arg(folder).args(packages);
     if succeeds_quietly(&mut create) { Ok(()) } else { Err("micromamba failed".to_owned()) }
 }
 

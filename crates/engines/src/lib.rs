@@ -3,6 +3,10 @@
 //! This crate is an implementation detail: programs depend on `althing`. [`open`] returns an engine
 //! for a URL. The public modules hold the connections and stores that transactions use.
 
+#[cfg(feature = "amqp")]
+mod amqp;
+#[cfg(feature = "amqp")]
+mod broker;
 #[cfg(feature = "embedded")]
 mod embedded;
 #[cfg(feature = "etcd")]
@@ -12,13 +16,20 @@ mod member_names;
 mod memory;
 #[cfg(feature = "mysql")]
 pub mod mysql;
-#[cfg(any(feature = "etcd", feature = "mysql", feature = "postgres", feature = "redis"))]
+#[cfg(any(
+    feature = "amqp",
+    feature = "etcd",
+    feature = "mysql",
+    feature = "postgres",
+    feature = "redis"
+))]
 mod pem;
 #[cfg(feature = "postgres")]
 pub mod postgres;
 #[cfg(feature = "redis")]
 mod redis;
 #[cfg(any(
+    feature = "amqp",
     feature = "etcd",
     feature = "mysql",
     feature = "postgres",
@@ -65,12 +76,14 @@ pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
         "postgres" | "postgresql" => postgres::open(url).await,
         #[cfg(feature = "sqlite")]
         "sqlite" => sqlite::open(url).await,
+        #[cfg(feature = "amqp")]
+        "amqp" | "amqps" => amqp::open(url).await,
         other => Err(unknown_scheme(other)),
     }
 }
 
 /// Every URL scheme with its cargo feature.
-const SCHEMES: [(&str, Option<&str>); 11] = [
+const SCHEMES: [(&str, Option<&str>); 13] = [
     ("mem", None),
     ("althing", Some("embedded")),
     ("sqlite", Some("sqlite")),
@@ -82,6 +95,8 @@ const SCHEMES: [(&str, Option<&str>); 11] = [
     ("postgres", Some("postgres")),
     ("postgresql", Some("postgres")),
     ("mysql", Some("mysql")),
+    ("amqp", Some("amqp")),
+    ("amqps", Some("amqp")),
 ];
 
 fn unknown_scheme(scheme: &str) -> Error {

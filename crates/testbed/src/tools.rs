@@ -39,6 +39,16 @@ pub fn kubernetes(test: &str, program: &str) -> Option<PathBuf> {
     installed(test, program, "ALTHING_KUBERNETES", "kubernetes/bin", source)
 }
 
+/// Finds a program of RabbitMQ 4, in the folder named by `ALTHING_RABBITMQ` or where `cargo xtask
+/// test` installs it. If `program` is missing, reports `test` as skipped.
+///
+/// # Panics
+/// Panics if the variable names a folder without `program`.
+pub fn rabbitmq(test: &str, program: &str) -> Option<PathBuf> {
+    let source = "rabbitmq-server from conda-forge with micromamba";
+    installed(test, program, "ALTHING_RABBITMQ", "rabbitmq/bin", source)
+}
+
 fn installed(
     test: &str,
     program: &str,

@@ -5,6 +5,7 @@ mod cluster;
 mod etcd;
 mod mysql;
 mod postgres;
+mod rabbitmq;
 mod redis;
 mod sqlite;
 mod zookeeper;
@@ -16,6 +17,7 @@ pub use mysql::{mysql, mysql_on, mysql_with};
 pub use postgres::{
     pgbouncer, postgres, postgres_advisory, postgres_on, postgres_standby, postgres_with,
 };
+pub use rabbitmq::rabbitmq;
 pub use redis::{redis, redis_with, redis_with_tls};
 pub use sqlite::sqlite;
 pub use zookeeper::{zookeeper, zookeeper_with};

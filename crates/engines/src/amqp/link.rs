@@ -1,0 +1,187 @@
+//! Connections to RabbitMQ, and the translation of their errors.
+
+use std::fmt;
+use std::net::{Shutdown, TcpStream};
+use std::os::fd::AsFd as _;
+use std::sync::{Arc, OnceLock};
+
+use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use lapin::options::ConfirmSelectOptions;
+use lapin::tcp::{OwnedIdentity, OwnedTLSConfig};
+use lapin::uri::{AMQPScheme, AMQPUri};
+use lapin::{AsyncTcpStream, Channel, Connection, ConnectionProperties};
+use tokio::time::timeout;
+
+use crate::broker::TIMEOUT;
+use crate::pem;
+use crate::runtime_probe::RuntimeProbe;
+
+/// The nodes of a cluster, and how to log in.
+pub(super) struct Endpoints {
+    nodes: Vec<AMQPUri>,
+    tls: Option<Arc<OwnedTLSConfig>>,
+}
+
+impl Endpoints {
+    pub(super) fn new(url: &mut EngineUrl) -> Result<Self, Error> {
+        let tls = (url.scheme() == "amqps").then(|| tls_config(url)).transpose()?.map(Arc::new);
+        url.finish()?;
+        if url.hosts().is_empty() {
+            return Err(Error::new(ErrorKind::Input, "the URL names no server")
+                .with_hint("write `amqp://user:password@host/vhost`"));
+        }
+        let mut uri = AMQPUri::default();
+        let login = &mut uri.authority.userinfo;
+        url.user().unwrap_or("guest").clone_into(&mut login.username);
+        url.password().unwrap_or("guest").clone_into(&mut login.password);
+        uri.vhost = if url.path().is_empty() { "/" } else { url.path() }.to_owned();
+        if uri.vhost.len() > 255 {
+            return Err(Error::new(ErrorKind::Input, "the virtual host exceeds 255 bytes"));
+        }
+        let port = if tls.is_some() { 5671 } else { 5672 };
+        uri.scheme = if tls.is_some() { AMQPScheme::AMQPS } else { AMQPScheme::AMQP };
+        let nodes = url.hosts().iter().map(|host| {
+            let mut uri = uri.clone();
+            (uri.authority.host, uri.authority.port) =
+                (host.name.clone(), host.port.unwrap_or(port));
+            uri
+        });
+        Ok(Self { nodes: nodes.collect(), tls })
+    }
+
+    /// Connects to the first node that answers. The node may lower the `heartbeat` in seconds.
+    pub(super) async fn connect(&self, heartbeat: u16) -> Result<Link, Error> {
+        let mut failure = None;
+        for node in &self.nodes {
+            let mut uri = node.clone();
+            uri.query.heartbeat = Some(heartbeat);
+            let (host, port) = (&node.authority.host, node.authority.port);
+            let message = format!("cannot connect to RabbitMQ at {host}:{port}");
+            let error = Error::new(ErrorKind::Unreachable, message);
+            failure = Some(match timeout(TIMEOUT / 2, self.dial(uri)).await {
+                Ok(Ok(link)) => return Ok(link),
+                Ok(Err(cause)) if matches!(code(&cause), Some(403 | 530)) => {
+                    let hint = "check the user, the password and the virtual host";
+                    let error = error.with_kind(ErrorKind::Denied).with_hint(hint);
+                    return Err(error.with_source(cause));
+                }
+                Ok(Err(cause)) => error.with_source(cause),
+                Err(cause) => error.with_source(cause),
+            });
+        }
+        Err(failure.expect("there is a node"))
+    }
+
+    async fn dial(&self, uri: AMQPUri) -> lapin::Result<Link> {
+        let socket = Socket::default();
+        let (slot, tls) = (socket.0.clone(), self.tls.clone());
+        let connection = Connection::connector(
+            uri,
+            lapin::runtime::default_runtime()?,
+            async move |uri: AMQPUri, runtime| {
+                let address = (uri.authority.host.clone(), uri.authority.port);
+                let address = runtime.to_socket_addrs(address);
+                let stream = AsyncTcpStream::connect(&runtime, address).await?;
+                if let AsyncTcpStream::Plain(plain) = &stream {
+                    plain.get_ref().set_nodelay(true)?;
+                    let _ = slot.set(plain.get_ref().as_fd().try_clone_to_owned()?.into());
+                }
+                let Some(tls) = &tls else { return Ok(stream) };
+                Ok(stream.into_tls(&uri.authority.host, OwnedTLSConfig::as_ref(tls)).await?)
+            },
+            ConnectionProperties::default().with_connection_name("althing".into()),
+        );
+        Ok(Link { connection: connection.await?, socket, runtime: RuntimeProbe::current() })
+    }
+}
+
+impl fmt::Debug for Endpoints {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Endpoints").finish_non_exhaustive()
+    }
+}
+
+fn tls_config(url: &mut EngineUrl) -> Result<OwnedTLSConfig, Error> {
+    let mut read = |option, label| url.take(option).map(|it| pem::read(&it, option, label));
+    let cert_chain = read("ca", "CERTIFICATE").transpose()?;
+    let identity = match (read("cert", "CERTIFICATE"), read("key", "PRIVATE KEY")) {
+        (Some(pem), Some(key)) => Some(OwnedIdentity::PKCS8 { pem: pem?.into(), key: key?.into() }),
+        (None, None) => None,
+        _ => return Err(Error::new(ErrorKind::Input, "the URL needs both `cert` and `key`")),
+    };
+    Ok(OwnedTLSConfig { identity, cert_chain })
+}
+
+/// One connection. Dropping it cuts the socket, so the broker takes its messages back at once.
+#[derive(Debug)]
+pub(super) struct Link {
+    socket: Socket,
+    pub(super) connection: Connection,
+    runtime: RuntimeProbe,
+}
+
+impl Link {
+    pub(super) fn is_open(&self) -> bool {
+        self.connection.status().connected() && !self.runtime.is_shut_down()
+    }
+
+    /// Opens a channel on which the broker confirms each message.
+    pub(super) async fn channel(&self) -> Result<Channel, Error> {
+        let channel = self.connection.create_channel().await.map_err(failed)?;
+        channel.confirm_select(ConfirmSelectOptions::default()).await.map_err(failed)?;
+        Ok(channel)
+    }
+
+    /// Waits for `request`. Without a response in time, the connection is never used again.
+    pub(super) async fn limit<T>(
+        &self,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        timeout(TIMEOUT, request).await.unwrap_or_else(|_| {
+            let error = Error::new(ErrorKind::Unknown, "RabbitMQ does not respond");
+            let is_blocked = self.connection.status().blocked();
+            self.socket.cut();
+            let hint = "it blocks publishers; check its memory and disk alarms";
+            Err(if is_blocked { error.with_hint(hint) } else { error })
+        })
+    }
+}
+
+/// A second handle of the socket that the client library owns.
+#[derive(Debug, Default)]
+struct Socket(Arc<OnceLock<TcpStream>>);
+
+impl Socket {
+    fn cut(&self) {
+        // The socket may be closed already.
+        let _ = self.0.get().map(|socket| socket.shutdown(Shutdown::Both));
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        self.cut();
+    }
+}
+
+/// Returns the reply code with which the broker closed the channel or the connection.
+pub(super) fn code(error: &lapin::Error) -> Option<u16> {
+    match error.kind() {
+        lapin::ErrorKind::ProtocolError(error) => Some(error.get_id()),
+        _ => None,
+    }
+}
+
+/// Translates the error of a request.
+pub(super) fn failed(error: lapin::Error) -> Error {
+    let (kind, hint) = match code(&error) {
+        Some(403) => (ErrorKind::Denied, "grant configure, write and read on `^althing:`"),
+        Some(404) => (ErrorKind::Server, "create the group again"),
+        Some(406) => (ErrorKind::Server, "use RabbitMQ 4, and let Althing declare its queues"),
+        _ => {
+            let message = "the connection to RabbitMQ failed";
+            return Error::new(ErrorKind::Unknown, message).with_source(error);
+        }
+    };
+    Error::new(kind, format!("RabbitMQ rejects the request: {error}")).with_hint(hint)
+}

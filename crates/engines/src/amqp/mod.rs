@@ -1,0 +1,231 @@
+//! Message queues on RabbitMQ 4, in quorum queues: `amqp://` and `amqps://`.
+
+mod consumer;
+mod dead;
+mod intake;
+mod keyed;
+mod link;
+mod session;
+mod survey;
+mod topology;
+mod unkeyed;
+
+use std::collections::HashSet;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use althing_engine_api::engine::{Engine, Wakes};
+use althing_engine_api::queue::{
+    ConsumerSettings, Counts, Feature, GroupName, Listing, Message, MessageQueues, Purge,
+    QueueGuarantees, Record, Subscription,
+};
+use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use async_trait::async_trait;
+use lapin::{Channel, ExchangeKind};
+use tokio::sync::{Mutex, Semaphore};
+
+use self::consumer::Consumer;
+use self::link::{Endpoints, Link};
+use self::topology::{DEAD, Group};
+use crate::broker::{self, Envelope};
+
+/// The longest heartbeat interval in seconds. The broker's own limit is 60 by default.
+const HEARTBEAT_MAX: u16 = 600;
+/// The lease of a heartbeat of 2 seconds. With 1 second, a busy broker looks dead.
+const LEASE_MIN: Duration = Duration::from_secs(4);
+/// Maximum number of batches that one client sends at a time, each on its own channel.
+const SENDS_MAX: usize = 32;
+/// Maximum number of queues for which a connection remembers that they have a group.
+const KNOWN_QUEUES_MAX: usize = 10_000;
+
+pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
+    let endpoints = Arc::new(Endpoints::new(url)?);
+    let link = endpoints.connect(HEARTBEAT_MAX).await?;
+    let lease_max = Duration::from_secs(2) * link.connection.configuration().heartbeat().into();
+    let guarantees = QueueGuarantees {
+        lease: (LEASE_MIN.min(lease_max), lease_max),
+        refused: vec![
+            (Feature::Deduplication, "RabbitMQ does not remember message IDs"),
+            (Feature::Totals, "AMQP does not count finished messages"),
+            (Feature::Results, broker::NO_RESULTS),
+            (Feature::ListGroups, "AMQP has no request that lists queues"),
+            (Feature::PurgeLeased, "RabbitMQ cannot recall a delivered message"),
+        ],
+        ..QueueGuarantees::complete(Wakes::Told)
+    };
+    let (shared, sends) = (Mutex::new(Shared::new(link)), Semaphore::new(SENDS_MAX));
+    Ok(broker::engine(
+        format!("RabbitMQ at {url}"),
+        RabbitMq { endpoints, guarantees, shared, sends },
+    ))
+}
+
+#[derive(Debug)]
+struct RabbitMq {
+    endpoints: Arc<Endpoints>,
+    guarantees: QueueGuarantees,
+    shared: Mutex<Arc<Shared>>,
+    sends: Semaphore,
+}
+
+/// The connection for everything except consuming.
+#[derive(Debug)]
+struct Shared {
+    link: Link,
+    cache: std::sync::Mutex<Cache>,
+}
+
+#[derive(Debug, Default)]
+struct Cache {
+    /// Channels whose last batch is confirmed.
+    idle: Vec<Channel>,
+    known_queues: HashSet<String>,
+}
+
+impl Shared {
+    fn new(link: Link) -> Arc<Self> {
+        Arc::new(Self { link, cache: Default::default() })
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns a new channel if the group exists.
+    async fn find(&self, group: &Group) -> Result<Option<Channel>, Error> {
+        let find = async {
+            let channel = self.link.channel().await?;
+            Ok(group.exists(&channel).await?.then_some(channel))
+        };
+        self.link.limit(find).await
+    }
+
+    async fn create(&self, group: &Group) -> Result<(), Error> {
+        group.create(&self.link.limit(self.link.channel()).await?, &self.link).await
+    }
+
+    /// Publishes, and creates the default group if the queue has none.
+    async fn publish(
+        &self,
+        channel: &Channel,
+        queue: &str,
+        copies: &[Envelope],
+    ) -> Result<(), Error> {
+        let exchange = topology::queue_exchange(queue);
+        let publish = || topology::publish(channel, &exchange, copies.iter().map(topology::route));
+        if self.link.limit(publish()).await? {
+            return Ok(());
+        }
+        self.create(&Group(GroupName::new(queue, GroupName::DEFAULT)?)).await?;
+        let is_routed = self.link.limit(publish()).await?;
+        let deleted = || Error::new(ErrorKind::Unknown, "the group was deleted while sending");
+        is_routed.then_some(()).ok_or_else(deleted)
+    }
+}
+
+impl RabbitMq {
+    async fn shared(&self) -> Result<Arc<Shared>, Error> {
+        let mut shared = self.shared.lock().await;
+        if !shared.link.is_open() {
+            *shared = Shared::new(self.endpoints.connect(HEARTBEAT_MAX).await?);
+        }
+        Ok(shared.clone())
+    }
+}
+
+#[async_trait]
+impl MessageQueues for RabbitMq {
+    fn guarantees(&self) -> &QueueGuarantees {
+        &self.guarantees
+    }
+
+    async fn create_group(&self, group: &GroupName) -> Result<(), Error> {
+        let (shared, group) = (self.shared().await?, Group(group.clone()));
+        match shared.find(&group).await? {
+            Some(_) => Ok(()),
+            None => shared.create(&group).await,
+        }
+    }
+
+    async fn delete_group(&self, group: &GroupName) -> Result<(), Error> {
+        let link = &self.shared().await?.link;
+        link.limit(async { Group(group.clone()).delete(&link.channel().await?).await }).await
+    }
+
+    async fn groups(&self) -> Result<Vec<GroupName>, Error> {
+        self.guarantees.require(Feature::ListGroups).map(|()| Vec::new())
+    }
+
+    async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
+        let _permit = self.sends.acquire().await;
+        let shared = self.shared().await?;
+        let idle = shared.cache().idle.pop().filter(|channel| channel.status().connected());
+        let channel = match idle {
+            Some(channel) => channel,
+            None => shared.link.limit(shared.link.channel()).await?,
+        };
+        let copies: Vec<_> = messages.iter().map(Envelope::new).collect();
+        let mut copies = &copies[..];
+        // The first message goes alone. A group that appears during a batch would otherwise get
+        // the end of the batch before its start is sent again.
+        let is_known = shared.cache().known_queues.remove(queue);
+        if !is_known && let Some(first) = copies.split_off(..1) {
+            let exchange = topology::queue_exchange(queue);
+            let declared = topology::declare_exchange(&channel, exchange, ExchangeKind::Fanout);
+            shared.link.limit(declared).await?;
+            shared.publish(&channel, queue, first).await?;
+        }
+        shared.publish(&channel, queue, copies).await?;
+        let mut cache = shared.cache();
+        cache.idle.push(channel);
+        if cache.known_queues.len() < KNOWN_QUEUES_MAX {
+            cache.known_queues.insert(queue.to_owned());
+        }
+        Ok(0)
+    }
+
+    async fn subscribe(
+        &self,
+        group: &GroupName,
+        settings: &ConsumerSettings,
+    ) -> Result<Arc<dyn Subscription>, Error> {
+        self.create_group(group).await?;
+        Ok(Consumer::start(self.endpoints.clone(), Group(group.clone()), settings.clone()))
+    }
+
+    async fn counts(&self, group: &GroupName) -> Result<Option<Counts>, Error> {
+        let (shared, group) = (self.shared().await?, Group(group.clone()));
+        let Some(channel) = shared.find(&group).await? else { return Ok(None) };
+        survey::counts(&shared.link, &channel, &group).await.map(Some)
+    }
+
+    async fn list(
+        &self,
+        group: &GroupName,
+        listing: Listing,
+        after: u64,
+        limit: usize,
+    ) -> Result<Vec<Record>, Error> {
+        if listing != Listing::Dead {
+            self.guarantees.require(Feature::Results)?;
+        }
+        let (shared, group) = (self.shared().await?, Group(group.clone()));
+        let Some(_) = shared.find(&group).await? else { return Ok(Vec::new()) };
+        dead::list(&shared.link, &group, after, limit).await
+    }
+
+    async fn replay(&self, group: &GroupName, id: Option<&str>) -> Result<u64, Error> {
+        let (shared, group) = (self.shared().await?, Group(group.clone()));
+        let Some(_) = shared.find(&group).await? else { return Ok(0) };
+        dead::replay(&shared.link, &group, id).await
+    }
+
+    async fn purge(&self, group: &GroupName, what: Purge) -> Result<u64, Error> {
+        let (shared, group) = (self.shared().await?, Group(group.clone()));
+        let Some(channel) = shared.find(&group).await? else { return Ok(0) };
+        match what {
+            Purge::Unfinished => survey::purge(&shared.link, &channel, &group).await,
+            Purge::Dead => shared.link.limit(survey::purge_part(&channel, &group, DEAD)).await,
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! One connection of a consumer, and the messages that it holds.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_engine_api::queue::{
+    BATCH_BYTES_MAX, Claimed, ConsumerSettings, Counts, Message, Outcome, Receipt,
+};
+use althing_engine_api::{Error, clock};
+use lapin::BasicProperties;
+use lapin::options::QueueDeclareOptions;
+use lapin::types::FieldTable;
+use tokio::sync::Notify;
+
+use super::intake::Intake;
+use super::keyed::Keyed;
+use super::link::{Link, failed};
+use super::survey::PURGE;
+use super::topology::{Group, KEYED};
+use super::unkeyed::Unkeyed;
+
+/// How long a consumer that claims nothing keeps messages from the others.
+const IDLE_MAX: Duration = Duration::from_secs(1);
+
+/// A handle consists of the number of a session, one bit for the channel, and a delivery tag.
+const KEYED_BIT: u64 = 1 << 43;
+
+#[derive(Debug)]
+pub(super) struct Session {
+    /// It is dropped first, so that the broker takes all messages back in one step.
+    pub(super) link: Arc<Link>,
+    group: Group,
+    /// The upper bits of its handles.
+    prefix: u64,
+    attempts_max: u32,
+    unkeyed: Unkeyed,
+    keyed: Keyed,
+    /// Receives the requests of [`survey`](super::survey).
+    requests: Intake,
+    signals: Signals,
+    claimed_at: Duration,
+    /// Alternates, so that neither kind of message starves the other.
+    prefers_keyed: bool,
+}
+
+/// Wake the tasks of a consumer.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Signals {
+    pub(super) messages: Arc<Notify>,
+    pub(super) requests: Arc<Notify>,
+}
+
+impl Session {
+    pub(super) async fn open(
+        link: Arc<Link>,
+        number: u64,
+        group: &Group,
+        settings: &ConsumerSettings,
+        signals: &Signals,
+    ) -> Result<Self, Error> {
+        let mut requests = Intake::open(&link, &signals.requests).await?;
+        let inbox = group.part(&format!("consumer-{:016x}", rand::random::<u64>()));
+        let (channel, none) = (&requests.channel, FieldTable::default);
+        let exclusive = QueueDeclareOptions::exclusive();
+        channel.queue_declare(inbox.clone(), exclusive, none()).await.map_err(failed)?;
+        let options = Default::default();
+        let bound =
+            channel.queue_bind(inbox.clone(), group.consumers(), "".into(), options, none());
+        bound.await.map_err(failed)?;
+        requests.consume(inbox, 0).await?;
+
+        let attempts_max = settings.attempts_max;
+        let intake = Intake::open(&link, &signals.messages).await?;
+        let unkeyed = Unkeyed::new(intake, group.clone(), attempts_max);
+        let intake = Intake::open(&link, &signals.messages).await?;
+        Ok(Self {
+            keyed: Keyed::start(intake, group.clone(), attempts_max).await?,
+            link,
+            group: group.clone(),
+            prefix: number.wrapping_mul(2 * KEYED_BIT),
+            attempts_max,
+            unkeyed,
+            requests,
+            signals: signals.clone(),
+            claimed_at: clock::now(),
+            prefers_keyed: false,
+        })
+    }
+
+    /// Returns the number of messages on offer, and whether more can be on their way.
+    pub(super) async fn collect(&mut self, limit: usize) -> Result<(usize, bool), Error> {
+        self.claimed_at = clock::now();
+        self.unkeyed.request(limit).await?;
+        let offered = self.unkeyed.collect().await? + self.keyed.collect().await?;
+        Ok((offered, self.unkeyed.has_credit()))
+    }
+
+    pub(super) async fn claim(&mut self, limit: usize) -> Result<Vec<Claimed>, Error> {
+        let mut budget = Budget { prefix: self.prefix, limit, bytes: 0, claimed: Vec::new() };
+        self.prefers_keyed = !self.prefers_keyed;
+        if !self.prefers_keyed {
+            self.unkeyed.claim(&mut budget);
+        }
+        self.keyed.claim(&mut budget).await?;
+        self.unkeyed.claim(&mut budget);
+        Ok(budget.claimed)
+    }
+
+    pub(super) fn holds(&self, receipt: Receipt) -> bool {
+        let tag = receipt.handle % KEYED_BIT;
+        match (receipt.handle - tag) ^ self.prefix {
+            0 => self.unkeyed.holds(tag),
+            KEYED_BIT => self.keyed.holds(tag, receipt),
+            _ => false,
+        }
+    }
+
+    /// Succeeds if the broker has not taken any message back.
+    pub(super) async fn ping(&self) -> Result<(), Error> {
+        tokio::try_join!(self.unkeyed.intake.ping(), self.keyed.intake.ping()).map(drop)
+    }
+
+    pub(super) async fn settle(
+        &mut self,
+        outcomes: &[(Receipt, Outcome)],
+    ) -> Result<Vec<bool>, Error> {
+        let held: Vec<bool> = outcomes.iter().map(|(receipt, _)| self.holds(*receipt)).collect();
+        let (mut unkeyed, mut keyed) = (Vec::new(), Vec::new());
+        for ((receipt, outcome), _) in outcomes.iter().zip(&held).filter(|(_, held)| **held) {
+            let list = if receipt.handle & KEYED_BIT == 0 { &mut unkeyed } else { &mut keyed };
+            list.push((receipt.handle % KEYED_BIT, outcome));
+        }
+        tokio::try_join!(self.unkeyed.settle(&unkeyed), self.keyed.settle(&keyed))?;
+        if !keyed.is_empty() {
+            self.signals.messages.notify_one();
+        }
+        Ok(held)
+    }
+
+    /// Answers requests, and gives up the messages that this consumer does not claim.
+    pub(super) async fn tend(&mut self) -> Result<(), Error> {
+        self.unkeyed.collect().await?;
+        self.keyed.collect().await?;
+        while let Some(request) = self.requests.next_notice()? {
+            let Some(sender) = request.properties.reply_to().clone() else { continue };
+            let mut counts = Counts::default();
+            if request.data == PURGE.as_bytes() {
+                counts.purged = self.unkeyed.purge().await? + self.keyed.purge().await?;
+            }
+            self.unkeyed.count(&mut counts);
+            self.keyed.count(&mut counts);
+            let Counts { ready, leased, delayed, purged, .. } = counts;
+            let reply = format!("{ready} {leased} {delayed} {purged}");
+            let (options, properties) = (Default::default(), BasicProperties::default());
+            let channel = &self.requests.channel;
+            let sent =
+                channel.basic_publish("".into(), sender, options, reply.as_bytes(), properties);
+            sent.await.map_err(failed)?.await.map_err(failed)?;
+        }
+        if clock::since(self.claimed_at) < IDLE_MAX {
+            return Ok(());
+        }
+        if self.unkeyed.is_stale(IDLE_MAX) {
+            self.unkeyed.give_back().await?;
+        }
+        if self.keyed.is_idle() && self.group.depth(&self.requests.channel, KEYED).await?.1 > 1 {
+            // A new consumer waits behind the others.
+            self.keyed.intake.close().await?;
+            let intake = Intake::open(&self.link, &self.signals.messages).await?;
+            self.keyed = Keyed::start(intake, self.group.clone(), self.attempts_max).await?;
+            self.claimed_at = clock::now();
+        }
+        Ok(())
+    }
+
+    pub(super) async fn close(&mut self) -> Result<(), Error> {
+        self.unkeyed.give_back().await?;
+        self.link.connection.close(200, "".into()).await.map_err(failed)
+    }
+}
+
+/// Collects the messages of one claim.
+pub(super) struct Budget {
+    prefix: u64,
+    limit: usize,
+    bytes: usize,
+    claimed: Vec<Claimed>,
+}
+
+impl Budget {
+    pub(super) fn admits(&self, message: &Message) -> bool {
+        let fits = self.claimed.is_empty() || self.bytes + message.size() <= BATCH_BYTES_MAX;
+        fits && self.claimed.len() < self.limit
+    }
+
+    pub(super) const fn handle(&self, tag: u64, is_keyed: bool) -> u64 {
+        self.prefix | tag | if is_keyed { KEYED_BIT } else { 0 }
+    }
+
+    pub(super) fn push(&mut self, claimed: Claimed) {
+        self.bytes += claimed.message.size();
+        self.claimed.push(claimed);
+    }
+}

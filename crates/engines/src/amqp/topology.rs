@@ -1,0 +1,243 @@
+//! The exchanges and queues of a group, and publishing to them.
+//!
+//! ```text
+//! althing:QUEUE --> althing:QUEUE:GROUP --> :ready <-- :wait-0 .. :wait-3 (by expiry)
+//!   (fanout)           (by routing key)     :keyed, :state, :dead
+//! ```
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::task::Poll;
+
+use althing_engine_api::queue::GroupName;
+use althing_engine_api::{Error, ErrorKind};
+use futures_util::future::{join_all, maybe_done};
+use lapin::message::Delivery;
+use lapin::options::{BasicPublishOptions, ExchangeDeclareOptions, QueueDeclareOptions};
+use lapin::types::{AMQPValue, FieldTable, ShortString};
+use lapin::{BasicProperties, Channel, Confirmation, ExchangeKind};
+
+use super::link::{Link, code, failed};
+use crate::broker::{Envelope, now_ms};
+
+/// The messages without a key.
+pub(super) const READY: &str = "ready";
+/// The messages with a key. One consumer at a time is active on it.
+pub(super) const KEYED: &str = "keyed";
+/// Holds one message: the attempts and back-offs of the oldest messages in [`KEYED`].
+pub(super) const STATE: &str = "state";
+pub(super) const DEAD: &str = "dead";
+/// The queues in which delayed messages wait, with the longest stay in milliseconds.
+///
+/// Only the first message of a queue can expire. So a message enters a queue only if it can stay
+/// for the whole time, except for the first queue, whose time is thus the longest lateness.
+pub(super) const WAITS: [(&str, u64); 4] =
+    [("wait-0", 500), ("wait-1", 4000), ("wait-2", 60_000), ("wait-3", 1_800_000)];
+
+/// Replaces the default of 30 minutes after which the broker takes a held message back.
+const CONSUMER_TIMEOUT_MS: i64 = 30 * 24 * 3_600_000;
+
+/// The names of one group's exchanges and queues.
+#[derive(Clone, Debug)]
+pub(super) struct Group(pub(super) GroupName);
+
+pub(super) fn queue_exchange(queue: &str) -> ShortString {
+    format!("althing:{queue}").into()
+}
+
+impl Group {
+    pub(super) fn exchange(&self) -> ShortString {
+        format!("althing:{}:{}", self.0.queue(), self.0.group()).into()
+    }
+
+    pub(super) fn part(&self, part: &str) -> ShortString {
+        format!("{}:{part}", self.exchange()).into()
+    }
+
+    /// Returns the exchange that reaches all consumers. It exists only if the group is complete.
+    pub(super) fn consumers(&self) -> ShortString {
+        self.part("consumers")
+    }
+
+    /// If the group does not exist, the broker closes the channel.
+    pub(super) async fn exists(&self, channel: &Channel) -> Result<bool, Error> {
+        let passive = ExchangeDeclareOptions { passive: true, ..Default::default() };
+        let (name, arguments) = (self.consumers(), FieldTable::default());
+        match channel.exchange_declare(name, ExchangeKind::Fanout, passive, arguments).await {
+            Err(error) if code(&error) == Some(404) => Ok(false),
+            result => result.map(|()| true).map_err(failed),
+        }
+    }
+
+    /// Completes the group. One binding connects all its queues, so it misses no part of a batch.
+    pub(super) async fn create(&self, channel: &Channel, link: &Link) -> Result<(), Error> {
+        let (source, none) = (queue_exchange(self.0.queue()), FieldTable::default);
+        link.limit(declare_exchange(channel, source.clone(), ExchangeKind::Fanout)).await?;
+        link.limit(declare_exchange(channel, self.exchange(), ExchangeKind::Direct)).await?;
+        for part in parts() {
+            link.limit(self.create_part(channel, part)).await?;
+        }
+        let options = Default::default();
+        let bound = channel.exchange_bind(self.exchange(), source, "".into(), options, none());
+        link.limit(async { bound.await.map_err(failed) }).await?;
+        link.limit(declare_exchange(channel, self.consumers(), ExchangeKind::Fanout)).await
+    }
+
+    async fn create_part(&self, channel: &Channel, part: &str) -> Result<(), Error> {
+        let (name, durable) = (self.part(part), QueueDeclareOptions::durable());
+        channel.queue_declare(name.clone(), durable, self.arguments(part)).await.map_err(failed)?;
+        let (options, none) = (Default::default(), FieldTable::default());
+        channel.queue_bind(name, self.exchange(), part.into(), options, none).await.map_err(failed)
+    }
+
+    pub(super) async fn delete(&self, channel: &Channel) -> Result<(), Error> {
+        for exchange in [self.consumers(), self.exchange()] {
+            channel.exchange_delete(exchange, Default::default()).await.map_err(failed)?;
+        }
+        for part in parts() {
+            channel.queue_delete(self.part(part), Default::default()).await.map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the number of messages that no consumer has, and the number of consumers.
+    pub(super) async fn depth(&self, channel: &Channel, part: &str) -> Result<(u64, u64), Error> {
+        let passive = QueueDeclareOptions::default().passive();
+        let queue = channel.queue_declare(self.part(part), passive, FieldTable::default());
+        let queue = queue.await.map_err(failed)?;
+        Ok((queue.message_count().into(), queue.consumer_count().into()))
+    }
+
+    /// Stores copies in this group only.
+    pub(super) async fn store(&self, channel: &Channel, copies: &[Envelope]) -> Result<(), Error> {
+        let copies = copies.iter().map(route);
+        match publish(channel, &self.exchange(), copies).await? {
+            true => Ok(()),
+            false => Err(Error::new(ErrorKind::Server, format!("the group {} is gone", self.0))),
+        }
+    }
+
+    fn arguments(&self, part: &str) -> FieldTable {
+        let text = |text: &str| AMQPValue::LongString(text.into());
+        let mut arguments = vec![
+            ("x-queue-type", text("quorum")),
+            // By default, the broker drops a message after 20 redeliveries.
+            ("x-delivery-limit", AMQPValue::LongLongInt(-1)),
+            ("x-consumer-timeout", AMQPValue::LongLongInt(CONSUMER_TIMEOUT_MS)),
+        ];
+        match part {
+            STATE => arguments.push(("x-max-length", AMQPValue::LongLongInt(1))),
+            // A length limit from a policy must not drop the oldest messages.
+            _ => arguments.push(("x-overflow", text("reject-publish"))),
+        }
+        match part {
+            READY | STATE => {}
+            KEYED | DEAD => arguments.push(("x-single-active-consumer", AMQPValue::Boolean(true))),
+            _ => arguments.extend([
+                ("x-dead-letter-strategy", text("at-least-once")),
+                ("x-dead-letter-exchange", text(self.exchange().as_str())),
+                ("x-dead-letter-routing-key", text(READY)),
+            ]),
+        }
+        table(arguments)
+    }
+}
+
+fn parts() -> impl Iterator<Item = &'static str> {
+    [READY, KEYED, STATE, DEAD].into_iter().chain(WAITS.map(|(part, _)| part))
+}
+
+fn table(fields: impl IntoIterator<Item = (impl Into<ShortString>, AMQPValue)>) -> FieldTable {
+    let fields = fields.into_iter().map(|(name, value)| (name.into(), value));
+    fields.collect::<BTreeMap<_, _>>().into()
+}
+
+pub(super) async fn declare_exchange(
+    channel: &Channel,
+    name: ShortString,
+    kind: ExchangeKind,
+) -> Result<(), Error> {
+    let durable = ExchangeDeclareOptions { durable: true, ..Default::default() };
+    channel.exchange_declare(name, kind, durable, FieldTable::default()).await.map_err(failed)
+}
+
+/// Returns the routing key, the body and the properties of a copy.
+pub(super) fn route(envelope: &Envelope) -> (&'static str, &[u8], BasicProperties) {
+    let mut properties = BasicProperties::default().with_delivery_mode(2);
+    let mut headers = envelope.headers();
+    let remaining = if envelope.due == 0 { 0 } else { envelope.due.saturating_sub(now_ms()) };
+    let (part, serial) = if envelope.reason.is_some() {
+        // The serial is the cursor of the listing, so it grows with the time.
+        (DEAD, Some(now_ms() << 20 | rand::random_range(0..1 << 20)))
+    } else if envelope.message.key.is_some() {
+        (KEYED, Some(rand::random_range(1..1 << 62)))
+    } else if remaining > 0 {
+        let (part, stay) = WAITS.iter().rfind(|(_, stay)| *stay <= remaining).unwrap_or(&WAITS[0]);
+        properties = properties.with_expiration(remaining.min(*stay).to_string().into());
+        (*part, None)
+    } else {
+        (READY, None)
+    };
+    headers.retain(|(name, _)| name != "althing-serial");
+    headers.extend(serial.map(|serial: u64| ("althing-serial".to_owned(), serial.to_string())));
+    if !headers.is_empty() {
+        let text = |(name, value): (String, String)| (name, AMQPValue::LongString(value.into()));
+        properties = properties.with_headers(table(headers.into_iter().map(text)));
+    }
+    (part, &envelope.message.body, properties)
+}
+
+/// Publishes in order, and waits until a majority has the messages on disk. Returns whether each
+/// reached a queue, because the broker also confirms a message that it drops.
+pub(super) async fn publish<'a>(
+    channel: &Channel,
+    exchange: &ShortString,
+    messages: impl IntoIterator<Item = (&'static str, &'a [u8], BasicProperties)>,
+) -> Result<bool, Error> {
+    let options = BasicPublishOptions { mandatory: true, immediate: false };
+    let writes = messages.into_iter().map(|(key, body, properties)| {
+        channel.basic_publish(exchange.clone(), key.into(), options, body, properties)
+    });
+    let confirms = write_in_order(writes.collect()).await?;
+    let mut is_routed = true;
+    for confirmation in join_all(confirms).await {
+        let Confirmation::Ack(returned) = confirmation.map_err(failed)? else {
+            return Err(Error::new(ErrorKind::Server, "RabbitMQ does not accept the message")
+                .with_hint("check the length limits of its policies, and its log"));
+        };
+        is_routed &= returned.is_none();
+    }
+    Ok(is_routed)
+}
+
+/// Queues all frames in order before it waits for the socket. The first poll queues a frame.
+pub(super) async fn write_in_order<T>(
+    writes: Vec<impl Future<Output = lapin::Result<T>>>,
+) -> Result<Vec<T>, Error> {
+    let mut writes: Vec<_> = writes.into_iter().map(|it| Box::pin(maybe_done(it))).collect();
+    for write in &mut writes {
+        let _ = poll_fn(|context| Poll::Ready(write.as_mut().poll(context))).await;
+    }
+    let mut outputs = Vec::with_capacity(writes.len());
+    for mut write in writes {
+        write.as_mut().await;
+        outputs.push(write.as_mut().take_output().expect("it is done").map_err(failed)?);
+    }
+    Ok(outputs)
+}
+
+/// Returns the copy, and how often the broker has delivered it before.
+pub(super) fn open(delivery: Delivery) -> (Envelope, u32) {
+    let headers = delivery.properties.headers().as_ref().map(FieldTable::inner);
+    let texts = headers.into_iter().flatten().filter_map(|(name, value)| {
+        Some((name.as_str(), str::from_utf8(value.as_long_string()?.as_bytes()).ok()?))
+    });
+    // From 4.3 on, `x-delivery-count` leaves out some redeliveries.
+    let counts = ["x-acquired-count", "x-delivery-count"].map(|name| match headers?.get(name)? {
+        AMQPValue::LongLongInt(count) => u32::try_from(*count).ok(),
+        AMQPValue::LongInt(count) => u32::try_from(*count).ok(),
+        _ => None,
+    });
+    let count = counts.into_iter().flatten().max().filter(|_| delivery.redelivered);
+    (Envelope::parse(delivery.data, texts), count.unwrap_or(0))
+}
