@@ -18,6 +18,7 @@ fn main() -> ExitCode {
         ("redis", servers::redis),
         ("etcd", servers::etcd),
         ("althing", || Some(servers::althing("raft"))),
+        ("nats", servers::nats),
         ("rabbitmq", servers::rabbitmq),
     ]);
     if outbox::run() { code } else { ExitCode::FAILURE }

@@ -5,7 +5,7 @@
 
 #[cfg(feature = "amqp")]
 mod amqp;
-#[cfg(feature = "amqp")]
+#[cfg(any(feature = "amqp", feature = "nats"))]
 mod broker;
 #[cfg(feature = "embedded")]
 mod embedded;
@@ -16,10 +16,13 @@ mod member_names;
 mod memory;
 #[cfg(feature = "mysql")]
 pub mod mysql;
+#[cfg(feature = "nats")]
+mod nats;
 #[cfg(any(
     feature = "amqp",
     feature = "etcd",
     feature = "mysql",
+    feature = "nats",
     feature = "postgres",
     feature = "redis"
 ))]
@@ -32,6 +35,7 @@ mod redis;
     feature = "amqp",
     feature = "etcd",
     feature = "mysql",
+    feature = "nats",
     feature = "postgres",
     feature = "redis",
     feature = "sqlite",
@@ -78,12 +82,14 @@ pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
         "sqlite" => sqlite::open(url).await,
         #[cfg(feature = "amqp")]
         "amqp" | "amqps" => amqp::open(url).await,
+        #[cfg(feature = "nats")]
+        "nats" => nats::open(url).await,
         other => Err(unknown_scheme(other)),
     }
 }
 
 /// Every URL scheme with its cargo feature.
-const SCHEMES: [(&str, Option<&str>); 13] = [
+const SCHEMES: [(&str, Option<&str>); 14] = [
     ("mem", None),
     ("althing", Some("embedded")),
     ("sqlite", Some("sqlite")),
@@ -97,6 +103,7 @@ const SCHEMES: [(&str, Option<&str>); 13] = [
     ("mysql", Some("mysql")),
     ("amqp", Some("amqp")),
     ("amqps", Some("amqp")),
+    ("nats", Some("nats")),
 ];
 
 fn unknown_scheme(scheme: &str) -> Error {

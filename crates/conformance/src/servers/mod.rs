@@ -4,6 +4,7 @@ mod cluster;
 
 mod etcd;
 mod mysql;
+mod nats;
 mod postgres;
 mod rabbitmq;
 mod redis;
@@ -14,6 +15,7 @@ pub use althing_testbed::SmallDisk;
 pub use cluster::althing;
 pub use etcd::etcd;
 pub use mysql::{mysql, mysql_on, mysql_with};
+pub use nats::nats;
 pub use postgres::{
     pgbouncer, postgres, postgres_advisory, postgres_on, postgres_standby, postgres_with,
 };

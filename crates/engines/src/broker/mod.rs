@@ -2,6 +2,8 @@
 
 mod engine;
 mod envelope;
+#[cfg(feature = "nats")]
+pub(crate) mod ledger;
 mod window;
 
 pub(crate) use engine::engine;

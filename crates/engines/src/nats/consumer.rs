@@ -1,0 +1,298 @@
+//! A consumer of one group.
+//!
+//! JetStream accepts an acknowledgement from any client at any time. So a stored copy is handed
+//! out at most once: a redelivery, like a retry, moves the message into a new copy. A late
+//! acknowledgement then hits only the obsolete copy. The new copy has the old one's origin as its
+//! ID, so the server stores one successor even if two clients move the message.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use althing_engine_api::queue::{
+    Claimed, ConsumerSettings, LEASE_EXPIRED_REASON, Outcome, Receipt, Subscription,
+};
+use althing_engine_api::{Error, clock};
+use async_trait::async_trait;
+use futures_util::future::try_join_all;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+use super::keyed::KeyedLog;
+use super::link::{Link, Pulled};
+use super::streams::{self, AGAIN, DEAD, Group, WAIT};
+use crate::broker::ledger::Ledger;
+use crate::broker::{Entry, Envelope, after, now_ms};
+
+/// The interval at which an idle consumer looks for keyed, delayed and retried messages.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval at which a consumer checks the acknowledgement timeout, which others may change.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The first handle of messages without a key. Those with a key have their sequence number.
+const UNKEYED: u64 = 1 << 63;
+
+#[derive(Debug)]
+pub(super) struct Consumer {
+    keyed: Ledger<KeyedLog>,
+    settings: ConsumerSettings,
+    handles: AtomicU64,
+    /// Notified of an outcome that can make another message ready.
+    settled: Notify,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Each message without a key, and the time until which it certainly is not redelivered.
+    held: HashMap<u64, (Pulled, Duration)>,
+    /// When the acknowledgement timeout was checked, and whether it exceeds the lease.
+    checked: Option<(Duration, bool)>,
+    /// When the keyed and retried messages last yielded any, and when they last yielded none.
+    found_at: Option<Duration>,
+    missed_at: Option<Duration>,
+    /// Alternates under load, so that keyed messages do not starve the others.
+    skips_keyed: bool,
+}
+
+impl Consumer {
+    pub(super) fn new(keyed: Ledger<KeyedLog>, settings: ConsumerSettings) -> Self {
+        let (settled, state) = Default::default();
+        Self { keyed, settings, handles: AtomicU64::new(UNKEYED), settled, state }
+    }
+
+    fn group(&self) -> &Group {
+        &self.keyed.log.group
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether each lease needs a timer of its own, because the shared one is longer.
+    async fn check_timeout(&self, link: &Link) -> Result<bool, Error> {
+        let checked = self.state().checked;
+        if let Some((_, is_longer)) = checked.filter(|it| clock::since(it.0) < CHECK_INTERVAL) {
+            return Ok(is_longer);
+        }
+        let (lease, mut is_longer) = (self.settings.lease, false);
+        for consumer in [self.group().main_consumer(), self.group().own_consumer(AGAIN)] {
+            is_longer |= streams::raise_timeout(link, &consumer, lease).await? > lease;
+        }
+        self.state().checked = Some((clock::now(), is_longer));
+        Ok(is_longer)
+    }
+
+    /// Makes the waiting copies ready that are due, and sets a timer for the others.
+    async fn wake(&self, link: &Link) -> Result<(), Error> {
+        let pulled = link.pull(&self.group().own_consumer(WAIT), 1000, Duration::ZERO).await?;
+        let now = now_ms();
+        let (due, early): (Vec<_>, Vec<_>) =
+            pulled.into_iter().partition(|it| it.envelope.due <= now);
+        let timer = |it: Pulled| (it.reply, timer(Duration::from_millis(it.envelope.due - now)));
+        self.finish(link, due, early.into_iter().map(timer).collect()).await.map(drop)
+    }
+
+    /// Leases the copies that `consumer` delivers for the first time, and moves the others.
+    async fn pull(
+        &self,
+        link: &Link,
+        consumer: String,
+        limit: usize,
+        wait: Duration,
+    ) -> Result<Vec<Claimed>, Error> {
+        let (needs_timers, lease) = (self.check_timeout(link).await?, self.settings.lease);
+        let deadline = clock::now() + lease;
+        let pulled = link.pull(&consumer, limit, wait).await?;
+        let (mut claimed, mut moves, mut timers, now) =
+            (Vec::new(), Vec::new(), Vec::new(), now_ms());
+        for mut pulled in pulled {
+            let (mut entry, is_due) = (Entry::new(0, &pulled.envelope), pulled.envelope.due <= now);
+            let token = entry.lease(0);
+            if is_due {
+                (pulled.envelope.attempts, pulled.envelope.token) = (entry.attempts, entry.token);
+            }
+            if is_due && !pulled.is_redelivered {
+                let receipt =
+                    Receipt { handle: self.handles.fetch_add(1, Ordering::Relaxed), token };
+                let message = pulled.envelope.message.clone();
+                claimed.push(Claimed { message, attempt: entry.attempts, receipt });
+                timers.extend(needs_timers.then(|| (pulled.reply.clone(), timer(lease))));
+                self.state().held.insert(receipt.handle, (pulled, deadline));
+                continue;
+            }
+            if is_due && entry.is_exhausted(self.settings.attempts_max) {
+                pulled.envelope = pulled.envelope.into_dead(LEASE_EXPIRED_REASON);
+            }
+            moves.push(pulled);
+        }
+        self.finish(link, moves, timers).await.map(|_| claimed)
+    }
+
+    /// Replaces each of `moves` by a copy with its envelope, and sends the other `acks`. Returns
+    /// for each move whether it was the first.
+    async fn finish(
+        &self,
+        link: &Link,
+        moves: Vec<Pulled>,
+        mut acks: Vec<(String, String)>,
+    ) -> Result<Vec<bool>, Error> {
+        let (now, mut copies) = (now_ms(), Vec::new());
+        for Pulled { reply, origin, envelope, .. } in moves {
+            let part = match envelope.reason {
+                Some(_) => DEAD,
+                None if envelope.due > now => WAIT,
+                None => AGAIN,
+            };
+            acks.push((reply, String::new()));
+            copies.push(link.publish(self.group().own_subject(part), Some(origin), envelope));
+        }
+        let are_first = try_join_all(copies).await?;
+        if !are_first.is_empty() {
+            self.state().missed_at = None;
+            self.settled.notify_one();
+        }
+        link.acknowledge(acks).await.map(|()| are_first)
+    }
+
+    /// Claims retried or keyed messages.
+    async fn claim_others(&self, link: &Link, limit: usize) -> Result<Vec<Claimed>, Error> {
+        let again = self.group().own_consumer(AGAIN);
+        link.limit(self.wake(link)).await?;
+        let mut claimed = link.limit(self.pull(link, again, limit, Duration::ZERO)).await?;
+        if claimed.is_empty() {
+            claimed = self.keyed.claim(limit, &self.settings).await?;
+        }
+        let mut state = self.state();
+        match claimed.is_empty() {
+            true => state.missed_at = Some(clock::now()),
+            false => (state.found_at, state.skips_keyed) = (Some(clock::now()), true),
+        }
+        Ok(claimed)
+    }
+
+    /// Returns the copy of a receipt if its lease is certainly valid.
+    fn held(&self, receipt: Receipt) -> Option<Pulled> {
+        let state = self.state();
+        let (pulled, deadline) = state.held.get(&receipt.handle)?;
+        (clock::now() < *deadline).then(|| pulled.clone())
+    }
+
+    async fn settle_unkeyed(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
+        let (mut held, mut moves, mut acks) = (Vec::new(), Vec::new(), Vec::new());
+        for (receipt, outcome) in outcomes {
+            let pulled = self.held(*receipt);
+            held.push(pulled.is_some());
+            let Some(pulled) = pulled else { continue };
+            let envelope = pulled.envelope;
+            let envelope = match outcome {
+                Outcome::Done { .. } => {
+                    acks.push((pulled.reply, String::new()));
+                    continue;
+                }
+                Outcome::Retry { delay } => Envelope { due: after(*delay), ..envelope },
+                Outcome::Release => Envelope { attempts: envelope.attempts - 1, ..envelope },
+                Outcome::Dead { reason, .. } => envelope.into_dead(reason),
+            };
+            moves.push(Pulled { envelope, ..pulled });
+        }
+        let mut are_first = Vec::new().into_iter();
+        if held.contains(&true) {
+            let link = self.keyed.log.connector.link().await?;
+            are_first = link.limit(self.finish(&link, moves, acks)).await?.into_iter();
+        }
+        let (mut state, now) = (self.state(), clock::now());
+        for ((receipt, outcome), is_held) in outcomes.iter().zip(&mut held) {
+            let deadline = state.held.remove(&receipt.handle).map(|(_, deadline)| deadline);
+            *is_held = *is_held
+                && match outcome {
+                    // After the deadline, the acknowledgement may have hit an obsolete copy.
+                    Outcome::Done { .. } => deadline.is_some_and(|deadline| now < deadline),
+                    _ => are_first.next() == Some(true),
+                };
+        }
+        Ok(held)
+    }
+}
+
+#[async_trait]
+impl Subscription for Consumer {
+    async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
+        let link = self.keyed.log.connector.link().await?;
+        let is_recent = |time: Option<Duration>, age| time.is_some_and(|it| clock::since(it) < age);
+        let (skips_others, expects_others) = {
+            let mut state = self.state();
+            let now = clock::now();
+            state.held.retain(|_, (_, deadline)| now < *deadline);
+            let skips_keyed = std::mem::take(&mut state.skips_keyed);
+            let skips = skips_keyed || is_recent(state.missed_at, POLL_INTERVAL / 2);
+            (skips, is_recent(state.found_at, 10 * POLL_INTERVAL))
+        };
+        let (main, wait) = (|| self.group().main_consumer(), wait.min(POLL_INTERVAL));
+        if skips_others {
+            let claimed = link.limit(self.pull(&link, main(), limit, Duration::ZERO)).await?;
+            if !claimed.is_empty() {
+                return Ok(claimed);
+            }
+        }
+        let claimed = self.claim_others(&link, limit).await?;
+        if !claimed.is_empty() {
+            return Ok(claimed);
+        }
+        // A wait on the server cannot end early when an outcome frees the next message of a key.
+        let (start, on_server) = (clock::now(), if expects_others { Duration::ZERO } else { wait });
+        let claimed = link.limit(self.pull(&link, main(), limit, on_server)).await?;
+        if claimed.is_empty() {
+            let _ =
+                timeout(wait.saturating_sub(clock::since(start)), self.settled.notified()).await;
+        }
+        Ok(claimed)
+    }
+
+    async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
+        let (keyed, unkeyed): (Vec<Receipt>, Vec<_>) =
+            receipts.iter().partition(|it| it.handle < UNKEYED);
+        let (lease, start) = (self.settings.lease, clock::now());
+        let replies = unkeyed.iter().filter_map(|receipt| self.held(*receipt));
+        let timers = replies.map(|pulled| (pulled.reply, timer(lease))).collect();
+        let link = self.keyed.log.connector.link().await?;
+        link.limit(link.acknowledge(timers)).await?;
+        // The server confirms a late renewal too, so only one within the lease counts.
+        let renew = |receipt: &Receipt| {
+            let mut state = self.state();
+            let held = state.held.get_mut(&receipt.handle).filter(|it| clock::now() < it.1);
+            held.map(|(_, deadline)| *deadline = start + lease).is_some()
+        };
+        let unkeyed = unkeyed.iter().map(renew).collect();
+        let keyed =
+            if keyed.is_empty() { Vec::new() } else { self.keyed.renew(&keyed, lease).await? };
+        Ok(merge(receipts.iter(), keyed, unkeyed))
+    }
+
+    async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
+        let (keyed, unkeyed): (Vec<_>, Vec<_>) =
+            outcomes.iter().cloned().partition(|(receipt, _)| receipt.handle < UNKEYED);
+        let mut held = Vec::new();
+        if !keyed.is_empty() {
+            held = self.keyed.settle(&keyed).await?;
+            self.settled.notify_one();
+        }
+        let unkeyed = self.settle_unkeyed(&unkeyed).await?;
+        Ok(merge(outcomes.iter().map(|(receipt, _)| receipt), held, unkeyed))
+    }
+}
+
+/// Returns the acknowledgement that has the copy redelivered after `delay`.
+fn timer(delay: Duration) -> String {
+    format!("-NAK {{\"delay\":{}}}", delay.as_nanos())
+}
+
+/// Puts the answers for both kinds of messages into the order of the `receipts`.
+fn merge<'a>(
+    receipts: impl Iterator<Item = &'a Receipt>,
+    keyed: Vec<bool>,
+    unkeyed: Vec<bool>,
+) -> Vec<bool> {
+    let mut answers = [keyed.into_iter(), unkeyed.into_iter()];
+    receipts.map(|it| answers[usize::from(it.handle >= UNKEYED)].next() == Some(true)).collect()
+}

@@ -1,0 +1,93 @@
+//! The messages with a key, as the log of a [`Ledger`](crate::broker::ledger::Ledger). A JetStream
+//! consumer would deliver later messages of a key while an earlier one waits for its redelivery.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use althing_engine_api::Error;
+use async_trait::async_trait;
+use futures_util::future::try_join_all;
+use serde_json::json;
+
+use super::link::{Connector, Link, number};
+use super::streams::{self, DEAD, Group};
+use crate::broker::Envelope;
+use crate::broker::ledger::{Log, State};
+
+/// Maximum number of messages that are requested at a time. The server disconnects a client for
+/// which more than 64 MiB are waiting.
+const READ_MAX: usize = 32;
+
+#[derive(Clone, Debug)]
+pub(super) struct KeyedLog {
+    pub(super) connector: Arc<Connector>,
+    pub(super) group: Group,
+}
+
+impl KeyedLog {
+    async fn record(&self, link: &Link, subject: &str) -> Result<(u64, Vec<u8>), Error> {
+        let stored =
+            link.get(&self.group.stream("state"), json!({ "last_by_subj": subject })).await?;
+        Ok(stored.map(|it| (it.sequence, it.envelope.message.body)).unwrap_or_default())
+    }
+
+    async fn delete_finished(&self, link: &Link) -> Result<(), Error> {
+        let mut floor = self.range().await?.end;
+        let subjects = streams::subjects(link, &self.group.stream("state")).await?;
+        for subject in subjects.as_object().into_iter().flat_map(|subjects| subjects.keys()) {
+            let state = State::decode(&self.record(link, subject).await?.1)?;
+            floor = state.map_or(floor, |state| floor.min(state.floor()));
+        }
+        if floor > 1 && subjects.is_object() {
+            let call = format!("STREAM.PURGE.{}", self.group.stream("keyed"));
+            link.api(call, json!({ "seq": floor })).await?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Log for KeyedLog {
+    async fn load(&self) -> Result<(u64, Vec<u8>), Error> {
+        let link = self.connector.link().await?;
+        link.limit(self.record(&link, &self.group.state_subject())).await
+    }
+
+    async fn store(&self, version: u64, bytes: Vec<u8>) -> Result<Option<u64>, Error> {
+        let link = self.connector.link().await?;
+        let condition = ("Nats-Expected-Last-Subject-Sequence".to_owned(), version.to_string());
+        let stored = link.request(self.group.state_subject(), vec![condition], bytes);
+        Ok(link.limit(stored).await?.map(|response| number(&response["seq"])))
+    }
+
+    async fn range(&self) -> Result<Range<u64>, Error> {
+        let link = self.connector.link().await?;
+        let state = link.limit(streams::state(&link, &self.group.stream("keyed"))).await?;
+        Ok(number(&state["first_seq"]).max(1)..number(&state["last_seq"]) + 1)
+    }
+
+    async fn read(&self, numbers: &[u64]) -> Result<Vec<Option<Envelope>>, Error> {
+        let (link, stream) = (self.connector.link().await?, self.group.stream("keyed"));
+        let gets = numbers.iter().take(READ_MAX).map(|it| link.get(&stream, json!({ "seq": it })));
+        let stored = link.limit(try_join_all(gets)).await?;
+        Ok(stored.into_iter().map(|stored| stored.map(|it| it.envelope)).collect())
+    }
+
+    async fn bury(&self, dead: Vec<(u64, Envelope)>) -> Result<(), Error> {
+        let link = self.connector.link().await?;
+        let copies = dead.into_iter().map(|(sequence, envelope)| {
+            link.publish(self.group.own_subject(DEAD), Some(format!("keyed/{sequence}")), envelope)
+        });
+        link.limit(try_join_all(copies)).await.map(drop)
+    }
+
+    fn trim(&self) {
+        let log = self.clone();
+        tokio::spawn(async move {
+            let Ok(link) = log.connector.link().await else { return };
+            if let Err(error) = link.limit(log.delete_finished(&link)).await {
+                tracing::debug!(%error, "cannot delete finished messages");
+            }
+        });
+    }
+}

@@ -1,0 +1,254 @@
+//! Message queues on NATS JetStream 2.9 and later: `nats://`.
+
+mod consumer;
+mod keyed;
+mod link;
+mod streams;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_engine_api::engine::{Engine, Wakes, Weakness};
+use althing_engine_api::queue::{
+    BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ConsumerSettings, Counts, Feature, GroupName, Listing,
+    Message, MessageQueues, Purge, QueueGuarantees, Record, Subscription,
+};
+use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use async_trait::async_trait;
+use futures_util::future::try_join_all;
+use serde_json::{Value, json};
+
+use self::consumer::{Consumer, POLL_INTERVAL};
+use self::keyed::KeyedLog;
+use self::link::{Connector, Link, Stored, number};
+use self::streams::{AGAIN, DEAD, Group, LEASE_MIN, WAIT};
+use crate::broker::ledger::{Ledger, waves};
+use crate::broker::{self, Envelope};
+
+/// The part of the server's size limit that is reserved for the encoded headers and the reason.
+const OVERHEAD_BYTES: usize = 64 << 10;
+
+pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
+    let (connector, replicas) = (Arc::new(Connector::new(url)?), url.take_parsed("replicas")?);
+    url.finish()?;
+    let client = connector.link().await?.client.clone();
+    let description = format!("NATS {} at {url}", client.server_info().version);
+    if !client.is_server_compatible(2, 9, 0) {
+        let message = format!("{description} is too old");
+        return Err(Error::new(ErrorKind::Server, message).with_hint("use NATS 2.9 or later"));
+    }
+    let complete = QueueGuarantees::complete(Wakes::Asks(POLL_INTERVAL));
+    let bytes_max = client.max_payload().saturating_sub(OVERHEAD_BYTES);
+    let guarantees = QueueGuarantees {
+        lease: (LEASE_MIN, complete.lease.1),
+        message_bytes_max: complete.message_bytes_max.min(bytes_max),
+        refused: vec![
+            (Feature::Totals, "JetStream does not count a consumer's finished messages"),
+            (Feature::Results, broker::NO_RESULTS),
+            (Feature::PurgeLeased, "JetStream cannot recall a delivered message"),
+        ],
+        weaknesses: vec![fsync_weakness(client.is_server_compatible(2, 10, 0))],
+        ..complete
+    };
+    Ok(broker::engine(description, Nats { connector, replicas: replicas.unwrap_or(1), guarantees }))
+}
+
+/// Only the system account can read `sync_interval`, so this is reported for every server.
+fn fsync_weakness(has_setting: bool) -> Weakness {
+    let (found, remedy) = match has_setting {
+        true => ("unless `sync_interval` is `always`, which a client cannot check, NATS", "set"),
+        false => ("this version of NATS", "upgrade to 2.10 or later and set"),
+    };
+    Weakness {
+        word: "fsync",
+        found: format!(
+            "{found} acknowledges messages before fsync, so a power failure loses up to two \
+             minutes of them"
+        ),
+        remedy: format!("{remedy} `sync_interval: always` in the `jetstream` block"),
+        is_grave: false,
+    }
+}
+
+#[derive(Debug)]
+struct Nats {
+    connector: Arc<Connector>,
+    /// The number of copies of each new stream.
+    replicas: u8,
+    guarantees: QueueGuarantees,
+}
+
+impl Nats {
+    fn ledger(&self, name: &GroupName) -> Ledger<KeyedLog> {
+        Ledger::new(KeyedLog { connector: self.connector.clone(), group: Group::new(name) }, name)
+    }
+}
+
+#[async_trait]
+impl MessageQueues for Nats {
+    fn guarantees(&self) -> &QueueGuarantees {
+        &self.guarantees
+    }
+
+    async fn create_group(&self, name: &GroupName) -> Result<(), Error> {
+        let (link, group) = (self.connector.link().await?, Group::new(name));
+        let consumer = group.main_consumer();
+        if link.limit(streams::consumer_info(&link, &consumer)).await?.is_some() {
+            return Ok(());
+        }
+        link.limit(group.create_streams(&link, self.replicas)).await?;
+        self.ledger(name).create().await?;
+        link.limit(streams::create_consumer(&link, &consumer, None)).await
+    }
+
+    async fn delete_group(&self, name: &GroupName) -> Result<(), Error> {
+        let (link, group) = (self.connector.link().await?, Group::new(name));
+        let (consumer, stream) = (group.main_consumer(), group.own_stream());
+        for call in [format!("CONSUMER.DELETE.{consumer}"), format!("STREAM.DELETE.{stream}")] {
+            link.limit(link.api(call, Value::Null)).await?;
+        }
+        self.ledger(name).delete().await
+    }
+
+    async fn groups(&self) -> Result<Vec<GroupName>, Error> {
+        let (link, mut groups, mut offset) = (self.connector.link().await?, Vec::new(), 0);
+        loop {
+            let page = link.api("STREAM.NAMES".to_owned(), json!({ "offset": offset }));
+            let page = link.limit(page).await?.unwrap_or_default();
+            let names = page["streams"].as_array().map_or(&[][..], Vec::as_slice);
+            groups.extend(names.iter().filter_map(|name| Group::of_stream(name.as_str()?)));
+            offset += names.len() as u64;
+            if names.is_empty() || offset >= number(&page["total"]) {
+                groups.sort();
+                return Ok(groups);
+            }
+        }
+    }
+
+    async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
+        let name = GroupName::new(queue, GroupName::DEFAULT)?;
+        let (link, group) = (self.connector.link().await?, Group::new(&name));
+        // A stream without a consumer acknowledges a message and drops it.
+        let state = link.limit(streams::state(&link, &group.stream("queue"))).await?;
+        if number(&state["consumer_count"]) == 0 {
+            self.create_group(&name).await?;
+        }
+        let mut duplicates = 0;
+        for wave in waves(messages) {
+            let wave = wave.iter().map(|message| {
+                let subject = group.subject(if message.key.is_some() { "keyed" } else { "queue" });
+                link.publish(subject, None, Envelope::new(message))
+            });
+            let are_new = link.limit(try_join_all(wave)).await?;
+            duplicates += are_new.iter().filter(|is_new| !**is_new).count() as u64;
+        }
+        Ok(duplicates)
+    }
+
+    async fn subscribe(
+        &self,
+        name: &GroupName,
+        settings: &ConsumerSettings,
+    ) -> Result<Arc<dyn Subscription>, Error> {
+        self.create_group(name).await?;
+        Ok(Arc::new(Consumer::new(self.ledger(name), settings.clone())))
+    }
+
+    async fn counts(&self, name: &GroupName) -> Result<Option<Counts>, Error> {
+        let (link, group) = (self.connector.link().await?, Group::new(name));
+        let Some(mut counts) = self.ledger(name).counts().await? else { return Ok(None) };
+        // A message that moves meanwhile is rather counted twice than not at all.
+        let [waited, _] = link.limit(group.count_copies(&link)).await?;
+        for consumer in [group.main_consumer(), group.own_consumer(AGAIN)] {
+            let info = link.limit(streams::consumer_info(&link, &consumer)).await?;
+            let Some(info) = info else { return Ok(None) };
+            counts.ready += number(&info["num_pending"]);
+            counts.leased += number(&info["num_ack_pending"]);
+        }
+        let [waiting, dead] = link.limit(group.count_copies(&link)).await?;
+        counts.delayed += waited.max(waiting);
+        Ok(Some(Counts { sent: counts.unfinished() + dead, dead, ..counts }))
+    }
+
+    async fn list(
+        &self,
+        name: &GroupName,
+        listing: Listing,
+        mut after: u64,
+        limit: usize,
+    ) -> Result<Vec<Record>, Error> {
+        if listing != Listing::Dead {
+            self.guarantees.require(Feature::Results)?;
+        }
+        let (link, group) = (self.connector.link().await?, Group::new(name));
+        let (mut records, mut bytes) = (Vec::new(), 0);
+        while records.len() < limit
+            && let Some(dead) = next_dead(&link, &group, after).await?
+        {
+            (after, bytes) = (dead.sequence, bytes + dead.envelope.message.size());
+            if bytes > BATCH_BYTES_MAX && !records.is_empty() {
+                break;
+            }
+            records.push(dead.envelope.into_record(after));
+        }
+        Ok(records)
+    }
+
+    async fn replay(&self, name: &GroupName, id: Option<&str>) -> Result<u64, Error> {
+        let (link, group) = (self.connector.link().await?, Group::new(name));
+        let (stream, mut after, mut count) = (group.own_stream(), 0, 0);
+        let last = number(&link.limit(streams::state(&link, &stream)).await?["last_seq"]);
+        while let Some(dead) =
+            next_dead(&link, &group, after).await?.filter(|it| it.sequence <= last)
+        {
+            after = dead.sequence;
+            if id.is_some() && dead.envelope.message.id.as_deref() != id {
+                continue;
+            }
+            let mut copy = dead.envelope.into_replayed();
+            copy.group = copy.message.key.as_ref().map(|_| name.group().to_owned());
+            let subject = copy
+                .group
+                .as_ref()
+                .map_or_else(|| group.own_subject(AGAIN), |_| group.subject("keyed"));
+            count += u64::from(link.limit(link.publish(subject, Some(dead.origin), copy)).await?);
+            let selector = json!({ "seq": after, "no_erase": true });
+            link.limit(link.api(format!("STREAM.MSG.DELETE.{stream}"), selector)).await?;
+        }
+        Ok(count)
+    }
+
+    async fn purge(&self, name: &GroupName, what: Purge) -> Result<u64, Error> {
+        let (link, group) = (self.connector.link().await?, Group::new(name));
+        if what == Purge::Dead {
+            return link.limit(group.purge_copies(&link, DEAD)).await;
+        }
+        let mut count = link.limit(group.purge_copies(&link, WAIT)).await?;
+        for consumer in [group.own_consumer(AGAIN), group.main_consumer()] {
+            count += drain(&link, &consumer).await?;
+        }
+        Ok(count + self.ledger(name).purge(true).await?)
+    }
+}
+
+async fn next_dead(link: &Link, group: &Group, after: u64) -> Result<Option<Stored>, Error> {
+    let selector = json!({ "seq": after + 1, "next_by_subj": group.own_subject(DEAD) });
+    link.limit(link.get(&group.own_stream(), selector)).await
+}
+
+/// Acknowledges the messages that `consumer` has now, except the leased. Returns their number.
+async fn drain(link: &Link, consumer: &str) -> Result<u64, Error> {
+    let info = link.limit(streams::consumer_info(link, consumer)).await?.unwrap_or_default();
+    let (total, mut count) = (number(&info["num_pending"]) + number(&info["num_ack_pending"]), 0);
+    while count < total {
+        let limit = BATCH_MESSAGES_MAX.min((total - count) as usize);
+        let pulled = link.limit(link.pull(consumer, limit, Duration::ZERO)).await?;
+        if pulled.is_empty() {
+            break;
+        }
+        count += pulled.len() as u64;
+        let acks = pulled.into_iter().map(|pulled| (pulled.reply, String::new()));
+        link.limit(link.acknowledge(acks.collect())).await?;
+    }
+    Ok(count)
+}
