@@ -249,6 +249,8 @@ fn connect(path: &Path) -> rusqlite::Result<Connection> {
         }
     }
     connection.pragma_update(None, "synchronous", "normal")?;
+    // The savepoint of a large batch would otherwise copy its pages to a temporary file.
+    connection.pragma_update(None, "temp_store", "memory")?;
     connection.pragma_update(None, "foreign_keys", true)?;
     Ok(connection)
 }

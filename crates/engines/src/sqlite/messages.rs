@@ -8,7 +8,7 @@ use althing_engine_api::queue::{
     BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, GroupName, LEASE_EXPIRED_REASON, MessageQueues,
 };
 use async_trait::async_trait;
-use rusqlite::types::ValueRef;
+use rusqlite::types::{Null, ValueRef};
 use rusqlite::{CachedStatement, Connection, OptionalExtension as _, Params, Result, params};
 
 use super::file::File;
@@ -363,7 +363,8 @@ impl Group<'_> {
         let Self { tables, id } = self;
         let find = format!("SELECT id IS NOT NULL, key, ready_at FROM {{messages}} {IS_HELD}");
         let mut find = tables.statement(&find)?;
-        let mut delete = tables.statement("DELETE FROM {messages} WHERE handle = ?")?;
+        let delete = format!("DELETE FROM {{messages}} {IS_HELD} AND id IS NULL AND key IS ?4");
+        let mut delete = tables.statement(&delete)?;
         let mut finish = tables.statement(
             "UPDATE {messages} SET state = ?2, due = ?3, completion = ?4, reason = ?5, result = ?6,
                     headers = iif(?4, headers, ''), body = iif(?4, body, x'') WHERE handle = ?1",
@@ -376,6 +377,12 @@ impl Group<'_> {
         let mut completions: i64 = counters.query_row([id], |row| row.get(0))?;
         let (mut held, mut done, mut dead) = (Vec::new(), 0, 0);
         for Ending { handle, token, kind, delay, reason, result } in endings {
+            // The most common case takes one statement.
+            if kind == outcome::DONE && delete.execute(params![handle, token, id, Null])? > 0 {
+                held.push(numbers([handle, token]));
+                done += 1;
+                continue;
+            }
             let found = find.query_row([handle, token, *id], |row| row.try_into()).optional()?;
             let Some((has_id, key, ready_at)): Option<(bool, Option<String>, i64)> = found else {
                 continue;
@@ -385,7 +392,7 @@ impl Group<'_> {
             match kind {
                 outcome::RETRY => offer.execute([handle, tables.now + delay, 0])?,
                 outcome::RELEASE => offer.execute([handle, ready_at, 1])?,
-                outcome::DONE if !has_id => delete.execute([handle])?,
+                outcome::DONE if !has_id => delete.execute(params![handle, token, id, key])?,
                 _ => {
                     completions += 1;
                     let completion = (kind != outcome::DONE).then_some(completions);
