@@ -37,7 +37,7 @@ fn main() -> ExitCode {
 
 async fn run(kills: u32) -> ExitCode {
     println!("starting PostgreSQL and RabbitMQ");
-    let Some((database, broker)) = servers::postgres().zip(servers::postgres()) else {
+    let Some((database, broker)) = servers::postgres().zip(servers::rabbitmq()) else {
         return ExitCode::FAILURE;
     };
     let mut shop = Shop::open(database, broker).await;
