@@ -3,6 +3,9 @@
 //!
 //!     cargo run --release --example orders -- --kills 100
 //!
+//! `cargo xtask test` installs the servers. `ALTHING_RABBITMQ` can name the folder of another
+//! `rabbitmq-server`.
+//!
 //! At the end it checks that every order has exactly one e-mail, and fails if not. The code of the
 //! three roles is in `crates/conformance/src/orders/roles.rs`.
 

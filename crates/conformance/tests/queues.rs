@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use althing_conformance::{Deployment, orders, queue, servers};
 
 fn main() -> ExitCode {
-    if let Some(code) = orders::run_if_child() {
+    if let Some(code) = queue::run_if_child().or_else(orders::run_if_child) {
         return code;
     }
     let code = queue::run(&[

@@ -79,8 +79,9 @@ pub(super) fn numbered(first: u64, has_keys: bool) -> impl Iterator<Item = Messa
     })
 }
 
-/// Runs the role if [`Report::spawn`] started this process, and otherwise returns `None`.
-pub(super) fn run_if_child() -> Option<ExitCode> {
+/// Runs the role if a case started this process, and otherwise returns `None`.
+/// [`run`](super::run) calls it; a `main` that does more must call it first.
+pub fn run_if_child() -> Option<ExitCode> {
     let task = std::env::var(VARIABLE).ok()?;
     let [role, name, lease, path, url] = task.lines().collect::<Vec<_>>().try_into().ok()?;
     std::thread::spawn(|| {

@@ -19,6 +19,8 @@ use futures_util::future::{BoxFuture, LocalBoxFuture};
 use libtest_mimic::{Arguments, Trial};
 use tokio::time::{sleep, timeout};
 
+pub use child::run_if_child;
+
 use crate::runner::runtime;
 use crate::{Deployment, TEST_TIMEOUT, connect};
 
@@ -76,7 +78,7 @@ const FAULT_CASES: &[FaultCase] = &[
 
 /// Runs the suite on each engine in turn. A test is named `ENGINE::CASE`.
 pub fn run(engines: &[Engine]) -> ExitCode {
-    if let Some(code) = child::run_if_child() {
+    if let Some(code) = run_if_child() {
         return code;
     }
     let arguments = Arguments::from_args();
