@@ -2,13 +2,15 @@
 
 use std::fmt;
 
-use althing_testbed::Node;
+use althing_testbed::{Node, Process};
 use tempfile::TempDir;
 
 /// The servers of one engine. They are killed on drop. An in-memory or file engine has none.
 pub struct Deployment {
     nodes: Vec<Node>,
     url: Box<UrlBuilder>,
+    /// Processes that the servers need, and that no test kills.
+    helpers: Vec<Process>,
     /// Holds the servers' data.
     _folder: Option<TempDir>,
 }
@@ -20,7 +22,12 @@ impl Deployment {
     /// Returns a deployment without servers.
     pub fn local(url: impl Into<String>) -> Self {
         let url = url.into();
-        Self { nodes: Vec::new(), url: Box::new(move |_| url.clone()), _folder: None }
+        Self {
+            nodes: Vec::new(),
+            url: Box::new(move |_| url.clone()),
+            helpers: Vec::new(),
+            _folder: None,
+        }
     }
 
     /// Starts `nodes` and takes ownership of their data folder. Does not wait until they are ready.
@@ -30,13 +37,19 @@ impl Deployment {
         url: impl Fn(&[String]) -> String + Send + Sync + 'static,
     ) -> Self {
         nodes.iter_mut().for_each(Node::start);
-        Self { nodes, url: Box::new(url), _folder: Some(folder) }
+        Self { nodes, url: Box::new(url), helpers: Vec::new(), _folder: Some(folder) }
     }
 
     /// Replaces the function that builds the URL.
     #[must_use]
     pub fn with_url(self, url: impl Fn(&[String]) -> String + Send + Sync + 'static) -> Self {
         Self { url: Box::new(url), ..self }
+    }
+
+    /// Keeps a process that the servers need until they are dropped.
+    pub(crate) fn with_helper(mut self, helper: Process) -> Self {
+        self.helpers.push(helper);
+        self
     }
 
     /// Returns the engine URL.
