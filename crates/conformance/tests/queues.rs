@@ -20,6 +20,8 @@ fn main() -> ExitCode {
         ("althing", || Some(servers::althing("raft"))),
         ("nats", servers::nats),
         ("rabbitmq", servers::rabbitmq),
+        ("kafka_mock", servers::kafka_mock),
+        ("kafka_tansu", || std::env::var_os("ALTHING_SOAK").and_then(|_| servers::kafka_tansu())),
     ]);
     if outbox::run() { code } else { ExitCode::FAILURE }
 }

@@ -5,12 +5,14 @@
 
 #[cfg(feature = "amqp")]
 mod amqp;
-#[cfg(any(feature = "amqp", feature = "nats"))]
+#[cfg(any(feature = "amqp", feature = "kafka", feature = "nats"))]
 mod broker;
 #[cfg(feature = "embedded")]
 mod embedded;
 #[cfg(feature = "etcd")]
 pub mod etcd;
+#[cfg(feature = "kafka")]
+mod kafka;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 mod member_names;
 mod memory;
@@ -84,12 +86,14 @@ pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
         "amqp" | "amqps" => amqp::open(url).await,
         #[cfg(feature = "nats")]
         "nats" => nats::open(url).await,
+        #[cfg(feature = "kafka")]
+        "kafka" => kafka::open(url).await,
         other => Err(unknown_scheme(other)),
     }
 }
 
 /// Every URL scheme with its cargo feature.
-const SCHEMES: [(&str, Option<&str>); 14] = [
+const SCHEMES: [(&str, Option<&str>); 15] = [
     ("mem", None),
     ("althing", Some("embedded")),
     ("sqlite", Some("sqlite")),
@@ -104,6 +108,7 @@ const SCHEMES: [(&str, Option<&str>); 14] = [
     ("amqp", Some("amqp")),
     ("amqps", Some("amqp")),
     ("nats", Some("nats")),
+    ("kafka", Some("kafka")),
 ];
 
 fn unknown_scheme(scheme: &str) -> Error {

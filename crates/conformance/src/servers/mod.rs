@@ -3,6 +3,7 @@
 mod cluster;
 
 mod etcd;
+mod kafka;
 mod mysql;
 mod nats;
 mod postgres;
@@ -14,6 +15,7 @@ mod zookeeper;
 pub use althing_testbed::SmallDisk;
 pub use cluster::althing;
 pub use etcd::etcd;
+pub use kafka::{kafka_mock, kafka_tansu};
 pub use mysql::{mysql, mysql_on, mysql_with};
 pub use nats::nats;
 pub use postgres::{

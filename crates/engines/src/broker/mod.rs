@@ -2,7 +2,7 @@
 
 mod engine;
 mod envelope;
-#[cfg(feature = "nats")]
+#[cfg(any(feature = "kafka", feature = "nats"))]
 pub(crate) mod ledger;
 mod window;
 

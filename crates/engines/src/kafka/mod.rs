@@ -1,0 +1,210 @@
+//! Message queues on Kafka: `kafka://`.
+//!
+//! A Kafka consumer group can neither hold one message back nor keep a lease through a rebalance.
+//! So a queue is one partition, and each group is a [`Ledger`] on it.
+
+mod group;
+mod register;
+mod topic;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_engine_api::engine::{Engine, Wakes};
+use althing_engine_api::queue::{
+    BATCH_MESSAGES_MAX, Claimed, ConsumerSettings, Counts, Feature, GroupName, Listing, Message,
+    MessageQueues, Outcome, Purge, QueueGuarantees, Receipt, Record, Subscription,
+};
+use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use async_trait::async_trait;
+use tokio::sync::Notify;
+
+use self::group::{Cluster, Group, parse_groups};
+use self::topic::Client;
+use crate::broker::ledger::{Ledger, waves};
+use crate::broker::{self, Envelope};
+
+/// The interval at which an idle consumer looks for messages.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
+    let (client, description) = (Arc::new(Client::new(url)?), format!("Kafka at {url}"));
+    client.topics().await.map_err(|error| {
+        let kind = if error.is_transient() { ErrorKind::Unreachable } else { error.kind() };
+        Error::new(kind, format!("cannot connect to {description}")).with_source(error)
+    })?;
+    let complete = QueueGuarantees::complete(Wakes::Asks(POLL_INTERVAL));
+    let guarantees = QueueGuarantees {
+        lease: (Duration::from_secs(1), complete.lease.1),
+        // Kafka's default limit is a million bytes, including the encoded headers.
+        message_bytes_max: 896 << 10,
+        refused: vec![
+            (Feature::Delay, "a waiting message would hold up the log behind it"),
+            (Feature::Deduplication, "Kafka does not remember message IDs"),
+            (Feature::Totals, "Kafka's groups share one log, which also holds their replays"),
+            (Feature::Results, broker::NO_RESULTS),
+        ],
+        ..complete
+    };
+    let cluster = Arc::new(Cluster { client, registers: Default::default() });
+    Ok(broker::engine(description, Kafka { cluster, guarantees }))
+}
+
+#[derive(Debug)]
+struct Kafka {
+    cluster: Arc<Cluster>,
+    guarantees: QueueGuarantees,
+}
+
+impl Kafka {
+    fn ledger(&self, name: &GroupName) -> Ledger<Group> {
+        Ledger::new(Group::new(&self.cluster, name), name)
+    }
+}
+
+#[async_trait]
+impl MessageQueues for Kafka {
+    fn guarantees(&self) -> &QueueGuarantees {
+        &self.guarantees
+    }
+
+    async fn create_group(&self, name: &GroupName) -> Result<(), Error> {
+        let ledger = self.ledger(name);
+        if parse_groups(&ledger.log.groups.load().await?.1).contains(name) {
+            return Ok(());
+        }
+        ledger.log.create_topics().await?;
+        ledger.create().await?;
+        ledger.log.set_listed(true).await
+    }
+
+    async fn delete_group(&self, name: &GroupName) -> Result<(), Error> {
+        let ledger = self.ledger(name);
+        ledger.log.set_listed(false).await?;
+        ledger.delete().await?;
+        ledger.log.remove_dead(None).await.map(drop)
+    }
+
+    async fn groups(&self) -> Result<Vec<GroupName>, Error> {
+        let mut groups = Vec::new();
+        for topic in self.cluster.client.topics().await? {
+            if topic.starts_with("althing.groups.") {
+                groups.extend(parse_groups(&self.cluster.register(topic).load().await?.1));
+            }
+        }
+        groups.sort();
+        Ok(groups)
+    }
+
+    async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
+        let name = GroupName::new(queue, GroupName::DEFAULT)?;
+        let group = Group::new(&self.cluster, &name);
+        if group.groups.load().await?.1.is_empty() {
+            self.create_group(&name).await?;
+        }
+        for wave in waves(messages) {
+            group.messages.append(&wave.iter().map(Envelope::new).collect::<Vec<_>>()).await?;
+        }
+        Ok(0)
+    }
+
+    async fn subscribe(
+        &self,
+        name: &GroupName,
+        settings: &ConsumerSettings,
+    ) -> Result<Arc<dyn Subscription>, Error> {
+        self.create_group(name).await?;
+        let (ledger, settings) = (self.ledger(name), settings.clone());
+        Ok(Arc::new(Consumer { ledger, settings, settled: Notify::new() }))
+    }
+
+    async fn counts(&self, name: &GroupName) -> Result<Option<Counts>, Error> {
+        let ledger = self.ledger(name);
+        let Some(counts) = ledger.counts().await? else { return Ok(None) };
+        let dead = ledger.log.dead().await?.count();
+        Ok(Some(Counts { sent: counts.unfinished() + dead, dead, ..counts }))
+    }
+
+    async fn list(
+        &self,
+        name: &GroupName,
+        listing: Listing,
+        mut after: u64,
+        limit: usize,
+    ) -> Result<Vec<Record>, Error> {
+        if listing != Listing::Dead {
+            self.guarantees.require(Feature::Results)?;
+        }
+        let group = Group::new(&self.cluster, name);
+        let (dead, mut records) = (group.dead().await?, Vec::new());
+        // A cursor is an offset plus one.
+        while records.is_empty() && limit > 0 && dead.offsets(after).next().is_some() {
+            let offsets: Vec<u64> = dead.offsets(after).take(limit).collect();
+            for (offset, envelope) in offsets.iter().zip(group.dead.read(offsets.clone()).await?) {
+                after = offset + 1;
+                records.extend(envelope.map(|envelope| envelope.into_record(after)));
+            }
+        }
+        Ok(records)
+    }
+
+    async fn replay(&self, name: &GroupName, id: Option<&str>) -> Result<u64, Error> {
+        let group = Group::new(&self.cluster, name);
+        let (dead, mut next, mut count) = (group.dead().await?, 0, 0);
+        while dead.offsets(next).next().is_some() {
+            let offsets: Vec<u64> = dead.offsets(next).take(BATCH_MESSAGES_MAX).collect();
+            let (mut replayed, mut copies) = (Vec::new(), Vec::new());
+            for (offset, envelope) in offsets.iter().zip(group.dead.read(offsets.clone()).await?) {
+                next = offset + 1;
+                if let Some(it) =
+                    envelope.filter(|it| id.is_none() || it.message.id.as_deref() == id)
+                {
+                    replayed.push(*offset);
+                    copies.push(Envelope {
+                        group: Some(name.group().to_owned()),
+                        ..it.into_replayed()
+                    });
+                }
+            }
+            if !copies.is_empty() {
+                group.messages.append(&copies).await?;
+                count += group.remove_dead(Some(&replayed)).await?;
+            }
+        }
+        Ok(count)
+    }
+
+    async fn purge(&self, name: &GroupName, what: Purge) -> Result<u64, Error> {
+        match what {
+            Purge::Unfinished => self.ledger(name).purge(false).await,
+            Purge::Dead => Group::new(&self.cluster, name).remove_dead(None).await,
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Consumer {
+    ledger: Ledger<Group>,
+    settings: ConsumerSettings,
+    /// Notified of an outcome, which can free the next message of a key.
+    settled: Notify,
+}
+
+#[async_trait]
+impl Subscription for Consumer {
+    async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
+        let claimed = self.ledger.claim(limit, &self.settings).await?;
+        if claimed.is_empty() {
+            let _ = tokio::time::timeout(wait.min(POLL_INTERVAL), self.settled.notified()).await;
+        }
+        Ok(claimed)
+    }
+
+    async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
+        self.ledger.renew(receipts, self.settings.lease).await
+    }
+
+    async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
+        self.ledger.settle(outcomes).await.inspect(|_| self.settled.notify_one())
+    }
+}
