@@ -3,8 +3,11 @@
 //! Each side sends all messages to a new queue and then consumes them, with the same durability.
 
 mod etcd;
+mod kafka;
 mod mysql;
+mod nats;
 mod postgres;
+mod rabbitmq;
 mod redis;
 mod relay;
 mod sqlite;
@@ -59,6 +62,9 @@ enum Engine {
     Mysql,
     Redis,
     Etcd,
+    Rabbitmq,
+    Nats,
+    KafkaMock,
 }
 
 impl Engine {
@@ -69,6 +75,9 @@ impl Engine {
             Self::Mysql => servers::mysql(),
             Self::Redis => servers::redis(),
             Self::Etcd => servers::etcd(),
+            Self::Rabbitmq => servers::rabbitmq(),
+            Self::Nats => servers::nats(),
+            Self::KafkaMock => servers::kafka_mock(),
         }
     }
 
@@ -87,6 +96,9 @@ impl Engine {
             Self::Mysql => both!(mysql),
             Self::Redis => both!(redis),
             Self::Etcd => both!(etcd),
+            Self::Rabbitmq => both!(rabbitmq),
+            Self::Nats => both!(nats),
+            Self::KafkaMock => both!(kafka),
         })
     }
 }
