@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use althing_engine_api::engine::Token;
@@ -40,12 +40,13 @@ pub(super) struct Consumer {
     lease: AtomicI64,
     /// Locked during a change of the head, so that a claim and an outcome do not conflict.
     local: Mutex<Local>,
+    /// When the library last received or renewed each position. The lease also keeps claims whose
+    /// response was lost, and those whose outcome the library gave up on. They have no recent time.
+    delivered: std::sync::Mutex<BTreeMap<u64, Duration>>,
 }
 
 #[derive(Default)]
 struct Local {
-    /// The positions that the library has. A claim of this lease without one had no response.
-    delivered: BTreeSet<u64>,
     /// The lease that keeps the IDs of done messages, and the time until which it takes more.
     retention: Option<(i64, Duration)>,
     pause: Duration,
@@ -63,7 +64,7 @@ impl Subscription for Consumer {
         let lease = self.renew_or_replace_lease().await?;
         let mut local = self.local.lock().await;
         let claimed = self.claim_now(&mut local, lease, limit.min(CLAIM_MAX)).await?;
-        local.delivered.extend(claimed.iter().map(|it| it.receipt.handle));
+        self.delivered().extend(claimed.iter().map(|it| (it.receipt.handle, clock::now())));
         let pause = (local.pause * 2).clamp(POLL_INTERVAL.0, POLL_INTERVAL.1);
         local.pause = if claimed.is_empty() { pause } else { Duration::ZERO };
         drop(local);
@@ -74,6 +75,7 @@ impl Subscription for Consumer {
     }
 
     async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
+        self.delivered().extend(receipts.iter().map(|it| (it.handle, clock::now())));
         let lease = self.lease.load(Ordering::Relaxed);
         let state = match self.leases.renew(lease).await? {
             true => self.group.state(Vec::new()).await?,
@@ -89,33 +91,23 @@ impl Subscription for Consumer {
     async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
         let mut local = self.local.lock().await;
         let (mut stored, mut conflicts) = (Vec::new(), Conflicts::default());
-        let result = async {
-            let mut known = None;
-            while stored.len() < outcomes.len() {
-                let state = match known.take() {
-                    None => self.group.state(Vec::new()).await?.map(|(head, tail, _)| (head, tail)),
-                    known => known,
-                };
-                let Some(mut state) = state else { break };
-                let rest = &outcomes[stored.len()..];
-                if let Some(part) =
-                    self.settle_some(&mut local, &mut state, rest, &mut conflicts).await?
-                {
-                    stored.extend(part);
-                    known = Some(state);
-                }
-            }
-            Ok(())
-        };
-        let result: Result<(), Error> = result.await;
-        for (index, (receipt, _)) in outcomes.iter().enumerate() {
-            // A refused receipt is outdated, and its position can be delivered again here.
-            if stored.get(index) != Some(&false) {
-                local.delivered.remove(&receipt.handle);
+        let mut known = None;
+        while stored.len() < outcomes.len() {
+            let state = match known.take() {
+                None => self.group.state(Vec::new()).await?.map(|(head, tail, _)| (head, tail)),
+                known => known,
+            };
+            let Some(mut state) = state else { break };
+            let rest = &outcomes[stored.len()..];
+            if let Some(part) =
+                self.settle_some(&mut local, &mut state, rest, &mut conflicts).await?
+            {
+                stored.extend(part);
+                known = Some(state);
             }
         }
         stored.resize(outcomes.len(), false);
-        result.map(|()| stored)
+        Ok(stored)
     }
 
     async fn close(&self) {
@@ -128,7 +120,18 @@ impl Subscription for Consumer {
 
 impl Consumer {
     pub(super) fn new(group: Group, leases: Arc<Leases>, settings: ConsumerSettings) -> Self {
-        Self { group, leases, settings, lease: AtomicI64::new(0), local: Mutex::default() }
+        Self {
+            group,
+            leases,
+            settings,
+            lease: AtomicI64::new(0),
+            local: Mutex::default(),
+            delivered: Default::default(),
+        }
+    }
+
+    fn delivered(&self) -> MutexGuard<'_, BTreeMap<u64, Duration>> {
+        self.delivered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn renew_or_replace_lease(&self) -> Result<i64, Error> {
@@ -154,9 +157,11 @@ impl Consumer {
                 return Ok(Vec::new());
             };
             let live = live_consumers(&found[0]);
-            local.delivered.retain(|position| head.claims.contains_key(position));
+            self.delivered().retain(|position, since| {
+                head.claims.contains_key(position) && clock::since(*since) < self.settings.lease
+            });
             let is_lost =
-                |it: &Claim| it.owner == lease && !local.delivered.contains(&it.slot.position);
+                |it: &Claim| it.owner == lease && !self.delivered().contains_key(&it.slot.position);
             let free = head.claims.values().filter(|it| !live.contains(&it.owner) || is_lost(it));
             let (exhausted, mut candidates): (Vec<Claim>, Vec<Claim>) =
                 free.partition(|it| it.owner != 0 && it.attempts >= self.settings.attempts_max);
@@ -200,7 +205,7 @@ impl Consumer {
         }
     }
 
-    /// Returns up to `limit` ready messages without a claim. Those whose delay has ended come first.
+    /// Returns up to `limit` ready messages without a claim. Delayed ones come first.
     async fn unclaimed(&self, head: &Head, limit: usize) -> Result<Vec<Claim>, Error> {
         let keys = &self.group.keys;
         let read = |first_ms, end_ms| RangeRequest {

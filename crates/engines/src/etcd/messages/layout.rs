@@ -219,7 +219,7 @@ impl Stored {
     }
 }
 
-/// Returns this machine's Unix time in milliseconds. The cluster has no clock that clients can read.
+/// Returns this machine's Unix time in milliseconds. The cluster shows clients no clock.
 pub(super) fn now_ms() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
 }

@@ -1,8 +1,8 @@
 //! Message queues on an etcd or Althing cluster.
 //!
-//! The cluster runs no scripts, so a client reads, decides, and writes on condition that the group's
-//! head or tail is unchanged. [`layout`] lists the keys. Leases are the cluster's. Delays follow the
-//! clocks of the clients.
+//! The cluster runs no scripts, so a client reads, decides, and writes on condition that the
+//! group's head or tail is unchanged. [`layout`] lists the keys. Leases are the cluster's. Delays
+//! follow the clocks of the clients.
 
 mod consumer;
 mod group;
