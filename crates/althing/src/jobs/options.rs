@@ -78,7 +78,7 @@ impl<I> Options<I> {
         self
     }
 
-    /// Stores what the job does, for [`Status::description`]. A later submission must have the same.
+    /// Stores what the job does, for [`Status::description`]. A later submission must match.
     #[must_use]
     pub fn description(mut self, description: serde_json::Value) -> Self {
         self.settings.description = description;

@@ -78,22 +78,20 @@ async fn open<I>(store: &Store, options: &Options<I>) -> Result<Record, Error> {
     let found = store.read().await?;
     let queue = &store.queues(&new)[0];
     persist(|| queue.guarantees()).await?.require(Feature::Results)?;
-    let mut record = match found {
-        None => new,
-        Some(found) => {
-            found.require_not_cancelled(store.name())?;
-            if (&found.settings.description, found.partitions)
-                != (&new.settings.description, partitions)
-            {
-                return Err(conflict(store, "does something else"));
-            }
-            Record { settings: new.settings, control, ..found }
-        }
+    let Some(found) = found else {
+        let mut record = new;
+        return if store.write(&mut record).await? {
+            Ok(record)
+        } else {
+            Err(second_submitter(store))
+        };
     };
-    match store.write(&mut record).await? {
-        true => Ok(record),
-        false => Err(second_submitter(store)),
+    found.require_not_cancelled(store.name())?;
+    if (&found.settings.description, found.partitions) != (&new.settings.description, partitions) {
+        return Err(conflict(store, "does something else"));
     }
+    // These are written with the first progress, after the inputs have been compared.
+    Ok(Record { settings: new.settings, control, ..found })
 }
 
 struct Submission<'a> {
@@ -166,7 +164,7 @@ impl Submission<'_> {
                 return Err(second_submitter(self.store));
             }
             // Only a halt or a retry came between.
-            self.record = found;
+            self.record = Record { settings: self.record.settings.clone(), ..found };
         }
     }
 }

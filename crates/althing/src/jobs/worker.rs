@@ -29,6 +29,8 @@ const CHECK_INTERVAL: (Duration, Duration) =
     (Duration::from_millis(20), Duration::from_millis(500));
 /// How long a worker waits for a task of one partition before it tries the next.
 const PARTITION_WAIT: Duration = Duration::from_millis(30);
+/// How long a worker keeps all slots for a task that must run alone, which another may have taken.
+const RESERVATION: Duration = Duration::from_secs(2);
 
 /// A number of tasks that run at the same time. Workers of several jobs can share it.
 #[derive(Clone, Debug)]
@@ -101,8 +103,8 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
         self.run_until(std::future::pending(), handler).await
     }
 
-    /// Like [`Worker::run`]. When `stop` resolves, it cancels the running tasks and hands them back,
-    /// so that other workers start them immediately.
+    /// Like [`Worker::run`]. When `stop` resolves, it cancels the running tasks and hands them
+    /// back, so that other workers start them immediately.
     ///
     /// # Errors
     /// See [`Worker::run`].
@@ -201,7 +203,7 @@ impl Shift {
     /// Follows the state of the job and its machines. Returns when the work is over.
     async fn watch(&self, machine: &str) -> Result<(), Error> {
         let Shared { store, record: first, control } = &*self.job;
-        let (mut pause, mut membership) = (CHECK_INTERVAL.0, None);
+        let (mut pause, mut membership, mut previous) = (CHECK_INTERVAL.0, None, None);
         loop {
             let Some(record) = store.read().await?.filter(|it| it.id == first.id) else {
                 return Ok(());
@@ -215,12 +217,11 @@ impl Shift {
             if status.phase.has_stopped() || record.control == Control::Halted {
                 return Ok(());
             }
-            // The end is near when nothing is open.
-            pause = if status.open == 0 && status.running > 0 { pause } else { CHECK_INTERVAL.0 };
-            let _ =
-                timeout(if status.open > 0 { CHECK_INTERVAL.1 } else { pause }, changes.changed())
-                    .await;
-            pause = (pause * 2).min(CHECK_INTERVAL.1);
+            // The end is near if nothing is open and tasks still finish.
+            let is_ending = status.open == 0 && previous.as_ref() != Some(&status);
+            pause = if is_ending { CHECK_INTERVAL.0 } else { (pause * 2).min(CHECK_INTERVAL.1) };
+            previous = Some(status);
+            let _ = timeout(pause, changes.changed()).await;
         }
     }
 
@@ -258,11 +259,20 @@ impl Shift {
         loop {
             // The sender outlives this call.
             let _ = control.wait_for(|(_, control)| *control == Control::Open).await;
-            // Waiting for a task without a slot lets other jobs use it.
-            drop(self.slots.acquire(wanted).await);
-            let delivery = self.receive(&mut partition).await?;
+            // Waiting for a task without a slot lets other jobs use it. All slots stay reserved for
+            // a while, or another job would take them before the task that needs them returns.
+            let reserved = Some(self.slots.acquire(wanted).await).filter(|_| wanted > 1);
+            let limit = if reserved.is_some() { RESERVATION } else { Duration::MAX };
+            let Ok(delivery) = timeout(limit, self.receive(&mut partition)).await else {
+                wanted = 1;
+                continue;
+            };
+            let delivery = delivery?;
             wanted = if delivery.is_last_attempt() { self.slots.count } else { 1 };
-            let permit = timeout(PARTITION_WAIT, self.slots.acquire(wanted)).await.ok();
+            let permit = match reserved {
+                Some(mut all) => all.split(wanted as usize),
+                None => timeout(PARTITION_WAIT, self.slots.acquire(wanted)).await.ok(),
+            };
             match permit.filter(|_| control.borrow().1 == Control::Open) {
                 Some(permit) => {
                     start(delivery, permit);
@@ -279,6 +289,7 @@ impl Shift {
         if let [only] = &self.consumers[..] {
             return only.receive().await;
         }
+        let mut wait = PARTITION_WAIT;
         loop {
             let owned = self.owned.borrow().clone();
             // A claim can return after its partition's turn has ended.
@@ -289,11 +300,14 @@ impl Shift {
                 sleep(PARTITION_WAIT).await;
                 continue;
             };
-            if let Ok(delivery) = timeout(PARTITION_WAIT, self.consumers[partition].receive()).await
-            {
+            if let Ok(delivery) = timeout(wait, self.consumers[partition].receive()).await {
                 return delivery;
             }
             *turn += 1;
+            // The claims of a distant engine can take longer than the first wait.
+            if turn.is_multiple_of(owned.len()) {
+                wait = (wait * 2).min(CHECK_INTERVAL.1);
+            }
         }
     }
 }
@@ -327,9 +341,10 @@ impl Shared {
         });
         let result = tokio::select! {
             biased;
-            result = work.catch_unwind() => result.unwrap_or_else(|_| Err("the task panicked".into())),
+            result = work.catch_unwind() => result,
             () = delivery.lost() => return,
         };
+        let result = result.unwrap_or_else(|_| Err("the task panicked".into()));
         let halt = self.record.settings.halt.filter(|halt| halt.counts(result.is_err()));
         let must_be_stored = halt.is_some() || delivery.is_last_attempt();
         let settled = store_result(delivery, result);
