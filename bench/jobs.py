@@ -3,7 +3,7 @@
     pip install hyperqueue 'dask[distributed]' celery redis
     python3 bench/jobs.py target/dist empty|faults|million
 
-Althing and Celery use one Redis that syncs every write. GNU parallel and redis-server must be in PATH.
+Althing and Celery use one Redis that syncs every write. PATH must have parallel and redis-server.
 """
 
 import argparse
@@ -245,7 +245,7 @@ def faults_parallel(site: Site) -> None:
 
 
 def million(site: Site) -> None:
-    """Submits a million inputs, to ENGINE if that variable is set, and works on them for a while."""
+    """Submits a million inputs, to ENGINE if that variable is set, and runs some."""
     os.environ["ALTHING_ENGINE"] = os.environ.get("ENGINE", site.url)
     inputs = site.numbers(1_000_000)
     steps = {
@@ -282,7 +282,7 @@ def main() -> None:
             print(f"{name}: {lines[0]}")
             continue
         seconds, cpu = (statistics.median(float(it.split()[at]) for it in lines) for at in (0, 1))
-        print(f"{name}: {EMPTY_TASKS / seconds:.0f}/s, {cpu * 1000 / EMPTY_TASKS:.3f} ms CPU a task")
+        print(f"{name}: {EMPTY_TASKS / seconds:.0f}/s, {cpu * 1000 / EMPTY_TASKS:.3f} ms CPU each")
 
 
 if __name__ == "__main__":

@@ -32,7 +32,7 @@ pub(crate) struct Options {
     #[arg(long, value_enum, value_delimiter = ',')]
     engines: Vec<Engine>,
     /// Messages per round
-    #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u32).range(1..))]
     messages: u32,
     /// Messages per request
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=1000))]

@@ -115,7 +115,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Lock(arguments) => block_on(lock::run(global, arguments)),
         Command::Locks(arguments) => block_on(locks::run(global, arguments)),
         Command::Elect(arguments) => block_on(elect::run(global, arguments)),
-        Command::Queue(command) => block_on(queue::run(global, command)),
+        Command::Queue(command) => block_on_all_cores(queue::run(global, command)),
         Command::Outbox(command) => block_on(outbox::run(global, command)),
         Command::Run(arguments) => block_on_all_cores(jobs::run(global, &arguments)),
         Command::Work(arguments) => block_on_all_cores(jobs::work(global, &arguments)),
@@ -149,7 +149,8 @@ fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, F
     block_on_runtime(Builder::new_current_thread(), command)
 }
 
-/// Like [`block_on`], for a command that starts many processes. Each start blocks its thread.
+/// Like [`block_on`], for a command that holds messages. Their leases are renewed on other
+/// threads while one starts a process or waits for a pipe.
 fn block_on_all_cores<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     block_on_runtime(Builder::new_multi_thread(), command)
 }
@@ -165,6 +166,11 @@ fn block_on_runtime<T>(
     // Blocking tasks that are still running were abandoned and must not delay the exit.
     runtime.shutdown_background();
     outcome
+}
+
+/// Runs work that takes long or can block on another thread, so that signals and leases are served.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    tokio::task::spawn_blocking(work).await.expect("the work does not panic")
 }
 
 fn write_man_pages(folder: &Path) -> Result<Outcome, Failure> {

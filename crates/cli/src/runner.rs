@@ -1,14 +1,21 @@
 //! Runs many short commands, none of which outlives its lease or this process.
 
 use std::io::{self, Write as _};
+use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
+use tokio::time::timeout;
 
+use crate::blocking;
 use crate::failure::{Failure, Kind};
 use crate::process_group::Watchdog;
+
+/// Maximum wait for the output of a command that has exited. A background process can keep it open.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Starts each command in a process group of its own. One watchdog kills the groups after a crash.
 #[derive(Debug)]
@@ -25,7 +32,7 @@ pub(crate) enum Capture {
     TailAndEcho(usize),
 }
 
-/// A command that has exited and closed its output.
+/// A command that has exited.
 #[derive(Debug)]
 pub(crate) struct Finished {
     pub(crate) status: ExitStatus,
@@ -73,12 +80,23 @@ impl Runner {
             }
             Ok(())
         };
-        let ((), stdout, stderr) =
-            tokio::try_join!(feed, read(pipes.0, stdout), read(pipes.1, stderr))?;
-        // The process ID stays reserved until the child is reaped, which comes last.
-        let status = child.wait().await?;
-        group.is_running = false;
-        Ok(Finished { status, stdout, stderr })
+        let (mut output, mut errors) = (Captured::default(), Captured::default());
+        let status = {
+            let mut pipes = pin!(async {
+                let reads = (output.read(pipes.0, stdout), errors.read(pipes.1, stderr));
+                tokio::try_join!(feed, reads.0, reads.1)
+            });
+            let (status, is_closed) = tokio::select! {
+                closed = &mut pipes => closed.and(child.wait().await).map(|it| (it, true))?,
+                status = child.wait() => (status?, false),
+            };
+            group.is_running = false;
+            if !is_closed && let Ok(closed) = timeout(DRAIN_TIMEOUT, pipes).await {
+                closed?;
+            }
+            status
+        };
+        Ok(Finished { status, stdout: output, stderr: errors })
     }
 }
 
@@ -99,25 +117,33 @@ impl Drop for Group<'_> {
     }
 }
 
-async fn read(pipe: Option<impl AsyncRead + Unpin>, capture: Capture) -> io::Result<Captured> {
-    let (Some(mut pipe), Capture::Tail(limit) | Capture::TailAndEcho(limit)) = (pipe, capture)
-    else {
-        return Ok(Captured::default());
-    };
-    let (mut bytes, mut total) = (Vec::new(), 0);
-    loop {
-        bytes.reserve(4096);
-        let count = pipe.read_buf(&mut bytes).await?;
-        total += count as u64;
-        if matches!(capture, Capture::TailAndEcho(_)) {
-            // A closed standard error must not fail the command.
-            let _ = io::stderr().write_all(&bytes[bytes.len() - count..]);
-        }
-        if count == 0 || bytes.len() > 2 * limit {
-            bytes.drain(..bytes.len().saturating_sub(limit));
-        }
-        if count == 0 {
-            return Ok(Captured { bytes, total });
+impl Captured {
+    /// Reads until the pipe is closed. A cancelled call keeps what it has read.
+    async fn read(
+        &mut self,
+        pipe: Option<impl AsyncRead + Unpin>,
+        capture: Capture,
+    ) -> io::Result<()> {
+        let (Some(mut pipe), Capture::Tail(limit) | Capture::TailAndEcho(limit)) = (pipe, capture)
+        else {
+            return Ok(());
+        };
+        let bytes = &mut self.bytes;
+        loop {
+            bytes.reserve(4096);
+            let count = pipe.read_buf(bytes).await?;
+            self.total += count as u64;
+            if count > 0 && matches!(capture, Capture::TailAndEcho(_)) {
+                let echo = bytes[bytes.len() - count..].to_vec();
+                // A closed standard error must not fail the command.
+                let _ = blocking(move || io::stderr().write_all(&echo)).await;
+            }
+            if count == 0 || bytes.len() > 2 * limit {
+                bytes.drain(..bytes.len().saturating_sub(limit));
+            }
+            if count == 0 {
+                return Ok(());
+            }
         }
     }
 }

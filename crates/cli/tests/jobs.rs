@@ -49,6 +49,7 @@ fn failed_tasks_are_listed_and_retried_and_a_halt_stops_the_rest() {
     let halted =
         site.run_script("run count -j 1 --machine m --halt soon,fail=1", script, "1\n2\n3\n4\n");
     assert_eq!((code(&halted), &halted.stdout[..]), (Some(1), &b"1\n"[..]), "{halted:?}");
+    assert_eq!(code(&site.run_script("run count", script, "other")), Some(2));
     assert_eq!(site.prints("jobs"), "count\thalted\t1\t1\t0\t2\t0\n");
     assert_eq!(site.prints("jobs retry count --dry-run"), "2\t2\tm\t1\texit status: 7: broken\n");
     assert_eq!(code(&site.feed("run next --after count -- echo ::: x", "")), Some(1));
@@ -60,6 +61,8 @@ fn failed_tasks_are_listed_and_retried_and_a_halt_stops_the_rest() {
     site.prints("jobs delete count");
     assert_eq!(code(&site.feed("jobs results count", "")), Some(3));
 
+    assert_eq!(site.prints("run zeros -- head -c {} /dev/zero ::: 700000").len(), 700_000);
+    assert_eq!(site.run_script("run daemon", "sleep 5 & echo {}", "x").stdout, b"x\n");
     let large = site.feed("run large -o json -- head -c {} /dev/zero ::: 800000", "");
     let result: Value = serde_json::from_slice(&large.stdout).expect("JSON");
     assert!(

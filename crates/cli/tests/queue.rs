@@ -3,8 +3,8 @@
 mod support;
 
 use rustix::process::Signal;
-use serde_json::json;
-use support::{Background, Cluster, Site, code, wait_until};
+use serde_json::{Value, json};
+use support::{Background, Cluster, Site, althing, code, feed, wait_until};
 
 #[test]
 fn messages_are_sent_received_and_counted() {
@@ -97,7 +97,7 @@ fn a_relay_moves_rows_to_their_queue_and_reports_the_refused() {
     let site = Site::new();
     let outbox = |line: &str| {
         let mut command = althing();
-        command.current_dir(site.0.path()).env("ALTHING_OUTBOX_FROM", "sqlite:shop.db");
+        command.current_dir(site.path("")).env("ALTHING_OUTBOX_FROM", "sqlite:shop.db");
         command.arg("outbox").args(line.split(' '));
         command
     };
@@ -106,7 +106,7 @@ fn a_relay_moves_rows_to_their_queue_and_reports_the_refused() {
     assert!(String::from_utf8_lossy(&missing.stderr).contains("outbox init"), "{missing:?}");
     assert_eq!(code(&run("status --from redis://localhost")), Some(2));
     assert_eq!(code(&run("init")), Some(0));
-    let shop = rusqlite::Connection::open(site.0.path().join("shop.db")).expect("it exists");
+    let shop = rusqlite::Connection::open(site.path("shop.db")).expect("it exists");
     let schema = String::from_utf8(run("schema sqlite").stdout).expect("text");
     let insert = "INSERT INTO althing_outbox (queue, body) VALUES ('a b', 'x'), ('mail', 'hello')";
     shop.execute_batch(&(schema + insert)).expect("the statements run");

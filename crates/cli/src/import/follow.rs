@@ -16,10 +16,11 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Streaming;
 
 use super::{compare, source};
+use crate::blocking;
 use crate::client::{Client, Effect, RESPONSE_BYTES_MAX};
 use crate::failure::{Failure, Kind};
 use crate::output::{Format, Progress, note, warn};
-use crate::snapshot::{self, PartialFile, backup_failure, blocking};
+use crate::snapshot::{self, PartialFile, backup_failure};
 
 /// Minimum timeout of a step whose duration grows with the data.
 pub(super) const SLOW_CALL_TIMEOUT: Duration = Duration::from_secs(60);

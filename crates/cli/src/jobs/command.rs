@@ -8,18 +8,23 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Instant, SystemTime};
 
 use althing::jobs::{Failed, Job, Status, Task};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde_json::json;
 use tokio::process::Command;
 
-use super::template::{Row, Template, Values};
+use super::template::{Expanded, Row, Template, Values};
 use crate::failure::Failure;
 use crate::output::{bytes_from_json, json_bytes};
 use crate::runner::{Capture, Runner};
 
 /// Maximum standard output of a task in bytes. As base64 it still fits in a result.
 const STDOUT_BYTES_MAX: usize = 700 << 10;
+/// Maximum size of text as a JSON string. It is that of the largest output as base64.
+const TEXT_BYTES_MAX: usize = STDOUT_BYTES_MAX / 3 * 4;
 /// The number of last bytes of standard error that a result keeps.
-const STDERR_BYTES_KEPT: usize = 16 << 10;
+const STDERR_BYTES_KEPT: usize = 8 << 10;
 
 /// A job whose tasks are commands.
 pub(super) type CommandJob = Job<Input, Output>;
@@ -33,7 +38,14 @@ pub(super) struct Text(pub(super) Vec<u8>);
 
 impl Serialize for Text {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        json_bytes(&self.0).serialize(serializer)
+        // An escape takes up to six bytes, so base64 is shorter for such text.
+        let escapes = self.0.iter().filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\'));
+        let growth: usize =
+            escapes.map(|byte| if b"\n\t\r\"\\".contains(byte) { 1 } else { 5 }).sum();
+        match self.0.len() + growth > TEXT_BYTES_MAX {
+            true => json!({ "b64": STANDARD.encode(&self.0) }).serialize(serializer),
+            false => json_bytes(&self.0).serialize(serializer),
+        }
     }
 }
 
@@ -144,10 +156,10 @@ impl Executor {
     pub(super) async fn run(self: Arc<Self>, task: Task<Input>) -> Result<Output, Failed<Output>> {
         let (slot, sequence) = (self.machine.take_slot(), task.index + 1);
         let values = Values { rows: &rows(&task.input), sequence, slot: slot.index as u32 + 1 };
-        let words = self.template.expand(&values);
+        let Expanded { words, variables } = self.template.expand(&values);
         let (program, arguments) = words.split_first().ok_or("the task has no input")?;
         let mut command = Command::new(program);
-        command.args(arguments).envs([
+        command.args(arguments).envs(variables).envs([
             ("ALTHING_JOB", self.job.clone()),
             ("ALTHING_SEQ", sequence.to_string()),
             ("ALTHING_ATTEMPT", task.attempt.to_string()),

@@ -3,6 +3,7 @@
 mod command;
 mod inputs;
 mod run;
+mod script;
 mod show;
 mod template;
 mod work;

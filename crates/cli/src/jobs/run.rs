@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::num::NonZero;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use althing::jobs::{Halt, HaltOn, Options, Phase, Status, Threshold};
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 
 use super::command::{CommandJob, Description, Executor, Input, Machine, Text, rows};
 use super::inputs::{self, Splitting};
-use super::show::{JobLog, counts_text, print_result, status_json};
+use super::show::{JobLog, counts_text, has_text, print_result, status_json};
 use super::template::{Template, Values};
 use super::work::MachineArguments;
 use crate::arguments::GlobalArguments;
@@ -24,7 +25,7 @@ use crate::input::Separator;
 use crate::output::{Format, Progress, note, print_json, warn};
 use crate::signals::{Signals, exit_code};
 use crate::traces::Traces;
-use crate::{Outcome, duration, serve};
+use crate::{Outcome, blocking, duration, serve};
 
 /// The interval at which the progress line reads the job's counters.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -105,6 +106,9 @@ pub(crate) async fn run(
     let (description, listed) = arguments.split_command()?;
     let althing = arguments.engine.connect(global).await?;
     if let Some(name) = &arguments.after {
+        if *name == arguments.name {
+            return Err(Failure::usage("a job cannot run after itself"));
+        }
         super::require(&althing.jobs(name), name).await?;
     }
     let run =
@@ -204,11 +208,27 @@ impl Run<'_> {
         if is_over.unwrap_or(true) || slots == 0 {
             return Ok(());
         }
+        let id = tokio::select! {
+            id = self.own_id() => id?,
+            _ = stage.wait_for(|it| *it == Stage::Over) => return Ok(()),
+        };
         let machine = Machine::new(self.arguments.machine.name())?;
-        let worker = self.job.worker().slots(slots).machine(&machine.name);
+        let worker = self.job.worker().only(id).slots(slots).machine(&machine.name);
         let executor = Executor::new(machine, &self.arguments.name, &self.description, false);
         let stop = async { drop(stage.wait_for(|it| *it == Stage::Over).await) };
         Ok(worker.run_until(stop, move |task| executor.clone().run(task)).await?)
+    }
+
+    /// Waits for the job with this command. Another client can win the name for a different one.
+    async fn own_id(&self) -> Result<u32, Failure> {
+        loop {
+            match self.job.status().await? {
+                Some(status) if status.description == json!(self.description) => {
+                    return Ok(status.id);
+                }
+                _ => tokio::time::sleep(Duration::from_millis(10)).await,
+            }
+        }
     }
 
     /// Prints the results in order, with a progress line, until the job has stopped.
@@ -216,13 +236,17 @@ impl Run<'_> {
         let path = self.arguments.joblog.as_deref();
         let mut log =
             path.map(|path| JobLog::create(path, self.description.template())).transpose()?;
-        let (progress, mut printed) = (Progress::spin(""), 0);
+        let (progress, mut printed) = (Arc::new(Progress::spin("")), 0);
         let printing = async {
             let mut results = self.job.results_in_order();
             while let Some(task) = results.try_next().await? {
                 printed += 1;
                 log.as_mut().map(|log| log.append(&task)).transpose()?;
-                if !progress.suspend(|| print_result(&task, self.format))? {
+                let (progress, format) = (progress.clone(), self.format);
+                let has_text = has_text(&task, format);
+                // A full pipe must not stop the worker or the signal handlers.
+                let print = move || progress.suspend(|| print_result(&task, format));
+                if has_text && !blocking(print).await? {
                     return Ok(false);
                 }
             }
@@ -304,6 +328,7 @@ impl Run<'_> {
                 let values = Values { rows: &rows(input)[..1], sequence: 0, slot: 0 };
                 template
                     .expand(&values)
+                    .words
                     .into_iter()
                     .flat_map(OsString::into_encoded_bytes)
                     .collect()

@@ -8,7 +8,7 @@ use althing::jobs::{Finished, Status};
 use serde_json::{Value, json};
 
 use super::command::{Input, Output, rows};
-use super::template::{Template, Values};
+use super::template::{Expanded, Template, Values};
 use crate::failure::{Failure, Kind};
 use crate::output::{Format, escaped_json, print_unless_closed, printable};
 
@@ -18,8 +18,14 @@ const JOB_LOG_HEADING: &str =
 
 pub(super) type FinishedCommand = Finished<Input, Output>;
 
-/// Prints a task's output as its command wrote it, or as a line of JSON. Returns `false` if standard
-/// output is closed.
+/// Returns whether [`print_result`] writes anything.
+pub(super) fn has_text(task: &FinishedCommand, format: Format) -> bool {
+    let has_output = |it: &Output| !it.stdout.0.is_empty() || !it.stderr.0.is_empty();
+    format == Format::Json || task.failure.is_some() || task.output.as_ref().is_some_and(has_output)
+}
+
+/// Prints a task's output as its command wrote it, or as a line of JSON. Returns `false` if
+/// standard output is closed.
 pub(super) fn print_result(task: &FinishedCommand, format: Format) -> Result<bool, Failure> {
     if format == Format::Json {
         return print_unless_closed((escaped_json(result_json(task)) + "\n").as_bytes());
@@ -64,8 +70,13 @@ impl JobLog {
 
     pub(super) fn append(&mut self, task: &FinishedCommand) -> Result<(), Failure> {
         let (sequence, output) = (task.index + 1, task.output.clone().unwrap_or_default());
-        let words = self.template.expand(&Values { rows: &rows(&task.input), sequence, slot: 1 });
-        let command: Vec<_> = words.iter().map(|word| printable(word.as_encoded_bytes())).collect();
+        let Expanded { words, variables } =
+            self.template.expand(&Values { rows: &rows(&task.input), sequence, slot: 1 });
+        let variables = variables
+            .iter()
+            .map(|(name, value)| format!("{name}={}", printable(value.as_encoded_bytes())));
+        let command: Vec<_> =
+            variables.chain(words.iter().map(|word| printable(word.as_encoded_bytes()))).collect();
         let Output { machine, start, seconds, stdout, signal, exit_code, .. } = output;
         // A task that failed without an exit code of its own must not read as a success.
         let code = match (exit_code, signal, &task.failure) {

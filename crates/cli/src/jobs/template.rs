@@ -3,6 +3,8 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
+use super::script::{self, Script};
+
 /// The shell that runs a command that was given as one word.
 const SHELL: &str = "sh";
 
@@ -23,7 +25,17 @@ pub(super) struct Values<'a> {
 #[derive(Clone, Debug)]
 pub(super) struct Template {
     words: Vec<Vec<Piece>>,
-    is_script: bool,
+    /// The index of the word that a shell runs as its script.
+    script: Option<usize>,
+}
+
+/// A command that is ready to run.
+#[derive(Debug, Default)]
+pub(super) struct Expanded {
+    /// The program and its arguments.
+    pub(super) words: Vec<OsString>,
+    /// The environment variables that a script reads its inputs from.
+    pub(super) variables: Vec<(String, OsString)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,77 +65,74 @@ impl Template {
     pub(super) fn new(command: &[Vec<u8>]) -> Self {
         let is_shell_syntax = |byte: &u8| b" \t\n|&;<>()$`".contains(byte);
         let is_script = matches!(command, [only] if only.iter().any(is_shell_syntax));
+        let shell = [SHELL.into(), b"-c".to_vec()].into_iter().filter(|_| is_script);
+        let command: Vec<Vec<u8>> = shell.chain(command.iter().cloned()).collect();
         let mut words: Vec<_> = command.iter().map(|word| parse_word(word)).collect();
         if words.iter().flatten().all(|piece| matches!(piece, Piece::Text(_))) {
             let input = Piece::Input { column: None, part: Part::Whole };
             match is_script {
-                true => words[0].extend([Piece::Text(b" ".to_vec()), input]),
+                true => words[2].extend([Piece::Text(b" ".to_vec()), input]),
                 false => words.push(vec![input]),
             }
         }
-        Self { words, is_script }
+        Self { words, script: script::position(&command) }
     }
 
     /// Returns the program, or `None` if the input chooses it.
     pub(super) fn program(&self) -> Option<&[u8]> {
         match &self.words[0][..] {
-            _ if self.is_script => Some(SHELL.as_bytes()),
             [Piece::Text(program)] => Some(program),
             _ => None,
         }
     }
 
-    /// Returns the program and its arguments. An input stays one word, whatever it contains.
-    pub(super) fn expand(&self, values: &Values<'_>) -> Vec<OsString> {
-        if self.is_script {
-            return self.expand_script(values);
-        }
-        let mut command = Vec::new();
-        for word in &self.words {
+    /// Fills in the values. An input stays one word, whatever it contains.
+    pub(super) fn expand(&self, values: &Values<'_>) -> Expanded {
+        let (mut words, mut variables) = (Vec::new(), Vec::new());
+        for (index, word) in self.words.iter().enumerate() {
+            if self.script == Some(index) {
+                words.push(expand_script(word, values, &mut variables));
+                continue;
+            }
             // A word with an input repeats for each input of a batch.
             let has_input = word.iter().any(|piece| matches!(piece, Piece::Input { .. }));
             for row in values.rows.iter().take(if has_input { usize::MAX } else { 1 }) {
                 match &word[..] {
-                    [only] => command.extend(only.values(row, values)),
-                    _ => command.push(
+                    [only] => words.extend(only.values(row, values)),
+                    _ => words.push(
                         word.iter().flat_map(|it| it.values(row, values).join(&b' ')).collect(),
                     ),
                 }
             }
         }
-        command.into_iter().map(OsString::from_vec).collect()
+        Expanded { words: words.into_iter().map(OsString::from_vec).collect(), variables }
     }
+}
 
-    /// Passes the values as parameters of the script. They cannot become shell syntax that way, even
-    /// if the script puts quotes around a replacement string.
-    fn expand_script(&self, values: &Values<'_>) -> Vec<OsString> {
-        let (mut script, mut parameters, mut quotes) = (Vec::new(), Vec::new(), Quotes::None);
-        for piece in &self.words[0] {
-            let rows = match piece {
-                Piece::Text(text) => {
-                    quotes = quotes.after(text);
-                    script.extend(text);
-                    continue;
-                }
-                Piece::Input { .. } => values.rows,
-                Piece::Sequence | Piece::Slot => &values.rows[..values.rows.len().min(1)],
-            };
-            let mut references = Vec::new();
-            for value in rows.iter().flat_map(|row| piece.values(row, values)) {
-                // A plain value is safe anywhere, and `$((..))` accepts no quotes.
-                let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_./".contains(byte);
-                if !value.is_empty() && value.iter().all(is_plain) {
-                    references.push(String::from_utf8_lossy(&value).into_owned());
-                } else {
-                    parameters.push(value);
-                    references.push(quotes.reference(parameters.len()));
-                }
+/// Refers to each value by an environment variable, so that the shell never parses an input.
+fn expand_script(
+    pieces: &[Piece],
+    values: &Values<'_>,
+    variables: &mut Vec<(String, OsString)>,
+) -> Vec<u8> {
+    let mut script = Script::default();
+    for piece in pieces {
+        let rows = match piece {
+            Piece::Text(text) => {
+                script.push_text(text);
+                continue;
             }
-            script.extend(references.join(" ").bytes());
+            Piece::Input { .. } => values.rows,
+            Piece::Sequence | Piece::Slot => &values.rows[..values.rows.len().min(1)],
+        };
+        for (index, value) in rows.iter().flat_map(|row| piece.values(row, values)).enumerate() {
+            let name = format!("ALTHING_VALUE_{}", variables.len() + 1);
+            script.push_text(if index > 0 { b" " } else { b"" });
+            script.push_variable(&name);
+            variables.push((name, OsString::from_vec(value)));
         }
-        let start = [SHELL.into(), b"-c".to_vec(), script, SHELL.into()];
-        start.into_iter().chain(parameters).map(OsString::from_vec).collect()
     }
+    script.into_bytes()
 }
 
 impl Piece {
@@ -203,48 +212,26 @@ fn parse_word(word: &[u8]) -> Vec<Piece> {
     pieces
 }
 
-/// The quotes that are open at one place of a script.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Quotes {
-    None,
-    Single,
-    Double,
-}
-
-impl Quotes {
-    fn after(mut self, text: &[u8]) -> Self {
-        let mut bytes = text.iter();
-        while let Some(byte) = bytes.next() {
-            self = match (self, byte) {
-                (Self::None, b'\'') => Self::Single,
-                (Self::None, b'"') => Self::Double,
-                (Self::Single, b'\'') | (Self::Double, b'"') => Self::None,
-                (Self::None | Self::Double, b'\\') => bytes.next().map_or(self, |_| self),
-                _ => self,
-            };
-        }
-        self
-    }
-
-    /// Returns the text that inserts the parameter `number` as one word.
-    fn reference(self, number: usize) -> String {
-        match self {
-            Self::None => format!("\"${{{number}}}\""),
-            Self::Single => format!("'\"${{{number}}}\"'"),
-            Self::Double => format!("${{{number}}}"),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn expand(command: &[&str], rows: &[&[&str]]) -> Vec<OsString> {
+    fn expanded(command: &[&str], rows: &[&[&str]]) -> Expanded {
         let bytes =
             |words: &[&str]| words.iter().map(|it| it.as_bytes().to_vec()).collect::<Vec<_>>();
         let rows: Vec<Row> = rows.iter().map(|row| bytes(row)).collect();
         Template::new(&bytes(command)).expand(&Values { rows: &rows, sequence: 7, slot: 2 })
+    }
+
+    fn expand(command: &[&str], rows: &[&[&str]]) -> Vec<OsString> {
+        expanded(command, rows).words
+    }
+
+    fn prints(command: &[&str], rows: &[&[&str]]) -> String {
+        let Expanded { words, variables } = expanded(command, rows);
+        let output =
+            std::process::Command::new(&words[0]).args(&words[1..]).envs(variables).output();
+        String::from_utf8(output.expect("sh runs").stdout).expect("text")
     }
 
     #[test]
@@ -262,20 +249,22 @@ mod tests {
         assert_eq!(expand(&["c"], &[&["a", "b"]]), ["c", "a", "b"]);
         assert_eq!(expand(&["c", "{2/}", "{-2}", "{3}"], &[&["a", "x/b"]]), ["c", "b", "a", ""]);
         assert_eq!(expand(&["c", "-f{}", "{#}"], &[&["a"], &["b"]]), ["c", "-fa", "-fb", "7"]);
-        assert_eq!(
-            expand(&["wc -l"], &[&["a b"], &["c"]]),
-            ["sh", "-c", r#"wc -l "${1}" c"#, "sh", "a b"]
-        );
+        assert_eq!(prints(&["printf [%s]"], &[&["a b"], &["c"]]), "[a b][c]");
+        assert_eq!(prints(&["echo $(({} * {#})) {}>&1"], &[&["2"]]), "14 2\n");
     }
 
     #[test]
     fn an_input_never_becomes_shell_syntax() {
+        let script =
+            r#"f() { printf %s {} "{}" '{}' "$(printf %s {} "{}")" "`printf %s {}`"; }; f"#;
         for input in
-            ["$(echo x)", "`echo x`", "a';echo x;'", "\";echo x;\"", "a\necho x", "* ~", "\\", ""]
+            ["$(echo x)", "`echo x`", "a';echo x;'", "\";echo x;\"", "a\n b", "* ~", "\\", ""]
         {
-            let command = expand(&[r#"printf %s {} "{}" '{}'"#], &[&[input]]);
-            let output = std::process::Command::new(&command[0]).args(&command[1..]).output();
-            assert_eq!(output.expect("sh runs").stdout, input.repeat(3).as_bytes());
+            for command in
+                [&[script][..], &["/bin/sh", "-ec", script], &["env", "sh", "-c", script]]
+            {
+                assert_eq!(prints(command, &[&[input]]), input.repeat(6));
+            }
         }
     }
 }

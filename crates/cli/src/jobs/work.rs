@@ -117,7 +117,8 @@ pub(crate) async fn work(
                         running.push(worker.serve(name, revision));
                     }
                 }
-                if running.is_empty() && arguments.wait.is_some_and(|it| idle_since.elapsed() > it) {
+                let has_waited = arguments.wait.is_some_and(|it| idle_since.elapsed() > it);
+                if running.is_empty() && has_waited {
                     break Ok(Outcome::Done);
                 }
                 listing.set(worker.list(LIST_INTERVAL));

@@ -24,7 +24,7 @@ use crate::output::{Format, escaped_json, note, print_unless_closed, printable, 
 use crate::runner::{Capture, Runner};
 use crate::signals::{Signals, exit_code};
 use crate::traces::Traces;
-use crate::{Outcome, duration, serve};
+use crate::{Outcome, blocking, duration, serve};
 
 /// The exit code by which a handler rejects a message: `EX_DATAERR` of `sysexits.h`.
 const REJECT_CODE: i32 = 65;
@@ -100,11 +100,13 @@ pub(super) async fn receive(
     let (mut signals, mut unconfirmed) = (Signals::listen()?, FuturesUnordered::new());
     let receiving = async {
         for received in 0..count {
-            let Some(delivery) = next(&consumer, arguments.wait).await? else {
+            let Some(mut delivery) = next(&consumer, arguments.wait).await? else {
                 let none = Failure::new(Kind::NotFound, "no message arrived in time");
                 return if received == 0 { Err(none) } else { Ok(Outcome::Done) };
             };
-            match print_unless_closed(&as_line(&delivery, global.format())) {
+            delivery.release_on_drop();
+            let line = as_line(&delivery, global.format());
+            match blocking(move || print_unless_closed(&line)).await {
                 Ok(true) => unconfirmed.push(delivery.done()),
                 closed => {
                     delivery.release().await?;

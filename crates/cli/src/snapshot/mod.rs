@@ -52,11 +52,6 @@ pub(crate) fn read(source: &Path) -> Result<Backup, Failure> {
     Ok(backup)
 }
 
-/// Runs long work on another thread, so that the caller can react to signals.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    tokio::task::spawn_blocking(work).await.expect("the work does not panic")
-}
-
 /// Reports the keys whose lease was missing in etcd.
 pub(crate) fn warn_about_detached_keys(keys: &[Key]) {
     if let Some(first) = keys.first() {

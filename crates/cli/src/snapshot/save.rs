@@ -77,7 +77,7 @@ async fn save_online(
 ) -> Result<BackupSummary, Failure> {
     let file = download(client, format, target).await?;
     let path = target.path().to_owned();
-    let summary = super::blocking(move || read(&path).map(|backup| backup.summary())).await?;
+    let summary = crate::blocking(move || read(&path).map(|backup| backup.summary())).await?;
     target.persist(file).map(|()| summary)
 }
 
