@@ -3,7 +3,8 @@
     pip install hyperqueue 'dask[distributed]' celery redis
     python3 bench/jobs.py target/dist empty|faults|million
 
-Althing and Celery use one Redis that syncs every write. PATH must have parallel and redis-server.
+Althing and Celery use one Redis that syncs every write. PATH must have GNU parallel, GNU time
+and redis-server.
 """
 
 import argparse
@@ -247,18 +248,14 @@ def faults_parallel(site: Site) -> None:
 def million(site: Site) -> None:
     """Submits a million inputs, to ENGINE if that variable is set, and runs some."""
     os.environ["ALTHING_ENGINE"] = os.environ.get("ENGINE", site.url)
-    inputs = site.numbers(1_000_000)
-    steps = {
-        "submit": lambda: site.althing("run", "many", "--detach", "--", "true", stdin=inputs),
-        "work for 5 s": lambda: site.spawn("timeout", "5", site.programs / "althing", "work"),
-        "progress": lambda: site.althing("jobs"),
-    }
-    for name, step in steps.items():
+    inputs, peak = site.numbers(1_000_000), site.folder / "peak"
+    for words, limit in [("run many --detach -- true", "600"), ("work", "5"), ("jobs", "60")]:
         start = time.monotonic()
-        _, status, usage = os.wait4((process := step()).pid, 0)
-        process.returncode = os.waitstatus_to_exitcode(status)
-        seconds, mib = time.monotonic() - start, usage.ru_maxrss / 1024
-        print(f"{name}: {seconds:.2f} s, {mib:.0f} MiB, exit code {process.returncode}")
+        # A child of this process would inherit its peak memory, so GNU time starts the command.
+        command = ["time", "-f", "%M", "-o", peak, "timeout", limit, site.programs / "althing"]
+        code = site.spawn(*command, *words.split(), stdin=inputs).wait()
+        seconds, mib = time.monotonic() - start, int(peak.read_text().split()[-1]) / 1024
+        print(f"althing {words}: {seconds:.2f} s, {mib:.0f} MiB, exit code {code}")
 
 
 def main() -> None:
