@@ -18,8 +18,11 @@ fn parse_with(grammar: clap::Command, words: &[OsString]) -> Result<Arguments, c
     Arguments::from_arg_matches(&grammar.try_get_matches_from(words)?)
 }
 
-/// Accepts negative numbers as positional arguments. No option is named by a digit.
+/// Accepts negative numbers as positional arguments, unless the command has a flag such as `-0`.
 fn allow_negative_names(grammar: clap::Command) -> clap::Command {
+    if grammar.get_arguments().filter_map(clap::Arg::get_short).any(|it| it.is_ascii_digit()) {
+        return grammar;
+    }
     grammar
         .mut_args(|it| if it.is_positional() { it.allow_negative_numbers(true) } else { it })
         .mut_subcommands(allow_negative_names)
