@@ -18,6 +18,7 @@ use crate::process_group::Watchdog;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Starts each command in a process group of its own. One watchdog kills the groups after a crash.
+/// It learns of a group right after the start, so a crash in between leaves that command running.
 #[derive(Debug)]
 pub(crate) struct Runner(Watchdog);
 

@@ -64,7 +64,8 @@ fn a_handlers_exit_code_completes_retries_or_rejects() {
 fn a_handler_dies_with_its_consumer_and_the_message_returns() {
     let site = Site::new();
     site.prints("queue send mail slow");
-    let script = "echo $ALTHING_ATTEMPT $$; exec sleep 60";
+    // The body arrives after the watchdog knows the handler, so the kill cannot come before that.
+    let script = "read body; echo $ALTHING_ATTEMPT $$; exec sleep 60";
     let mut attempts = Vec::new();
     for signal in [Signal::TERM, Signal::KILL, Signal::KILL] {
         let consumer = Background::of(site.command("queue run mail --lease 1s", script));
@@ -112,9 +113,9 @@ fn a_relay_moves_rows_to_their_queue_and_reports_the_refused() {
     shop.execute_batch(&(schema + insert)).expect("the statements run");
 
     let port = althing_testbed::free_port();
-    let line = format!("relay --to sqlite:queues.db --listen-metrics 127.0.0.1:{port}");
+    let line = format!("relay --to sqlite:engine.db --listen-metrics 127.0.0.1:{port}");
     let mut relay = althing_testbed::Process::spawn(&mut outbox(&line));
-    assert_eq!(site.prints("receive mail"), "hello\n");
+    assert_eq!(site.prints("queue receive mail --wait 1m"), "hello\n");
     let has_count = |(_, page): (u16, String)| page.contains("messaging_althing_outbox_relayed{");
     wait_until("the metric", || support::http_get(port, "/metrics").is_some_and(has_count));
     relay.signal(Signal::TERM);
