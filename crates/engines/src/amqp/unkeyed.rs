@@ -6,7 +6,9 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use althing_engine_api::queue::{Claimed, Counts, LEASE_EXPIRED_REASON, Outcome, Receipt};
+use althing_engine_api::queue::{
+    BATCH_MESSAGES_MAX, Claimed, Counts, LEASE_EXPIRED_REASON, Outcome, Receipt,
+};
 use althing_engine_api::{Error, clock};
 
 use super::intake::Intake;
@@ -25,6 +27,8 @@ pub(super) struct Unkeyed {
     /// is cancelled when it has no credit, and the next claim starts another.
     credit: Option<(u64, usize)>,
     last_tag: u64,
+    /// How many messages of the last consumer were not due, and moved to their next wait.
+    postponed: usize,
     buffer: VecDeque<(u64, Envelope)>,
     /// When the oldest message entered the buffer.
     buffered_at: Duration,
@@ -34,12 +38,16 @@ pub(super) struct Unkeyed {
 impl Unkeyed {
     pub(super) fn new(intake: Intake, group: Group, attempts_max: u32) -> Self {
         let (buffer, held, buffered_at) = Default::default();
-        Self { intake, group, attempts_max, credit: None, last_tag: 0, buffer, buffered_at, held }
+        let (credit, last_tag, postponed) = (None, 0, 0);
+        Self { intake, group, attempts_max, credit, last_tag, postponed, buffer, buffered_at, held }
     }
 
     /// Asks the broker for messages unless some are buffered or it can still send some.
     pub(super) async fn request(&mut self, limit: usize) -> Result<(), Error> {
         if self.credit.is_none() && self.buffer.is_empty() {
+            // A message that is not due fills no claim, so the caller's limit does not grow with it.
+            let postponed = std::mem::take(&mut self.postponed);
+            let limit = limit.max(2 * postponed).min(BATCH_MESSAGES_MAX);
             self.intake.consume(self.group.part(READY), limit as u16).await?;
             self.credit = Some((self.last_tag + 1, limit));
         }
@@ -67,6 +75,7 @@ impl Unkeyed {
                 self.buffer.push_back((self.last_tag, envelope));
                 continue;
             }
+            self.postponed += usize::from(envelope.due > now);
             moved.push(self.last_tag);
             copies.push(envelope);
         }
