@@ -1,4 +1,4 @@
-//! Installs etcd 3.5, Kubernetes and RabbitMQ 4 for the tests, in cargo's target folder.
+//! Installs etcd 3.5, Kubernetes, NATS 2.10 and RabbitMQ 4 for the tests, in cargo's target folder.
 //!
 //! They are not installed on the system, where the tests expect Debian's older etcd.
 //! `crates/testbed/src/tools.rs` finds them.
@@ -11,17 +11,21 @@ use anyhow::{Context as _, Result};
 
 use crate::command::{find_in_path, succeeds_quietly, target_dir};
 
-/// The packages of Debian 13 and their SHA-256 checksums.
+/// The packages of Debian 13, as paths in its pool, and their SHA-256 checksums.
 const ETCD_PACKAGES: [(&str, &str); 2] = [
     (
-        "etcd-server_3.5.16-4_amd64.deb",
+        "e/etcd/etcd-server_3.5.16-4_amd64.deb",
         "0875921bb0d023f2af9b8e15cdfbe417a03e65731345fb832c40f9c2dd72967b",
     ),
     (
-        "etcd-client_3.5.16-4_amd64.deb",
+        "e/etcd/etcd-client_3.5.16-4_amd64.deb",
         "7eb67e305ba2ce523a5a0b29bf88750ded3f724769c7111a83382b7909f9977b",
     ),
 ];
+const NATS_PACKAGES: [(&str, &str); 1] = [(
+    "n/nats-server/nats-server_2.10.27-1+b2_amd64.deb",
+    "6d913ac987b78734c08537c2adeb1526cf735f216173a9170d94b185fcfe6f8a",
+)];
 /// Packages from conda-forge.
 const KUBERNETES_PACKAGES: [&str; 2] = ["kubernetes-server=1.34", "kubernetes-client=1.34"];
 const RABBITMQ_PACKAGES: [&str; 1] = ["rabbitmq-server=4.2"];
@@ -34,9 +38,14 @@ pub(crate) const SKIP_REASON: &str = "is not in the target folder";
 /// Prints a message if an installation fails.
 pub(crate) fn install(root: &Path) -> Result<()> {
     let folder = target_dir(root).join("servers");
-    if std::env::var_os("ALTHING_ETCD_3_5").is_none() {
-        let packages = ETCD_PACKAGES.map(|(file, _)| file);
-        install_once(&folder.join("etcd-3.5"), &packages, install_etcd)?;
+    for (variable, name, packages) in [
+        ("ALTHING_ETCD_3_5", "etcd-3.5", &ETCD_PACKAGES[..]),
+        ("ALTHING_NATS", "nats", &NATS_PACKAGES),
+    ] {
+        if std::env::var_os(variable).is_none() {
+            let files: Vec<&str> = packages.iter().map(|(file, _)| *file).collect();
+            install_once(&folder.join(name), &files, |it| install_from_debian(it, packages))?;
+        }
     }
     for (variable, name, packages) in [
         ("ALTHING_KUBERNETES", "kubernetes", &KUBERNETES_PACKAGES[..]),
@@ -73,18 +82,18 @@ fn install_once(
     Ok(())
 }
 
-fn install_etcd(folder: &Path) -> Result<(), String> {
+fn install_from_debian(folder: &Path, packages: &[(&str, &str)]) -> Result<(), String> {
     if !cfg!(target_arch = "x86_64") {
         return Err("the packages are for x86-64".to_owned());
     }
     let mirror = debian_mirror().ok_or("apt has no package list of a Debian mirror")?;
     fs::create_dir_all(folder).map_err(|error| error.to_string())?;
-    for (file, checksum) in ETCD_PACKAGES {
-        let package = folder.join(file);
+    for (file, checksum) in packages {
+        let package = folder.join("package.deb");
         // apt's downloader uses apt's proxy and credentials, and verifies the checksum.
         let mut download = Command::new("/usr/lib/apt/apt-helper");
         download.args(["-o", "APT::Sandbox::User=root", "download-file"]);
-        download.arg(format!("{mirror}/pool/main/e/etcd/{file}")).arg(&package);
+        download.arg(format!("{mirror}/pool/main/{file}")).arg(&package);
         if !succeeds_quietly(download.arg(format!("SHA256:{checksum}"))) {
             return Err(format!("the download of {file} failed"));
         }

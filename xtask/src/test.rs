@@ -16,7 +16,7 @@ use crate::tally::Tally;
 use crate::{clients, schedule, servers};
 
 /// External tools that the tests need: program, Debian package and purpose.
-const TOOLS: [(&str, &str, &str); 16] = [
+const TOOLS: [(&str, &str, &str); 15] = [
     ("etcdctl", "etcd-client", "the tests that speak to Althing with etcd's own client"),
     ("etcd", "etcd-server", "the tests that compare Althing with etcd"),
     ("ip", "iproute2", "the tests that start Althing in a private network namespace"),
@@ -30,7 +30,6 @@ const TOOLS: [(&str, &str, &str); 16] = [
     (ZOOKEEPER_JAR, "zookeeper", "the suite of all engines on ZooKeeper"),
     ("redis-server", "redis-server", "the suite of all engines on Redis"),
     ("mariadbd", "mariadb-server", "the suite of all engines on MariaDB"),
-    ("nats-server", "nats-server", "the suite of message queues on NATS"),
     ("pgbouncer", "pgbouncer", "the test of PostgreSQL behind a pooler"),
     ("openssl", "openssl", "the tests that reach engines with a certificate"),
 ];

@@ -49,6 +49,16 @@ pub fn rabbitmq(test: &str, program: &str) -> Option<PathBuf> {
     installed(test, program, "ALTHING_RABBITMQ", "rabbitmq/bin", source)
 }
 
+/// Finds `nats-server` 2.10 or later, in the folder named by `ALTHING_NATS` or where `cargo xtask
+/// test` installs it. If it is missing, reports `test` as skipped.
+///
+/// # Panics
+/// Panics if the variable names a folder without the program.
+pub fn nats(test: &str) -> Option<PathBuf> {
+    let source = "NATS 2.10 from a Debian mirror";
+    installed(test, "nats-server", "ALTHING_NATS", "nats/usr/sbin", source)
+}
+
 fn installed(
     test: &str,
     program: &str,

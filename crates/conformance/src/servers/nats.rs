@@ -1,13 +1,13 @@
-//! Starts NATS with JetStream from Debian's package.
+//! Starts NATS 2.10 with JetStream from the package of Debian 13.
 
 use std::process::Command;
 
-use crate::servers::tool;
+use crate::servers::suite_name;
 use crate::{Deployment, Node, free_port};
 
 /// Starts one server. Returns `None` if NATS is not installed.
 pub fn nats() -> Option<Deployment> {
-    let mut command = Command::new(tool("nats-server", "nats-server")?);
+    let mut command = Command::new(althing_testbed::nats(&suite_name())?);
     let (folder, port) = (tempfile::tempdir().expect("a temporary folder"), free_port());
     command.args(["--addr", "127.0.0.1", "--port", &port.to_string(), "--jetstream"]);
     command.arg("--store_dir").arg(folder.path());

@@ -1,4 +1,4 @@
-//! Message queues on NATS JetStream 2.9 and later: `nats://`.
+//! Message queues on NATS JetStream 2.10 and later: `nats://`.
 
 mod consumer;
 mod keyed;
@@ -33,9 +33,11 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     url.finish()?;
     let client = connector.link().await?.client.clone();
     let description = format!("NATS {} at {url}", client.server_info().version);
-    if !client.is_server_compatible(2, 9, 0) {
-        let message = format!("{description} is too old");
-        return Err(Error::new(ErrorKind::Server, message).with_hint("use NATS 2.9 or later"));
+    // At its start, NATS 2.9.10 purges the acknowledged messages of a stream. That purge also
+    // clears each consumer's unacknowledged messages, which are then never delivered again.
+    if !client.is_server_compatible(2, 10, 0) {
+        let message = format!("{description} is too old: a restart can lose leased messages");
+        return Err(Error::new(ErrorKind::Server, message).with_hint("use NATS 2.10 or later"));
     }
     let complete = QueueGuarantees::complete(Wakes::Asks(POLL_INTERVAL));
     let bytes_max = client.max_payload().saturating_sub(OVERHEAD_BYTES);
@@ -47,25 +49,21 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
             (Feature::Results, broker::NO_RESULTS),
             (Feature::PurgeLeased, "JetStream cannot recall a delivered message"),
         ],
-        weaknesses: vec![fsync_weakness(client.is_server_compatible(2, 10, 0))],
+        weaknesses: vec![fsync_weakness()],
         ..complete
     };
     Ok(broker::engine(description, Nats { connector, replicas: replicas.unwrap_or(1), guarantees }))
 }
 
 /// Only the system account can read `sync_interval`, so this is reported for every server.
-fn fsync_weakness(has_setting: bool) -> Weakness {
-    let (found, remedy) = match has_setting {
-        true => ("unless `sync_interval` is `always`, which a client cannot check, NATS", "set"),
-        false => ("this version of NATS", "upgrade to 2.10 or later and set"),
-    };
+fn fsync_weakness() -> Weakness {
     Weakness {
         word: "fsync",
-        found: format!(
-            "{found} acknowledges messages before fsync, so a power failure loses up to two \
-             minutes of them"
-        ),
-        remedy: format!("{remedy} `sync_interval: always` in the `jetstream` block"),
+        found:
+            "unless `sync_interval` is `always`, which a client cannot check, NATS acknowledges \
+                messages before fsync, so a power failure loses up to two minutes of them"
+                .to_owned(),
+        remedy: "set `sync_interval: always` in the `jetstream` block".to_owned(),
         is_grave: false,
     }
 }
