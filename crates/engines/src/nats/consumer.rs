@@ -11,7 +11,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use althing_engine_api::queue::{
-    Claimed, ConsumerSettings, LEASE_EXPIRED_REASON, Outcome, Receipt, Subscription,
+    BATCH_MESSAGES_MAX, Claimed, ConsumerSettings, LEASE_EXPIRED_REASON, Outcome, Receipt,
+    Subscription,
 };
 use althing_engine_api::{Error, clock};
 use async_trait::async_trait;
@@ -53,6 +54,8 @@ struct State {
     missed_at: Option<Duration>,
     /// Alternates under load, so that keyed messages do not starve the others.
     skips_keyed: bool,
+    /// How many messages of the last pull of new ones were not due.
+    postponed: usize,
 }
 
 impl Consumer {
@@ -103,10 +106,21 @@ impl Consumer {
     ) -> Result<Vec<Claimed>, Error> {
         let (needs_timers, lease) = (self.check_timeout(link).await?, self.settings.lease);
         let deadline = clock::now() + lease;
-        let pulled = link.pull(&consumer, limit, wait).await?;
+        // A message that is not due fills no claim, so the caller's limit does not grow with it.
+        let is_main = consumer == self.group().main_consumer();
+        let extended = if is_main { 2 * self.state().postponed } else { 0 };
+        let pulled =
+            link.pull(&consumer, limit.max(extended.min(BATCH_MESSAGES_MAX)), wait).await?;
         let (mut claimed, mut moves, mut timers, now) =
             (Vec::new(), Vec::new(), Vec::new(), now_ms());
+        if is_main {
+            self.state().postponed = pulled.iter().filter(|it| it.envelope.due > now).count();
+        }
         for mut pulled in pulled {
+            if claimed.len() == limit && !pulled.is_redelivered {
+                moves.push(pulled);
+                continue;
+            }
             let (mut entry, is_due) = (Entry::new(0, &pulled.envelope), pulled.envelope.due <= now);
             let token = entry.lease(0);
             if is_due {
