@@ -16,7 +16,7 @@ use crate::engine::{Access, Claim, Resource};
 use crate::guard::Guard;
 use crate::last_error::{LastError, warn_if_persistent};
 use crate::session::{LeaseSettings, Session};
-use crate::{Error, ErrorKind, clock, observe, owner};
+use crate::{Error, ErrorKind, clock, observe};
 
 /// A request for a lock, permit, leadership or group membership. Await it to get a [`Guard`].
 ///
@@ -235,7 +235,7 @@ impl Acquire {
     fn new_claim(&self, resource: &Resource, session: &Session) -> Claim {
         let owner = || match &self.owner {
             Some(owner) => owner.as_bytes().into(),
-            None => owner::default_name(),
+            None => self.client.default_owner().clone(),
         };
         Claim {
             line: resource.clone(),

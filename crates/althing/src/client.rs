@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
 use crate::engine::{Engine, Kind, Resource, Weakness};
-use crate::owner::Owners;
+use crate::owner::{self, Owners};
 use crate::queue::engine::MessageQueues;
 use crate::session_pool::SessionPool;
 use crate::{Error, ErrorKind};
@@ -17,6 +17,8 @@ use crate::{Error, ErrorKind};
 pub(crate) struct Client {
     sessions: SessionPool,
     owners: Owners,
+    /// It contains the process ID, so it cannot be a `static`, which a forked child inherits.
+    default_owner: Arc<[u8]>,
     /// The runtime for background releases.
     runtime: Handle,
     /// The weaknesses that the URL accepts, separated by commas.
@@ -32,6 +34,7 @@ impl Client {
         Self {
             sessions: SessionPool::new(engine),
             owners: Owners::default(),
+            default_owner: owner::default_name(),
             runtime: Handle::current(),
             accepted,
             queues: OnceCell::new(),
@@ -48,6 +51,10 @@ impl Client {
 
     pub(crate) fn owners(&self) -> &Owners {
         &self.owners
+    }
+
+    pub(crate) fn default_owner(&self) -> &Arc<[u8]> {
+        &self.default_owner
     }
 
     pub(crate) fn runtime(&self) -> &Handle {

@@ -1,7 +1,7 @@
 //! Owner names, and reentrant acquisition by the same owner.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::Mutex as AsyncMutex;
 
@@ -12,12 +12,9 @@ use crate::{Error, ErrorKind};
 
 /// Returns the default owner name, `HOSTNAME:PID`.
 pub(crate) fn default_name() -> Arc<[u8]> {
-    static NAME: LazyLock<Arc<[u8]>> = LazyLock::new(|| {
-        let machine = rustix::system::uname();
-        let name = format!("{}:{}", machine.nodename().to_string_lossy(), std::process::id());
-        name.into_bytes().into()
-    });
-    NAME.clone()
+    let machine = rustix::system::uname();
+    let name = format!("{}:{}", machine.nodename().to_string_lossy(), std::process::id());
+    name.into_bytes().into()
 }
 
 /// The held claims of named owners, by resource and owner name.

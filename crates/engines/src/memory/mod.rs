@@ -26,8 +26,8 @@ use tokio::task::coop;
 
 use state::State;
 
-/// The open stores of this process, by name.
-static OPEN_STORES: Mutex<BTreeMap<String, Weak<Memory>>> = Mutex::new(BTreeMap::new());
+/// The open stores of this process, by process ID and name. A forked child starts with none.
+static OPEN_STORES: Mutex<BTreeMap<(u32, String), Weak<Memory>>> = Mutex::new(BTreeMap::new());
 
 /// One named in-memory store.
 #[derive(Debug)]
@@ -40,9 +40,10 @@ struct Memory {
 /// Returns the store that the URL names, creating it if necessary.
 pub(crate) fn open(url: &EngineUrl) -> Arc<dyn Engine> {
     let name = url.path();
+    let key = (std::process::id(), name.to_owned());
     let mut open = OPEN_STORES.lock().unwrap_or_else(PoisonError::into_inner);
     open.retain(|_, state| state.strong_count() > 0);
-    if let Some(memory) = open.get(name).and_then(Weak::upgrade) {
+    if let Some(memory) = open.get(&key).and_then(Weak::upgrade) {
         return memory;
     }
     let memory = Arc::new(Memory {
@@ -50,7 +51,7 @@ pub(crate) fn open(url: &EngineUrl) -> Arc<dyn Engine> {
         guarantees: guarantees(name),
         queues: Arc::default(),
     });
-    open.insert(name.to_owned(), Arc::downgrade(&memory));
+    open.insert(key, Arc::downgrade(&memory));
     memory
 }
 
