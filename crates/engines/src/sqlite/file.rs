@@ -2,15 +2,15 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use althing_engine_api::{Error, ErrorKind};
 use rusqlite::{Connection, ErrorCode, Transaction, TransactionBehavior};
 use tokio::sync::{mpsc, oneshot};
 
-use super::identity::FileIdentity;
+use super::connections::{Connections, Open};
 use super::{messages, routines};
 use crate::sql::{Row, Value};
 
@@ -19,12 +19,11 @@ const SCHEMA: &str = include_str!("schema.sql");
 /// Maximum wait for another process's write lock.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An SQLite file with separate read and write connections, so that reads do not wait for writes.
+/// An open SQLite file.
 #[derive(Debug)]
 pub(super) struct File {
     prefix: String,
-    identity: FileIdentity,
-    reader: Mutex<Connection>,
+    connections: Arc<Connections>,
     writer: mpsc::Sender<QueuedCall>,
 }
 
@@ -43,25 +42,15 @@ impl File {
     const CALLS_MAX: usize = 64;
 
     pub(super) fn open(path: &Path, prefix: &str) -> Result<Self, Error> {
+        let connections = Arc::new(Connections::open(path)?);
         let failed = |error| map_error(error, format!("cannot use the file {}", path.display()));
-        let open = || connect(path).map_err(failed);
-        let (reader, mut connection) = (Mutex::new(open()?), open()?);
-        create_schema(&mut connection, prefix).map_err(failed)?;
-        let log = open_wal(&connection).map_err(|error| {
-            let message = format!("cannot open the write-ahead log of {}", path.display());
-            Error::new(ErrorKind::Denied, message).with_source(error)
-        })?;
-        let identity = FileIdentity::of(path, connection.path().expect("the database is a file"));
-        let identity = identity.map_err(|error| {
-            let message = format!("the file {} disappeared while it was opened", path.display());
-            Error::new(ErrorKind::Server, message).with_source(error)
-        })?;
+        connections.write(|open| create_schema(&mut open.connection, prefix).map_err(failed))?;
         let (writer, calls) = mpsc::channel(Self::CALLS_MAX);
         let (sync_queue, awaiting_sync) = std::sync::mpsc::sync_channel(Self::CALLS_MAX);
-        let owned = prefix.to_owned();
-        spawn(move || write_loop(connection, &owned, calls, &sync_queue))?;
-        spawn(move || sync_loop(&log, &awaiting_sync))?;
-        Ok(Self { prefix: prefix.to_owned(), identity, reader, writer })
+        let (shared, owned) = (connections.clone(), prefix.to_owned());
+        spawn(move || write_loop(&shared, &owned, calls, &sync_queue))?;
+        spawn(move || sync_loop(&awaiting_sync))?;
+        Ok(Self { prefix: prefix.to_owned(), connections, writer })
     }
 
     /// Runs a routine in one transaction.
@@ -79,7 +68,7 @@ impl File {
         routine: &'static str,
         arguments: Vec<Value>,
     ) -> Result<Vec<Row>, Error> {
-        if let Err(error) = self.identity.check_not_replaced() {
+        if let Err(error) = self.connections.check_not_replaced() {
             // An empty result means that the lease or the claim no longer exists.
             let is_about_lease = ["renew", "revoke", "look", "leave", "say"].contains(&routine);
             return if is_about_lease { Ok(Vec::new()) } else { Err(error) };
@@ -103,27 +92,27 @@ impl File {
         routine: &'static str,
         arguments: &[Value],
     ) -> Result<Option<Vec<Row>>, Error> {
-        let mut reader = self.reader();
-        let transaction = reader.transaction().map_err(query_error)?;
-        if messages::has_routine(routine) {
-            let rows = messages::run_if_read_only(&transaction, &self.prefix, routine, arguments);
-            return rows.map_err(query_error);
-        }
-        if routines::has_expired_rows(&transaction, &self.prefix).map_err(query_error)? {
-            return Ok(None);
-        }
-        let response = routines::run(&transaction, &self.prefix, routine, arguments);
-        response.map(Some).map_err(query_error)
+        self.connections.read(|open| {
+            let (transaction, prefix) = (open.connection.transaction(), &self.prefix);
+            let transaction = transaction.map_err(query_error)?;
+            if messages::has_routine(routine) {
+                let rows = messages::run_if_read_only(&transaction, prefix, routine, arguments);
+                return rows.map_err(query_error);
+            }
+            if routines::has_expired_rows(&transaction, prefix).map_err(query_error)? {
+                return Ok(None);
+            }
+            routines::run(&transaction, prefix, routine, arguments).map(Some).map_err(query_error)
+        })
     }
 
-    /// Returns SQLite's `data_version`, which changes when another connection commits.
-    pub(super) fn data_version(&self) -> Result<i64, Error> {
-        let version = self.reader().pragma_query_value(None, "data_version", |row| row.get(0));
-        version.map_err(query_error)
-    }
-
-    fn reader(&self) -> MutexGuard<'_, Connection> {
-        self.reader.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Returns a value that changes when another connection commits. SQLite's `data_version` starts
+    /// again with each connection.
+    pub(super) fn data_version(&self) -> Result<(u64, i64), Error> {
+        self.connections.read(|Open { connection, serial, .. }| {
+            let version = connection.pragma_query_value(None, "data_version", |row| row.get(0));
+            Ok((*serial, version.map_err(query_error)?))
+        })
     }
 }
 
@@ -140,7 +129,7 @@ fn spawn(run: impl FnOnce() + Send + 'static) -> Result<(), Error> {
 /// at that point would block all others. [`sync_loop`] syncs afterwards, and only for results that
 /// must survive a machine crash. Leases need not survive one.
 fn write_loop(
-    mut connection: Connection,
+    connections: &Connections,
     prefix: &str,
     mut calls: mpsc::Receiver<QueuedCall>,
     sync_queue: &SyncSender<AwaitingSync>,
@@ -148,18 +137,23 @@ fn write_loop(
     while let Some(first) = calls.blocking_recv() {
         let others = std::iter::from_fn(|| calls.try_recv().ok()).take(File::CALLS_MAX - 1);
         let batch: Vec<QueuedCall> = std::iter::once(first).chain(others).collect();
-        let mut responses = write_batch(&mut connection, prefix, &batch);
-        for (position, call) in batch.into_iter().enumerate() {
-            let response = match &mut responses {
-                Ok(responses) => std::mem::replace(&mut responses[position], Ok(Vec::new())),
-                Err(error) => Err(error.clone()),
-            };
+        let written = connections.write(|open| {
+            Ok((write_batch(&mut open.connection, prefix, &batch)?, open.log.clone()))
+        });
+        let (responses, log) = match written {
+            Ok(written) => written,
+            Err(error) => {
+                batch.into_iter().for_each(|call| drop(call.response.send(Err(error.clone()))));
+                continue;
+            }
+        };
+        for (call, response) in batch.into_iter().zip(responses) {
             let has_rows = response.as_ref().is_ok_and(|rows| !rows.is_empty());
             let needs_sync = has_rows && routines::needs_sync(call.routine)
                 || response.is_ok() && messages::needs_sync(call.routine);
             // The caller may have been cancelled.
             if needs_sync {
-                let _ = sync_queue.send((call.response, response));
+                let _ = sync_queue.send((call.response, response, log.clone()));
             } else {
                 let _ = call.response.send(response);
             }
@@ -167,23 +161,24 @@ fn write_loop(
     }
 }
 
-/// A response that is sent once the write-ahead log is synced, with its channel.
-type AwaitingSync = (oneshot::Sender<Response>, Response);
+/// A response that is sent once the write-ahead log is synced, with its channel and that log.
+type AwaitingSync = (oneshot::Sender<Response>, Response, Arc<fs::File>);
 
 /// Syncs the write-ahead log once per batch of pending responses, then sends them.
-fn sync_loop(log: &fs::File, awaiting_sync: &Receiver<AwaitingSync>) {
+fn sync_loop(awaiting_sync: &Receiver<AwaitingSync>) {
     let mut failed = None;
     while let Ok(first) = awaiting_sync.recv() {
         let batch: Vec<AwaitingSync> =
             std::iter::once(first).chain(awaiting_sync.try_iter()).collect();
         // A sync failure is permanent: a later sync can report success for the lost data.
         failed = failed.or_else(|| {
-            let error = log.sync_data().err()?;
+            let mut logs = batch.chunk_by(|one, other| Arc::ptr_eq(&one.2, &other.2));
+            let error = logs.find_map(|same| same[0].2.sync_data().err())?;
             let message = format!("cannot sync the write-ahead log to disk: {error}");
             let hint = "check the disk, then connect again";
             Some(Error::new(ErrorKind::Server, message).with_hint(hint).with_source(error))
         });
-        for (sender, response) in batch {
+        for (sender, response, _) in batch {
             let _ = sender.send(failed.clone().map_or(response, Err));
         }
     }
@@ -232,7 +227,7 @@ fn write_one(
     savepoint.commit().map(|()| response)
 }
 
-fn connect(path: &Path) -> rusqlite::Result<Connection> {
+pub(super) fn connect(path: &Path) -> rusqlite::Result<Connection> {
     let mut connection = Connection::open(path)?;
     connection.busy_handler(Some(busy_handler))?;
     connection.set_prepared_statement_cache_capacity(64);
@@ -253,18 +248,6 @@ fn connect(path: &Path) -> rusqlite::Result<Connection> {
     connection.pragma_update(None, "temp_store", "memory")?;
     connection.pragma_update(None, "foreign_keys", true)?;
     Ok(connection)
-}
-
-/// Opens the write-ahead log for syncing. It exists while any connection is open. SQLite holds no
-/// POSIX lock on it, so closing this descriptor releases none.
-fn open_wal(connection: &Connection) -> std::io::Result<fs::File> {
-    let path = connection.path().expect("the database is a file");
-    let log = fs::File::options().read(true).write(true).open(format!("{path}-wal"))?;
-    // Sync the folder, so that a newly created log survives a crash.
-    if let Some(folder) = Path::new(path).parent() {
-        fs::File::open(folder)?.sync_all()?;
-    }
-    Ok(log)
 }
 
 /// SQLite's busy handler. Backs off gradually, because most writes finish within milliseconds.
@@ -293,7 +276,7 @@ pub(super) fn query_error(error: rusqlite::Error) -> Error {
 }
 
 /// Builds an error with `message`, and with the kind and hint that fit the SQLite error.
-fn map_error(error: rusqlite::Error, message: String) -> Error {
+pub(super) fn map_error(error: rusqlite::Error, message: String) -> Error {
     let (kind, hint) = match error.sqlite_error_code() {
         _ if is_busy(&error) => {
             (ErrorKind::Unreachable, "another process holds the file's write lock for too long")

@@ -21,9 +21,21 @@ impl FileIdentity {
         let named = std::path::absolute(named)?;
         // An SQLite URI is not a path.
         let main = if named.exists() { named } else { resolved.into() };
-        let files = [main, format!("{resolved}-wal").into(), format!("{resolved}-shm").into()];
-        let files = files.into_iter().map(|path| inode(&path).map(|inode| (path, inode)));
-        files.collect::<Result<_, _>>().map(Self)
+        let mut identity = Self(vec![inode(&main).map(|inode| (main, inode))?]);
+        identity.add_logs(resolved).map(|()| identity)
+    }
+
+    /// Records the write-ahead log and its index, unless they are known.
+    pub(super) fn add_logs(&mut self, resolved: &str) -> std::io::Result<()> {
+        for suffix in ["-wal", "-shm"].into_iter().skip(self.0.len() - 1) {
+            let path = PathBuf::from(format!("{resolved}{suffix}"));
+            self.0.push(inode(&path).map(|inode| (path, inode))?);
+        }
+        Ok(())
+    }
+
+    pub(super) fn forget_logs(&mut self) {
+        self.0.truncate(1);
     }
 
     /// Fails if a path no longer leads to the file that was opened.

@@ -11,6 +11,7 @@
 //! call that gets a token or writes an entry waits for the sync afterwards, so other clients can
 //! read an entry shortly before it is durable.
 
+mod connections;
 mod file;
 mod identity;
 mod messages;
@@ -28,6 +29,7 @@ use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 
+pub use self::connections::{ClosedForFork, close_for_fork};
 use super::sql::{Database, LEASE_RANGE, Row, Server, Subscription, Topic, Value, take_prefix};
 use file::File;
 use watcher::Watcher;
