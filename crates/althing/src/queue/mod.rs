@@ -154,7 +154,7 @@ impl Queue {
     }
 
     /// Streams the dead messages with their reasons, without removing them.
-    pub fn dead(&self) -> impl Stream<Item = Result<Record, Error>> + Send + 'static {
+    pub fn dead(&self) -> impl Stream<Item = Result<Record, Error>> + Send + use<> {
         let pages = stream::try_unfold((self.clone(), 0), async |(queue, after)| {
             let page = queue.list(Listing::Dead, after, BATCH_MESSAGES_MAX).await?;
             let last = page.last().map(|record| record.cursor);
