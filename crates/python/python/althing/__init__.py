@@ -1,0 +1,68 @@
+"""Distributed locks, elections, queues and jobs on the database that you already run.
+
+`connect` returns a `Client`, which creates everything else. `althing.aio` has the same names for
+asyncio. A duration is a number of seconds or a `datetime.timedelta`.
+"""
+
+from ._althing import VERSION as _VERSION
+from ._client import Client, connect
+from ._jobs import Jobs
+from ._keys import Keys
+from ._locks import Guard, Lock, ReadWriteLock
+from ._members import Barrier, Election, Group
+from ._queue import Delivery, Queue
+from ._ring import Ring
+from .errors import (
+    Aborted,
+    Busy,
+    Denied,
+    Error,
+    InvalidInput,
+    Lost,
+    NotHeld,
+    ServerError,
+    TaskFailed,
+    Unknown,
+    Unreachable,
+    Unsafe,
+    Unsupported,
+)
+from .records import Change, Counts, DeadMessage, Entry, Member, Message, Node
+
+__version__ = _VERSION
+
+__all__ = [
+    "Aborted",
+    "Barrier",
+    "Busy",
+    "Change",
+    "Client",
+    "Counts",
+    "DeadMessage",
+    "Delivery",
+    "Denied",
+    "Election",
+    "Entry",
+    "Error",
+    "Group",
+    "Guard",
+    "InvalidInput",
+    "Jobs",
+    "Keys",
+    "Lock",
+    "Lost",
+    "Member",
+    "Message",
+    "Node",
+    "NotHeld",
+    "Queue",
+    "ReadWriteLock",
+    "Ring",
+    "ServerError",
+    "TaskFailed",
+    "Unknown",
+    "Unreachable",
+    "Unsafe",
+    "Unsupported",
+    "connect",
+]

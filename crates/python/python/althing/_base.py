@@ -1,0 +1,323 @@
+"""What the blocking API and the asyncio API share: everything that does not wait."""
+
+import atexit
+import json
+import os
+import socket
+import threading
+import warnings
+import weakref
+from collections.abc import Hashable, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from . import _althing
+from .errors import InvalidInput, Lost, NotHeld
+from .records import Duration, Message
+
+T = TypeVar("T")
+
+
+class Claim(NamedTuple):
+    """The settings of a request for a lock, permit, leadership or membership."""
+
+    lease: Duration
+    delay: Duration = 0
+    owner: str | None = None
+    payload: bytes = b""
+    permits: int = 1
+    is_shared: bool = False
+
+
+class Consuming(NamedTuple):
+    """The settings of a queue's consumer."""
+
+    lease: Duration
+    attempts: int
+    backoff: tuple[Duration, Duration]
+
+
+class Session:
+    """A connection that closes when nothing refers to it, or when the interpreter exits."""
+
+    def __init__(self, url: str | None) -> None:
+        url = url or os.environ.get("ALTHING_ENGINE")
+        if not url:
+            raise InvalidInput("no engine is named (pass a URL, or set ALTHING_ENGINE)")
+        self.connection = _althing.Connection(url)
+        self.queues: weakref.WeakSet[QueueBase] = weakref.WeakSet()
+        _sessions.add(self)
+
+    def start_closing(self) -> list[_althing.Call[object]]:
+        """Gives back the messages that were claimed ahead, and releases everything."""
+        return [queue._native.close() for queue in list(self.queues)] + [self.connection.close()]
+
+    def __del__(self) -> None:
+        if hasattr(self, "connection"):
+            self.connection.close()
+
+
+_sessions: weakref.WeakSet[Session] = weakref.WeakSet()
+_guards: "weakref.WeakSet[GuardBase]" = weakref.WeakSet()
+
+
+@atexit.register
+def _release_everything() -> None:
+    for guard in list(_guards):
+        guard._start_release()
+    for session in list(_sessions):
+        session.start_closing()
+    _althing.flush().wait()
+
+
+os.register_at_fork(
+    before=_althing.before_fork,
+    after_in_parent=_althing.after_fork,
+    after_in_child=_althing.after_fork,
+)
+
+
+class GuardBase:
+    """The local state of a held lock, permit, leadership or membership."""
+
+    def __init__(self, native: _althing.Guard, session: Session, name: str) -> None:
+        self._native = native
+        self._session = session
+        self._name = name
+        _guards.add(self)
+
+    @property
+    def token(self) -> int:
+        """The fencing token, which is greater than that of every earlier holder.
+
+        Send it with each write, and let the receiver reject a token below one that it has seen.
+        """
+        return self._native.token
+
+    @property
+    def held(self) -> bool:
+        """Whether the guard is neither released nor lost. It is false in a forked child."""
+        try:
+            self.check()
+        except Lost:
+            return False
+        return True
+
+    @property
+    def remaining(self) -> float:
+        """The seconds for which the guard stays held without another renewal."""
+        return self._native.remaining
+
+    def check(self) -> None:
+        """Raises `Lost`, with the reason, unless the guard is held. It sends no request."""
+        self._native.check()
+
+    def _start_release(self) -> _althing.Call[object] | None:
+        return None if self._native.is_inherited else self._native.release()
+
+    def __del__(self) -> None:
+        if not self._native.is_inherited and not self._native.is_released:
+            self._start_release()
+            warnings.warn(f"{self!r} was not released", ResourceWarning, 2, self)
+
+    def __repr__(self) -> str:
+        return f"<Guard of {self._name!r} with token {self.token}>"
+
+
+G = TypeVar("G", bound=GuardBase)
+
+
+class Waits:
+    """The running waits of one object, which any thread can cancel."""
+
+    def __init__(self) -> None:
+        self._calls: set[_althing.Call[object]] = set()
+
+    @contextmanager
+    def track(self, call: _althing.Call[object]) -> Iterator[None]:
+        """Makes `cancel` reach `call` within the block."""
+        self._calls.add(call)
+        try:
+            yield
+        finally:
+            self._calls.discard(call)
+
+    def cancel(self) -> None:
+        """Makes the running waits raise `Aborted`."""
+        for call in list(self._calls):
+            call.cancel()
+
+
+class LockBase(Generic[G]):
+    """The guards that threads or tasks have acquired through one lock object."""
+
+    def __init__(
+        self, session: Session, kind: str, name: str, claim: Claim, wait: Duration | None
+    ) -> None:
+        self.name = name
+        self._session = session
+        self._resource = _althing.Resource(session.connection, kind, name)
+        self._claim = claim
+        self._wait = wait
+        self._waits = Waits()
+        # Maps each guard to its thread or task. It needs no mutex, which a fork could copy locked.
+        self._guards: dict[G, Hashable] = {}
+
+    @property
+    def guard(self) -> G:
+        """The guard of the caller's latest acquisition, or else of any through this object."""
+        guard = self._own_guard() or next(iter(self._guards.copy()), None)
+        if guard is None:
+            raise NotHeld(f"the lock `{self.name}` is not acquired")
+        return guard
+
+    def owned(self) -> bool:
+        """Returns whether the calling thread or task holds the lock. It sends no request."""
+        guard = self._own_guard()
+        return guard is not None and guard.held
+
+    def cancel(self) -> None:
+        """Makes the acquisitions that wait through this object raise `Aborted`."""
+        self._waits.cancel()
+
+    def _caller(self) -> Hashable:
+        return threading.current_thread()
+
+    def _own_guard(self) -> G | None:
+        caller, guards = self._caller(), reversed(self._guards.copy().items())
+        return next((guard for guard, owner in guards if owner is caller), None)
+
+    def _take_guard(self) -> G:
+        while True:
+            guard = self.guard
+            if self._guards.pop(guard, self) is not self:
+                return guard
+
+    def _limit(self, blocking: bool, timeout: Duration | None) -> Duration | None:
+        """Converts the arguments of `threading.Lock.acquire` into a wait."""
+        if timeout is None or timeout == -1:
+            return self._wait if blocking else 0
+        if not blocking:
+            raise InvalidInput("a call that does not block takes no timeout")
+        return timeout
+
+    def __repr__(self) -> str:
+        return f"<Lock {self.name!r}>"
+
+
+class QueueBase:
+    """One group of a queue."""
+
+    def __init__(self, session: Session, name: str, group: str, settings: Consuming) -> None:
+        self.name = name
+        self.group = group
+        self._session = session
+        self._native = _althing.Queue(session.connection, name, group, settings)
+        session.queues.add(self)
+
+    def __del__(self) -> None:
+        if hasattr(self, "_native"):
+            self._native.close()
+
+    def _start_put(
+        self,
+        body: Any,
+        id: str | None,
+        key: str | None,
+        headers: Mapping[str, str] | None,
+        delay: Duration,
+    ) -> _althing.Call[int]:
+        return self._start_put_all([Message(_body(body), id, key, headers or {}, delay)])
+
+    def _start_put_all(self, items: Iterable[Any]) -> _althing.Call[int]:
+        messages = (item if isinstance(item, Message) else Message(_body(item)) for item in items)
+        return self._native.send(list(messages))
+
+
+class DeliveryBase:
+    """The content and local state of a leased message."""
+
+    def __init__(self, native: _althing.Delivery, queue: QueueBase) -> None:
+        self._native = native
+        self._queue = queue
+        self.message = native.message
+        """The message with its ID, key and headers."""
+        self.body = self.message.body
+        self.attempt = native.attempt
+        """The number of this attempt, from 1. The engine counts it, so crashes count too."""
+        self.token = native.token
+        """The fencing token. It exceeds that of every earlier delivery of this message."""
+
+    @property
+    def held(self) -> bool:
+        """Whether the lease is certainly still valid. Stop the work once it is not."""
+        return self._native.is_held
+
+    @property
+    def text(self) -> str:
+        """The body, decoded as UTF-8."""
+        return self.body.decode()
+
+    def json(self) -> Any:
+        """Returns the body, decoded as JSON."""
+        return json.loads(self.body)
+
+    def _start_exit(self, error: BaseException | None) -> _althing.Call[object] | None:
+        if not self._native.is_open:
+            return None
+        if error is None:
+            return self._native.done()
+        # An interrupt or a cancellation is no fault of the message.
+        if not isinstance(error, Exception):
+            return self._native.release()
+        return self._native.retry(describe(error), None)
+
+    def __del__(self) -> None:
+        if self._native.is_open:
+            self._native.retry("the delivery was dropped without an outcome", None)
+
+    def __repr__(self) -> str:
+        return f"<Delivery of {self._queue.name!r}, attempt {self.attempt}>"
+
+
+class ClientBase:
+    """A connection to an engine."""
+
+    def __init__(self, session: Session, engine: str) -> None:
+        self._session = session
+        self.engine = engine
+        """A description without a password, such as `Redis 7.0.15 at localhost:6379`."""
+
+    def __repr__(self) -> str:
+        return f"<Client of {self.engine}>"
+
+
+def encode(value: str | bytes) -> bytes:
+    """Returns bytes unchanged, and encodes text as UTF-8."""
+    return value.encode() if isinstance(value, str) else bytes(memoryview(value))
+
+
+def payload_or_name(payload: str | bytes | None) -> bytes:
+    """Encodes a payload. The default is `HOST:PID`."""
+    return encode(f"{socket.gethostname()}:{os.getpid()}" if payload is None else payload)
+
+
+def unless_failing(error: BaseException | None) -> AbstractContextManager[None]:
+    """Suppresses `Lost` at the end of a block that has an exception of its own."""
+    return nullcontext() if error is None else suppress(Lost)
+
+
+def describe(error: BaseException) -> str:
+    """Returns the class and the message of an exception."""
+    return f"{type(error).__name__}: {error}"
+
+
+def _body(value: Any) -> bytes:
+    is_raw = isinstance(value, str | bytes | bytearray | memoryview)
+    return encode(value if is_raw else json.dumps(value, allow_nan=False))
+
+
+def iterate(stream: _althing.Stream[T], _session: Session) -> Iterator[T]:
+    """Yields the items of a stream, and keeps its session open meanwhile."""
+    while items := stream.next().wait():
+        yield items.pop()

@@ -1,0 +1,145 @@
+"""The connection from which everything else is created."""
+
+from collections.abc import Callable
+from functools import wraps
+from typing import Concatenate, ParamSpec, Self, TypeVar
+
+from ._base import Claim, ClientBase, Consuming, Session
+from ._jobs import Jobs
+from ._keys import Keys
+from ._locks import Guard, Lock, ReadWriteLock
+from ._members import Barrier, Election, Group
+from ._queue import Queue
+from .records import Duration
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def connect(url: str | None = None) -> "Client":
+    """Connects to the engine that `url` selects. The default is the variable `ALTHING_ENGINE`.
+
+    Raises:
+        InvalidInput: The URL is invalid.
+        Unreachable: No server responds.
+        Unsafe: A server setting would break a guarantee.
+    """
+    session = Session(url)
+    return Client(session, session.connection.open().wait())
+
+
+class Client(ClientBase):
+    """A connection to an engine. Threads share it, and a forked child connects again by itself.
+
+    `wait` limits the wait for another holder or for an unreachable engine. Its default is no limit.
+    `lease` is how long a crashed holder keeps its claim. The lease renews itself.
+    """
+
+    def lock(
+        self,
+        name: str,
+        *,
+        wait: Duration | None = None,
+        lease: Duration = 10,
+        delay: Duration = 0,
+        owner: str | None = None,
+    ) -> Lock:
+        """Returns the lock with this name.
+
+        Args:
+            name: 1 to 512 bytes without control characters.
+            wait: See `Client`.
+            lease: See `Client`.
+            delay: The extra time for which the lock of a crashed holder stays blocked.
+            owner: The holder's name. Acquisitions with the same owner on this client share the
+                lock, which makes it reentrant.
+        """
+        return Lock(self._session, "lock", name, Claim(lease, delay, owner), wait)
+
+    def rw_lock(
+        self, name: str, *, wait: Duration | None = None, lease: Duration = 10
+    ) -> ReadWriteLock:
+        """Returns the read-write lock with this name."""
+        return ReadWriteLock(self._session, name, Claim(lease), wait)
+
+    def semaphore(
+        self, name: str, permits: int, *, wait: Duration | None = None, lease: Duration = 10
+    ) -> Lock:
+        """Returns a lock for up to `permits` holders. All clients must pass the same number."""
+        return Lock(self._session, "semaphore", name, Claim(lease, permits=permits), wait)
+
+    def election(
+        self, name: str, candidate: str | bytes | None = None, *, lease: Duration = 10
+    ) -> Election:
+        """Returns the election with this name, in which this client publishes `candidate`."""
+        return Election(self._session, name, candidate, lease)
+
+    def elect(
+        self, name: str, candidate: str | bytes | None = None, *, lease: Duration = 10
+    ) -> Callable[[Callable[Concatenate[Guard, P], T]], Callable[P, T]]:
+        """Returns a decorator. A call of the decorated function is `Election.lead` with it."""
+        election = self.election(name, candidate, lease=lease)
+
+        def decorate(function: Callable[Concatenate[Guard, P], T]) -> Callable[P, T]:
+            @wraps(function)
+            def lead(*args: P.args, **kwargs: P.kwargs) -> T:
+                return election.lead(function, *args, **kwargs)
+
+            return lead
+
+        return decorate
+
+    def group(self, name: str, *, lease: Duration = 10) -> Group:
+        """Returns the membership group with this name."""
+        return Group(self._session, name, lease)
+
+    def barrier(self, name: str, parties: int, *, lease: Duration = 10) -> Barrier:
+        """Returns a barrier that opens each time `parties` clients have arrived."""
+        return Barrier(self._session, name, parties, lease)
+
+    @property
+    def kv(self) -> Keys:
+        """The engine's key-value store."""
+        return Keys(self._session)
+
+    def queue(
+        self,
+        name: str,
+        group: str = "default",
+        *,
+        lease: Duration = 30,
+        attempts: int = 5,
+        backoff: tuple[Duration, Duration] = (1, 300),
+    ) -> Queue:
+        """Returns one group of the message queue with this name.
+
+        Args:
+            name: Up to 80 ASCII letters, digits, `-`, `_` and `.`.
+            group: Each group gets every message. Its consumers compete.
+            lease: How long a crashed consumer keeps its messages.
+            attempts: The number of attempts after which a message is dead.
+            backoff: The delay before the second attempt, and the limit up to which it doubles.
+        """
+        return Queue(self._session, name, group, Consuming(lease, attempts, backoff))
+
+    def jobs(self, name: str, *, slots: int | None = None, lease: Duration = 15) -> Jobs:
+        """Returns an executor whose calls run on all workers of this name.
+
+        Args:
+            name: The name by which workers find the calls.
+            slots: The number of threads that run calls in this process. The default is the number
+                of processors. With 0, an executor only submits.
+            lease: How long the calls of a dead worker wait before they start elsewhere.
+        """
+        return Jobs(self._session, name, slots, lease)
+
+    def close(self) -> None:
+        """Releases everything, and makes waiting and later calls raise `Aborted`."""
+        for call in self._session.start_closing():
+            call.wait()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

@@ -1,0 +1,183 @@
+"""Jobs as a `concurrent.futures.Executor`."""
+
+import asyncio
+import json
+import os
+import threading
+from collections.abc import Callable
+from concurrent.futures import CancelledError, Executor, Future
+from contextlib import suppress
+from queue import SimpleQueue
+from types import TracebackType
+from typing import Any, ParamSpec, Self, TypeVar
+
+from . import _althing
+from ._base import Claim, Session, iterate
+from ._locks import Lock
+from ._worker import Function, Functions, Worker, failure
+from .errors import Busy, Error, InvalidInput, Lost
+from .records import Duration
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Jobs(Executor):
+    """An executor whose calls run in this process and in every process that calls `work`.
+
+    Arguments and results travel as JSON. A call runs again if its worker dies, and has exactly one
+    result. One executor at a time submits under a name.
+    """
+
+    def __init__(self, session: Session, name: str, slots: int | None, lease: Duration) -> None:
+        self.name = name
+        self._session = session
+        self._job = _althing.Job(session.connection, name)
+        self._slots = (os.cpu_count() or 1) if slots is None else slots
+        self._lease = lease
+        self._functions = Functions()
+        self._submitting = threading.Lock()
+        self._run: _Run | None = None
+        self._is_shut_down = False
+
+    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        """Stores a call of a module-level function. A failed call raises `TaskFailed`.
+
+        Raises:
+            Busy: Another executor submits under this name.
+        """
+        call = self._functions.encode(fn, args, kwargs)
+        with self._submitting:
+            if self._is_shut_down:
+                raise RuntimeError("cannot submit after shutdown")
+            self._run = self._run or _Run(self)
+            return self._run.submit(call)
+
+    def work(self, *functions: Function) -> None:
+        """Runs the calls of these functions for all executors of this name, until an exception.
+
+        Ctrl-C or closing the client ends it, and hands the running calls back.
+        """
+        if not functions or self._slots < 1:
+            raise InvalidInput("a worker needs at least one function and one slot")
+        for function in functions:
+            self._functions.add(function)
+        errors: SimpleQueue[Error] = SimpleQueue()
+        worker = Worker(self._job, self._functions, self._slots, errors.put)
+        try:
+            raise errors.get()
+        finally:
+            worker.stop()
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        """Ends the submission. The job is deleted when all calls have a result.
+
+        `cancel_futures` cancels the job: the calls without a result raise `CancelledError`.
+        """
+        if self._run and cancel_futures:
+            self._run.fail(CancelledError())
+        with self._submitting:
+            self._is_shut_down = True
+        if self._run:
+            self._run.close(wait)
+
+    def __exit__(
+        self, kind: type | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        # An interrupt does not wait for the remaining calls.
+        self.shutdown(cancel_futures=error is not None and not isinstance(error, Exception))
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await asyncio.to_thread(self.__exit__, kind, error, traceback)
+
+
+class _Run:
+    """The job of one executor, from its first call until it is deleted."""
+
+    def __init__(self, jobs: Jobs) -> None:
+        self._session, self._job = jobs._session, jobs._job
+        lock = Lock(self._session, "lock", f"python-jobs/{jobs.name}", Claim(jobs._lease), 0)
+        try:
+            self._guard = lock.hold()
+        except Busy:
+            raise Busy(f"another executor submits to `{jobs.name}` (use another name)") from None
+        try:
+            # An executor that crashed has left its job, whose results have no future any more.
+            self._job.delete().wait()
+            self._submission, self._storing = self._job.submit(jobs._lease)
+        except BaseException:
+            self._guard.release()
+            raise
+        self._futures: dict[int, Future[Any]] = {}
+        self._count = 0
+        self._error: BaseException | None = None
+        self._results = self._job.results()
+        self._worker = Worker(self._job, jobs._functions, jobs._slots, self.fail)
+        self._guard.on_lost(lambda: self.fail(Lost(f"the lock of `{jobs.name}` was lost")))
+        self._storer = threading.Thread(target=self._store, name="althing-jobs", daemon=True)
+        self._collector = threading.Thread(target=self._collect, name="althing-jobs", daemon=True)
+        self._storer.start()
+        self._collector.start()
+
+    def submit(self, call: str) -> Future[Any]:
+        future: Future[Any] = Future()
+        # A stored call cannot be taken back on its own.
+        future.set_running_or_notify_cancel()
+        self._futures[self._count] = future
+        try:
+            self._submission.push(call).wait()
+        except BaseException as error:
+            # The call may or may not be stored, so later results would not match their futures.
+            self.fail(error if isinstance(error, Error) else CancelledError())
+            raise
+        self._count += 1
+        if self._error:
+            self.fail(self._error)
+        return future
+
+    def close(self, wait: bool) -> None:
+        self._submission.close()
+        try:
+            if wait:
+                self._collector.join()
+        except BaseException:
+            self.fail(CancelledError())
+            raise
+
+    def fail(self, error: BaseException) -> None:
+        """Ends the job, and gives every call without a result the first error."""
+        self._error = self._error or error
+        self._storing.cancel()
+        self._results.close()
+        for index in list(self._futures):
+            if future := self._futures.pop(index, None):
+                future.set_exception(self._error)
+
+    def _store(self) -> None:
+        try:
+            self._storing.wait()
+        except Error as error:
+            self.fail(error)
+
+    def _collect(self) -> None:
+        try:
+            for index, output, reason in iterate(self._results, self._session):
+                if future := self._futures.pop(index, None):
+                    if reason is None:
+                        future.set_result(json.loads(output or "null"))
+                    else:
+                        future.set_exception(failure(reason, output))
+        except Error as error:
+            self.fail(error)
+        # Calls are left only if the job was cancelled or deleted.
+        self.fail(CancelledError())
+        self._worker.stop()
+        # The next executor deletes the job if this one cannot.
+        with suppress(Error), self._guard:
+            self._guard.check()
+            self._job.delete().wait()

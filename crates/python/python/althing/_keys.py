@@ -1,0 +1,45 @@
+"""The key-value store."""
+
+from collections.abc import Iterator
+
+from . import _althing
+from ._base import Session, encode, iterate
+from .records import Change, Duration, Entry
+
+
+class Keys:
+    """Small shared values, with compare-and-set, expiry and watches."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._native = _althing.Keys(session.connection)
+
+    def get(self, key: str) -> Entry | None:
+        """Returns the entry of `key`."""
+        return self._native.get(key).wait()
+
+    def put(
+        self,
+        key: str,
+        value: str | bytes,
+        *,
+        if_revision: int | None = None,
+        ttl: Duration | None = None,
+    ) -> int | None:
+        """Writes a value and returns its revision, or `None` if the key had another revision.
+
+        `if_revision=0` requires that the key does not exist. The key expires after `ttl`.
+        """
+        return self._native.write(key, encode(value), if_revision, ttl).wait()
+
+    def delete(self, key: str, *, if_revision: int | None = None) -> bool:
+        """Deletes a key if it exists. Returns false if it had another revision."""
+        return self._native.write(key, None, if_revision, None).wait() is not None
+
+    def watch(self, prefix: str = "") -> Iterator[list[Change]]:
+        """Yields the existing keys under `prefix`, and then their changes."""
+        return iterate(self._native.watch(prefix), self._session)
+
+    def list(self, prefix: str = "") -> list[Entry]:
+        """Returns the entries whose keys start with `prefix`, sorted by key."""
+        return self._native.entries(prefix).wait()

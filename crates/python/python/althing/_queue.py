@@ -1,0 +1,109 @@
+"""Message queues."""
+
+from collections.abc import Iterable, Iterator, Mapping
+from queue import Empty
+from types import TracebackType
+from typing import Any, Self
+
+from ._base import DeliveryBase, QueueBase, iterate, unless_failing
+from .records import Counts, DeadMessage, Duration
+
+
+class Delivery(DeliveryBase):
+    """A leased message. The lease renews itself until the delivery has an outcome.
+
+    The end of a `with` block completes the message, and an exception in the block retries it. An
+    outcome raises `Lost` if another consumer has taken the message over.
+    """
+
+    def done(self) -> None:
+        """Completes the message."""
+        self._native.done().wait()
+
+    def retry(self, reason: str, *, delay: Duration | None = None) -> None:
+        """Reports a failed attempt. After the last one, the message is dead with this reason."""
+        self._native.retry(reason, delay).wait()
+
+    def reject(self, reason: str) -> None:
+        """Makes the message dead now, because another attempt cannot succeed."""
+        self._native.reject(reason).wait()
+
+    def release(self) -> None:
+        """Gives the message back without counting an attempt."""
+        self._native.release().wait()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if call := self._start_exit(error):
+            with unless_failing(error):
+                call.wait()
+
+
+class Queue(QueueBase):
+    """One group of a message queue. Each message is delivered at least once.
+
+    Iterating over it yields deliveries without end. Threads can share one object.
+    """
+
+    def put(
+        self,
+        body: Any,
+        *,
+        id: str | None = None,
+        key: str | None = None,
+        headers: Mapping[str, str] | None = None,
+        delay: Duration = 0,
+    ) -> bool:
+        """Stores a message in every group. Returns false if its ID is known.
+
+        Bytes are sent unchanged, text as UTF-8, and anything else as JSON. `Message` describes the
+        other arguments.
+        """
+        return self._start_put(body, id, key, headers, delay).wait() > 0
+
+    def put_all(self, items: Iterable[Any]) -> int:
+        """Stores bodies or `Message`s in batches, which is far faster. Returns how many are new."""
+        return self._start_put_all(items).wait()
+
+    def get(self, wait: Duration | None = None) -> Delivery:
+        """Blocks until a message is ready, or raises `queue.Empty` after `wait`, at least 0.1 s."""
+        native = self._native.receive(wait).wait()
+        if native is None:
+            raise Empty
+        return Delivery(native, self)
+
+    def counts(self) -> Counts:
+        """Counts the group's messages by state."""
+        return self._native.counts().wait()
+
+    def dead(self) -> Iterator[DeadMessage]:
+        """Yields the dead messages, without removing them."""
+        return iterate(self._native.dead(), self._session)
+
+    def replay(self, id: str | None = None) -> int:
+        """Makes the dead messages ready again, or only the one with `id`. Returns their number."""
+        return self._native.replay(id).wait()
+
+    def purge(self, *, dead: bool = False) -> int:
+        """Deletes the unfinished messages, or else the dead ones. Returns their number."""
+        return self._native.purge(dead).wait()
+
+    def create(self) -> None:
+        """Creates the group, so that it collects messages before its first consumer starts."""
+        self._native.create().wait()
+
+    def delete(self) -> None:
+        """Deletes the group with all its messages."""
+        self._native.delete().wait()
+
+    def close(self) -> None:
+        """Gives back the messages that were claimed ahead. A waiting `get` raises `Aborted`."""
+        self._native.close().wait()
+
+    def __iter__(self) -> Iterator[Delivery]:
+        while True:
+            yield self.get()

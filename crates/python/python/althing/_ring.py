@@ -1,0 +1,26 @@
+"""Consistent hashing."""
+
+from collections.abc import Iterable
+
+from . import _althing
+from ._base import encode
+from .records import Node
+
+
+class Ring:
+    """Maps keys to nodes. A ring with one more node moves only that node's share of the keys.
+
+    It gives the same owners as the Rust crate and `althing ring`.
+    """
+
+    def __init__(self, nodes: Iterable[str | Node]) -> None:
+        self.nodes = tuple(Node(node) if isinstance(node, str) else node for node in nodes)
+        self._native = _althing.Ring(self.nodes)
+
+    def owner(self, key: str | bytes) -> str | None:
+        """Returns the name of the node that owns `key`, or `None` if the ring is empty."""
+        return self._native.owner(encode(key))
+
+    def replicas(self, key: str | bytes, count: int) -> list[str]:
+        """Returns the names of up to `count` distinct nodes for `key`, the owner first."""
+        return self._native.replicas(encode(key), count)

@@ -1,0 +1,116 @@
+"""The connection from which everything else is created."""
+
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import wraps
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+
+from .._base import Claim, ClientBase, Consuming, Session
+from .._jobs import Jobs
+from ..records import Duration
+from . import _loop
+from ._keys import Keys
+from ._locks import Guard, Lock, ReadWriteLock
+from ._members import Barrier, Election, Group
+from ._queue import Queue
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+async def connect(url: str | None = None) -> "Client":
+    """Connects to the engine that `url` selects. The default is the variable `ALTHING_ENGINE`."""
+    session = Session(url)
+    return Client(session, await _loop.wait(session.connection.open()))
+
+
+class Client(ClientBase):
+    """A connection to an engine. It works on any event loop."""
+
+    def lock(
+        self,
+        name: str,
+        *,
+        wait: Duration | None = None,
+        lease: Duration = 10,
+        delay: Duration = 0,
+        owner: str | None = None,
+    ) -> Lock:
+        """Returns the lock with this name."""
+        return Lock(self._session, "lock", name, Claim(lease, delay, owner), wait)
+
+    def rw_lock(
+        self, name: str, *, wait: Duration | None = None, lease: Duration = 10
+    ) -> ReadWriteLock:
+        """Returns the read-write lock with this name."""
+        return ReadWriteLock(self._session, name, Claim(lease), wait)
+
+    def semaphore(
+        self, name: str, permits: int, *, wait: Duration | None = None, lease: Duration = 10
+    ) -> Lock:
+        """Returns a lock for up to `permits` holders. All clients must pass the same number."""
+        return Lock(self._session, "semaphore", name, Claim(lease, permits=permits), wait)
+
+    def election(
+        self, name: str, candidate: str | bytes | None = None, *, lease: Duration = 10
+    ) -> Election:
+        """Returns the election with this name, in which this client publishes `candidate`."""
+        return Election(self._session, name, candidate, lease)
+
+    def elect(
+        self, name: str, candidate: str | bytes | None = None, *, lease: Duration = 10
+    ) -> Callable[
+        [Callable[Concatenate[Guard, P], Awaitable[T]]], Callable[P, Coroutine[Any, Any, T]]
+    ]:
+        """Returns a decorator. A call of the decorated function is `Election.lead` with it."""
+        election = self.election(name, candidate, lease=lease)
+
+        def decorate(
+            function: Callable[Concatenate[Guard, P], Awaitable[T]],
+        ) -> Callable[P, Coroutine[Any, Any, T]]:
+            @wraps(function)
+            async def lead(*args: P.args, **kwargs: P.kwargs) -> T:
+                return await election.lead(function, *args, **kwargs)
+
+            return lead
+
+        return decorate
+
+    def group(self, name: str, *, lease: Duration = 10) -> Group:
+        """Returns the membership group with this name."""
+        return Group(self._session, name, lease)
+
+    def barrier(self, name: str, parties: int, *, lease: Duration = 10) -> Barrier:
+        """Returns a barrier that opens each time `parties` clients have arrived."""
+        return Barrier(self._session, name, parties, lease)
+
+    @property
+    def kv(self) -> Keys:
+        """The engine's key-value store."""
+        return Keys(self._session)
+
+    def queue(
+        self,
+        name: str,
+        group: str = "default",
+        *,
+        lease: Duration = 30,
+        attempts: int = 5,
+        backoff: tuple[Duration, Duration] = (1, 300),
+    ) -> Queue:
+        """Returns one group of the message queue with this name."""
+        return Queue(self._session, name, group, Consuming(lease, attempts, backoff))
+
+    def jobs(self, name: str, *, slots: int | None = None, lease: Duration = 15) -> Jobs:
+        """Returns an executor for `loop.run_in_executor` and `async with`."""
+        return Jobs(self._session, name, slots, lease)
+
+    async def close(self) -> None:
+        """Releases everything, and makes waiting and later calls raise `Aborted`."""
+        for call in self._session.start_closing():
+            await _loop.wait(call)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()

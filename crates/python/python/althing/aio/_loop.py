@@ -1,0 +1,67 @@
+"""Awaits the calls of the extension module on the running event loop."""
+
+import asyncio
+import itertools
+import weakref
+from collections.abc import AsyncIterator
+from typing import TypeVar
+
+from .. import _althing
+from .._base import Session
+
+T = TypeVar("T")
+
+# The seconds after which a long wait logs its warnings, such as an unreachable engine.
+_LOG_INTERVAL = 1.0
+
+
+class _Waiters:
+    """The calls that one event loop waits for. The loop owns this through its reader."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.notifier = _althing.Notifier()
+        self.numbers = itertools.count()
+        self.futures: dict[int, asyncio.Future[None]] = {}
+        self.timer: asyncio.TimerHandle | None = None
+        loop.add_reader(self.notifier.fileno(), self.wake)
+
+    def wake(self) -> None:
+        for number in self.notifier.take():
+            future = self.futures.get(number)
+            if future and not future.done():
+                future.set_result(None)
+
+    def tick(self) -> None:
+        self.wake()
+        loop = asyncio.get_running_loop()
+        self.timer = loop.call_later(_LOG_INTERVAL, self.tick) if self.futures else None
+
+
+_by_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, weakref.ref[_Waiters]]
+_by_loop = weakref.WeakKeyDictionary()
+
+
+async def wait(call: _althing.Call[T]) -> T:
+    """Returns the result of `call`. A cancellation drops the result, which releases a lock."""
+    loop = asyncio.get_running_loop()
+    known = _by_loop.get(loop)
+    waiters = known() if known else None
+    if waiters is None:
+        waiters = _Waiters(loop)
+        _by_loop[loop] = weakref.ref(waiters)
+    waiters.timer = waiters.timer or loop.call_later(_LOG_INTERVAL, waiters.tick)
+    number = next(waiters.numbers)
+    future = waiters.futures[number] = loop.create_future()
+    try:
+        call.notify(waiters.notifier, number)
+        await future
+        return call.result()
+    finally:
+        del waiters.futures[number]
+        call.cancel()
+
+
+async def iterate(stream: _althing.Stream[T], _session: Session) -> AsyncIterator[T]:
+    """Yields the items of a stream, and keeps its session open meanwhile."""
+    while items := await wait(stream.next()):
+        yield items.pop()

@@ -1,0 +1,106 @@
+"""Message queues."""
+
+from collections.abc import AsyncIterator, Iterable, Mapping
+from queue import Empty
+from types import TracebackType
+from typing import Any, Self
+
+from .._base import DeliveryBase, QueueBase, unless_failing
+from ..records import Counts, DeadMessage, Duration
+from . import _loop
+
+
+class Delivery(DeliveryBase):
+    """A leased message. The lease renews itself until the delivery has an outcome.
+
+    The end of a `with` block completes the message, and an exception in the block retries it. An
+    outcome raises `Lost` if another consumer has taken the message over.
+    """
+
+    async def done(self) -> None:
+        """Completes the message."""
+        await _loop.wait(self._native.done())
+
+    async def retry(self, reason: str, *, delay: Duration | None = None) -> None:
+        """Reports a failed attempt. After the last one, the message is dead with this reason."""
+        await _loop.wait(self._native.retry(reason, delay))
+
+    async def reject(self, reason: str) -> None:
+        """Makes the message dead now, because another attempt cannot succeed."""
+        await _loop.wait(self._native.reject(reason))
+
+    async def release(self) -> None:
+        """Gives the message back without counting an attempt."""
+        await _loop.wait(self._native.release())
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        # A coroutine that is being closed cannot wait any more.
+        if (call := self._start_exit(error)) and kind is not GeneratorExit:
+            with unless_failing(error):
+                await _loop.wait(call)
+
+
+class Queue(QueueBase):
+    """One group of a message queue. Each message is delivered at least once."""
+
+    async def put(
+        self,
+        body: Any,
+        *,
+        id: str | None = None,
+        key: str | None = None,
+        headers: Mapping[str, str] | None = None,
+        delay: Duration = 0,
+    ) -> bool:
+        """Stores a message in every group. Returns false if its ID is known."""
+        return await _loop.wait(self._start_put(body, id, key, headers, delay)) > 0
+
+    async def put_all(self, items: Iterable[Any]) -> int:
+        """Stores bodies or `Message`s in batches, which is far faster. Returns how many are new."""
+        return await _loop.wait(self._start_put_all(items))
+
+    async def get(self, wait: Duration | None = None) -> Delivery:
+        """Waits until a message is ready, or raises `queue.Empty` after `wait`."""
+        native = await _loop.wait(self._native.receive(wait))
+        if native is None:
+            raise Empty
+        return Delivery(native, self)
+
+    async def counts(self) -> Counts:
+        """Counts the group's messages by state."""
+        return await _loop.wait(self._native.counts())
+
+    def dead(self) -> AsyncIterator[DeadMessage]:
+        """Yields the dead messages, without removing them."""
+        return _loop.iterate(self._native.dead(), self._session)
+
+    async def replay(self, id: str | None = None) -> int:
+        """Makes the dead messages ready again, or only the one with `id`. Returns their number."""
+        return await _loop.wait(self._native.replay(id))
+
+    async def purge(self, *, dead: bool = False) -> int:
+        """Deletes the unfinished messages, or else the dead ones. Returns their number."""
+        return await _loop.wait(self._native.purge(dead))
+
+    async def create(self) -> None:
+        """Creates the group, so that it collects messages before its first consumer starts."""
+        await _loop.wait(self._native.create())
+
+    async def delete(self) -> None:
+        """Deletes the group with all its messages."""
+        await _loop.wait(self._native.delete())
+
+    async def close(self) -> None:
+        """Gives back the messages that were claimed ahead. A waiting `get` raises `Aborted`."""
+        await _loop.wait(self._native.close())
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Delivery:
+        return await self.get()

@@ -1,0 +1,154 @@
+"""The lock API of redis-py, for trying Althing by changing one import."""
+
+import threading
+import weakref
+from types import SimpleNamespace, TracebackType
+from typing import Any, Self
+from urllib.parse import quote, urlencode
+
+from redis import Redis
+from redis.connection import SSLConnection
+from redis.exceptions import LockError, LockNotOwnedError
+
+from ._client import Client, connect
+from ._locks import Guard
+from .errors import Busy, Lost, Unsupported
+
+__all__ = ["LockError", "LockNotOwnedError", "RedisLock", "redis_lock"]
+
+_clients: weakref.WeakKeyDictionary[object, Client] = weakref.WeakKeyDictionary()
+
+
+class RedisLock:
+    """A lock with the arguments, methods and exceptions of `redis.lock.Lock`.
+
+    It differs in three ways:
+
+    - It does not exclude redis-py's own lock of the same name. Switch all programs together.
+    - `timeout` is a lease that renews itself, so the lock expires only after a crash. Without a
+      `timeout`, it expires 10 seconds after a crash. `extend` and `reacquire` only check it.
+    - Waiters are notified in order, so `sleep` has no effect.
+
+    `redis` is a client of redis-py or of Althing.
+    """
+
+    def __init__(
+        self,
+        redis: Redis | Client,
+        name: str | bytes,
+        timeout: float | None = None,
+        sleep: float = 0.1,
+        blocking: bool = True,
+        blocking_timeout: float | None = None,
+        thread_local: bool = True,
+        raise_on_release_error: bool = True,
+    ) -> None:
+        self.name = name.decode() if isinstance(name, bytes) else name
+        self.timeout = timeout
+        self.sleep = sleep
+        self.blocking = blocking
+        self.blocking_timeout = blocking_timeout
+        self.raise_on_release_error = raise_on_release_error
+        self._client = redis if isinstance(redis, Client) else _client_of(redis)
+        self._local = threading.local() if thread_local else SimpleNamespace()
+
+    @property
+    def fencing_token(self) -> int:
+        """The fencing token of the held lock, which redis-py does not have."""
+        return self._guard("read the token of").token
+
+    def acquire(
+        self,
+        sleep: float | None = None,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+        token: str | bytes | None = None,
+    ) -> bool:
+        """Acquires the lock, and returns false if it stays held. `token` has no effect."""
+        wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
+        if not (self.blocking if blocking is None else blocking):
+            wait = 0
+        lock = self._client.lock(self.name, wait=wait, lease=self.timeout or 10)
+        try:
+            self._local.guard = lock.hold()
+        except Busy:
+            return False
+        return True
+
+    def release(self) -> None:
+        """Releases the lock. Raises `LockNotOwnedError` if it was lost."""
+        guard, self._local.guard = self._guard("release"), None
+        try:
+            guard.release()
+        except Lost as error:
+            raise LockNotOwnedError(str(error), lock_name=self.name) from error
+
+    def locked(self) -> bool:
+        """Returns whether any client holds the lock."""
+        return self._client.lock(self.name).locked()
+
+    def owned(self) -> bool:
+        """Returns whether this object holds the lock."""
+        guard: Guard | None = getattr(self._local, "guard", None)
+        return guard is not None and guard.held
+
+    def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
+        """Checks that the lock is held. Its lease renews itself."""
+        return self.reacquire()
+
+    def reacquire(self) -> bool:
+        """Checks that the lock is held. Its lease renews itself."""
+        guard = self._guard("extend")
+        if self.timeout is None:
+            raise LockError("cannot extend a lock without a timeout", lock_name=self.name)
+        try:
+            guard.check()
+        except Lost as error:
+            raise LockNotOwnedError(str(error), lock_name=self.name) from error
+        return True
+
+    def _guard(self, action: str) -> Guard:
+        guard: Guard | None = getattr(self._local, "guard", None)
+        if guard is None:
+            raise LockError(f"cannot {action} a lock that is not acquired", lock_name=self.name)
+        return guard
+
+    def __enter__(self) -> Self:
+        if not self.acquire():
+            raise LockError("the lock was held for the whole wait", lock_name=self.name)
+        return self
+
+    def __exit__(
+        self, kind: type | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        try:
+            self.release()
+        except LockError:
+            if self.raise_on_release_error:
+                raise
+
+
+redis_lock = RedisLock
+
+
+def _client_of(redis: Redis) -> Client:
+    pool = getattr(redis, "connection_pool", None)
+    settings: dict[str, Any] = getattr(pool, "connection_kwargs", {})
+    is_plain = "host" in settings or "path" in settings
+    if pool is None or not is_plain or settings.get("credential_provider"):
+        hint = "pass `althing.connect(url)` instead"
+        raise Unsupported(f"this Redis client has no fixed address and password ({hint})")
+    if pool not in _clients:
+        _clients[pool] = connect(_url(settings, issubclass(pool.connection_class, SSLConnection)))
+    return _clients[pool]
+
+
+def _url(settings: dict[str, Any], has_tls: bool) -> str:
+    user, password = (quote(settings.get(it) or "", safe="") for it in ("username", "password"))
+    login = f"{user}:{password}@" if password else ""
+    host = settings.get("host", "")
+    address = host and f"{f'[{host}]' if ':' in host else host}:{settings.get('port', 6379)}"
+    options = {"socket": settings.get("path"), "ca": settings.get("ssl_ca_certs")}
+    query = urlencode({name: value for name, value in options.items() if value}, quote_via=quote)
+    scheme = "rediss" if has_tls else "redis"
+    return f"{scheme}://{login}{address}/{settings.get('db', 0)}{query and '?'}{query}"

@@ -1,0 +1,53 @@
+"""The exceptions. Each class shows whether the operation took effect."""
+
+
+class Error(Exception):
+    """The base of all exceptions of this package."""
+
+
+class InvalidInput(Error, ValueError):
+    """The URL, a name or an option is invalid. Nothing was attempted."""
+
+
+class Unsupported(Error):
+    """The engine does not support the operation. Nothing was attempted."""
+
+
+class Unsafe(Error):
+    """A server setting would break a guarantee. Nothing was done."""
+
+
+class Denied(Error):
+    """Authentication failed or permission was denied. Nothing was done."""
+
+
+class Unreachable(Error, ConnectionError):
+    """No server could be reached. Nothing was done."""
+
+
+class Unknown(Error):
+    """No response arrived, so the operation may or may not have taken effect."""
+
+
+class Busy(Error, TimeoutError):
+    """Another client held the resource for the whole wait. Nothing was acquired."""
+
+
+class Lost(Error):
+    """The lock, leadership or message is no longer held. Another client may have it."""
+
+
+class NotHeld(Error, RuntimeError):
+    """`release` was called on a lock that was not acquired."""
+
+
+class Aborted(Error):
+    """The call was cancelled, or the client was closed."""
+
+
+class ServerError(Error):
+    """The server failed, for example with a full disk."""
+
+
+class TaskFailed(Error):
+    """A job's function raised an exception, or killed its worker three times."""

@@ -1,0 +1,78 @@
+"""The plain values that calls take and return."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import timedelta
+from typing import NamedTuple, TypeAlias
+
+Duration: TypeAlias = float | timedelta
+
+
+class Member(NamedTuple):
+    """A holder or waiter of a lock, a candidate of an election, or a member of a group."""
+
+    token: int
+    payload: bytes
+    """What the member publishes. For a lock, it is the owner's name."""
+    is_shared: bool
+    """Whether the member is a reader."""
+    age: float | None
+    """The seconds since it joined, if the engine records them."""
+
+
+class Entry(NamedTuple):
+    """A key with its value. The revision grows with every write, even across a deletion."""
+
+    key: str
+    value: bytes
+    revision: int
+
+
+class Change(NamedTuple):
+    """A key that was written, or deleted if `entry` is `None`."""
+
+    key: str
+    entry: Entry | None
+
+
+@dataclass(frozen=True)
+class Message:
+    """A message of a queue."""
+
+    body: bytes
+    id: str | None = None
+    """A second message with the same ID is dropped, which makes it safe to send again."""
+    key: str | None = None
+    """Messages with the same key are delivered one at a time, in order."""
+    headers: Mapping[str, str] = field(default_factory=dict)
+    delay: Duration = 0
+    """The time from sending until the message is ready."""
+
+
+class DeadMessage(NamedTuple):
+    """A message that was set aside."""
+
+    message: Message
+    attempts: int
+    reason: str
+
+
+class Counts(NamedTuple):
+    """The messages of a queue's group by state. `sent` is the sum of the others."""
+
+    sent: int
+    done: int
+    ready: int
+    leased: int
+    delayed: int
+    dead: int
+    purged: int
+
+
+class Node(NamedTuple):
+    """A node of a ring. Replicas go to different zones and racks where possible."""
+
+    name: str
+    weight: int = 1
+    zone: str | None = None
+    rack: str | None = None

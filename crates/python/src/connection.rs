@@ -1,0 +1,121 @@
+//! A connection to an engine. A forked child opens one of its own on its first call.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use althing::{Althing, Error, ErrorKind};
+use pyo3::prelude::*;
+use tokio::sync::OnceCell;
+use tokio_util::sync::CancellationToken;
+
+use crate::call::{Call, Operation, Output};
+use crate::convert::raise;
+use crate::process::{Local, Process, lock};
+
+/// A value that each process creates for itself.
+pub(crate) struct PerProcess<T>(Mutex<Option<Local<Arc<T>>>>);
+
+impl<T: Default> PerProcess<T> {
+    pub(crate) const fn new() -> Self {
+        Self(Mutex::new(None))
+    }
+
+    pub(crate) fn get(&self, py: Python<'_>) -> PyResult<(&'static Process, Arc<T>)> {
+        let process = Process::current(py)?;
+        let mut slot = lock(&self.0);
+        let value =
+            slot.as_ref().and_then(|local| local.get().ok()).cloned().unwrap_or_else(|| {
+                let value = Arc::<T>::default();
+                *slot = Some(Local::new(process, value.clone()));
+                value
+            });
+        Ok((process, value))
+    }
+
+    /// Removes the value, and returns it if it belongs to this process.
+    pub(crate) fn take(&self) -> Option<Arc<T>> {
+        lock(&self.0).take()?.get().ok().cloned()
+    }
+}
+
+#[pyclass(frozen, module = "althing._althing")]
+pub(crate) struct Connection {
+    url: Arc<str>,
+    is_closed: AtomicBool,
+    link: PerProcess<Link>,
+}
+
+#[derive(Default)]
+struct Link {
+    althing: OnceCell<Althing>,
+    closed: CancellationToken,
+}
+
+#[pymethods]
+impl Connection {
+    #[new]
+    fn new(url: &str) -> Self {
+        Self { url: url.into(), is_closed: AtomicBool::new(false), link: PerProcess::new() }
+    }
+
+    /// Connects, and returns the engine's description.
+    fn open(&self, py: Python<'_>) -> PyResult<Call> {
+        self.cancellable(py, async |althing| Ok(althing.guarantees().engine.clone()))
+    }
+
+    /// Ends all waits, and releases everything that is held through this connection.
+    fn close(&self, py: Python<'_>) -> PyResult<Call> {
+        self.is_closed.store(true, Ordering::Relaxed);
+        let link = self.link.take().unwrap_or_default();
+        link.closed.cancel();
+        Ok(Call::finishing(Process::current(py)?, async move {
+            if let Some(althing) = link.althing.get() {
+                althing.clone().close().await;
+            }
+            Ok(())
+        }))
+    }
+}
+
+impl Connection {
+    /// Starts a read or a wait, which closing the connection ends.
+    pub(crate) fn cancellable<T: Output, F: Operation<T>>(
+        &self,
+        py: Python<'_>,
+        operation: impl FnOnce(Althing) -> F + Send + 'static,
+    ) -> PyResult<Call> {
+        let (process, link) = self.link(py)?;
+        let (url, closed) = (self.url.clone(), link.closed.clone());
+        let running = Box::pin(async move { operation(link.connect(&url).await?).await });
+        Ok(Call::cancellable(process, async move {
+            closed.run_until_cancelled(running).await.unwrap_or_else(|| Err(closed_error()))
+        }))
+    }
+
+    /// Starts a write, which finishes even if its caller is cancelled.
+    pub(crate) fn finishing<T: Output, F: Operation<T>>(
+        &self,
+        py: Python<'_>,
+        operation: impl FnOnce(Althing) -> F + Send + 'static,
+    ) -> PyResult<Call> {
+        let ((process, link), url) = (self.link(py)?, self.url.clone());
+        Ok(Call::finishing(process, async move { operation(link.connect(&url).await?).await }))
+    }
+
+    fn link(&self, py: Python<'_>) -> PyResult<(&'static Process, Arc<Link>)> {
+        if self.is_closed.load(Ordering::Relaxed) {
+            return Err(raise(closed_error()));
+        }
+        self.link.get(py)
+    }
+}
+
+impl Link {
+    async fn connect(&self, url: &str) -> Result<Althing, Error> {
+        self.althing.get_or_try_init(|| Box::pin(Althing::connect(url))).await.cloned()
+    }
+}
+
+fn closed_error() -> Error {
+    Error::new(ErrorKind::Aborted, "the client is closed").with_hint("connect again")
+}

@@ -1,0 +1,191 @@
+//! Jobs whose inputs and outputs are JSON texts.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use althing::jobs::{self, Failed, Options};
+use althing::{Althing, Error, ErrorKind};
+use futures_util::stream::{once, poll_fn, select};
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use pyo3::prelude::*;
+use serde_json::value::RawValue;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::call::Call;
+use crate::connection::Connection;
+use crate::convert::{Seconds, raise};
+use crate::process::{Local, Process, lock};
+use crate::stream::Stream;
+
+type Json = Box<RawValue>;
+
+/// Maximum number of inputs that wait for the engine. A further submission blocks.
+const INPUTS_MAX: usize = 1000;
+/// How often a worker looks for the successor of a job that has stopped.
+const SUCCESSOR_INTERVAL: Duration = Duration::from_millis(200);
+
+#[pyclass(frozen, module = "althing._althing")]
+pub(crate) struct Job {
+    connection: Py<Connection>,
+    name: String,
+}
+
+#[pymethods]
+impl Job {
+    #[new]
+    const fn new(connection: Py<Connection>, name: String) -> Self {
+        Self { connection, name }
+    }
+
+    /// Creates the job. The call ends when the submission is closed and stored.
+    fn submit(&self, py: Python<'_>, lease: Seconds) -> PyResult<(Submission, Call)> {
+        let ((sender, mut inputs), job) = (mpsc::channel(INPUTS_MAX), self.job());
+        let call = self.connection.get().cancellable(py, async move |althing| {
+            let options = Options::default().lease(lease.0).description(description());
+            let inputs = poll_fn(move |context| inputs.poll_recv(context)).map(Ok);
+            job(&althing).submit_with(&options, inputs).await.map(drop)
+        })?;
+        Ok((Submission(Local::new(Process::current(py)?, Mutex::new(Some(sender)))), call))
+    }
+
+    /// Streams the index, output and failure of each task as it finishes.
+    fn results(&self, py: Python<'_>) -> Stream {
+        let job = self.job();
+        Stream::new(self.connection.clone_ref(py), move |althing| {
+            let text = |output: Json| output.get().to_owned();
+            let results = job(&althing).results();
+            Ok(results.map_ok(move |it| (it.index, it.output.map(text), it.failure)))
+        })
+    }
+
+    /// Streams the tasks of this job and of its successors. Dropping the stream hands them back.
+    fn tasks(&self, py: Python<'_>, slots: u32) -> PyResult<Stream> {
+        let (process, job) = (Process::current(py)?, self.job());
+        Ok(Stream::new(self.connection.clone_ref(py), move |althing| {
+            let (sender, mut receiver) = mpsc::channel(1);
+            // A task of its own follows the job while every thread is busy.
+            let worker = process.unfinished.spawn(work(process, job(&althing), slots, sender));
+            let failure = once(worker).filter_map(async |ended| Some(Err(ended.ok()?.err()?)));
+            Ok(select(poll_fn(move |context| receiver.poll_recv(context)).map(Ok), failure))
+        }))
+    }
+
+    /// Deletes the job, unless a command or a Rust program has submitted it.
+    fn delete(&self, py: Python<'_>) -> PyResult<Call> {
+        let job = self.job();
+        self.connection.get().finishing(py, async move |althing| {
+            let job = job(&althing);
+            match job.status().await? {
+                Some(status) if status.description != description() => Err(foreign(&status)),
+                _ => job.delete().await,
+            }
+        })
+    }
+}
+
+impl Job {
+    fn job(&self) -> impl Fn(&Althing) -> jobs::Job<Json, Json> + Send + Sync + use<> {
+        let name = self.name.clone();
+        move |althing| althing.jobs(&name)
+    }
+}
+
+/// Marks the jobs whose inputs are calls of Python functions.
+fn description() -> serde_json::Value {
+    serde_json::json!({ "python": 1 })
+}
+
+fn foreign(status: &jobs::Status) -> Error {
+    let message = format!("the job `{}` exists and is not one of Python functions", status.name);
+    Error::new(ErrorKind::Input, message).with_hint("use another name, or delete that job first")
+}
+
+/// Passes tasks to Python until the receiver is dropped.
+async fn work(
+    process: &'static Process,
+    job: jobs::Job<Json, Json>,
+    slots: u32,
+    tasks: mpsc::Sender<Task>,
+) -> Result<(), Error> {
+    let sender = tasks.clone();
+    let handler = move |task: jobs::Task<Json>| {
+        let (tasks, (result, finished)) = (sender.clone(), oneshot::channel());
+        let result = Local::new(process, Mutex::new(Some(result)));
+        async move {
+            let _ = tasks.send(Task { input: task.input.get().to_owned(), result }).await;
+            // A task that Python drops is handed back when the worker stops.
+            match finished.await {
+                Ok(result) => result,
+                Err(_) => std::future::pending().await,
+            }
+        }
+    };
+    while !tasks.is_closed() {
+        let status = tokio::select! {
+            status = job.status() => status?,
+            () = tasks.closed() => None,
+        };
+        match status.filter(|status| !status.phase.has_stopped()) {
+            Some(status) if status.description != description() => return Err(foreign(&status)),
+            Some(status) => {
+                let worker = job.worker().slots(slots).only(status.id);
+                worker.run_until(tasks.closed(), handler.clone()).await?;
+            }
+            None => drop(tokio::time::timeout(SUCCESSOR_INTERVAL, tasks.closed()).await),
+        }
+    }
+    Ok(())
+}
+
+#[pyclass(frozen, module = "althing._althing")]
+pub(crate) struct Submission(Local<Mutex<Option<mpsc::Sender<Json>>>>);
+
+#[pymethods]
+impl Submission {
+    /// Returns whether the input is accepted. It is not if the submission has ended.
+    fn push(&self, input: String) -> PyResult<Call> {
+        let (input, sender) = (json(input)?, lock(self.0.get().map_err(raise)?).clone());
+        Ok(Call::cancellable(self.0.process(), async move {
+            let Some(sender) = sender else { return Ok(false) };
+            Ok(sender.send(input).await.is_ok())
+        }))
+    }
+
+    fn close(&self) {
+        self.0.get().into_iter().for_each(|sender| drop(lock(sender).take()));
+    }
+}
+
+#[pyclass(frozen, module = "althing._althing")]
+pub(crate) struct Task {
+    #[pyo3(get)]
+    input: String,
+    result: Local<Mutex<Option<oneshot::Sender<Outcome>>>>,
+}
+
+type Outcome = Result<Json, Failed<Json>>;
+
+#[pymethods]
+impl Task {
+    /// Whether the lease is still held, so that a result would count.
+    #[getter]
+    fn is_wanted(&self) -> bool {
+        self.result.get().is_ok_and(|it| lock(it).as_ref().is_some_and(|it| !it.is_closed()))
+    }
+
+    fn finish(&self, output: String, failure: Option<String>) -> PyResult<()> {
+        let outcome = match (json(output)?, failure) {
+            (output, None) => Ok(output),
+            (output, Some(reason)) => Err(Failed::with_output(reason, output)),
+        };
+        if let Some(result) = lock(self.result.get().map_err(raise)?).take() {
+            let _ = result.send(outcome);
+        }
+        Ok(())
+    }
+}
+
+fn json(text: String) -> PyResult<Json> {
+    let invalid = |error| Error::new(ErrorKind::Input, "the value is not JSON").with_source(error);
+    RawValue::from_string(text).map_err(|error| raise(invalid(error)))
+}

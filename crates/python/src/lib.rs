@@ -1,0 +1,38 @@
+//! The extension module `althing._althing`. It converts between Python and the `althing` crate, and
+//! the package in `python/althing` has the API that users read.
+//!
+//! Every operation is a task on a runtime of this process, and returns a [`call::Call`] that a
+//! thread or an event loop waits for. The runtime's threads never run Python code, so neither a
+//! closed event loop nor the interpreter's exit can disturb them.
+
+mod call;
+mod claim;
+mod connection;
+mod convert;
+mod jobs;
+mod keys;
+mod log;
+mod process;
+mod queue;
+mod ring;
+mod shared;
+mod stream;
+
+#[pyo3::pymodule]
+mod _althing {
+    #[pymodule_export]
+    use crate::{
+        call::{Call, Notifier},
+        claim::{Guard, Resource},
+        connection::Connection,
+        jobs::{Job, Submission, Task},
+        keys::Keys,
+        process::{after_fork, before_fork, flush},
+        queue::{Delivery, Queue},
+        ring::Ring,
+        stream::Stream,
+    };
+
+    #[pymodule_export]
+    const VERSION: &str = env!("CARGO_PKG_VERSION");
+}

@@ -1,0 +1,125 @@
+//! The runtime of this process, and the values that belong to it.
+//!
+//! A runtime's threads do not survive `fork`. A child starts a runtime of its own, and neither uses
+//! nor drops what it has inherited: a drop would release the parent's locks, or wait for a thread
+//! that does not exist.
+
+use std::cell::Cell;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use althing::{Error, ErrorKind};
+use althing_engines::sqlite::{ClosedForFork, close_for_fork};
+use pyo3::prelude::*;
+use tokio::runtime::{Builder, Runtime};
+use tokio_util::task::TaskTracker;
+
+use crate::call::Call;
+use crate::log::Log;
+
+/// Maximum wait for unfinished writes and releases at the interpreter's exit.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(6);
+
+pub(crate) struct Process {
+    id: u32,
+    pub(crate) runtime: Runtime,
+    /// The tasks that finish even if their caller is gone.
+    pub(crate) unfinished: TaskTracker,
+    pub(crate) log: Log,
+}
+
+impl Process {
+    /// Returns the state of the calling process, and starts its runtime on the first call.
+    pub(crate) fn current(_gil: Python<'_>) -> PyResult<&'static Self> {
+        // `os.fork` holds the GIL too, so a child never inherits this mutex locked.
+        static CURRENT: Mutex<Option<&'static Process>> = Mutex::new(None);
+        let mut current = lock(&CURRENT);
+        if let Some(process) = current.filter(|process| process.is_current()) {
+            return Ok(process);
+        }
+        let log = Log::default();
+        let subscriber = log.clone();
+        // One thread has the lowest latency, and the GIL bounds the callers anyway.
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .thread_name("althing")
+            .on_thread_start(move || subscriber.subscribe_this_thread())
+            .enable_all()
+            .build()?;
+        let unfinished = TaskTracker::new();
+        // A wait for the tracker ends only if it is closed. It accepts tasks all the same.
+        unfinished.close();
+        let process = Self { id: std::process::id(), runtime, unfinished, log };
+        Ok(current.insert(Box::leak(Box::new(process))))
+    }
+
+    pub(crate) fn is_current(&self) -> bool {
+        self.id == std::process::id()
+    }
+}
+
+/// A value that only the process that created it uses and drops.
+pub(crate) struct Local<T> {
+    process: &'static Process,
+    /// `None` only during the drop.
+    value: Option<T>,
+}
+
+impl<T> Local<T> {
+    pub(crate) fn new(process: &'static Process, value: T) -> Self {
+        Self { process, value: Some(value) }
+    }
+
+    pub(crate) fn process(&self) -> &'static Process {
+        self.process
+    }
+
+    pub(crate) fn get(&self) -> Result<&T, Error> {
+        self.value.as_ref().filter(|_| self.process.is_current()).ok_or_else(|| {
+            Error::new(ErrorKind::Lost, "this belongs to the process that called `fork`")
+                .with_hint("acquire, receive or watch again in the child")
+        })
+    }
+}
+
+impl<T> Drop for Local<T> {
+    fn drop(&mut self) {
+        let value = self.value.take();
+        if self.process.is_current() {
+            let _context = self.process.runtime.enter();
+            drop(value);
+        } else {
+            std::mem::forget(value);
+        }
+    }
+}
+
+thread_local! {
+    static FORKING: Cell<Option<ClosedForFork>> = const { Cell::new(None) };
+}
+
+/// Closes the SQLite files, which must not be open across a fork.
+#[pyfunction]
+pub(crate) fn before_fork(py: Python<'_>) {
+    py.detach(|| FORKING.set(Some(close_for_fork())));
+}
+
+/// Lets the SQLite files reopen, in the parent and in the child.
+#[pyfunction]
+pub(crate) fn after_fork() {
+    FORKING.take();
+}
+
+/// Waits a few seconds at most for the writes and releases that have no caller any more.
+#[pyfunction]
+pub(crate) fn flush(py: Python<'_>) -> PyResult<Call> {
+    let process = Process::current(py)?;
+    Ok(Call::cancellable(process, async {
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, process.unfinished.wait()).await;
+        Ok(())
+    }))
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,75 @@
+//! A stream whose items Python takes one call at a time.
+
+use std::sync::Arc;
+
+use althing::{Althing, Error};
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use pyo3::IntoPyObjectExt as _;
+use pyo3::prelude::*;
+use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use crate::call::{Call, Output};
+use crate::connection::{Connection, PerProcess};
+
+/// It opens on the first call in each process.
+#[pyclass(frozen, generic, module = "althing._althing")]
+pub(crate) struct Stream {
+    connection: Py<Connection>,
+    open: Arc<Open>,
+    items: PerProcess<Mutex<Option<Items>>>,
+    closed: CancellationToken,
+}
+
+type Open = dyn Fn(Althing) -> Result<Items, Error> + Send + Sync;
+type Items = BoxStream<'static, Result<Item, Error>>;
+
+struct Item(Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>);
+
+impl<'py> IntoPyObject<'py> for Item {
+    type Target = PyAny;
+    type Output = Bound<'py, PyAny>;
+    type Error = PyErr;
+
+    fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
+        Ok(self.0(py)?.into_bound(py))
+    }
+}
+
+impl Stream {
+    pub(crate) fn new<T: Output, S>(
+        connection: Py<Connection>,
+        open: impl Fn(Althing) -> Result<S, Error> + Send + Sync + 'static,
+    ) -> Self
+    where
+        S: futures_util::Stream<Item = Result<T, Error>> + Send + 'static,
+    {
+        let item = |value: T| Item(Box::new(|py| value.into_py_any(py)));
+        let open = Arc::new(move |althing| Ok(open(althing)?.map_ok(item).fuse().boxed()));
+        Self { connection, open, items: PerProcess::new(), closed: CancellationToken::new() }
+    }
+}
+
+#[pymethods]
+impl Stream {
+    /// Returns the next item in a list, which is empty at the end of the stream.
+    fn next(&self, py: Python<'_>) -> PyResult<Call> {
+        let ((_, items), open) = (self.items.get(py)?, self.open.clone());
+        let closed = self.closed.clone();
+        self.connection.get().cancellable(py, async move |althing| {
+            let next = async {
+                let mut items = items.lock().await;
+                let stream = items.take().map_or_else(|| open(althing), Ok)?;
+                items.insert(stream).try_next().await
+            };
+            Ok(Vec::from_iter(closed.run_until_cancelled(next).await.transpose()?.flatten()))
+        })
+    }
+
+    /// Ends the stream, also for the calls that wait.
+    fn close(&self) {
+        self.closed.cancel();
+        self.items.take();
+    }
+}

@@ -1,0 +1,20 @@
+"""Functions that jobs run, in the test's process and in workers."""
+
+import os
+import time
+from pathlib import Path
+
+
+def power(base: int, exponent: int = 2) -> int:
+    return int(base**exponent)
+
+
+def process_id() -> int:
+    return os.getpid()
+
+
+def hang_once(marker: str) -> int:
+    if not Path(marker).exists():
+        Path(marker).touch()
+        time.sleep(3600)
+    return os.getpid()

@@ -1,0 +1,107 @@
+"""A lock that was taken before a fork is not held in the child, and the child's calls work."""
+
+import json
+import os
+import socket
+import sys
+from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
+
+import pytest
+from celery import Celery
+
+import althing
+from support import TESTS, TIMEOUT, across_processes, eventually, line, running, script
+
+MULTIPROCESSING = """
+import forked, multiprocessing, time
+multiprocessing.get_context("fork").Pool(2).apply(forked.report)
+time.sleep(3600)
+"""
+
+
+@across_processes
+@pytest.mark.parametrize("parent", ["multiprocessing", "gunicorn", "celery"])
+def test_a_preloaded_application(
+    parent: str, url: str, name: str, redis_url: str, tmp_path: Path
+) -> None:
+    report = tmp_path / "report"
+    variables = {"ALTHING_ENGINE": url, "LOCK_NAME": name, "REPORT": str(report)}
+    variables = {**os.environ, **variables, "BROKER": redis_url, "HOME": str(tmp_path)}
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        descriptor, port = listener.fileno(), listener.getsockname()[1]
+        arguments = {
+            "multiprocessing": ["-c", MULTIPROCESSING],
+            "gunicorn": f"-m gunicorn --preload -w 2 -b fd://{descriptor} forked:wsgi".split(),
+            "celery": f"-m celery -A forked worker -P prefork -c 2 -Q {name}".split(),
+        }[parent]
+        command = [sys.executable, *arguments]
+        with running(command, cwd=TESTS, env=variables, pass_fds=[descriptor]) as process:
+            if parent == "gunicorn":
+                opener = build_opener(ProxyHandler({}))
+                opener.open(f"http://127.0.0.1:{port}", timeout=TIMEOUT).close()
+            if parent == "celery":
+                with Celery(broker=redis_url) as celery:
+                    celery.send_task("report", queue=name)
+            eventually(report.exists)
+            seen = json.loads(report.read_text())
+            assert seen == {"held": False, "acquired": False, "is_own_process": True}
+            with althing.connect(url) as client:
+                [holder] = client.lock(name).contenders()
+            assert holder.payload.endswith(b":%d" % process.pid)
+
+
+def test_a_child_that_exits_leaves_the_parents_lock_and_message(url: str, name: str) -> None:
+    source = """
+        client = althing.connect(url)
+        queue = client.queue(name)
+        queue.put("parent's")
+        async def child():
+            async with (await aio.connect(url)).lock(name + "-child") as guard:
+                return guard.held
+        asyncio.run(child())
+        with client.lock(name) as held, queue.get() as delivery:
+            if os.fork() == 0:
+                queue.put("child's")
+                with queue.get() as own:
+                    print(held.held, delivery.held, own.text, asyncio.run(child()))
+                sys.exit()
+            print(os.wait()[1], held.held, client.lock(name).locked(), queue.counts().leased)
+        """
+    with script(source, url, name) as process:
+        output, errors = process.communicate(timeout=TIMEOUT)
+    assert output.splitlines() == ["False False child's True", "0 True True 1"], errors
+    assert process.returncode == 0, errors
+
+
+def test_children_of_a_busy_parent_take_turns_on_sqlite_after_its_exit(
+    tmp_path: Path, name: str
+) -> None:
+    source = """
+        import threading
+        client = althing.connect(url)
+        is_forking = True
+        def write():
+            while is_forking:
+                client.kv.put("noise", "")
+        writer = threading.Thread(target=write)
+        writer.start()
+        for _ in range(10):
+            if os.fork() == 0:
+                client.kv.put("connected", "")
+                os.read(0, 1)
+                with client.lock(name):
+                    count = client.kv.get("count")
+                    client.kv.put("count", (count.value if count else b"") + b"x")
+                os._exit(0)
+        is_forking = False
+        writer.join()
+        print("forked")
+        """
+    url = f"sqlite:{tmp_path}/althing.db"
+    with script(source, url, name) as parent:
+        assert line(parent) == "forked"
+        parent.wait(TIMEOUT)
+        _, errors = parent.communicate("x" * 10, TIMEOUT)
+    with althing.connect(url) as client:
+        assert [entry.value for entry in client.kv.list("count")] == [b"x" * 10], errors

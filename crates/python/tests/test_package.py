@@ -1,0 +1,78 @@
+"""The installed wheel: its command, its stubs, the ring, and the samples of the manual."""
+
+import inspect
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import althing
+from althing import aio
+from support import TIMEOUT, line, running, samples
+
+COMMAND = str(Path(sys.executable).with_name("althing"))
+PAGES = ["README.md", "crates/python/README.md", "docs/python.md", "docs/redis-lock.md"]
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_the_samples_run(page: str, redis_url: str, tmp_path: Path) -> None:
+    assert samples(page)
+    for sample in samples(page):
+        port = redis_url.rpartition(":")[2]
+        sample = sample.replace("redis://localhost", redis_url).replace("6379", port)
+        (tmp_path / "sample.py").write_text(sample)
+        runner = ["-m", "pytest"] if "def test_" in sample else ["-W", "error"]
+        command = [sys.executable, *runner, "sample.py"]
+        ran = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT)
+        assert (ran.returncode, ran.stderr) == (0, ""), sample + ran.stdout
+
+
+def test_the_command_starts_a_cluster_that_python_uses(tmp_path: Path) -> None:
+    variables = {"PATH": os.defpath, "HOME": str(tmp_path), "TMPDIR": str(tmp_path)}
+    command = [COMMAND, "dev", "--ports", "random"]
+    with running(command, signal.SIGINT, stdout=subprocess.PIPE, env=variables) as dev:
+        while "ALTHING_ENDPOINTS=" not in (printed := line(dev)):
+            pass
+        addresses = ",".join(re.findall(r"127\.0\.0\.1:\d+", printed))
+        with althing.connect(f"etcd://{addresses}") as client, client.lock("shared"):
+            locking = [COMMAND, "lock", "--engine", f"etcd://{addresses}", "--no-wait", "shared"]
+            assert subprocess.run([*locking, "--", "true"], timeout=TIMEOUT).returncode == 10
+
+
+def test_the_ring_agrees_with_the_command() -> None:
+    keys, ring = [f"key-{number}" for number in range(50)], althing.Ring(["a", "b", "c"])
+    command = [COMMAND, "ring", "owner", "--nodes", "a,b,c", "-o", "json"]
+    printed = subprocess.check_output(command, input="\n".join(keys), text=True, timeout=TIMEOUT)
+    assert [ring.owner(key) for key in keys] == [json.loads(it)["owner"] for it in printed.split()]
+    zoned = althing.Ring([althing.Node(name, zone=name[0]) for name in ["x1", "x2", "y1"]])
+    assert all("y1" in zoned.replicas(key, 2) for key in keys)
+    assert althing.Ring([]).owner(b"key") is None
+    with pytest.raises(althing.InvalidInput):
+        althing.Ring(["a", "a"])
+
+
+def test_the_stubs_match_the_module(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "mypy.stubtest", "althing._althing"]
+    ran = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+
+
+@pytest.mark.parametrize("name", aio.__all__)
+def test_aio_has_the_same_names_and_parameters(name: str) -> None:
+    def surface(item: Any) -> dict[str, list[tuple[str, object]]]:
+        members: list[tuple[str, Any]] = inspect.getmembers(item, inspect.isfunction) or [
+            ("", item)
+        ]
+        return {
+            key: [(it.name, it.default) for it in inspect.signature(value).parameters.values()]
+            for key, value in members
+            if not key.startswith("_")
+        }
+
+    assert surface(getattr(aio, name)) == surface(getattr(althing, name))
