@@ -6,15 +6,16 @@ use std::time::Instant;
 use anyhow::Result;
 
 use crate::command::{cargo, find_in_path, succeeds};
-use crate::{layering, tidy};
+use crate::{layering, python, tidy};
 
 /// Runs every check, cheapest first, and continues after a failure. Returns whether all passed.
 pub(crate) fn run(root: &Path) -> Result<bool> {
-    let steps: [(&str, Step); 6] = [
+    let steps: [(&str, Step); 7] = [
         ("layering", layering::check),
         ("tidiness", tidy::check),
         ("dependency policy", check_dependency_policy),
         ("format", check_format),
+        ("python", python::check),
         ("clippy", check_clippy),
         ("documentation", check_documentation),
     ];

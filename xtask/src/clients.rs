@@ -30,7 +30,7 @@ pub(crate) fn install(root: &Path) -> Result<()> {
     }
     fs::create_dir_all(&folder).context("cannot create the clients' folder")?;
     println!("installing {}, {NPM_PACKAGE}", PYTHON_PACKAGES.join(", "));
-    if install_python(&folder) && install_node(&folder) {
+    if create_environment(&folder.join("python"), &PYTHON_PACKAGES) && install_node(&folder) {
         fs::write(complete, wanted).context("cannot write to the clients' folder")?;
     } else {
         println!("cannot install the clients from PyPI and npm");
@@ -38,11 +38,11 @@ pub(crate) fn install(root: &Path) -> Result<()> {
     Ok(())
 }
 
-fn install_python(folder: &Path) -> bool {
-    let folder = folder.join("python");
+/// Creates a virtual environment with these packages from PyPI. Returns whether it succeeds.
+pub(crate) fn create_environment(folder: &Path, packages: &[&str]) -> bool {
     let makes = |python: &str| {
         let mut command = Command::new(python);
-        succeeds_quietly(command.args(["-m", "venv"]).arg(&folder))
+        succeeds_quietly(command.args(["-m", "venv"]).arg(folder))
     };
     // Debian ships `venv` as a separate package.
     let mut apt = Command::new("apt-get");
@@ -52,7 +52,7 @@ fn install_python(folder: &Path) -> bool {
     let mut pip = Command::new(folder.join("bin/pip"));
     is_made
         && succeeds_quietly(
-            pip.args(["install", "--quiet", "--disable-pip-version-check"]).args(PYTHON_PACKAGES),
+            pip.args(["install", "--quiet", "--disable-pip-version-check"]).args(packages),
         )
 }
 

@@ -9,8 +9,12 @@ use anyhow::{Context as _, Result};
 pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root).args(arguments);
-    // Cargo sets these variables for xtask itself. Some build scripts track them, so passing them
-    // on would cause needless rebuilds.
+    without_package_variables(command)
+}
+
+/// Removes the variables that cargo sets for xtask itself. Some build scripts track them, so
+/// passing them on would cause needless rebuilds.
+pub(crate) fn without_package_variables(mut command: Command) -> Command {
     for (name, _) in std::env::vars_os() {
         let name = name.to_string_lossy();
         if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {

@@ -1,4 +1,4 @@
-//! Project tasks: `cargo xtask check`, `test`, `mutants` and `dist`.
+//! Project tasks: `cargo xtask check`, `test`, `mutants`, `dist` and `wheel`.
 //!
 //! `check` runs the static checks: formatting, lints, documentation, crate layering, style rules
 //! and dependency policy. `test` installs what the tests need, runs them and lists skipped tests.
@@ -11,6 +11,7 @@ mod dist;
 mod layering;
 mod mutants;
 mod program;
+mod python;
 mod schedule;
 mod servers;
 mod tally;
@@ -23,15 +24,17 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 usage: cargo xtask <task>
 
-  check                          format, clippy, docs, layering, tidiness, dependency policy
+  check                          format, lints, docs, layering, tidiness, dependency policy
   tidy                           only the layering and the tidiness, in a second
-  test [--no-skip] [--soak] [-- ARGS]
+  test [--no-skip] [--soak] [--python] [-- ARGS]
                                  find or install what the tests need, run all of them, and say
                                  what was skipped; ARGS go to `cargo test`
                                  --no-skip  a skipped test is a failure (the default under CI)
                                  --soak     also the long runs (sets ALTHING_SOAK=1)
+                                 --python   only the tests of the Python package
   mutants                        plant every bug of the catalogue; each must be found
   dist                           build the release archive and the Debian package
+  wheel                          build the Python package, with the command in it
 
 example: cargo xtask test -- --package althing-core
 ";
@@ -47,6 +50,7 @@ fn main() -> ExitCode {
         },
         Some("mutants") if arguments.len() == 1 => mutants::run(&root()),
         Some("dist") if arguments.len() == 1 => dist::run(&root()),
+        Some("wheel") if arguments.len() == 1 => python::release(&root()),
         Some("help" | "--help" | "-h") => {
             print!("{USAGE}");
             return ExitCode::SUCCESS;

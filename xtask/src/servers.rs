@@ -58,16 +58,17 @@ pub(crate) fn install(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Calls `install` unless `folder` already holds exactly `packages`.
-fn install_once(
+/// Calls `install` unless `folder` already holds exactly `packages`. Returns whether it does
+/// afterwards.
+pub(crate) fn install_once(
     folder: &Path,
     packages: &[&str],
     install: impl FnOnce(&Path) -> Result<(), String>,
-) -> Result<()> {
+) -> Result<bool> {
     let complete = folder.join("complete");
     let wanted = packages.join(", ");
     if fs::read_to_string(&complete).is_ok_and(|present| present == wanted) {
-        return Ok(());
+        return Ok(true);
     }
     if folder.exists() {
         fs::remove_dir_all(folder)
@@ -79,7 +80,7 @@ fn install_once(
             .with_context(|| format!("cannot write {}", complete.display()))?,
         Err(reason) => println!("cannot install {wanted}: {reason}"),
     }
-    Ok(())
+    Ok(complete.exists())
 }
 
 fn install_from_debian(folder: &Path, packages: &[(&str, &str)]) -> Result<(), String> {

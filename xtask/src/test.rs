@@ -13,7 +13,7 @@ use tempfile::NamedTempFile;
 use crate::command::{cargo, find_in_path, succeeds};
 use crate::program::EnvVar;
 use crate::tally::Tally;
-use crate::{clients, schedule, servers};
+use crate::{clients, python, schedule, servers};
 
 /// External tools that the tests need: program, Debian package and purpose.
 const TOOLS: [(&str, &str, &str); 15] = [
@@ -45,6 +45,7 @@ const SOAK_ENV_VAR: &str = "ALTHING_SOAK";
 pub(crate) struct Options {
     no_skip: bool,
     soak: bool,
+    only_python: bool,
     cargo_arguments: Vec<String>,
 }
 
@@ -56,6 +57,7 @@ impl Options {
             match argument.as_str() {
                 "--no-skip" => options.no_skip = true,
                 "--soak" => options.soak = true,
+                "--python" => options.only_python = true,
                 "--" => {
                     options.cargo_arguments = arguments[position + 1..].to_vec();
                     break;
@@ -82,13 +84,24 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     if options.soak {
         variables.push((SOAK_ENV_VAR, "1".as_ref()));
     }
-    let (passed, tally) = if options.cargo_arguments.is_empty() {
+    let (mut passed, mut tally) = if options.only_python {
+        (true, Tally::default())
+    } else if options.cargo_arguments.is_empty() {
         schedule::run_all(root, &variables, &short)?
     } else {
         let cargo_arguments: Vec<&str> =
             options.cargo_arguments.iter().map(String::as_str).collect();
         run_cargo_test(root, &cargo_arguments, &variables)?
     };
+    if options.cargo_arguments.is_empty() {
+        if let Some((succeeded, counts)) = python::test(root, options.soak)? {
+            passed &= succeeded;
+            tally.passed += counts.passed;
+            tally.failed += counts.failed;
+        } else {
+            skipped.push(format!("SKIPPED: crates/python: pytest {}", servers::SKIP_REASON));
+        }
+    }
     let reported =
         std::fs::read_to_string(file.path()).context("cannot read the list of skipped tests")?;
     skipped.extend(reported.lines().map(str::to_owned));
