@@ -45,7 +45,7 @@ impl Unkeyed {
     /// Asks the broker for messages unless some are buffered or it can still send some.
     pub(super) async fn request(&mut self, limit: usize) -> Result<(), Error> {
         if self.credit.is_none() && self.buffer.is_empty() {
-            // A message that is not due fills no claim, so the caller's limit does not grow with it.
+            // A message that is not due fills no claim, so it does not raise the caller's limit.
             let postponed = std::mem::take(&mut self.postponed);
             let limit = limit.max(2 * postponed).min(BATCH_MESSAGES_MAX);
             self.intake.consume(self.group.part(READY), limit as u16).await?;
