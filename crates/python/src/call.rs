@@ -47,7 +47,7 @@ impl Default for State {
     }
 }
 
-type Conversion = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
+pub(crate) type Conversion = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
 
 /// A result that becomes a Python object on the caller's thread.
 pub(crate) trait Output: for<'py> IntoPyObject<'py> + Send + 'static {}

@@ -10,7 +10,7 @@ use pyo3::prelude::*;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::call::{Call, Output};
+use crate::call::{Call, Conversion, Output};
 use crate::connection::{Connection, PerProcess};
 
 /// It opens on the first call in each process.
@@ -25,7 +25,7 @@ pub(crate) struct Stream {
 type Open = dyn Fn(Althing) -> Result<Items, Error> + Send + Sync;
 type Items = BoxStream<'static, Result<Item, Error>>;
 
-struct Item(Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>);
+struct Item(Conversion);
 
 impl<'py> IntoPyObject<'py> for Item {
     type Target = PyAny;

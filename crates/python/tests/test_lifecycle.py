@@ -57,7 +57,9 @@ def test_ctrl_c_ends_a_wait(url: str, name: str, waiting: str) -> None:
 
 def test_a_closed_event_loop_is_no_error(redis_url: str, name: str) -> None:
     source = """
-        import gc
+        import gc, warnings
+        # The collector can finalize a guard before the coroutine that would release it.
+        warnings.filterwarnings("ignore", "<Guard")
         other = althing.connect(url).lock(name)
         other.acquire()
         loop = asyncio.new_event_loop()
