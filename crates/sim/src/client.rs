@@ -23,6 +23,8 @@ pub(crate) struct Client {
     /// The last value seen for each key, used as the expected value of a compare-and-swap.
     seen: Vec<Option<u64>>,
     pub(crate) random: Random,
+    /// Whether the client sends one request only, which a user has made.
+    pub(crate) is_manual: bool,
 }
 
 /// The operation that a request carries to a server.
@@ -49,7 +51,7 @@ impl Client {
     pub(crate) fn new(nodes: &[NodeId], load: &Load, mut random: Random) -> Self {
         let node = random.below(nodes.len() as u64) as usize;
         let seen = vec![None; usize::try_from(load.keys).expect("there are few keys")];
-        Self { node, pending_request: None, due: Time::ZERO, seen, random }
+        Self { node, pending_request: None, due: Time::ZERO, seen, random, is_manual: false }
     }
 
     /// Draws the next request. `fresh` is a value that has never been written.

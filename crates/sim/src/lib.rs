@@ -26,6 +26,7 @@ pub mod commitment;
 pub mod linearizability;
 #[cfg(feature = "planted-bugs")]
 pub mod mutants;
+pub mod stepping;
 
 mod bug;
 mod client;
@@ -142,6 +143,23 @@ fn run_once<P: Protocol>(
     protocol: &impl Fn(&Settings, &Options) -> P,
     timeline_lines: usize,
 ) -> Outcome {
+    let (mut world, nodes) = draw_world(seed, options, protocol, timeline_lines);
+    let result = catch_unwind(AssertUnwindSafe(|| world.run()));
+    bug::plant(None);
+    if let Err(panic) = result {
+        let detail = panic_message(&*panic);
+        world.shared().checker.report(Invariant::Assertion, detail);
+    }
+    Outcome::from_world(seed, nodes, world)
+}
+
+/// Returns the world of a seed and its number of initial nodes, and plants the bug of `options`.
+fn draw_world<P: Protocol>(
+    seed: u64,
+    options: &Options,
+    protocol: &impl Fn(&Settings, &Options) -> P,
+    timeline_lines: usize,
+) -> (World<P>, usize) {
     let mut random = Random::new(seed);
     let mut profile = Profile::draw(&mut random.fork(), options.operations);
     profile.draw_operator(&mut Random::new(seed ^ OPERATOR_SALT));
@@ -171,13 +189,7 @@ fn run_once<P: Protocol>(
     if options.leases {
         world.maybe_enable_lease_holders(Random::new(seed ^ LEASE_HOLDER_SALT));
     }
-    let result = catch_unwind(AssertUnwindSafe(|| world.run()));
-    bug::plant(None);
-    if let Err(panic) = result {
-        let detail = panic_message(&*panic);
-        world.shared().checker.report(Invariant::Assertion, detail);
-    }
-    Outcome::from_world(seed, nodes, world)
+    (world, nodes)
 }
 
 /// Extracts the message of a panic.

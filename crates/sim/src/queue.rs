@@ -41,10 +41,39 @@ impl<E> Queue<E> {
     }
 
     pub(crate) fn pop(&mut self) -> Option<(Time, E)> {
-        let Reverse(HeapEntry { at, slot, .. }) = self.heap.pop()?;
+        let Reverse(entry) = self.heap.pop()?;
+        Some(self.take(entry))
+    }
+
+    pub(crate) fn peek(&self) -> Option<(Time, &E)> {
+        let Reverse(entry) = self.heap.peek()?;
+        Some((entry.at, self.slots[entry.slot].as_ref()?))
+    }
+
+    /// Returns the sequence number of the latest event. The first has 1.
+    pub(crate) const fn last_sequence(&self) -> u64 {
+        self.pushed
+    }
+
+    /// Returns the events with their sequence numbers and times, in the order of insertion.
+    pub(crate) fn events(&self) -> Vec<(u64, Time, &E)> {
+        let event = |Reverse(it): &Reverse<HeapEntry>| {
+            Some((it.sequence, it.at, self.slots[it.slot].as_ref()?))
+        };
+        let mut events: Vec<_> = self.heap.iter().filter_map(event).collect();
+        events.sort_by_key(|(sequence, ..)| *sequence);
+        events
+    }
+
+    pub(crate) fn remove(&mut self, sequence: u64) -> Option<(Time, E)> {
+        let Reverse(entry) = *self.heap.iter().find(|it| it.0.sequence == sequence)?;
+        self.heap.retain(|it| it.0 != entry);
+        Some(self.take(entry))
+    }
+
+    fn take(&mut self, HeapEntry { at, slot, .. }: HeapEntry) -> (Time, E) {
         self.free.push(slot);
-        let event = self.slots[slot].take().expect("a slot is filled while it is in the heap");
-        Some((at, event))
+        (at, self.slots[slot].take().expect("a slot is filled while it is in the heap"))
     }
 }
 

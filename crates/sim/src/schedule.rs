@@ -30,6 +30,11 @@ impl Schedule {
         Self(bytes.into())
     }
 
+    /// Returns the numbers of the faults that are injected.
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = u64> {
+        (0..self.0.len() as u64 * 8).filter(|number| self.allows(*number))
+    }
+
     /// Returns whether the fault with this number is injected.
     pub(crate) fn allows(&self, number: u64) -> bool {
         let byte = usize::try_from(number / 8).ok().and_then(|at| self.0.get(at));

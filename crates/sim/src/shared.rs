@@ -27,7 +27,7 @@ use crate::{Bug, Fault, Options, ServerBug, TraceLevel};
 #[derive(Debug)]
 pub(crate) enum Event {
     /// A message arrives. `number` is its sequence number on the link.
-    Deliver { to: usize, from: usize, number: u64, bytes: Rc<[u8]> },
+    Deliver { to: usize, from: usize, number: u64, sent: Time, bytes: Rc<[u8]> },
     /// A client request arrives at a node.
     ClientRequest { node: usize, incarnation: u64, request: usize, key: u32, kind: RequestKind },
     /// A replica's timer fires.
@@ -323,9 +323,9 @@ impl Shared {
         let number = link.sent;
         if let Some(second) = second {
             let bytes = Rc::clone(&bytes);
-            self.queue.push(second, Event::Deliver { to, from, number, bytes });
+            self.queue.push(second, Event::Deliver { to, from, number, sent: now, bytes });
         }
-        self.queue.push(first, Event::Deliver { to, from, number, bytes });
+        self.queue.push(first, Event::Deliver { to, from, number, sent: now, bytes });
     }
 
     /// Records the arrival of a message for coverage and the trace hash.

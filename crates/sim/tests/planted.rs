@@ -8,6 +8,7 @@ use std::thread;
 
 use althing_consensus::replication::Bug;
 use althing_sim::mutants::{Detection, Mutant, catalogue};
+use althing_sim::stepping::{Link, Session};
 use althing_sim::{Consensus, Invariant, Options, minimise, run};
 
 /// Known seeds for bugs that take many runs to detect. If a change to the random draws invalidates
@@ -130,6 +131,12 @@ fn minimising_a_failing_run_removes_most_faults() {
     let (few, all) = (least.injected_faults.len() as u64, whole.injected_faults.len() as u64);
     println!("{few} of {all} faults reproduce it:\n{least}");
     assert!(few * 2 < all, "{few} of {all}");
+
+    let link = Link::to_minimised(&least, &options).to_string();
+    let end = Session::open(link.parse().expect("it is valid")).expect("it opens").view();
+    let violation = end.checks.into_iter().find_map(|check| check.violation);
+    assert_eq!(violation.as_ref(), Some(&least.violations[0].detail), "{link}");
+    assert_eq!(end.trace_hash, least.trace_hash);
 }
 
 #[test]

@@ -18,8 +18,10 @@ pub mod mutants;
 mod outcome;
 mod world;
 
+use std::collections::BTreeSet;
+
 use althing_atomic_commit::three_phase::{Site, Termination};
-use althing_atomic_commit::{Vote, paxos_commit, two_phase};
+use althing_atomic_commit::{Decision, Vote, paxos_commit, two_phase};
 use althing_core::{Majority, NodeId, Random};
 
 pub use outcome::{Outcome, Property, Violation};
@@ -105,6 +107,18 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
             World::new(seed, options, parties, coordinator, all_vote_yes, random).run()
         }
     }
+}
+
+/// Returns the property that a new decision violates, given all decisions so far.
+pub(crate) fn check_decision(
+    decision: Decision,
+    decided: &BTreeSet<(NodeId, Decision)>,
+    all_vote_yes: bool,
+) -> Option<Property> {
+    if decided.iter().any(|(_, other)| *other != decision) {
+        return Some(Property::Agreement);
+    }
+    (decision == Decision::Commit && !all_vote_yes).then_some(Property::Validity)
 }
 
 /// The node ID of the coordinator, in protocols where it is not a participant.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use althing_atomic_commit::{Decision, Party, Step};
 use althing_core::{NodeId, Random, Time};
 
-use super::{Options, Outcome, Property, Violation};
+use super::{Options, Outcome, Property, Violation, check_decision};
 use crate::queue::Queue;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -281,11 +281,8 @@ where
     /// Records a party's durable decision and checks agreement and validity.
     fn record_and_check_decision(&mut self, node: NodeId, decision: Option<Decision>) {
         let Some(decision) = decision.filter(|it| self.decided.insert((node, *it))) else { return };
-        let others = self.decided.iter().any(|(_, other)| *other != decision);
-        if others {
-            self.report_violation(Property::Agreement);
-        } else if decision == Decision::Commit && !self.all_vote_yes {
-            self.report_violation(Property::Validity);
+        if let Some(property) = check_decision(decision, &self.decided, self.all_vote_yes) {
+            self.report_violation(property);
         }
     }
 

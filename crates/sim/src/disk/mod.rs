@@ -56,6 +56,8 @@ pub(crate) enum DiskFault {
         /// Number of bytes that still fit.
         after: u64,
     },
+    /// The disk is full, and even an overwrite needs space, as on a copy-on-write file system.
+    FullForOverwrites,
     /// The disk starts to return I/O errors.
     IoError {
         /// Number of operations that still succeed.
@@ -204,12 +206,13 @@ impl State {
         file: &str,
         bytes: u64,
     ) -> Result<(), DiskError> {
-        let Some(DiskFault::Full { after }) = &mut self.fault else { return Ok(()) };
-        let Some(left) = after.checked_sub(bytes) else {
-            let kind = DiskErrorKind::Full;
-            return Err(DiskError { operation, file: file.into(), kind });
-        };
-        *after = left;
+        match &mut self.fault {
+            Some(DiskFault::Full { after }) if *after >= bytes => *after -= bytes,
+            Some(DiskFault::Full { .. } | DiskFault::FullForOverwrites) => {
+                return Err(DiskError { operation, file: file.into(), kind: DiskErrorKind::Full });
+            }
+            Some(DiskFault::IoError { .. }) | None => {}
+        }
         Ok(())
     }
 

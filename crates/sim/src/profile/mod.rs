@@ -2,6 +2,7 @@
 
 mod degradations;
 mod kinds;
+mod manual;
 
 pub(crate) use degradations::{Degradation, DegradationProfile};
 pub(crate) use kinds::{OperatorAction, Outage};

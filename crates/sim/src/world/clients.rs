@@ -26,7 +26,10 @@ impl<P: Protocol> World<P> {
     pub(super) fn send_request(&mut self, client: usize) {
         let is_extra = client >= self.shared.profile.load.clients;
         let is_over = is_extra && self.shared.now >= self.overload_until;
-        if is_over || matches!(self.phase, Phase::Converging | Phase::Done) {
+        if is_over
+            || self.clients[client].is_manual
+            || matches!(self.phase, Phase::Converging | Phase::Done)
+        {
             return;
         }
         let node = self.clients[client].node;
@@ -58,6 +61,7 @@ impl<P: Protocol> World<P> {
                 observed: None,
             },
             is_in_history: action.is_some_and(|action| action != Action::Get),
+            is_refused: false,
         });
         self.clients[client].pending_request = Some(request);
         if let Some(period) = self.shared.profile.load.period {
@@ -154,7 +158,7 @@ impl<P: Protocol> World<P> {
     fn on_reply(&mut self, client: usize, request: usize, reply: Reply) {
         self.history_clock += 1;
         let now = self.history_clock;
-        let RequestRecord { operation, is_in_history } = &mut self.requests[request];
+        let RequestRecord { operation, is_in_history, is_refused } = &mut self.requests[request];
         match reply {
             Reply::Done(observed) => {
                 *is_in_history = true;
@@ -176,7 +180,7 @@ impl<P: Protocol> World<P> {
                 let called = operation.called;
                 self.advance_recovery_phase(called, now, observed);
             }
-            Reply::Refused => *is_in_history = false,
+            Reply::Refused => (*is_in_history, *is_refused) = (false, true),
             Reply::DoneUnobserved | Reply::Unknown => {}
         }
     }

@@ -110,6 +110,7 @@ impl<P: Protocol> World<P> {
                 observed: None,
             },
             is_in_history: false,
+            is_refused: false,
         });
         self.shared.log_to_timeline(node, || {
             format!("receives a request for lease {}: {kind:?}", pending.lease)

@@ -3,11 +3,14 @@
 mod clients;
 mod degradations;
 mod lease_holders;
+mod manual;
+mod narration;
 mod operator;
 mod outages;
 mod rollback;
 mod upgrade;
 
+pub(crate) use manual::Cluster;
 pub(crate) use operator::AdminCommand;
 
 use lease_holders::LeaseHolders;
@@ -104,6 +107,7 @@ struct RequestRecord {
     operation: Operation,
     /// Whether the operation belongs in the history that is checked for linearizability.
     is_in_history: bool,
+    is_refused: bool,
 }
 
 /// The phase of a run.
@@ -221,22 +225,34 @@ impl<P: Protocol> World<P> {
 
     /// Processes events until the nodes converge, time runs out or an invariant is violated.
     pub(crate) fn run(&mut self) {
+        let seconds = self.faults_end_at.since(Time::ZERO).as_secs();
+        for _ in 0..EVENTS_MAX + seconds * EVENTS_PER_SECOND_MAX {
+            if self.is_over() {
+                break;
+            }
+            self.step();
+        }
+        self.check_final_state();
+    }
+
+    fn is_over(&self) -> bool {
         let recovery_timeout =
             self.shared.profile.timing.election_timeout * RECOVERY_ELECTION_TIMEOUTS;
         let end = self.faults_end_at + recovery_timeout;
-        let seconds = self.faults_end_at.since(Time::ZERO).as_secs();
-        for _ in 0..EVENTS_MAX + seconds * EVENTS_PER_SECOND_MAX {
-            if self.phase == Phase::Done || !self.shared.checker.violations().is_empty() {
-                break;
-            }
-            let Some((at, event)) = self.shared.queue.pop() else { break };
-            if at > end {
-                break;
-            }
-            self.shared.now = at;
-            self.dispatch_or_defer(event);
-            self.deliver_replies();
-        }
+        self.phase == Phase::Done
+            || !self.shared.checker.violations().is_empty()
+            || self.shared.queue.peek().is_none_or(|(at, _)| at > end)
+    }
+
+    /// Processes the next event.
+    fn step(&mut self) {
+        let Some((at, event)) = self.shared.queue.pop() else { return };
+        self.shared.now = at;
+        self.dispatch_or_defer(event);
+        self.deliver_replies();
+    }
+
+    fn check_final_state(&mut self) {
         if self.shared.checker.violations().is_empty() {
             if self.phase != Phase::Done && !self.is_unrecoverable() {
                 let detail = self.describe_liveness_failure();
@@ -288,7 +304,7 @@ impl<P: Protocol> World<P> {
     fn dispatch(&mut self, event: Event) {
         match event {
             Event::Deliver { to, from, .. } if !self.check_same_version(from, to) => {}
-            Event::Deliver { to, from, number, bytes } => {
+            Event::Deliver { to, from, number, bytes, .. } => {
                 self.shared.record_arrival(from, to, number, &bytes);
                 self.step_server(to, None, |server, shared| server.receive(shared, from, &bytes));
             }
