@@ -6,16 +6,17 @@ use std::time::Instant;
 use anyhow::Result;
 
 use crate::command::{cargo, find_in_path, succeeds};
-use crate::{layering, python, tidy};
+use crate::{lab, layering, python, tidy};
 
 /// Runs every check, cheapest first, and continues after a failure. Returns whether all passed.
 pub(crate) fn run(root: &Path) -> Result<bool> {
-    let steps: [(&str, Step); 7] = [
+    let steps: [(&str, Step); 8] = [
         ("layering", layering::check),
         ("tidiness", tidy::check),
         ("dependency policy", check_dependency_policy),
         ("format", check_format),
         ("python", python::check),
+        ("lab", lab::check),
         ("clippy", check_clippy),
         ("documentation", check_documentation),
     ];

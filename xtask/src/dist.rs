@@ -39,7 +39,7 @@ fi
 pub(crate) fn run(root: &Path) -> Result<bool> {
     let mut build =
         cargo(root, &["build", "--profile", "dist", "--locked", "--package", "althing-cli"]);
-    if !succeeds(&mut build)? {
+    if !succeeds(build.env("ALTHING_LAB_PAGE", crate::lab::build(root)?))? {
         return Ok(false);
     }
     let dist = target_dir(root).join("packages");

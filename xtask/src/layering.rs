@@ -32,6 +32,7 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
         ],
         &["althing-sim", "althing-node"],
     ),
+    (&["althing-sim", "althing-testbed"], &["althing-lab"]),
     (&["althing-etcd-api"], &["althing-node", "althing-etcd-client"]),
     (&["althing-etcd-api", "althing-keyspace"], &["althing-etcd-file"]),
     (&["althing-etcd-file"], &["althing-node"]),

@@ -1,4 +1,4 @@
-//! Project tasks: `cargo xtask check`, `test`, `mutants`, `dist` and `wheel`.
+//! Project tasks: `cargo xtask check`, `test`, `mutants`, `lab`, `dist` and `wheel`.
 //!
 //! `check` runs the static checks: formatting, lints, documentation, crate layering, style rules
 //! and dependency policy. `test` installs what the tests need, runs them and lists skipped tests.
@@ -8,6 +8,7 @@ mod check;
 mod clients;
 mod command;
 mod dist;
+mod lab;
 mod layering;
 mod mutants;
 mod program;
@@ -33,6 +34,7 @@ usage: cargo xtask <task>
                                  --soak     also the long runs (sets ALTHING_SOAK=1)
                                  --python   only the tests of the Python package
   mutants                        plant every bug of the catalogue; each must be found
+  lab [--screenshots]            build the lab's page, and the pictures of it in docs/
   dist                           build the release archive and the Debian package
   wheel                          build the Python package, with the command in it
 
@@ -49,6 +51,8 @@ fn main() -> ExitCode {
             Err(message) => return usage_error(&message),
         },
         Some("mutants") if arguments.len() == 1 => mutants::run(&root()),
+        Some("lab") if arguments.len() == 1 => lab::run(&root(), false),
+        Some("lab") if arguments[1..] == ["--screenshots"] => lab::run(&root(), true),
         Some("dist") if arguments.len() == 1 => dist::run(&root()),
         Some("wheel") if arguments.len() == 1 => python::release(&root()),
         Some("help" | "--help" | "-h") => {

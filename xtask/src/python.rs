@@ -29,7 +29,7 @@ const RELEASE_TOOLS: [&str; 3] = ["cargo-zigbuild==0.24.1", "maturin==1.17.0", "
 /// The minor version of the oldest glibc on which a release runs.
 const GLIBC: u32 = 28;
 const WHEEL_BYTES_MAX: u64 = 25_000_000;
-const EXTENSION_BYTES_MAX: u64 = 8_000_000;
+const EXTENSION_BYTES_MAX: u64 = 10_000_000;
 
 /// Runs ruff and mypy. Returns whether they pass.
 pub(crate) fn check(root: &Path) -> Result<bool> {
@@ -102,6 +102,7 @@ fn build_release(root: &Path, tools: &Path) -> Result<PathBuf> {
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let mut build = tool(root, &zig, "cargo-zigbuild");
     build.args(["zigbuild", "--locked", "--profile", "dist", "--package", "althing-cli"]);
+    build.env("ALTHING_LAB_PAGE", crate::lab::build(root)?);
     run(build.args(["--target", &format!("{target}.2.{GLIBC}")]))?;
     let program = target_dir(root).join(&target).join("dist/althing");
     let platform = format!("manylinux_2_{GLIBC}");

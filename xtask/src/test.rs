@@ -13,10 +13,10 @@ use tempfile::NamedTempFile;
 use crate::command::{cargo, find_in_path, succeeds};
 use crate::program::EnvVar;
 use crate::tally::Tally;
-use crate::{clients, python, schedule, servers};
+use crate::{clients, lab, python, schedule, servers};
 
 /// External tools that the tests need: program, Debian package and purpose.
-const TOOLS: [(&str, &str, &str); 15] = [
+const TOOLS: [(&str, &str, &str); 16] = [
     ("etcdctl", "etcd-client", "the tests that speak to Althing with etcd's own client"),
     ("etcd", "etcd-server", "the tests that compare Althing with etcd"),
     ("ip", "iproute2", "the tests that start Althing in a private network namespace"),
@@ -30,6 +30,7 @@ const TOOLS: [(&str, &str, &str); 15] = [
     (ZOOKEEPER_JAR, "zookeeper", "the suite of all engines on ZooKeeper"),
     ("redis-server", "redis-server", "the suite of all engines on Redis"),
     ("mariadbd", "mariadb-server", "the suite of all engines on MariaDB"),
+    ("chromium", "chromium", "the tests of the lab in a browser"),
     ("pgbouncer", "pgbouncer", "the test of PostgreSQL behind a pooler"),
     ("openssl", "openssl", "the tests that reach engines with a certificate"),
 ];
@@ -78,6 +79,11 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     let mut skipped = install_tools_and_list_missing();
     clients::install(root)?;
     servers::install(root)?;
+    if !options.only_python
+        && let Err(error) = lab::build(root)
+    {
+        skipped.push(format!("SKIPPED: the lab: {error:#}"));
+    }
     let file = NamedTempFile::new().context("cannot create the list of skipped tests")?;
     let short = [("ALTHING_SKIPPED", file.path().as_os_str())];
     let mut variables = short.to_vec();

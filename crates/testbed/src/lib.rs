@@ -20,7 +20,7 @@ pub use member::{Member, althing_command};
 pub use node::Node;
 pub use port::free_port;
 pub use process::Process;
-pub use tools::{etcd_3_5, kubernetes, nats, rabbitmq, skip, test_binary_name, tool};
+pub use tools::{etcd_3_5, kubernetes, lab_page, nats, rabbitmq, skip, test_binary_name, tool};
 
 /// Maximum wait for an event that a test expects. It is long enough for a slow, busy machine.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);

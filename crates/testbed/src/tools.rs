@@ -59,6 +59,21 @@ pub fn nats(test: &str) -> Option<PathBuf> {
     installed(test, "nats-server", "ALTHING_NATS", "nats/usr/sbin", source)
 }
 
+/// Finds the page that `cargo xtask lab` builds. If it is missing, reports `test` as skipped.
+pub fn lab_page(test: &str) -> Option<PathBuf> {
+    let found = in_target_folder("lab/lab.html");
+    if found.is_none() {
+        skip(test, "the lab is not built (cargo xtask lab)");
+    }
+    found
+}
+
+fn in_target_folder(path: &str) -> Option<PathBuf> {
+    // A test binary is in `TARGET/PROFILE/deps` or in `TARGET/TRIPLE/PROFILE/deps`.
+    let binary = std::env::current_exe().unwrap_or_default();
+    binary.ancestors().skip(3).take(2).map(|target| target.join(path)).find(|file| file.is_file())
+}
+
 fn installed(
     test: &str,
     program: &str,
@@ -71,11 +86,7 @@ fn installed(
         assert!(file.is_file(), "{variable} is set, but {} does not exist", file.display());
         return Some(file);
     }
-    // A test binary is in `TARGET/PROFILE/deps` or in `TARGET/TRIPLE/PROFILE/deps`.
-    let binary = std::env::current_exe().unwrap_or_default();
-    let found = (binary.ancestors().skip(3).take(2))
-        .map(|target| target.join("servers").join(folder).join(program))
-        .find(|file| file.is_file());
+    let found = in_target_folder(&format!("servers/{folder}/{program}"));
     if found.is_none() {
         // `xtask/src/servers.rs` recognizes this reason by its first words.
         let reason = format!(

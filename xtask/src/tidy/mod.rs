@@ -80,8 +80,8 @@ fn apply_rules(files: &[File]) -> Vec<Finding> {
 
 /// Extensions of the checked files. Golden scripts are excluded, because their exact bytes are the
 /// test.
-const EXTENSIONS: [&str; 11] =
-    ["rs", "py", "pyi", "toml", "md", "sh", "yml", "yaml", "js", "html", "css"];
+const EXTENSIONS: [&str; 13] =
+    ["rs", "py", "pyi", "toml", "md", "sh", "yml", "yaml", "js", "mjs", "ts", "html", "css"];
 
 fn collect_files(root: &Path, folder: &Path, files: &mut Vec<File>) -> Result<()> {
     for entry in folder.read_dir().with_context(|| format!("cannot read {}", folder.display()))? {

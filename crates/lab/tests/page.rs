@@ -1,0 +1,31 @@
+//! Runs the tests in `web/lab/tests` on the built page, with the native hashes of 100 seeds.
+
+use std::process::Command;
+
+use althing_sim::{Consensus, Options, run};
+use althing_testbed::{lab_page, tool};
+
+#[test]
+fn the_page_works_in_a_browser() {
+    let test = "the_page_works_in_a_browser";
+    let (Some(page), Some(node), Some(chromium)) =
+        (lab_page(test), tool(test, "node", "nodejs"), tool(test, "chromium", "chromium"))
+    else {
+        return;
+    };
+    let hashes = (1..=100).map(|seed| {
+        let (consensus, name) =
+            if seed % 2 == 0 { (Consensus::Raft, "raft") } else { (Consensus::Paxos, "paxos") };
+        let hash = run(seed, &Options { consensus, ..Options::default() }).trace_hash;
+        format!("seed={seed}&protocol={name} {hash:016x}")
+    });
+    let output = Command::new(node)
+        .args(["--test", concat!(env!("CARGO_MANIFEST_DIR"), "/../../web/lab/tests/page.mjs")])
+        .env("ALTHING_LAB_PAGE", page)
+        .env("ALTHING_LAB_HASHES", hashes.collect::<Vec<_>>().join("\n"))
+        .env("CHROMIUM", chromium)
+        .output()
+        .expect("node starts");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
+}

@@ -1,0 +1,135 @@
+//! Checks and builds the lab: one HTML file with its script, its style and two WebAssembly modules.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, Result, ensure};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::{Map, Value};
+
+use crate::command::{cargo, succeeds, succeeds_quietly, target_dir};
+use crate::servers::install_once;
+
+/// The npm packages that bundle, check and test the page.
+const TOOLS: [&str; 5] = [
+    "@biomejs/biome@2.6.11",
+    "axe-core@4.14.1",
+    "esbuild@0.28.2",
+    "playwright-core@1.66.1",
+    "typescript@7.1.2",
+];
+
+const TARGET: &str = "wasm32-unknown-unknown";
+/// Maximum size of the gzipped page.
+const PAGE_BYTES_MAX: usize = 900_000;
+
+/// Lints and type-checks the page's modules, and finds the source line of each rule.
+pub(crate) fn check(root: &Path) -> Result<bool> {
+    rules_with_lines(root)?;
+    let Some(tools) = install_tools(root)? else {
+        println!("skipped: the tools from npm are not installed");
+        return Ok(true);
+    };
+    let run = |program: &str, arguments: &[&str]| {
+        succeeds(
+            Command::new(tools.join(program)).args(arguments).current_dir(root.join("web/lab")),
+        )
+    };
+    Ok(run("biome", &["check", "--error-on-warnings"])? & run("tsc", &[])?)
+}
+
+/// Builds the page, and with `has_screenshots` also the pictures of the manual.
+pub(crate) fn run(root: &Path, has_screenshots: bool) -> Result<bool> {
+    let page = build(root)?;
+    if !has_screenshots {
+        return Ok(true);
+    }
+    let mut node = Command::new("node");
+    node.arg("web/lab/tests/screenshots.mjs").env("ALTHING_LAB_PAGE", page);
+    succeeds(node.current_dir(root))
+}
+
+/// Writes `lab/lab.html` in the target folder, and returns its path.
+pub(crate) fn build(root: &Path) -> Result<PathBuf> {
+    let tools = install_tools(root)?.context("cannot install esbuild from npm")?;
+    let mut rustup = Command::new("rustup");
+    // Without rustup, the build names the missing target.
+    succeeds_quietly(rustup.args(["--quiet", "target", "add", TARGET]).current_dir(root));
+    let bundle = |file: &str| {
+        let mut esbuild = Command::new(tools.join("esbuild"));
+        esbuild.args([file, "--bundle", "--format=esm", "--charset=utf8", "--log-level=warning"]);
+        Ok::<_, anyhow::Error>(String::from_utf8(output(
+            esbuild.current_dir(root.join("web/lab")),
+        )?)?)
+    };
+    let mut page = fs::read_to_string(root.join("web/lab/index.html"))?;
+    for (name, content) in [
+        ("version", env!("CARGO_PKG_VERSION").to_owned()),
+        ("style", bundle("style.css")?),
+        ("script", bundle("main.js")?),
+        ("rules", rules_with_lines(root)?),
+        ("module", build_module(root, &[])?),
+        ("planted-module", build_module(root, &["--features", "planted-bugs"])?),
+    ] {
+        ensure!(!content.contains("</script"), "the {name} would end its element early");
+        page = page.replacen(&format!("{{{{{name}}}}}"), &content, 1);
+    }
+    let path = target_dir(root).join("lab/lab.html");
+    fs::write(&path, &page).with_context(|| format!("cannot write {}", path.display()))?;
+    let bytes = gzip(&path)?.len();
+    println!("{}: {} bytes, {bytes} gzipped", path.display(), page.len());
+    ensure!(bytes < PAGE_BYTES_MAX, "the gzipped page exceeds {PAGE_BYTES_MAX} bytes");
+    Ok(path)
+}
+
+/// Returns the module as gzipped Base64.
+fn build_module(root: &Path, features: &[&str]) -> Result<String> {
+    let mut build = cargo(root, &["rustc", "--quiet", "--locked", "--package", "althing-lab"]);
+    build.args(["--profile", "lab", "--target", TARGET, "--crate-type", "cdylib"]).args(features);
+    ensure!(succeeds(&mut build)?, "cannot build the WebAssembly module");
+    let module = target_dir(root).join(TARGET).join("lab/althing_lab.wasm");
+    Ok(BASE64_STANDARD.encode(gzip(&module)?))
+}
+
+/// Returns `rules.json` with each anchor `FILE#TEXT` replaced by `FILE:LINE`.
+fn rules_with_lines(root: &Path) -> Result<String> {
+    let rules = fs::read_to_string(root.join("web/lab/text/rules.json"))?;
+    let mut rules: Map<String, Value> = serde_json::from_str(&rules)?;
+    for (name, rule) in &mut rules {
+        let Some((file, text)) = rule[0].as_str().and_then(|it| it.split_once('#')) else {
+            continue;
+        };
+        let source = fs::read_to_string(root.join(file)).unwrap_or_default();
+        let line = source.lines().position(|line| line.contains(text)).with_context(|| {
+            format!("{file} has no `{text}`; update the rule `{name}` in web/lab/text/rules.json")
+        })?;
+        rule[0] = format!("{file}:{}", line + 1).into();
+    }
+    Ok(Value::from(rules).to_string())
+}
+
+/// Returns the folder of the tools' programs, unless their installation fails.
+fn install_tools(root: &Path) -> Result<Option<PathBuf>> {
+    let folder = target_dir(root).join("lab/tools");
+    let is_installed = install_once(&folder, &TOOLS, |folder| {
+        fs::create_dir_all(folder).map_err(|error| error.to_string())?;
+        let mut npm = Command::new("npm");
+        npm.args(["install", "--no-audit", "--no-fund", "--silent", "--prefix"]).arg(folder);
+        succeeds_quietly(npm.args(TOOLS)).then_some(()).ok_or_else(|| "npm failed".to_owned())
+    })?;
+    Ok(is_installed.then(|| folder.join("node_modules/.bin")))
+}
+
+fn gzip(file: &Path) -> Result<Vec<u8>> {
+    output(Command::new("gzip").args(["--best", "--no-name", "--stdout"]).arg(file))
+}
+
+fn output(command: &mut Command) -> Result<Vec<u8>> {
+    let program = command.get_program().to_string_lossy().into_owned();
+    let output = command.stderr(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("cannot start {program}"))?;
+    ensure!(output.status.success(), "{program} failed");
+    Ok(output.stdout)
+}
