@@ -21,6 +21,7 @@ use crate::import::ImportArguments;
 use crate::input;
 use crate::jobs::{JobsArguments, RunArguments, WorkArguments};
 use crate::kv::KvCommand;
+use crate::lab::LabArguments;
 use crate::lease::LeaseCommand;
 use crate::lock::LockArguments;
 use crate::locks::LocksArguments;
@@ -122,6 +123,8 @@ pub(crate) enum Command {
     Ring(RingCommand),
     /// Run randomized failure simulations of a cluster
     Sim(SimArguments),
+    /// Run and break Raft, Paxos and 2PC in a browser
+    Lab(LabArguments),
     /// Print the version
     Version,
     /// Print a shell completion script

@@ -12,7 +12,7 @@ pub(crate) const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
     ("Messages and jobs", &["queue", "outbox", "run", "work", "jobs"]),
     ("Cluster administration", &["status", "health", "member", "snapshot", "import", "alarm"]),
     ("Security", &["auth", "user", "role", "certificate"]),
-    ("Tools", &["ring", "sim", "version", "completions", "manual"]),
+    ("Tools", &["ring", "sim", "lab", "version", "completions", "manual"]),
 ];
 
 /// The environment variables that replace global options.

@@ -24,6 +24,7 @@ mod input;
 mod interruption;
 mod jobs;
 mod kv;
+mod lab;
 mod lease;
 mod lock;
 mod locks;
@@ -129,6 +130,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Certificate(command) => certificate::run(&command, global.format()),
         Command::Ring(command) => ring::run(&command, global.format()),
         Command::Sim(sim) => sim::run(&sim, global.format()),
+        Command::Lab(arguments) => block_on(lab::run(arguments, global.format())),
         Command::Member(command) => block_on(member::run(global, command)),
         Command::Status(status) => block_on(status::run(global, status)),
         Command::User(command) => block_on(users::user::run(global, command)),

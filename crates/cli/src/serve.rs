@@ -24,7 +24,7 @@ use crate::settings::Settings;
 use crate::signals::Signals;
 use crate::systemd::Readiness;
 use crate::traces::Traces;
-use crate::{etcd, input};
+use crate::{etcd, input, lab};
 
 /// The addresses that a node listens on. `client` and `peer` are never empty.
 #[derive(Debug, Default)]
@@ -44,6 +44,9 @@ pub(crate) async fn run(settings: Settings) -> Result<Outcome, Failure> {
         peer: settings.listen_peer.clone(),
         metrics: settings.listen_metrics.clone(),
     };
+    for listener in bind_all(&settings.listen_lab, "--listen-lab")? {
+        lab::serve(lab::page()?, listener)?;
+    }
     let audit_log = settings.audit_log.clone();
     let tokens = settings.tokens.load_settings()?;
     let root_password = settings.security.read_root_password()?;

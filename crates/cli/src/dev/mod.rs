@@ -19,12 +19,12 @@ use self::summary::{NodeAddresses, Summary};
 use crate::Outcome;
 use crate::client::HTTPS;
 use crate::failure::{Failure, Kind};
-use crate::input;
 use crate::output::{Format, printable};
 use crate::serve;
 use crate::settings::read_lease;
 use crate::signals::Signals;
 use crate::traces::Traces;
+use crate::{input, lab};
 
 /// Arguments of `althing dev`.
 #[derive(Args, Clone, Debug)]
@@ -147,8 +147,16 @@ async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome
         _ = stop.received() => return Ok(Outcome::Done),
     }
     let consensus = arguments.consensus;
-    let summary =
-        Summary { addresses: &addresses, nodes: &nodes, folder: &folder, consensus, certificates };
+    let lab =
+        lab::page().ok().map(|page| lab::serve(page, lab::listen(lab::ANY_PORT)?)).transpose()?;
+    let summary = Summary {
+        addresses: &addresses,
+        nodes: &nodes,
+        folder: &folder,
+        consensus,
+        certificates,
+        lab,
+    };
     summary.print(started.elapsed(), format)?;
     tokio::select! {
         failed = wait_for_failure(&mut nodes) => return Err(failed),

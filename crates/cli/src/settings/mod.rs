@@ -75,6 +75,7 @@ pub(crate) struct Settings {
     pub(crate) listen_peer: Vec<Address>,
     /// Additional listeners for metrics and health checks.
     pub(crate) listen_metrics: Vec<Address>,
+    pub(crate) listen_lab: Vec<Address>,
     /// The address that clients use to reach this node. Never a wildcard address.
     pub(crate) advertise_client: Address,
     /// The peer address of each initial member, by name. Empty if the node joins.
@@ -165,6 +166,7 @@ impl Settings {
             listen_metrics: layers
                 .parse_optional("listen-metrics", parse_listeners)?
                 .unwrap_or_default(),
+            listen_lab: layers.parse_optional("listen-lab", parse_listeners)?.unwrap_or_default(),
             security: SecuritySettings::read(layers)?,
             name,
             listen_client,

@@ -30,7 +30,7 @@ const ACCESS_HEADING: &str = "Access control";
 const TLS_HEADING: &str = "TLS";
 
 /// All settings, in the order in which `--check` prints them.
-pub(super) const SETTINGS: [Setting; 31] = [
+pub(super) const SETTINGS: [Setting; 32] = [
     setting("name", "NAME", "Name of this node, as listed in --initial-cluster", |it| {
         it.name.clone()
     })
@@ -55,6 +55,12 @@ pub(super) const SETTINGS: [Setting; 31] = [
         "Additional addresses that serve only /metrics and the health checks, without TLS or \
          authentication",
         |it| join_addresses(&it.listen_metrics),
+    ),
+    setting(
+        "listen-lab",
+        "HOST:PORT,..",
+        "Addresses that serve only the lab, which is a static page without access to the node",
+        |it| join_addresses(&it.listen_lab),
     ),
     setting(
         "advertise-client",

@@ -11,6 +11,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
+use althing_sim::stepping::Link;
 use althing_sim::{Consensus, Fault, FaultSet, Options, TraceLevel, minimise};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -185,8 +186,10 @@ fn report_failures(report: &Report, options: &Options, minimises: bool) -> Failu
     let (seed, violation) = &report.summary.failed[0];
     if minimises && let Some(minimised) = minimise(*seed, options, MINIMISE_RUNS_MAX) {
         let count = minimised.injected_faults.len();
+        let link = Link::to_minimised(&minimised, options);
         eprintln_ignoring_errors(&format!(
-            "\nseed {seed}, minimized to {count} faults:\n{minimised}"
+            "\nseed {seed}, minimized to {count} faults:\n{minimised}\n\
+             step through it with: althing lab '{link}'"
         ));
     }
     let failed = report.summary.failed.len();
