@@ -115,20 +115,20 @@ export const ALGORITHMS = [
         "任何决定都需要全体节点（含领导者）中的多数派同意。三个节点能容忍一个故障，五个能容忍两个，偶数个并无额外好处。节点越多写入越慢，因为领导者要发给所有节点、等待更多确认，所以通常不超过五个。",
       ],
       [
-        "A client writes to any node, which forwards to the leader. The leader appends the write to its log and sends it to the followers. Once a majority has it on disk, it is committed, and the client gets its answer. Before a read, the leader confirms with a majority that it still leads.",
-        "客户端可以向任意节点写入，请求会被转发给领导者。领导者把它追加到日志并发给跟随者，多数派落盘后即为提交，客户端此时才得到答复。处理读请求之前，领导者要先向多数派确认自己仍然在任。",
+        "A client writes to any node, which forwards to the leader. The leader appends the write to its log and sends it to the followers. Once a majority has it on disk, it is committed, and the client gets its answer. A read on any node asks the leader, which confirms with a majority that it still leads.",
+        "客户端可以向任意节点写入，请求会被转发给领导者。领导者把它追加到日志并发给跟随者，多数派落盘后即为提交，客户端此时才得到答复。任何节点处理读请求都要先询问领导者，领导者再向多数派确认自己仍然在任。",
       ],
       [
-        "The leader sends regular heartbeats. A follower that hears none for a random time becomes a candidate. It checks that it could win (PreVote), so as not to disturb a healthy leader, and requests votes for the next term. Each node votes once per term, and only if the candidate's log is not behind its own. So a term has at most one leader.",
-        "领导者定期发送心跳。跟随者在一段随机时间内收不到心跳，就成为候选者：先试探能否当选（PreVote），以免干扰正常的领导者，再为下一个任期拉票。每个节点每个任期只投一票，且只投给日志不比自己落后的节点，所以每个任期至多一个领导者。",
+        "The leader sends regular heartbeats. A follower that hears none for a random time becomes a candidate. It checks that it could win (PreVote), so as not to disturb a healthy leader, and requests votes for the next term, which is the number of a leadership. Each node votes once per term, and only if the candidate's last entry is as recent as its own. A majority elects; after a tie, the random times let one node retry first.",
+        "领导者定期发送心跳。跟随者在一段随机时间内收不到心跳，就成为候选者：先试探能否当选（PreVote），以免干扰正常的领导者，再为下一个任期（即领导权的编号）拉票。每个节点每个任期只投一票，且只投给最后一条日志不比自己旧的节点。得到多数票即当选；若出现平票，随机超时会让某个节点率先重试。",
       ],
       [
-        "If the leader dies, writes pause until that election, here for a second or two. Any two majorities share a node, so some voter has each committed write, and elects only a leader that has it too. An unanswered write survives only if the new leader has it; the client reads to find out.",
-        "领导者宕机后，写入会暂停到选举结束，这里约一两秒。任意两个多数派必有交集，所以每条已提交的写入都至少在一个投票者手里，而它只会选同样拥有这条写入的节点。尚未答复的写入只有新领导者恰好拥有时才会保留，客户端可以读一次来确认。",
+        "If the leader dies, writes pause until that election, here for a second or two. Any two majorities share a node, so some voter has each committed write, and elects only a leader that has it too. Requests in flight end with an error or a timeout. A read is simply repeated. A write survives if the new leader has it, so a blind retry can apply it twice: read first, or make it conditional.",
+        "领导者宕机后，写入会暂停到选举结束，这里约一两秒。任意两个多数派必有交集，所以每条已提交的写入都至少在一个投票者手里，而它只会选同样拥有这条写入的节点。进行中的请求会报错或超时：读请求重发即可；写入则只要新领导者拥有就会保留，盲目重试可能执行两次，应先读取确认或使用条件写入。",
       ],
       [
-        "In a partition, only the side with a majority goes on. On the other side, writes and reads fail, and nothing stale is returned. A node that returns follows the new leader, which overwrites what the node never committed and sends it what it lacks.",
-        "网络分区时，只有拥有多数派的一侧能继续工作；另一侧的读写都会失败，不会返回旧数据。重新接入的节点会跟随新领导者，其未提交的条目被覆盖，缺失的部分被补齐。",
+        "In a partition, only the side with a majority goes on. An old leader on the other side can believe for a moment that it still leads, but reaches no majority, so its writes and reads fail and nothing stale is returned. A node that returns sees the higher term and follows the new leader, which overwrites what the node never committed and sends it what it lacks.",
+        "网络分区时，只有拥有多数派的一侧能继续工作；另一侧的旧领导者可能短暂地自认为仍然在任，但它凑不够多数派，读写都会失败，不会返回旧数据。重新接入的节点看到更高的任期后会跟随新领导者，其未提交的条目被覆盖，缺失的部分被补齐。",
       ],
     ],
     corrections: [
