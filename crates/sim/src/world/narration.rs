@@ -6,8 +6,8 @@ use althing_core::codec::Reader;
 use althing_core::{Index, Payload, Time};
 use althing_keyspace::{Command, Range};
 
-use super::State;
 use super::manual::{Cluster, ManualRequest};
+use super::{Phase, State};
 use crate::convert::{key_name, to_key_version};
 use crate::linearizability::Action;
 use crate::proposed_command::ProposedCommand;
@@ -193,6 +193,10 @@ impl<P: Protocol<Replica = Machine<R>>, R: replication::Protocol> Cluster<P> {
             let timer = host.clock.simulated_time_at(server.replica().wake_at());
             node.timer =
                 Some(timer).filter(|_| status.role != Role::Leader && timer != Time::NEVER);
+        }
+        // The final check has consumed the history of a drawn run.
+        if self.world.phase == Phase::Done {
+            return node;
         }
         node.actions = node.faults();
         node.actions.push(if node.is_disk_full { NodeAction::Free } else { NodeAction::Fill });
