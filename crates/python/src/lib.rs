@@ -1,7 +1,7 @@
 //! The extension module `althing._althing`. It converts between Python and the `althing` crate, and
 //! the package in `python/althing` has the API that users read.
 //!
-//! Every operation is a task on a runtime of this process, and returns a [`call::Call`] that a
+//! Every operation is a task on a runtime of this process, and returns a `Call` that a
 //! thread or an event loop waits for. The runtime's threads never run Python code, so neither a
 //! closed event loop nor the interpreter's exit can disturb them.
 
