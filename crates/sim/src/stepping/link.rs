@@ -122,7 +122,7 @@ impl Action {
 
 impl Link {
     /// Returns the link to the end of a run with only the faults of `outcome`, which
-    /// [`minimise`](crate::minimise) has returned for these options.
+    /// [`minimise`](crate::minimise()) has returned for these options.
     pub fn to_minimised(outcome: &Outcome, options: &Options) -> Self {
         let numbers: Vec<u64> = outcome.injected_faults.iter().map(|it| it.number).collect();
         let schedule = Some(Schedule::allowing_only(&numbers));
