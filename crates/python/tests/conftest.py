@@ -20,6 +20,9 @@ from support import eventually, free_port, running
 
 pytest_plugins = ["althing.testing"]
 
+# A shell's background job ignores SIGINT, and so would the processes that the tests interrupt.
+signal.signal(signal.SIGINT, signal.default_int_handler)
+
 
 def is_up(url: str) -> bool:
     try:
