@@ -1,4 +1,4 @@
-//! A connection to an engine. A forked child opens one of its own on its first call.
+//! A connection to an engine. A forked child opens a new one on its first call.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

@@ -63,7 +63,7 @@ impl Job {
         let (process, job) = (Process::current(py)?, self.job());
         Ok(Stream::new(self.connection.clone_ref(py), move |althing| {
             let (sender, mut receiver) = mpsc::channel(1);
-            // A task of its own follows the job while every thread is busy.
+            // A separate task notices a cancellation while every Python thread is busy.
             let worker = process.unfinished.spawn(work(process, job(&althing), slots, sender));
             let failure = once(worker).filter_map(async |ended| Some(Err(ended.ok()?.err()?)));
             Ok(select(poll_fn(move |context| receiver.poll_recv(context)).map(Ok), failure))

@@ -1,6 +1,6 @@
 //! The runtime of this process, and the values that belong to it.
 //!
-//! A runtime's threads do not survive `fork`. A child starts a runtime of its own, and neither uses
+//! A runtime's threads do not survive `fork`. A child starts a new runtime, and neither uses
 //! nor drops what it has inherited: a drop would release the parent's locks, or wait for a thread
 //! that does not exist.
 

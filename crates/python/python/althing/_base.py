@@ -303,7 +303,7 @@ def payload_or_name(payload: str | bytes | None) -> bytes:
 
 
 def unless_failing(error: BaseException | None) -> AbstractContextManager[None]:
-    """Suppresses `Lost` at the end of a block that has an exception of its own."""
+    """Suppresses `Lost` at the end of a block that has raised another exception."""
     return nullcontext() if error is None else suppress(Lost)
 
 
