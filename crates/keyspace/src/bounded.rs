@@ -61,7 +61,7 @@ impl KeyBudget<'_> {
             .try_for_each(|compare| self.charge_range(&compare.key, &compare.range_end))?;
         txn.success.iter().chain(&txn.failure).try_for_each(|operation| match operation {
             Operation::Range(range) if self.counts_reads => {
-                self.charge_range(&range.key, &range.range_end)
+                self.spend(self.keyspace.read_cost(range, self.left.saturating_add(1)))
             }
             Operation::Range(_) | Operation::Put(_) => Some(()),
             Operation::DeleteRange(delete) => self.charge_range(&delete.key, &delete.range_end),

@@ -1,10 +1,10 @@
 //! Compaction, and the incremental sweep that frees compacted versions.
 
-use crate::changes::Change;
-use crate::history::SweepBound;
+use crate::history::{History, SweepBound};
 use crate::keyspace::{CHANGE_SIZE, Keyspace, key_size, version_size};
 use crate::planted::{Bug, planted};
-use crate::{Rejection, Reply};
+use crate::tree::Edit;
+use crate::{Key, Rejection, Reply};
 
 /// Number of changes that a compaction sweeps immediately. A small compaction finishes before its
 /// reply, and a large one does not block other commands.
@@ -44,9 +44,9 @@ impl Keyspace {
         for _ in 0..changes_max {
             if let Some(change) = self.changes.pop_before(compacted) {
                 self.size -= CHANGE_SIZE;
-                self.sweep_change(&change);
+                self.sweep_key(&change.key, SweepBound::ByOrDelete((change.revision, change.sub)));
             } else if let Some(change) = self.changes.next_unswept_at(compacted) {
-                self.sweep_versions(&change, SweepBound::By((change.revision, change.sub)));
+                self.sweep_key(&change.key, SweepBound::By((change.revision, change.sub)));
             } else {
                 return false;
             }
@@ -60,29 +60,30 @@ impl Keyspace {
         }
     }
 
-    /// Drops the versions that this change superseded, and its tombstone if it was a delete.
-    fn sweep_change(&mut self, change: &Change) {
-        let at = (change.revision, change.sub);
-        self.sweep_versions(change, SweepBound::ByOrDelete(at));
-        let Some(history) = self.state.keys.get(&change.key) else { return };
-        let is_only_tombstone = history.is_only_tombstone(at);
-        let is_only_tombstone = is_only_tombstone || planted(Bug::SweepsTheLiving);
-        if is_only_tombstone {
-            self.size -= key_size(&change.key) + version_size(history.latest());
-            self.state.keys.remove(&change.key);
-        }
-    }
-
-    fn sweep_versions(&mut self, change: &Change, superseded: SweepBound) {
+    /// Drops the versions of `key` that `bound` makes obsolete, and the key if none remains.
+    fn sweep_key(&mut self, key: &Key, bound: SweepBound) {
+        let is_dead = |history: &History| match bound {
+            SweepBound::By(_) => false,
+            SweepBound::ByOrDelete(at) => {
+                history.is_only_tombstone(at) || planted(Bug::SweepsTheLiving)
+            }
+        };
         // Most changes supersede nothing. Checking first avoids copying data shared with a
         // snapshot.
-        let Some(history) = self.state.keys.get(&change.key) else { return };
-        if !history.has_superseded(superseded) {
+        let Some(stored) = self.state.keys.get(key) else { return };
+        if stored.complete_history().is_some_and(|it| !it.has_superseded(bound) && !is_dead(it)) {
             return;
         }
-        let history = self.state.keys.get_mut(&change.key).expect("the key was found above");
-        while let Some(version) = history.pop_superseded(superseded) {
-            self.size -= version_size(&version);
-        }
+        self.state.keys.edit(key, |found| {
+            let (_, history) = found.expect("the key was found above");
+            while let Some(version) = history.pop_superseded(bound) {
+                self.size -= version_size(&version);
+            }
+            if !is_dead(history) {
+                return Edit::Keep;
+            }
+            self.size -= key_size(key) + version_size(history.latest());
+            Edit::Remove
+        });
     }
 }

@@ -1,10 +1,11 @@
 //! Watch events, read from the key history.
 
 use crate::changes::Change;
-use crate::history::{History, Version};
+use crate::history::Version;
 use crate::keyspace::Keyspace;
 use crate::planted::{Bug, planted};
-use crate::range::{bounds, key_value};
+use crate::range::key_value;
+use crate::tree::{Direction, Span, StoredKey};
 use crate::{Key, KeyValue, Rejection, Value};
 
 /// A watch event: a put or a delete of one key.
@@ -38,7 +39,7 @@ impl KeyRange {
     /// empty.
     pub fn new(key: Key, range_end: Key) -> Option<Self> {
         let is_single = range_end.is_empty();
-        let is_non_empty = is_single || bounds(key.as_bytes(), range_end.as_bytes()).is_some();
+        let is_non_empty = is_single || Span::new(&key, &range_end).is_some();
         is_non_empty.then_some(Self { key, range_end })
     }
 
@@ -84,6 +85,19 @@ impl Keyspace {
         let changes = self.changes.since(revision);
         Ok(changes.map(|change| EventRef { keyspace: self, change }))
     }
+
+    /// Returns whether a key of `range` was written at or after `revision`, which must not be
+    /// compacted. Takes logarithmic time, however many keys were written.
+    pub fn is_written_since(&self, range: &KeyRange, revision: i64) -> bool {
+        let keys = &self.state.keys;
+        let is_written = |stored: StoredKey<'_>| stored.last_revision() >= revision;
+        match Span::new(&range.key, &range.range_end) {
+            Some(span) => {
+                keys.scan(span, Direction::Ascending, |it| it.revision >= revision).any(is_written)
+            }
+            None => keys.get(&range.key).is_some_and(is_written),
+        }
+    }
 }
 
 impl EventRef<'_> {
@@ -101,8 +115,8 @@ impl EventRef<'_> {
     /// compaction has dropped it.
     pub fn event(&self, with_previous: bool) -> Option<Event> {
         let Change { revision, sub, key } = self.change;
-        let (key, history) = self.keyspace.state.keys.get_key_value(key)?;
-        let version = history.written_at((*revision, *sub))?;
+        let stored = self.keyspace.state.keys.get(key)?;
+        let version = stored.written_at((*revision, *sub))?;
         let kv = match version.is_tombstone() {
             true => KeyValue {
                 key: key.clone(),
@@ -112,16 +126,16 @@ impl EventRef<'_> {
                 value: Value::default(),
                 lease: 0,
             },
-            false => key_value(key, version, false),
+            false => key_value(key, &version, false),
         };
-        let previous = with_previous.then(|| self.previous(history)).flatten();
+        let previous = with_previous.then(|| self.previous(stored)).flatten();
         let previous = previous.map(|version| key_value(key, version, false));
         Some(Event { is_delete: version.is_tombstone(), kv, previous })
     }
 
     /// Returns the key's version at the previous revision, unless that is compacted.
-    fn previous<'a>(&self, history: &'a History) -> Option<&'a Version> {
+    fn previous<'a>(&self, stored: StoredKey<'a>) -> Option<&'a Version> {
         let before = self.change.revision - 1;
-        (before >= self.keyspace.state.compacted).then(|| history.at(before)).flatten()
+        (before >= self.keyspace.state.compacted).then(|| stored.at(before)).flatten()
     }
 }

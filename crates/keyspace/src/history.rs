@@ -164,24 +164,8 @@ impl History {
         self.older.is_none() && self.latest.is_tombstone() && self.latest.revision_and_sub() <= at
     }
 
-    /// Returns the versions that survive a compaction at `compacted`, oldest first. They include a
-    /// tombstone at exactly that revision, which a watch can still read. Sweeping does not change
-    /// the result.
-    pub(crate) fn surviving_compaction(&self, compacted: i64) -> impl Iterator<Item = &Version> {
-        let mut versions = self.versions().peekable();
-        std::iter::from_fn(move || {
-            loop {
-                let version = versions.next()?;
-                let superseded = versions.peek().is_some_and(|next| next.mod_revision <= compacted);
-                let dead = version.is_tombstone() && version.mod_revision < compacted;
-                if !superseded && !dead {
-                    return Some(version);
-                }
-            }
-        })
-    }
-
-    fn versions(&self) -> impl Iterator<Item = &Version> {
+    /// Returns all stored versions, oldest first.
+    pub(crate) fn versions(&self) -> impl Iterator<Item = &Version> {
         let (one, many) = match self.older.as_deref() {
             None => (None, None),
             Some(OlderVersions::One(version)) => (Some(version), None),

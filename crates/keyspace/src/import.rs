@@ -1,5 +1,6 @@
 //! Builds a keyspace from the writes of another store, with their original revisions.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use crate::history::{History, Version};
 use crate::keyspace::{CHANGE_SIZE, Keyspace, key_size, version_size};
 use crate::range::key_value;
 use crate::restore::is_valid_successor;
+use crate::tree::{Edit, Span, StoredKey};
 use crate::{AuthState, Key, KeyValue, LEASE_SECONDS_MAX, Snapshot};
 
 /// One stored write: a put, or the delete of one key.
@@ -110,19 +112,18 @@ impl Importer {
         let keyspace = &mut self.keyspace;
         keyspace.state.revision = keyspace.state.revision.max(revision);
         keyspace.size += version_size(&version);
-        keyspace.key_count += usize::from(!is_delete);
-        let (key, is_new) = match keyspace.state.keys.get_key_value_mut(&key) {
-            Some((stored, history)) => {
-                keyspace.key_count -= usize::from(!history.latest().is_tombstone());
-                history.push(version);
-                (stored.clone(), false)
-            }
-            None => {
-                keyspace.size += key_size(&key);
-                keyspace.state.keys.insert(key.clone(), History::new(version));
-                (key, true)
-            }
-        };
+        let mut stored_key = None;
+        keyspace.state.keys.edit(&key, |found| {
+            let Some((stored, history)) = found else { return Edit::Insert(History::new(version)) };
+            stored_key = Some(stored.clone());
+            history.push(version);
+            Edit::Keep
+        });
+        let is_new = stored_key.is_none();
+        let key = stored_key.unwrap_or(key);
+        if is_new {
+            keyspace.size += key_size(&key);
+        }
         // No watch reads a compacted write, so only the sweep may need it.
         if revision >= keyspace.state.compacted || is_delete || !is_new {
             keyspace.size += CHANGE_SIZE;
@@ -160,13 +161,17 @@ impl Importer {
             }
         }
         let mut detached = Vec::new();
-        for (key, history) in &self.keyspace.state.keys {
-            validate_history(key, history, keyspace.state.compacted)?;
-            match history.latest().lease {
+        for stored in self.keyspace.state.keys.iter() {
+            validate_history(stored, keyspace.state.compacted)?;
+            let key = stored.key();
+            match stored.live().map_or(0, |version| version.lease) {
                 0 => {}
                 id if keyspace.lease(id).is_some() => keyspace.move_key_between_leases(key, 0, id),
                 _ => {
-                    keyspace.state.keys.get_mut(key).expect("the key exists").detach_lease();
+                    keyspace.state.keys.edit(key, |found| {
+                        found.expect("the key exists").1.detach_lease();
+                        Edit::Keep
+                    });
                     detached.push(key.clone());
                 }
             }
@@ -176,11 +181,14 @@ impl Importer {
 }
 
 /// Applies the rule of a snapshot's reader, so that no node fails to load an imported state.
-fn validate_history(key: &Key, history: &History, compacted: i64) -> Result<(), InvalidHistory> {
+fn validate_history(stored: StoredKey<'_>, compacted: i64) -> Result<(), InvalidHistory> {
     let mut before = None;
-    for version in history.surviving_compaction(compacted) {
-        if !is_valid_successor(version, before, compacted) {
-            return Err(InvalidHistory { key: key.clone(), revision: version.mod_revision });
+    for version in stored.surviving_compaction(compacted) {
+        if !is_valid_successor(&version, before.as_deref(), compacted) {
+            return Err(InvalidHistory {
+                key: stored.key().clone(),
+                revision: version.mod_revision,
+            });
         }
         before = Some(version);
     }
@@ -189,13 +197,36 @@ fn validate_history(key: &Key, history: &History, compacted: i64) -> Result<(), 
 
 /// The writes of a [`Snapshot`] that survive its compaction, in revision order.
 #[derive(Debug)]
-pub struct StoredWrites<'a>(Vec<(&'a Key, &'a Version)>);
+pub struct StoredWrites<'a>(Vec<(&'a Key, VersionRef<'a>)>);
+
+/// A version in less memory than a `Cow`, which has room for a whole one.
+#[derive(Clone, Copy, Debug)]
+enum VersionRef<'a> {
+    Stored(&'a Version),
+    Tombstone(i64, u32),
+}
+
+impl<'a> VersionRef<'a> {
+    fn new(version: Cow<'a, Version>) -> Self {
+        match version {
+            Cow::Borrowed(version) => Self::Stored(version),
+            Cow::Owned(tombstone) => Self::Tombstone(tombstone.mod_revision, tombstone.sub),
+        }
+    }
+
+    const fn get(self) -> Cow<'a, Version> {
+        match self {
+            Self::Stored(version) => Cow::Borrowed(version),
+            Self::Tombstone(revision, sub) => Cow::Owned(Version::tombstone(revision, sub)),
+        }
+    }
+}
 
 impl StoredWrites<'_> {
     /// Returns the writes. The values are shared with the snapshot.
     pub fn iter(&self) -> impl Iterator<Item = StoredWrite> {
-        self.0.iter().map(|(key, version)| StoredWrite {
-            kv: key_value(key, version, false),
+        self.0.iter().map(|(key, version)| (key, version.get())).map(|(key, version)| StoredWrite {
+            kv: key_value(key, &version, false),
             sub: version.sub,
             is_delete: version.is_tombstone(),
         })
@@ -203,21 +234,20 @@ impl StoredWrites<'_> {
 }
 
 impl Snapshot {
-    /// Sorts the stored writes by revision. Takes 16 bytes of memory per write.
+    /// Sorts the stored writes by revision. Takes 24 bytes of memory per write.
     pub fn writes(&self) -> StoredWrites<'_> {
         let mut writes = Vec::new();
-        for (key, history) in &self.keys {
-            writes.extend(history.surviving_compaction(self.compacted).map(|it| (key, it)));
+        for stored in self.keys.iter() {
+            let versions = stored.surviving_compaction(self.compacted);
+            writes.extend(versions.map(|version| (stored.key(), VersionRef::new(version))));
         }
-        writes.sort_unstable_by_key(|(_, version)| version.revision_and_sub());
+        writes.sort_unstable_by_key(|(_, version)| version.get().revision_and_sub());
         StoredWrites(writes)
     }
 
     /// Returns the pairs at the current revision, in key order.
     pub fn current(&self) -> impl Iterator<Item = KeyValue> {
-        self.keys.iter().filter_map(|(key, history)| {
-            Some(key_value(key, history.latest().unless_tombstone()?, false))
-        })
+        self.keys.live(Span::ALL).map(|(key, version)| key_value(key, version, false))
     }
 
     /// Returns the compacted revision, or `None` before the first compaction.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use althing_core::codec::Writer;
 use althing_core::{Index, NodeId};
-use imbl::OrdMap;
 
 use crate::changes::{Change, Changes};
 use crate::command::encode_member;
@@ -13,6 +12,7 @@ use crate::digest::Digest;
 use crate::history::{History, Version};
 use crate::lease::Leases;
 use crate::snapshot::Snapshot;
+use crate::tree::{Edit, KeyTree, Span};
 use crate::txn::{ReadBudget, Transaction};
 use crate::{
     AuthState, AuthorizedCommand, Command, Key, Member, Operation, Rejection, Reply, Value,
@@ -37,14 +37,12 @@ pub struct Keyspace {
     pub(crate) state: Snapshot,
     /// The writes in revision order. The histories in `state` are ordered by key.
     pub(crate) changes: Changes,
-    /// Number of keys that currently exist.
-    pub(crate) key_count: usize,
     /// See [`Self::size_bytes`].
     pub(crate) size: u64,
 }
 
-/// Memory overhead of a key in bytes: its slot in a tree whose nodes are two thirds full.
-const KEY_OVERHEAD: u64 = (size_of::<(Key, History)>() as u64) * 3 / 2;
+/// Memory overhead of a key in bytes: its slot without the version, and its share of the tree.
+const KEY_OVERHEAD: u64 = (size_of::<(Key, History)>() - size_of::<Version>()) as u64 + 24;
 /// Memory used by one entry of the revision index, in bytes.
 pub(crate) const CHANGE_SIZE: u64 = size_of::<Change>() as u64;
 /// Overhead of an `Arc` allocation in bytes: two counters and allocator metadata.
@@ -64,7 +62,7 @@ impl Keyspace {
     pub fn new() -> Self {
         Self {
             state: Snapshot {
-                keys: OrdMap::new(),
+                keys: KeyTree::default(),
                 revision: 1,
                 compacted: -1,
                 applied: Index::ZERO,
@@ -75,7 +73,6 @@ impl Keyspace {
                 alarms: BTreeSet::new(),
             },
             changes: Changes::default(),
-            key_count: 0,
             size: 0,
         }
     }
@@ -192,7 +189,7 @@ impl Keyspace {
 
     /// Returns the number of keys at the current revision.
     pub const fn key_count(&self) -> usize {
-        self.key_count
+        self.state.keys.summary().live
     }
 
     /// Returns the members that have published their name and URLs.
@@ -244,68 +241,78 @@ impl Keyspace {
 
     /// Stores `version` as the latest version of `key`. The caller fills it in as for a new key. If
     /// the key exists, the create revision and version number are corrected here.
-    pub(crate) fn write(&mut self, key: Key, mut version: Version) {
+    pub(crate) fn write(&mut self, mut key: Key, mut version: Version) {
         let mut digest = Digest::resume(self.state.applied_hash);
-        digest.write_bytes(key.as_bytes());
         self.size += version_size(&version) + CHANGE_SIZE;
         let (revision, sub) = version.revision_and_sub();
-        let is_put = !version.is_tombstone();
-        let new_lease = version.lease;
-        let mut old_lease = 0;
-        let key = match self.state.keys.get_key_value_mut(&key) {
-            Some((stored, history)) => {
-                let latest = history.latest();
-                old_lease = latest.lease;
-                match (is_put, latest.is_tombstone()) {
-                    (true, true) => self.key_count += 1,
-                    (true, false) => {
-                        version.create_revision = latest.create_revision;
-                        version.version = latest.version + 1;
-                    }
-                    (false, true) => unreachable!("only existing keys are deleted"),
-                    (false, false) => self.key_count -= 1,
-                }
-                hash_version(&mut digest, &version);
-                history.push(version);
-                stored.clone()
+        let (mut old_lease, new_lease) = (0, version.lease);
+        let mut stored_key = None;
+        self.state.keys.edit(&key, |found| {
+            let live = found.as_ref().and_then(|(_, history)| history.latest().unless_tombstone());
+            assert!(live.is_some() || !version.is_tombstone(), "only existing keys are deleted");
+            old_lease = live.map_or(0, |live| live.lease);
+            if let Some(live) = live.filter(|_| !version.is_tombstone()) {
+                version.create_revision = live.create_revision;
+                version.version = live.version + 1;
             }
-            None => {
-                assert!(is_put, "only existing keys are deleted");
-                self.key_count += 1;
-                self.size += key_size(&key);
-                hash_version(&mut digest, &version);
-                self.state.keys.insert(key.clone(), History::new(version));
-                key
-            }
-        };
+            hash_write(&mut digest, &key, &version);
+            let Some((stored, history)) = found else { return Edit::Insert(History::new(version)) };
+            stored_key = Some(stored.clone());
+            history.push(version);
+            Edit::Keep
+        });
+        match stored_key {
+            // The revision index shares the bytes of the stored key.
+            Some(stored) => key = stored,
+            None => self.size += key_size(&key),
+        }
         self.state.applied_hash = digest.value();
         self.move_key_between_leases(&key, old_lease, new_lease);
         self.changes.push(Change { revision, sub, key });
     }
 
+    /// Deletes the keys of `span`, with the same result as one [`Self::write`] for each. Passes
+    /// their last versions to `on_delete`.
+    pub(crate) fn delete_span(
+        &mut self,
+        span: Span<'_>,
+        (revision, first_sub): (i64, u32),
+        mut on_delete: impl FnMut(&Key, &Version),
+    ) {
+        let mut digest = Digest::resume(self.state.applied_hash);
+        let mut leased = Vec::new();
+        self.state.keys.delete(span, (revision, first_sub), &mut |key, last, sub| {
+            let tombstone = Version::tombstone(revision, sub);
+            hash_write(&mut digest, key, &tombstone);
+            self.size += version_size(&tombstone) + CHANGE_SIZE;
+            self.changes.push(Change { revision, sub, key: key.clone() });
+            if last.lease != 0 {
+                leased.push((key.clone(), last.lease));
+            }
+            on_delete(key, last);
+        });
+        self.state.applied_hash = digest.value();
+        for (key, lease) in leased {
+            self.move_key_between_leases(&key, lease, 0);
+        }
+    }
+
     /// Rolls back the last write.
     pub(crate) fn undo_write(&mut self) {
-        let change = self.changes.pop_latest().expect("every write left a change");
-        let key = &change.key;
-        let history = self.state.keys.get_mut(key).expect("the key was just written");
-        self.size -= CHANGE_SIZE;
-        let was_live = !history.latest().is_tombstone();
-        let old_lease = history.latest().lease;
-        let mut new_lease = 0;
-        let is_live = match history.pop_latest() {
-            Some(version) => {
-                self.size -= version_size(&version);
-                new_lease = history.latest().lease;
-                !history.latest().is_tombstone()
+        let Change { key, .. } = self.changes.pop_latest().expect("every write left a change");
+        let (mut old_lease, mut new_lease) = (0, 0);
+        self.state.keys.edit(&key, |found| {
+            let (_, history) = found.expect("the key was just written");
+            old_lease = history.latest().lease;
+            self.size -= CHANGE_SIZE + version_size(history.latest());
+            if history.pop_latest().is_none() {
+                self.size -= key_size(&key);
+                return Edit::Remove;
             }
-            None => {
-                self.size -= key_size(&change.key) + version_size(history.latest());
-                self.state.keys.remove(key);
-                false
-            }
-        };
-        self.key_count = self.key_count + usize::from(is_live) - usize::from(was_live);
-        self.move_key_between_leases(&change.key, old_lease, new_lease);
+            new_lease = history.latest().lease;
+            Edit::Keep
+        });
+        self.move_key_between_leases(&key, old_lease, new_lease);
     }
 }
 
@@ -342,6 +349,11 @@ pub(crate) fn key_size(key: &Key) -> u64 {
 pub(crate) fn version_size(version: &Version) -> u64 {
     let value = version.value.as_ref().map_or(0, |value| ARC_OVERHEAD + value.len() as u64);
     size_of::<Version>() as u64 + value
+}
+
+fn hash_write(digest: &mut Digest, key: &Key, version: &Version) {
+    digest.write_bytes(key.as_bytes());
+    hash_version(digest, version);
 }
 
 pub(crate) fn hash_version(digest: &mut Digest, version: &Version) {

@@ -54,6 +54,7 @@ mod rejection;
 mod reply;
 mod restore;
 mod snapshot;
+mod tree;
 mod txn;
 mod validate;
 

@@ -1,10 +1,10 @@
 //! Range reads with filters, sorting and limits.
 
 use std::cmp::Ordering;
-use std::ops::Bound;
 
-use crate::history::{History, Version};
+use crate::history::Version;
 use crate::keyspace::Keyspace;
+use crate::tree::{Direction, NODE_SIZE_MAX, Span, Summary};
 use crate::{Key, KeyValue, RangeReply, Rejection, Snapshot, Value, prefix_end};
 
 /// A read of a key or a range of keys.
@@ -108,6 +108,9 @@ impl Range {
     /// Returns how many matches the scan must collect: the limit plus one, to detect more results,
     /// or all if they must be sorted first.
     fn collect_limit(&self) -> usize {
+        if self.count_only {
+            return 0;
+        }
         let is_scan_order = match (self.sort_target, self.sort_order) {
             (SortTarget::Key, _) => true,
             // etcd fetches the first keys up to the limit, and then sorts those.
@@ -135,18 +138,6 @@ impl Range {
     }
 }
 
-/// The start and end of a key scan.
-pub(crate) type KeyBounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
-
-/// Converts a key range to map bounds. Returns `None` if the range is empty. The caller must handle
-/// an empty `range_end`, which means a single key.
-pub(crate) fn bounds<'a>(key: &'a [u8], range_end: &'a [u8]) -> Option<KeyBounds<'a>> {
-    if range_end == [0] {
-        return Some((Bound::Included(key), Bound::Unbounded));
-    }
-    (key < range_end).then_some((Bound::Included(key), Bound::Excluded(range_end)))
-}
-
 impl Keyspace {
     /// Reads a key range. The reply shares its keys and values with the store.
     ///
@@ -161,8 +152,20 @@ impl Keyspace {
         if range_end.is_empty() {
             return max.min(1);
         }
-        let Some(bounds) = bounds(key.as_bytes(), range_end.as_bytes()) else { return 0 };
-        self.state.keys.range::<_, [u8]>(bounds).take(max).count()
+        Span::new(key, range_end).map_or(0, |span| self.state.keys.count_stored(span).min(max))
+    }
+
+    /// Estimates how many keys [`Self::range`] visits, counting up to `max`. Unless the read has a
+    /// filter or must be sorted, this depends on its limit and not on the size of its range.
+    pub fn read_cost(&self, request: &Range, max: usize) -> usize {
+        let stored = self.count_keys(&request.key, &request.range_end, max);
+        if stored <= 1 || request.has_filter() {
+            return stored;
+        }
+        // The count visits one leaf for each write after the requested revision.
+        let after = if request.revision > 0 { request.revision } else { self.revision() };
+        let writes = self.changes.since(after.saturating_add(1)).take(stored / NODE_SIZE_MAX + 1);
+        stored.min(request.collect_limit().saturating_add(writes.count() * NODE_SIZE_MAX))
     }
 }
 
@@ -185,51 +188,37 @@ impl Snapshot {
             return Ok(self.read_single_key(request, revision, current));
         }
         let mut reply = RangeReply { revision: current, ..RangeReply::default() };
-        let Some(bounds) = bounds(request.key.as_bytes(), request.range_end.as_bytes()) else {
-            return Ok(reply);
-        };
-        let keys = self.keys.range::<_, [u8]>(bounds);
-        let backwards = request.sort_target == SortTarget::Key
-            && request.sort_order == SortOrder::Descend
-            && !request.count_only;
-        if backwards {
-            self.collect(request, revision, keys.rev(), &mut reply);
-        } else {
-            self.collect(request, revision, keys, &mut reply);
-        }
+        let Some(span) = Span::new(&request.key, &request.range_end) else { return Ok(reply) };
+        reply.count = self.keys.count_at(span, revision) as i64;
+        reply.kvs = self.collect(request, span, revision);
         sort_and_limit(request, &mut reply);
         Ok(reply)
     }
 
     fn read_single_key(&self, request: &Range, revision: i64, current: i64) -> RangeReply {
         let mut reply = RangeReply { revision: current, ..RangeReply::default() };
-        let Some((key, history)) = self.keys.get_key_value(&request.key) else {
-            return reply;
-        };
-        if let Some(version) = history.at(revision) {
+        let Some(stored) = self.keys.get(&request.key) else { return reply };
+        if let Some(version) = stored.at(revision) {
             reply.count = 1;
             if !request.count_only && request.matches_revision_filters(version) {
-                reply.kvs.push(key_value(key, version, request.keys_only));
+                reply.kvs.push(key_value(stored.key(), version, request.keys_only));
             }
         }
         reply
     }
 
-    fn collect<'a>(
-        &self,
-        request: &Range,
-        revision: i64,
-        keys: impl Iterator<Item = (&'a Key, &'a History)>,
-        reply: &mut RangeReply,
-    ) {
-        let collect_max = if request.count_only { 0 } else { request.collect_limit() };
-        for (key, history) in keys {
-            let Some(version) = history.at(revision) else { continue };
-            reply.count += 1;
-            if reply.kvs.len() < collect_max && request.matches_revision_filters(version) {
-                reply.kvs.push(key_value(key, version, false));
-            }
-        }
+    fn collect(&self, request: &Range, span: Span<'_>, revision: i64) -> Vec<KeyValue> {
+        let direction = match (request.sort_target, request.sort_order) {
+            (SortTarget::Key, SortOrder::Descend) => Direction::Descending,
+            _ => Direction::Ascending,
+        };
+        // A key that is deleted now can have existed at an earlier revision.
+        let can_match = |keys: &Summary| keys.live > 0 || keys.revision > revision;
+        let matches = self.keys.scan(span, direction, can_match).filter_map(|stored| {
+            let version = stored.at(revision).filter(|it| request.matches_revision_filters(it))?;
+            Some(key_value(stored.key(), version, false))
+        });
+        matches.take(request.collect_limit()).collect()
     }
 
     /// Resolves a requested revision, and rejects it if it is compacted or in the future.

@@ -14,6 +14,7 @@ use crate::digest::Digest;
 use crate::history::{History, Version};
 use crate::keyspace::{CHANGE_SIZE, Keyspace, key_size, version_size};
 use crate::snapshot::{FORMAT_VERSION, FORMAT_VERSION_MIN, MAGIC, Tag};
+use crate::tree::Edit;
 use crate::{AuthState, Key, LEASE_SECONDS_MAX, Snapshot, Value};
 
 /// Maximum record size in bytes: the largest value plus its fields. A longer length is treated as
@@ -335,7 +336,7 @@ impl SnapshotDecoder {
         reader: &mut Reader<'_>,
     ) -> Result<(), RestoreError> {
         self.insert_current_key()?;
-        if reader.u64()? != self.keyspace.state.keys.len() as u64 {
+        if reader.u64()? != self.keyspace.state.keys.summary().stored as u64 {
             return Err(RestoreError::Inconsistent("key count does not match the end record"));
         }
         if reader.u64()? != hash {
@@ -349,14 +350,13 @@ impl SnapshotDecoder {
     fn insert_current_key(&mut self) -> Result<(), RestoreError> {
         let Some((key, history)) = self.key.take() else { return Ok(()) };
         let history = history.ok_or(RestoreError::Inconsistent("a key without versions"))?;
-        self.keyspace.key_count += usize::from(!history.latest().is_tombstone());
         self.keyspace.size += key_size(&key);
         let new_lease = history.latest().lease;
         if new_lease != 0 && !self.keyspace.state.leases.contains_key(&new_lease) {
             return Err(RestoreError::Inconsistent("a key is attached to an unknown lease"));
         }
         self.keyspace.move_key_between_leases(&key, 0, new_lease);
-        self.keyspace.state.keys.insert(key, history);
+        self.keyspace.state.keys.edit(&key, |_| Edit::Insert(history));
         Ok(())
     }
 }

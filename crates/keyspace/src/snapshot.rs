@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use althing_core::Index;
 use althing_core::codec::Writer;
-use imbl::OrdMap;
 
 use crate::auth::{encode_role, encode_user};
 use crate::command::{encode_alarm, encode_member};
 use crate::digest::Digest;
-use crate::history::{History, Version};
+use crate::history::Version;
 use crate::keyspace::{Members, hash_member, hash_version};
 use crate::lease::Leases;
 use crate::planted::{Bug, planted};
-use crate::{Alarm, AuthState, Key, Rejection};
+use crate::tree::KeyTree;
+use crate::{Alarm, AuthState, Rejection};
 
 /// Maximum size in bytes of a block that [`Snapshot::write`] passes to its sink.
 pub const BLOCK_SIZE_MAX: usize = 64 << 10;
@@ -59,7 +59,7 @@ pub(crate) enum Tag {
 /// The written stream excludes unswept garbage, so it is identical on all nodes at the same index.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
-    pub(crate) keys: OrdMap<Key, History>,
+    pub(crate) keys: KeyTree,
     pub(crate) revision: i64,
     /// The compacted revision, or -1 before the first compaction. As in etcd, compacting to zero
     /// therefore succeeds exactly once.
@@ -106,13 +106,13 @@ impl Snapshot {
         for (id, lease) in &self.leases {
             lease.hash_into(*id, &mut digest);
         }
-        for (key, history) in &self.keys {
-            let mut versions = history.surviving_compaction(self.compacted).peekable();
+        for stored in self.keys.iter() {
+            let mut versions = stored.surviving_compaction(self.compacted).peekable();
             if versions.peek().is_some() {
-                digest.write_bytes(key.as_bytes());
+                digest.write_bytes(stored.key().as_bytes());
             }
             for version in versions {
-                hash_version(&mut digest, version);
+                hash_version(&mut digest, &version);
             }
         }
         digest.value()
@@ -128,14 +128,14 @@ impl Snapshot {
         let compacted = self.compacted.max(0);
         let mut digest = Digest::new();
         digest.write_i64(compacted);
-        for (key, history) in &self.keys {
-            let versions = history.surviving_compaction(self.compacted);
+        for stored in self.keys.iter() {
+            let versions = stored.surviving_compaction(self.compacted);
             let mut versions = versions.filter(|it| it.mod_revision <= revision).peekable();
             if versions.peek().is_some() {
-                digest.write_bytes(key.as_bytes());
+                digest.write_bytes(stored.key().as_bytes());
             }
             for version in versions {
-                hash_version(&mut digest, version);
+                hash_version(&mut digest, &version);
             }
         }
         Ok(HashOfKeys { hash: digest.value(), compacted })
@@ -171,15 +171,15 @@ impl Snapshot {
             })?;
         }
         let mut keys = 0_u64;
-        for (key, history) in &self.keys {
-            let mut versions = history.surviving_compaction(self.compacted).peekable();
+        for stored in self.keys.iter() {
+            let mut versions = stored.surviving_compaction(self.compacted).peekable();
             if versions.peek().is_none() {
                 continue;
             }
             keys += 1;
-            stream.record(Tag::Key, |writer| writer.bytes(key.as_bytes()))?;
+            stream.record(Tag::Key, |writer| writer.bytes(stored.key().as_bytes()))?;
             for version in versions {
-                stream.record(Tag::Version, |writer| encode_version(version, writer))?;
+                stream.record(Tag::Version, |writer| encode_version(&version, writer))?;
             }
         }
         let hash = stream.digest.value();

@@ -5,7 +5,8 @@ use std::cmp::Ordering;
 use crate::history::Version;
 use crate::keyspace::Keyspace;
 use crate::planted::{Bug, planted};
-use crate::range::{bounds, key_value};
+use crate::range::key_value;
+use crate::tree::Span;
 use crate::{
     Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, Key, KeyValue, Operation,
     OperationReply, Put, PutReply, Range, Rejection, Snapshot, Txn, TxnReply, Value, validate_txn,
@@ -123,16 +124,14 @@ impl Snapshot {
             }
             return compare.holds(found.map(|(_, version)| version));
         }
-        let Some(bounds) = bounds(compare.key.as_bytes(), compare.range_end.as_bytes()) else {
+        let Some(span) = Span::new(&compare.key, &compare.range_end) else {
             return compare.holds(None);
         };
-        let keys = self.keys.range::<_, [u8]>(bounds);
-        let mut found =
-            keys.filter_map(|(_, history)| history.latest().unless_tombstone()).peekable();
+        let mut found = self.keys.live(span).peekable();
         if found.peek().is_none() {
             return compare.holds(None);
         }
-        found.all(|version| compare.holds(Some(version)))
+        found.all(|(_, version)| compare.holds(Some(version)))
     }
 
     /// Runs etcd's up-front check of a read in a transaction. Unlike in a standalone read, a
@@ -158,8 +157,8 @@ impl Snapshot {
 
     /// Returns the latest version of `key`, unless it is missing or deleted.
     fn live_version(&self, key: &Key) -> Option<(&Key, &Version)> {
-        let (key, history) = self.keys.get_key_value(key)?;
-        Some((key, history.latest().unless_tombstone()?))
+        let stored = self.keys.get(key)?;
+        Some((stored.key(), stored.live()?))
     }
 
     fn check_lease(&self, put: &Put) -> Result<(), Rejection> {
@@ -322,32 +321,25 @@ impl<'a> Transaction<'a> {
 
     fn delete(&mut self, delete: &DeleteRange) -> DeleteRangeReply {
         let mut reply = DeleteRangeReply::default();
-        for (key, previous) in self.keys_to_delete(delete) {
+        let mut report = |key: &Key, last: &Version| {
             reply.deleted += 1;
-            reply.previous.extend(previous);
-            if planted(Bug::DeletesNothing) {
-                continue;
-            }
-            self.write(key, None, 0);
+            reply.previous.extend(delete.prev_kv.then(|| key_value(key, last, false)));
+        };
+        let state = &self.keyspace.state;
+        let span = Span::new(&delete.key, &delete.range_end);
+        let single = delete.range_end.is_empty().then(|| state.live_version(&delete.key)).flatten();
+        if planted(Bug::DeletesNothing) {
+            let keys = span.into_iter().flat_map(|span| state.keys.live(span));
+            keys.chain(single).for_each(|(key, last)| report(key, last));
+        } else if let Some((key, last)) = single {
+            report(key, last);
+            self.write(key.clone(), None, 0);
+        } else if let Some(span) = span {
+            self.keyspace.delete_span(span, (state.revision + 1, self.writes), report);
+            self.writes += reply.deleted as u32;
         }
         reply.revision = self.visible_revision();
         reply
-    }
-
-    /// Returns the keys to delete, with their key-value pairs if `prev_kv` is set.
-    fn keys_to_delete(&self, delete: &DeleteRange) -> Vec<(Key, Option<KeyValue>)> {
-        let (key, range_end) = (delete.key.as_bytes(), delete.range_end.as_bytes());
-        let found = |key: &Key, version: &Version| {
-            (key.clone(), delete.prev_kv.then(|| key_value(key, version, false)))
-        };
-        if range_end.is_empty() {
-            let latest = self.keyspace.state.live_version(&delete.key);
-            return latest.map(|(key, version)| found(key, version)).into_iter().collect();
-        }
-        let Some(bounds) = bounds(key, range_end) else { return Vec::new() };
-        let keys = self.keyspace.state.keys.range::<_, [u8]>(bounds);
-        keys.filter_map(|(key, history)| Some(found(key, history.latest().unless_tombstone()?)))
-            .collect()
     }
 
     fn write(&mut self, key: Key, value: Option<Value>, lease: i64) {
