@@ -21,11 +21,17 @@ pub(crate) struct Watches {
 #[derive(Debug, Default)]
 struct SubscriberTable {
     /// The subscribers of each key range.
-    subscribers: IntervalTree<KeyBound, Vec<Subscriber>>,
+    subscribers: IntervalTree<KeyBound, WatchedRange>,
     /// Subscribers have been notified of all writes up to this revision.
     notified_revision: i64,
     /// The auth revision at the last notification.
     auth: Option<u64>,
+}
+
+#[derive(Debug)]
+struct WatchedRange {
+    range: KeyRange,
+    subscribers: Vec<Subscriber>,
 }
 
 #[derive(Clone, Debug)]
@@ -68,17 +74,18 @@ impl Watches {
         watch: i64,
         mailbox: &Arc<Mailbox>,
     ) -> Subscription {
-        let range = key_bounds(range);
+        let bounds = key_bounds(range);
         let subscriber = Subscriber { mailbox: Arc::clone(mailbox), watch };
         let mut table = self.lock_table();
-        match table.subscribers.get_mut(&range) {
-            Some(all) => all.push(subscriber.clone()),
+        match table.subscribers.get_mut(&bounds) {
+            Some(watched) => watched.subscribers.push(subscriber.clone()),
             None => {
-                table.subscribers.insert(range.clone(), vec![subscriber.clone()]);
+                let (range, subscribers) = (range.clone(), vec![subscriber.clone()]);
+                table.subscribers.insert(bounds.clone(), WatchedRange { range, subscribers });
             }
         }
         drop(table);
-        Subscription { watches: Arc::clone(self), range, subscriber }
+        Subscription { watches: Arc::clone(self), range: bounds, subscriber }
     }
 
     /// Notifies subscribers of the writes since the last call. The caller holds the keyspace lock
@@ -105,24 +112,22 @@ impl Watches {
         for events in events {
             let key = events.key();
             let here = KeyBound::At(key.clone(), false)..KeyBound::At(key.clone(), true);
-            for (_, all) in table.subscribers.iter_overlaps(&here) {
-                if notified.insert(std::ptr::from_ref(all)) {
-                    all.iter().for_each(|subscriber| subscriber.notify(events.revision()));
+            for (_, watched) in table.subscribers.iter_overlaps(&here) {
+                if notified.insert(std::ptr::from_ref(watched)) {
+                    watched.notify(events.revision());
                 }
             }
         }
     }
 
-    /// Works like [`Self::notify`], given the sorted keys that were written up to `revision`. The
-    /// cost depends on the number of watched ranges, and hardly on the number of keys.
-    pub(crate) fn notify_keys(&self, revision: i64, keys: &[Key]) {
+    /// Works like [`Self::notify`] after one command that is not a compaction. The cost depends on
+    /// the number of watched ranges, and hardly on the number of written keys.
+    pub(crate) fn notify_by_range(&self, keyspace: &Keyspace) {
         let mut table = self.lock_table();
-        let since = std::mem::replace(&mut table.notified_revision, revision) + 1;
-        let bound = |key: &Key| KeyBound::At(key.clone(), false);
-        for (range, all) in table.subscribers.iter() {
-            let first = keys.partition_point(|key| bound(key) < range.start);
-            if keys.get(first).is_some_and(|key| bound(key) < range.end) {
-                all.iter().for_each(|subscriber| subscriber.notify(since));
+        let since = std::mem::replace(&mut table.notified_revision, keyspace.revision()) + 1;
+        for (_, watched) in table.subscribers.iter() {
+            if keyspace.is_written_since(&watched.range, since) {
+                watched.notify(since);
             }
         }
     }
@@ -139,8 +144,13 @@ impl Watches {
 
 impl SubscriberTable {
     fn notify_all(&self, revision: i64) {
-        let all = self.subscribers.iter().flat_map(|(_, all)| all);
-        all.for_each(|subscriber| subscriber.notify(revision));
+        self.subscribers.iter().for_each(|(_, watched)| watched.notify(revision));
+    }
+}
+
+impl WatchedRange {
+    fn notify(&self, revision: i64) {
+        self.subscribers.iter().for_each(|subscriber| subscriber.notify(revision));
     }
 }
 
@@ -173,7 +183,8 @@ impl Mailbox {
 impl Drop for Subscription {
     fn drop(&mut self) {
         let mut table = self.watches.lock_table();
-        let Some(all) = table.subscribers.get_mut(&self.range) else { return };
+        let Some(watched) = table.subscribers.get_mut(&self.range) else { return };
+        let all = &mut watched.subscribers;
         let is_this = |other: &Subscriber| {
             other.watch == self.subscriber.watch
                 && Arc::ptr_eq(&other.mailbox, &self.subscriber.mailbox)

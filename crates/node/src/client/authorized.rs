@@ -9,9 +9,9 @@ use std::time::Instant;
 
 use althing_core::NodeId;
 use althing_keyspace::{
-    AccessRequest, AuthState, Command, EventRef, Key, KeyRange, LeaseTtl, Operation, PasswordHash,
-    Principal, Range, RangeReply, Rejection, SignIn, Snapshot, Txn, TxnReply, View, validate,
-    validate_range, validate_txn,
+    AccessRequest, AuthState, Command, Compare, EventRef, KeyRange, LeaseTtl, Operation,
+    PasswordHash, Principal, Range, RangeReply, Rejection, SignIn, Snapshot, Txn, TxnReply, View,
+    validate, validate_range, validate_txn,
 };
 use tonic::Status;
 
@@ -188,7 +188,7 @@ impl AuthorizedHandle {
     ) -> Result<T, Status> {
         validate_range(&range).map_err(status::from_rejection)?;
         self.wait_until_caught_up().await?;
-        if range.range_end.is_empty() || self.is_small_read([(&range.key, &range.range_end)]) {
+        if range.range_end.is_empty() || self.is_small_read(&[], [&range]) {
             return self.with_view(principal, |view| view.range(&range)).map(convert);
         }
         self.with_view_blocking(principal, move |view| view.range(&range).map(convert)).await
@@ -207,13 +207,12 @@ impl AuthorizedHandle {
             true => self.linearizable_barrier().await?,
             false => self.wait_until_caught_up().await?,
         }
-        let compares = txn.compare.iter().map(|compare| (&compare.key, &compare.range_end));
         let reads =
             txn.success.iter().chain(&txn.failure).filter_map(|operation| match operation {
-                Operation::Range(range) => Some((&range.key, &range.range_end)),
+                Operation::Range(range) => Some(range),
                 Operation::Put(_) | Operation::DeleteRange(_) | Operation::Txn(_) => None,
             });
-        if self.is_small_read(compares.chain(reads)) {
+        if self.is_small_read(&txn.compare, reads) {
             return self.with_view(principal, |view| view.read_txn(&txn));
         }
         self.with_view_blocking(principal, move |view| view.read_txn(&txn)).await
@@ -279,14 +278,17 @@ impl AuthorizedHandle {
         made.await?.map_err(status::from_rejection)
     }
 
-    /// Whether the ranges contain few enough keys to be read inline, without queueing behind large
+    /// Whether a request visits few enough keys to be read inline, without queueing behind large
     /// reads.
-    fn is_small_read<'a>(&self, ranges: impl IntoIterator<Item = (&'a Key, &'a Key)>) -> bool {
-        let (keyspace, mut left) = (self.inner.shared.keyspace(), INLINE_KEYS_MAX);
-        ranges.into_iter().all(|(key, range_end)| {
-            left = left.saturating_sub(keyspace.count_keys(key, range_end, left));
-            left > 0
-        })
+    fn is_small_read<'a>(
+        &self,
+        compares: &[Compare],
+        reads: impl IntoIterator<Item = &'a Range>,
+    ) -> bool {
+        let (keyspace, max) = (self.inner.shared.keyspace(), INLINE_KEYS_MAX);
+        let compared = compares.iter().map(|it| keyspace.count_keys(&it.key, &it.range_end, max));
+        let read = reads.into_iter().map(|range| keyspace.read_cost(range, max));
+        compared.chain(read).sum::<usize>() < max
     }
 
     /// Passes the current revision and the history from `revision` onward to `read`, for a watch on

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use althing_consensus::{ProposalId, Replica};
 use althing_core::{Entry, Time};
-use althing_keyspace::{Key, Keyspace, Rejection, Reply};
+use althing_keyspace::{Keyspace, Rejection, Reply};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::apply::complete_proposal;
@@ -32,8 +32,6 @@ pub(super) struct LongCommandResult {
     started: Time,
     keyspace: Keyspace,
     outcome: Result<Reply, Rejection>,
-    /// Sorted, so that finding the affected watches needs no pass over all keys.
-    changed: Vec<Key>,
 }
 
 impl LongCommand {
@@ -45,15 +43,11 @@ impl LongCommand {
         started: Time,
     ) -> Self {
         Self(spawn_blocking(move || {
-            let revision = keyspace.revision() + 1;
             let outcome = match proposal {
                 Some(_) => keyspace.apply(entry.id.index, &command),
                 None => keyspace.apply_without_reads(entry.id.index, &command),
             };
-            let writes = keyspace.events_since(revision).expect("a new revision is not compacted");
-            let mut changed: Vec<Key> = writes.map(|write| write.key().clone()).collect();
-            changed.sort_unstable();
-            LongCommandResult { entry, proposal, started, keyspace, outcome, changed }
+            LongCommandResult { entry, proposal, started, keyspace, outcome }
         }))
     }
 
@@ -68,11 +62,11 @@ impl LongCommand {
 impl<R: Replica> Driver<R> {
     /// Publishes the result of a long command.
     pub(super) fn finish_long_command(&mut self, finished: LongCommandResult) {
-        let LongCommandResult { entry, proposal, started, keyspace, outcome, changed } = finished;
+        let LongCommandResult { entry, proposal, started, keyspace, outcome } = finished;
         let (now, shared) = (self.clock.now(), Arc::clone(&self.shared));
         let mut current = shared.keyspace_mut();
         let replaced = std::mem::replace(&mut *current, keyspace);
-        shared.watches.notify_keys(current.revision(), &changed);
+        shared.watches.notify_by_range(&current);
         drop(current);
         self.applied = entry.id;
         self.delayed_through = self.commit;
@@ -88,7 +82,7 @@ impl<R: Replica> Driver<R> {
             complete_proposal(&mut self.proposals, proposal, entry.id, outcome, &shared, now);
         }
         // Freeing millions of keys also takes longer than a heartbeat may wait.
-        spawn_blocking(move || drop((replaced, changed, outcome)));
+        spawn_blocking(move || drop((replaced, outcome)));
         if let Some(request) = self.pending_hash.take_if(|hash| hash.index == entry.id.index) {
             self.start_hash(request, shared.keyspace().snapshot());
         }
