@@ -1,6 +1,7 @@
 //! Applies a command only if it is short, so that a server can run long commands on another thread.
 
 use althing_core::Index;
+use bytes::Bytes;
 
 use crate::txn::ReadBudget;
 use crate::{AuthorizedCommand, Command, Key, Keyspace, Operation, Rejection, Reply, Txn};
@@ -10,12 +11,14 @@ impl Keyspace {
     /// otherwise. Returns `None` and changes nothing if the command can visit more than `keys_max`
     /// keys.
     ///
+    /// Values that fill most of `command` are stored as slices of it, without a copy.
+    ///
     /// # Panics
     /// `index` is not greater than the last applied index.
     pub fn apply_within_key_limit(
         &mut self,
         index: Index,
-        command: &[u8],
+        command: &Bytes,
         is_awaited: bool,
         keys_max: usize,
     ) -> Option<Result<Reply, Rejection>> {
@@ -106,6 +109,7 @@ mod tests {
         ] {
             let (mut copy, mut bytes) = (original.clone(), Vec::new());
             command.encode(&mut bytes);
+            let bytes = Bytes::from(bytes);
             assert_eq!(copy.apply_within_key_limit(index, &bytes, true, 2), None, "{command:?}");
             assert_eq!(copy.hash(), hash);
             let expected = original.clone().apply(index, &bytes);

@@ -6,15 +6,17 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 /// A key: arbitrary bytes in lexicographic order.
 ///
 /// Keys of up to [`Key::INLINE_SIZE_MAX`] bytes are stored inline, because a search in a large tree
 /// would otherwise spend most of its time following pointers. Longer keys are reference-counted.
 #[derive(Clone)]
-pub struct Key(Bytes);
+pub struct Key(KeyBytes);
 
 #[derive(Clone)]
-enum Bytes {
+enum KeyBytes {
     /// Bytes from `length` on are zero.
     Inline {
         length: u8,
@@ -24,8 +26,15 @@ enum Bytes {
 }
 
 /// A value: arbitrary bytes. Reference-counted, so a reply does not copy the stored data.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Value(Arc<[u8]>);
+///
+/// A value can be a slice of a larger buffer, such as the log entry that wrote it. It then keeps
+/// that whole buffer in memory.
+#[derive(Clone, Default)]
+pub struct Value {
+    bytes: Bytes,
+    /// The size of the buffer that `bytes` is a slice of.
+    buffer_size: usize,
+}
 
 impl Key {
     /// Maximum size of an inline key in bytes.
@@ -34,8 +43,8 @@ impl Key {
     /// Returns the key's bytes.
     pub fn as_bytes(&self) -> &[u8] {
         match &self.0 {
-            Bytes::Inline { length, bytes } => &bytes[..usize::from(*length)],
-            Bytes::Shared(bytes) => bytes,
+            KeyBytes::Inline { length, bytes } => &bytes[..usize::from(*length)],
+            KeyBytes::Shared(bytes) => bytes,
         }
     }
 
@@ -52,8 +61,8 @@ impl Key {
     /// Returns the number of bytes on the heap.
     pub(crate) fn heap_size(&self) -> usize {
         match &self.0 {
-            Bytes::Inline { .. } => 0,
-            Bytes::Shared(bytes) => bytes.len(),
+            KeyBytes::Inline { .. } => 0,
+            KeyBytes::Shared(bytes) => bytes.len(),
         }
     }
 }
@@ -61,11 +70,11 @@ impl Key {
 impl From<&[u8]> for Key {
     fn from(source: &[u8]) -> Self {
         if source.len() > Self::INLINE_SIZE_MAX {
-            return Self(Bytes::Shared(source.into()));
+            return Self(KeyBytes::Shared(source.into()));
         }
         let mut bytes = [0; Self::INLINE_SIZE_MAX];
         bytes[..source.len()].copy_from_slice(source);
-        Self(Bytes::Inline { length: source.len() as u8, bytes })
+        Self(KeyBytes::Inline { length: source.len() as u8, bytes })
     }
 }
 
@@ -93,8 +102,8 @@ impl Ord for Key {
     fn cmp(&self, other: &Self) -> Ordering {
         match (&self.0, &other.0) {
             (
-                Bytes::Inline { length, bytes },
-                Bytes::Inline { length: other_length, bytes: other },
+                KeyBytes::Inline { length, bytes },
+                KeyBytes::Inline { length: other_length, bytes: other },
             ) => {
                 // Comparing two integers is faster than a variable-length comparison. The zero
                 // padding of a shorter key can equal real zeros of a longer key, and the length
@@ -124,23 +133,77 @@ impl Hash for Key {
 impl Value {
     /// Returns the value's bytes.
     pub fn as_bytes(&self) -> &[u8] {
-        &self.0
+        &self.bytes
     }
 
     /// Returns the length in bytes.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.bytes.len()
     }
 
     /// Returns whether the value is empty.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.bytes.is_empty()
+    }
+
+    /// Creates a value that shares `part` of `buffer`.
+    pub(crate) fn slice_of(buffer: &Bytes, part: &[u8]) -> Self {
+        Self { bytes: buffer.slice_ref(part), buffer_size: buffer.len() }
+    }
+
+    /// Returns whether more than a third of the buffer is wasted if `used` bytes of it are stored.
+    pub(crate) const fn wastes_buffer(&self, used: usize) -> bool {
+        self.buffer_size > used + used / 2
+    }
+
+    /// Replaces the slice with a copy, which releases the buffer.
+    pub(crate) fn detach(&mut self) {
+        *self = self.as_bytes().into();
     }
 }
 
 impl From<&[u8]> for Value {
     fn from(bytes: &[u8]) -> Self {
-        Self(bytes.into())
+        Self { bytes: Bytes::copy_from_slice(bytes), buffer_size: bytes.len() }
+    }
+}
+
+/// Shares the bytes. A keyspace stores a copy, because the size of their buffer is unknown.
+impl From<Bytes> for Value {
+    fn from(bytes: Bytes) -> Self {
+        Self { bytes, buffer_size: usize::MAX }
+    }
+}
+
+impl From<Value> for Bytes {
+    fn from(value: Value) -> Self {
+        value.bytes
+    }
+}
+
+impl PartialEq for Value {
+    fn eq(&self, other: &Self) -> bool {
+        self.bytes == other.bytes
+    }
+}
+
+impl Eq for Value {}
+
+impl PartialOrd for Value {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Value {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.bytes.cmp(&other.bytes)
+    }
+}
+
+impl Hash for Value {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.bytes.hash(state);
     }
 }
 

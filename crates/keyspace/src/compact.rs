@@ -4,7 +4,7 @@ use crate::history::{History, SweepBound};
 use crate::keyspace::{CHANGE_SIZE, Keyspace, key_size, version_size};
 use crate::planted::{Bug, planted};
 use crate::tree::Edit;
-use crate::{Key, Rejection, Reply};
+use crate::{Key, Rejection, Reply, Value};
 
 /// Number of changes that a compaction sweeps immediately. A small compaction finishes before its
 /// reply, and a large one does not block other commands.
@@ -13,6 +13,9 @@ const SWEEP_ON_COMPACTION: usize = 1024;
 /// Number of changes that each later command sweeps. Most commands add fewer, so the backlog
 /// shrinks under writes even without calls to [`Keyspace::sweep`].
 const SWEEP_PER_COMMAND: usize = 4;
+
+/// Copying this many bytes of a value takes about as long as sweeping one change.
+const COPIED_BYTES_PER_CHANGE: usize = 1024;
 
 impl Keyspace {
     /// Makes all revisions before `revision` unreadable immediately.
@@ -41,15 +44,20 @@ impl Keyspace {
     /// that memory is freed without writes.
     pub fn sweep(&mut self, changes_max: usize) -> bool {
         let compacted = self.state.compacted;
-        for _ in 0..changes_max {
-            if let Some(change) = self.changes.pop_before(compacted) {
-                self.size -= CHANGE_SIZE;
-                self.sweep_key(&change.key, SweepBound::ByOrDelete((change.revision, change.sub)));
-            } else if let Some(change) = self.changes.next_unswept_at(compacted) {
-                self.sweep_key(&change.key, SweepBound::By((change.revision, change.sub)));
-            } else {
-                return false;
-            }
+        let mut cost = 0;
+        while cost < changes_max {
+            let (change, bound): (_, fn(_) -> _) = match self.changes.pop_before(compacted) {
+                Some(change) => {
+                    self.size -= CHANGE_SIZE;
+                    (change, SweepBound::ByOrDelete)
+                }
+                None => match self.changes.next_unswept_at(compacted) {
+                    Some(change) => (change, SweepBound::By),
+                    None => return false,
+                },
+            };
+            let copied = self.sweep_key(&change.key, bound((change.revision, change.sub)));
+            cost += 1 + copied / COPIED_BYTES_PER_CHANGE;
         }
         self.changes.has_garbage(compacted)
     }
@@ -61,29 +69,48 @@ impl Keyspace {
     }
 
     /// Drops the versions of `key` that `bound` makes obsolete, and the key if none remains.
-    fn sweep_key(&mut self, key: &Key, bound: SweepBound) {
-        let is_dead = |history: &History| match bound {
-            SweepBound::By(_) => false,
-            SweepBound::ByOrDelete(at) => {
-                history.is_only_tombstone(at) || planted(Bug::SweepsTheLiving)
-            }
+    /// Returns the number of bytes that it copied.
+    fn sweep_key(&mut self, key: &Key, bound: SweepBound) -> usize {
+        let has_work = |history: &History| {
+            history.has_superseded(bound) || is_dead(history, bound) || pins_buffer(history, bound)
         };
         // Most changes supersede nothing. Checking first avoids copying data shared with a
         // snapshot.
-        let Some(stored) = self.state.keys.get(key) else { return };
-        if stored.complete_history().is_some_and(|it| !it.has_superseded(bound) && !is_dead(it)) {
-            return;
+        let stored = self.state.keys.get(key);
+        if !stored.is_some_and(|stored| stored.complete_history().is_none_or(has_work)) {
+            return 0;
         }
+        let mut copied = 0;
         self.state.keys.edit(key, |found| {
             let (_, history) = found.expect("the key was found above");
             while let Some(version) = history.pop_superseded(bound) {
                 self.size -= version_size(&version);
             }
-            if !is_dead(history) {
-                return Edit::Keep;
+            if is_dead(history, bound) {
+                self.size -= key_size(key) + version_size(history.latest());
+                return Edit::Remove;
             }
-            self.size -= key_size(key) + version_size(history.latest());
-            Edit::Remove
+            if pins_buffer(history, bound) {
+                copied = history.detach_oldest_value();
+            }
+            Edit::Keep
         });
+        copied
     }
+}
+
+fn is_dead(history: &History, bound: SweepBound) -> bool {
+    let SweepBound::ByOrDelete(at) = bound else { return false };
+    history.is_only_tombstone(at) || planted(Bug::SweepsTheLiving)
+}
+
+/// Returns whether the swept write left a value that is a small part of its buffer.
+///
+/// The values of a transaction share its log entry. None of them is freed before a compaction
+/// passes their revision. Afterwards, one survivor would keep the whole entry in memory.
+fn pins_buffer(history: &History, bound: SweepBound) -> bool {
+    let (SweepBound::By(at) | SweepBound::ByOrDelete(at)) = bound;
+    let oldest = history.oldest();
+    let is_small_part = |value: &Value| value.wastes_buffer(value.len());
+    oldest.revision_and_sub() == at && oldest.value.as_ref().is_some_and(is_small_part)
 }

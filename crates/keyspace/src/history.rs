@@ -159,6 +159,23 @@ impl History {
         Some(version)
     }
 
+    /// Returns the oldest version.
+    pub(crate) fn oldest(&self) -> &Version {
+        self.older.as_deref().map_or(&self.latest, OlderVersions::oldest)
+    }
+
+    /// Copies the oldest version's value out of its buffer, and returns its size.
+    pub(crate) fn detach_oldest_value(&mut self) -> usize {
+        let oldest = match self.older.as_mut().map(Arc::make_mut) {
+            None => &mut self.latest,
+            Some(OlderVersions::One(only)) => only,
+            Some(OlderVersions::Many(many)) => &mut Arc::make_mut(&mut many.blocks[0])[0],
+        };
+        let Some(value) = &mut oldest.value else { return 0 };
+        value.detach();
+        value.len()
+    }
+
     /// Returns whether only a tombstone written at or before `at` remains.
     pub(crate) fn is_only_tombstone(&self, at: (i64, u32)) -> bool {
         self.older.is_none() && self.latest.is_tombstone() && self.latest.revision_and_sub() <= at

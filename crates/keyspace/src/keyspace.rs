@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use althing_core::codec::Writer;
 use althing_core::{Index, NodeId};
+use bytes::Bytes;
 
 use crate::changes::{Change, Changes};
 use crate::command::encode_member;
@@ -112,7 +113,7 @@ impl Keyspace {
         budget: ReadBudget,
     ) -> Result<Reply, Rejection> {
         self.skip_entry(index);
-        let command = AuthorizedCommand::decode(&self.state, command)?;
+        let command = AuthorizedCommand::decode(&self.state, &Bytes::copy_from_slice(command))?;
         self.execute(command, budget)
     }
 

@@ -1,5 +1,6 @@
 //! Executes puts, deletes and transactions atomically.
 
+use std::cell::Cell;
 use std::cmp::Ordering;
 
 use crate::history::Version;
@@ -19,6 +20,8 @@ pub(crate) struct Transaction<'a> {
     hash_before: u64,
     /// Number of writes so far.
     writes: u32,
+    /// The total size of the values that the command stores.
+    value_bytes: usize,
 }
 
 /// The remaining size budget, in bytes, for the reads in a transaction's reply.
@@ -193,7 +196,7 @@ impl Compare {
 
 impl<'a> Transaction<'a> {
     fn begin(keyspace: &'a mut Keyspace) -> Self {
-        Self { hash_before: keyspace.state.applied_hash, keyspace, writes: 0 }
+        Self { hash_before: keyspace.state.applied_hash, keyspace, writes: 0, value_bytes: 0 }
     }
 
     /// Executes a standalone put.
@@ -202,7 +205,7 @@ impl<'a> Transaction<'a> {
         put: Put,
     ) -> Result<PutReply, Rejection> {
         keyspace.state.check_lease(&put)?;
-        let mut transaction = Self::begin(keyspace);
+        let mut transaction = Self { value_bytes: put.value.len(), ..Self::begin(keyspace) };
         let reply = transaction.put(put)?;
         transaction.commit();
         Ok(reply)
@@ -239,10 +242,14 @@ impl<'a> Transaction<'a> {
         let check = |check: &dyn Fn(&Operation) -> Result<(), Rejection>| {
             check_chosen_operations(&txn, &mut path.iter().copied(), check)
         };
+        let value_bytes = Cell::new(0);
         // Check all puts before all reads, as etcd does. The order decides which error a request
         // with two problems gets.
         check(&|operation| match operation {
-            Operation::Put(put) => keyspace.state.check_put(put),
+            Operation::Put(put) => {
+                value_bytes.update(|bytes| bytes + put.value.len());
+                keyspace.state.check_put(put)
+            }
             Operation::Range(_) | Operation::DeleteRange(_) | Operation::Txn(_) => Ok(()),
         })?;
         check(&|operation| match operation {
@@ -250,7 +257,7 @@ impl<'a> Transaction<'a> {
             Operation::Put(_) | Operation::DeleteRange(_) | Operation::Txn(_) => Ok(()),
         })?;
 
-        let mut transaction = Self::begin(keyspace);
+        let mut transaction = Self { value_bytes: value_bytes.get(), ..Self::begin(keyspace) };
         match transaction.execute_chosen_branch(txn, &mut path.into_iter(), &mut budget) {
             Ok(mut reply) => {
                 reply.revision = transaction.visible_revision();
@@ -305,6 +312,9 @@ impl<'a> Transaction<'a> {
                 return Err(Rejection::KeyNotFound);
             }
             previous = latest.map(|(key, version)| key_value(key, version, false));
+        }
+        if value.wastes_buffer(self.value_bytes) {
+            value.detach();
         }
         if let Some(previous) = &previous {
             if ignore_value {

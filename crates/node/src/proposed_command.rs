@@ -1,11 +1,15 @@
 //! The encoding of a client command in a log entry.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use althing_consensus::ProposalId;
 use althing_core::NodeId;
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_keyspace::AuthorizedCommand;
+
+/// The capacity that a thread keeps for encoding. It fits every client request.
+const SCRATCH_BYTES_MAX: usize = 4 << 20;
 
 /// The payload of a log entry: a command, and the node and proposal that wait for its result.
 ///
@@ -26,12 +30,20 @@ impl<'a> ProposedCommand<'a> {
         proposal: ProposalId,
         command: AuthorizedCommand<'_>,
     ) -> Arc<[u8]> {
-        let mut bytes = Vec::with_capacity(512);
-        let mut writer = Writer(&mut bytes);
-        writer.u64(origin.number());
-        writer.u64(proposal.0);
-        command.encode(&mut bytes);
-        bytes.into()
+        thread_local! {
+            /// An `Arc` cannot grow, so the payload is built here. It is the only allocation.
+            static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+        }
+        SCRATCH.with_borrow_mut(|bytes| {
+            let mut writer = Writer(bytes);
+            writer.u64(origin.number());
+            writer.u64(proposal.0);
+            command.encode(bytes);
+            let payload = bytes.as_slice().into();
+            bytes.clear();
+            bytes.shrink_to(SCRATCH_BYTES_MAX);
+            payload
+        })
     }
 
     /// Decodes an entry payload.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use althing_core::codec::DecodeError;
+use bytes::Bytes;
 
 use super::spans::Spans;
 use super::state::User;
@@ -63,7 +64,7 @@ impl AuthorizedCommand<'_> {
     ///
     /// # Errors
     /// The bytes are malformed, or the permission is denied.
-    pub(crate) fn decode(state: &Snapshot, bytes: &[u8]) -> Result<Command, Rejection> {
+    pub(crate) fn decode(state: &Snapshot, bytes: &Bytes) -> Result<Command, Rejection> {
         let malformed = |error: DecodeError| Rejection::Malformed(error);
         let (principal, command) = Command::decode_with_principal(bytes).map_err(malformed)?;
         authorize(state, &principal, AccessRequest::Command(&command))?;

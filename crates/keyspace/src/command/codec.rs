@@ -2,6 +2,7 @@
 
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Entry, NodeId};
+use bytes::Bytes;
 
 use super::{
     Command, Compare, CompareResult, CompareTarget, DeleteRange, Member, NESTING_MAX,
@@ -127,14 +128,14 @@ impl Command {
     /// The bytes are truncated or have trailing data, a length, count or nesting depth exceeds its
     /// limit, or a version or tag is unknown.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        Self::decode_with_principal(bytes).map(|(_, command)| command)
+        Self::decode_with_principal(&Bytes::copy_from_slice(bytes)).map(|(_, command)| command)
     }
 
-    /// Decodes a command and its principal.
-    pub(crate) fn decode_with_principal(bytes: &[u8]) -> Result<(Principal, Self), DecodeError> {
+    /// Decodes a command and its principal. The values of its puts are slices of `bytes`.
+    pub(crate) fn decode_with_principal(bytes: &Bytes) -> Result<(Principal, Self), DecodeError> {
         let mut reader = Reader::new(bytes);
         let principal = decode_header(&mut reader)?;
-        let command = Self::decode_fields(&mut reader)?;
+        let command = Self::decode_fields(&mut reader, bytes)?;
         reader.finish()?;
         let principal = match principal {
             Principal::Anonymous if is_server_command(&command) => Principal::Server,
@@ -143,11 +144,11 @@ impl Command {
         Ok((principal, command))
     }
 
-    fn decode_fields(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn decode_fields(reader: &mut Reader<'_>, buffer: &Bytes) -> Result<Self, DecodeError> {
         Ok(match reader.u8()? {
-            1 => Self::Put(decode_put(reader)?),
+            1 => Self::Put(decode_put(reader, buffer)?),
             2 => Self::DeleteRange(decode_delete(reader)?),
-            3 => Self::Txn(decode_txn(reader, NESTING_MAX)?),
+            3 => Self::Txn(decode_txn(reader, buffer, NESTING_MAX)?),
             COMPACT_TAG => Self::Compact { revision: reader.i64()? },
             5 => Self::PublishMember(decode_member(reader)?),
             6 => Self::LeaseGrant { id: reader.i64()?, ttl: reader.i64()? },
@@ -197,10 +198,10 @@ fn encode_put(put: &Put, writer: &mut Writer<'_>) {
     writer.bool(put.prev_kv);
 }
 
-fn decode_put(reader: &mut Reader<'_>) -> Result<Put, DecodeError> {
+fn decode_put(reader: &mut Reader<'_>, buffer: &Bytes) -> Result<Put, DecodeError> {
     Ok(Put {
         key: decode_key(reader)?,
-        value: decode_value(reader)?,
+        value: Value::slice_of(buffer, reader.bytes(KEY_OR_VALUE_SIZE_MAX)?),
         lease: reader.i64()?,
         ignore_value: reader.bool()?,
         ignore_lease: reader.bool()?,
@@ -236,14 +237,18 @@ fn encode_txn(txn: &Txn, writer: &mut Writer<'_>) {
 }
 
 /// `levels` is the remaining nesting depth, including this transaction.
-fn decode_txn(reader: &mut Reader<'_>, levels: usize) -> Result<Txn, DecodeError> {
+fn decode_txn(reader: &mut Reader<'_>, buffer: &Bytes, levels: usize) -> Result<Txn, DecodeError> {
     let levels = levels
         .checked_sub(1)
         .ok_or(DecodeError::Invalid { what: "transactions nested too deep" })?;
     Ok(Txn {
         compare: decode_list(reader, OPERATIONS_MAX, decode_compare)?,
-        success: decode_list(reader, OPERATIONS_MAX, |reader| decode_operation(reader, levels))?,
-        failure: decode_list(reader, OPERATIONS_MAX, |reader| decode_operation(reader, levels))?,
+        success: decode_list(reader, OPERATIONS_MAX, |reader| {
+            decode_operation(reader, buffer, levels)
+        })?,
+        failure: decode_list(reader, OPERATIONS_MAX, |reader| {
+            decode_operation(reader, buffer, levels)
+        })?,
     })
 }
 
@@ -268,12 +273,16 @@ fn encode_operation(operation: &Operation, writer: &mut Writer<'_>) {
     }
 }
 
-fn decode_operation(reader: &mut Reader<'_>, levels: usize) -> Result<Operation, DecodeError> {
+fn decode_operation(
+    reader: &mut Reader<'_>,
+    buffer: &Bytes,
+    levels: usize,
+) -> Result<Operation, DecodeError> {
     Ok(match reader.u8()? {
         1 => Operation::Range(decode_range(reader)?),
-        2 => Operation::Put(decode_put(reader)?),
+        2 => Operation::Put(decode_put(reader, buffer)?),
         3 => Operation::DeleteRange(decode_delete(reader)?),
-        4 => Operation::Txn(decode_txn(reader, levels)?),
+        4 => Operation::Txn(decode_txn(reader, buffer, levels)?),
         tag => return Err(DecodeError::UnknownTag { what: "operation", tag }),
     })
 }

@@ -10,6 +10,7 @@ mod permissions;
 mod ranges;
 mod requests;
 mod revisions;
+mod sharing;
 mod txns;
 mod users;
 mod watches;

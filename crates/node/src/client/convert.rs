@@ -66,7 +66,7 @@ pub(super) fn range(message: pb::RangeRequest) -> Result<Range, ConvertError> {
 pub(super) fn put(message: pb::PutRequest) -> Put {
     Put {
         key: message.key.as_ref().into(),
-        value: message.value.as_ref().into(),
+        value: message.value.into(),
         lease: message.lease,
         ignore_value: message.ignore_value,
         ignore_lease: message.ignore_lease,
@@ -236,7 +236,7 @@ pub(super) fn key_value(kv: KeyValue) -> mvccpb::KeyValue {
     mvccpb::KeyValue {
         // Share the keyspace's reference-counted buffers instead of copying them.
         key: Bytes::from_owner(kv.key),
-        value: Bytes::from_owner(kv.value),
+        value: kv.value.into(),
         create_revision: kv.create_revision,
         mod_revision: kv.mod_revision,
         version: kv.version,

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use althing_consensus::{ProposalId, Replica};
 use althing_core::{Ballot, Entry, LogId, Payload, Time};
 use althing_keyspace::{Alarm, AlarmKind, Command, Keyspace, Principal, Rejection, Reply};
+use bytes::Bytes;
 
 use super::Driver;
 use super::long_command::{INLINE_KEYS_MAX, LongCommand};
@@ -130,7 +131,7 @@ impl<R: Replica> Driver<R> {
 fn apply_command(
     keyspace: &mut Keyspace,
     entry: &Entry,
-    bytes: &[u8],
+    bytes: &Arc<[u8]>,
     shared: &Shared,
     proposals: &mut Proposals,
     leases: &mut Leases,
@@ -148,8 +149,9 @@ fn apply_command(
         shared.watches.notify(keyspace);
     }
     let has_local_client = origin == Some(shared.node) && proposals.age(now, proposal).is_some();
+    let shared_command = Bytes::from_owner(Arc::clone(bytes)).slice(bytes.len() - command.len()..);
     let Some(outcome) =
-        keyspace.apply_within_key_limit(index, command, has_local_client, INLINE_KEYS_MAX)
+        keyspace.apply_within_key_limit(index, &shared_command, has_local_client, INLINE_KEYS_MAX)
     else {
         let (copy, proposal) = (keyspace.clone(), has_local_client.then_some(proposal));
         return Some(LongCommand::start(copy, entry.clone(), command.to_vec(), proposal, now));

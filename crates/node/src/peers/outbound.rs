@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use althing_core::NodeId;
 use althing_core::codec::DecodeError;
@@ -39,6 +39,10 @@ const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(2);
 const TCP_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The capacity to which an idle send buffer shrinks, in bytes.
+const IDLE_BUFFER_BYTES: usize = 1 << 20;
+/// A send buffer keeps its capacity for this long after a large write, because more may follow.
+const BUFFER_RETENTION: Duration = Duration::from_secs(1);
 
 /// Frames that wait to be sent to one peer.
 #[derive(Debug)]
@@ -314,7 +318,7 @@ async fn send_frames(
     mut writer: WriteHalf<Stream>,
     queue: &SendQueue,
 ) -> String {
-    let mut sending = Vec::new();
+    let (mut sending, mut large_write_at) = (Vec::new(), Instant::now());
     let ended = reader.closed();
     tokio::pin!(ended);
     loop {
@@ -332,8 +336,15 @@ async fn send_frames(
             return error.to_string();
         }
         queue.traffic.sent_bytes.add(sending.len() as u64);
+        let size = sending.len();
         sending.clear();
-        sending.shrink_to(1 << 20);
+        if size > IDLE_BUFFER_BYTES / 2 {
+            large_write_at = Instant::now();
+        } else if sending.capacity() > IDLE_BUFFER_BYTES
+            && large_write_at.elapsed() > BUFFER_RETENTION
+        {
+            sending.shrink_to(IDLE_BUFFER_BYTES);
+        }
     }
 }
 
