@@ -22,14 +22,16 @@ pub(crate) struct LogWrite {
 /// Starts the log thread. It exits when the sender is dropped, or after reporting an
 /// [`Event::LogFailed`].
 pub(crate) fn start(
-    wal: Wal<RealDisk>,
+    mut wal: Wal<RealDisk>,
     shared: Arc<Shared>,
     events: mpsc::UnboundedSender<Event>,
 ) -> std::io::Result<(Sender<LogWrite>, thread::JoinHandle<()>)> {
+    wal.set_recycled_max(RECYCLED_SEGMENTS_MAX);
     let (writes, incoming) = channel();
     let thread = thread::Builder::new().name("althing-log".to_owned()).spawn(move || {
         let _panic_guard = PanicGuard { thread: "log", events: events.clone() };
-        let mut log = LogWriter { wal, shared, spare: None, commits_until_retry: 0 };
+        let mut log =
+            LogWriter { wal, shared, spare: None, commits_until_retry: 0, commit_bytes: 0 };
         let result = log.run(&incoming, &events);
         let spare = log.spare.take();
         if let Err(error) = result.and_then(|()| log.wal.close()) {
@@ -51,7 +53,15 @@ struct LogWriter {
     spare: Option<thread::JoinHandle<Option<SpareSegment>>>,
     /// Number of commits left before preallocation is retried.
     commits_until_retry: u32,
+    /// The moving average of the commit size.
+    commit_bytes: usize,
 }
+
+/// The segments of 16 MiB that the log can fill between two snapshots.
+const RECYCLED_SEGMENTS_MAX: usize = 64;
+
+/// Zeros save each sync a metadata update. For larger commits, they cost more than they save.
+const ZERO_FILL_COMMIT_BYTES_MAX: usize = 64 << 10;
 
 /// Number of commits to wait after a failed preallocation.
 const PREALLOCATION_RETRY_COMMITS: u32 = 10_000;
@@ -76,6 +86,7 @@ impl LogWriter {
                     Err(TryRecvError::Empty | TryRecvError::Disconnected) => break,
                 }
             }
+            self.commit_bytes = (self.commit_bytes * 7 + bytes) / 8;
             let started = Instant::now();
             self.wal.commit(&records)?;
             self.shared.metrics.wal_fsync.observe(started.elapsed());
@@ -104,7 +115,8 @@ impl LogWriter {
             }
         }
         self.commits_until_retry = self.commits_until_retry.saturating_sub(1);
-        if self.wal.wants_spare() && self.spare.is_none() && self.commits_until_retry == 0 {
+        let is_useful = self.wal.wants_spare() && self.commit_bytes <= ZERO_FILL_COMMIT_BYTES_MAX;
+        if is_useful && self.spare.is_none() && self.commits_until_retry == 0 {
             self.start_preallocation();
         }
         Ok(())

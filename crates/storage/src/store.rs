@@ -34,8 +34,8 @@ pub struct Options {
 impl Default for Options {
     /// Returns 16 MiB segments, and 4 MiB for the first.
     ///
-    /// A node keeps up to three mostly empty segments (the current one and two spares), and three
-    /// nodes may share a machine or a RAM disk. So segments are just large enough to make rotation
+    /// A node keeps three mostly empty segments (the current one and two spares), and three nodes
+    /// may share a machine or a RAM disk. So segments are just large enough to make rotation
     /// negligible: two syncs per four thousand commits.
     fn default() -> Self {
         Self { segment_size: 16 << 20, first_segment_size: 4 << 20 }

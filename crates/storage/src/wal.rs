@@ -17,7 +17,7 @@ use crate::{Options, WalWriteError};
 /// Maximum encoded size of one commit's records, in bytes.
 pub const COMMIT_SIZE_MAX: usize = 1 << 30;
 
-/// Maximum number of spare files, new or recycled.
+/// Maximum number of spare files, unless [`Wal::set_recycled_max`] allows more.
 const SPARES_MAX: usize = 2;
 
 /// A replica's write-ahead log. It stores records durably in the order in which they were issued.
@@ -40,6 +40,8 @@ pub struct Wal<D: Disk> {
     /// The sequence number of the next frame.
     sequence: u64,
     spares: Vec<SpareSegment>,
+    /// Maximum number of spares after a purge.
+    recycled_max: usize,
     next_spare: u64,
     /// The log's metadata, including the commit in progress.
     log_metadata: LogMetadata,
@@ -109,8 +111,8 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    /// Drops the segments that have no entry after `id`, and recycles up to two as spares. Costs
-    /// one write and sync if there are any.
+    /// Drops the segments that have no entry after `id`, and recycles them as spares. Costs one
+    /// write and sync if there are any.
     ///
     /// # Errors
     /// As [`Self::commit`].
@@ -130,6 +132,10 @@ impl<D: Disk> Wal<D> {
             // Record the purge first, so that recovery recognizes files that reappear after a power
             // loss.
             wal.write_control_frame(Kind::Purge, &oldest.0.to_le_bytes())?;
+            // These spares were not needed since the last purge.
+            for spare in wal.spares.split_off(wal.spares.len().min(SPARES_MAX)) {
+                wal.disk.remove(&spare.name)?;
+            }
             for segment in wal.sealed_segments.drain(..count).collect::<Vec<_>>() {
                 wal.recycle(segment.number, segment.size)?;
             }
@@ -144,6 +150,14 @@ impl<D: Disk> Wal<D> {
     /// As [`Self::commit`]. Earlier commits remain durable.
     pub fn close(mut self) -> Result<(), WalWriteError> {
         self.poison_on_error(|wal| wal.write_control_frame(Kind::Mark, &[]))
+    }
+
+    /// Sets the maximum number of spares after a purge. The default is two.
+    ///
+    /// A log usually grows as much between two purges as it did before. With enough recycled
+    /// segments, it needs no new ones, whose every byte is written twice.
+    pub const fn set_recycled_max(&mut self, segments: usize) {
+        self.recycled_max = segments;
     }
 
     /// Returns whether the caller should create a spare for the next rotation.
@@ -209,6 +223,7 @@ impl<D: Disk> Wal<D> {
             offset: BLOCK as u64,
             sequence: 2,
             spares: Vec::new(),
+            recycled_max: SPARES_MAX,
             next_spare: 1,
             log_metadata,
             header_state,
@@ -249,6 +264,7 @@ impl<D: Disk> Wal<D> {
             offset,
             sequence,
             spares: Vec::new(),
+            recycled_max: SPARES_MAX,
             next_spare: 0,
             log_metadata,
             header_state,
@@ -404,7 +420,7 @@ impl<D: Disk> Wal<D> {
 
     /// Turns a purged segment into a spare, or removes it.
     fn recycle(&mut self, number: SegmentNumber, size: u64) -> Result<(), DiskError> {
-        if self.spares.len() >= SPARES_MAX || size != self.options.segment_size {
+        if self.spares.len() >= self.recycled_max || size != self.options.segment_size {
             return self.disk.remove(&number.file_name());
         }
         let spare = SpareSegment { name: SpareSegment::file_name(self.next_spare) };

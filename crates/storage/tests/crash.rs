@@ -347,6 +347,29 @@ fn segments_are_recycled_and_spares_are_few() {
 }
 
 #[test]
+fn a_purge_keeps_as_many_spares_as_the_log_has_needed() {
+    let disk = MemoryDisk::default();
+    let mut wal = open(&disk, 1).expect("a new disk").wal;
+    wal.set_recycled_max(64);
+    let files = || althing_core::Disk::list(&disk).expect("the power is on").len();
+    let mut last = 0;
+    let mut write_and_purge = |commits: u64| {
+        for _ in 0..commits {
+            last += 1;
+            wal.commit(&[Record::Append(entries(last, 1, 1, 6000))]).expect("the disk has space");
+        }
+        let before_purge = files();
+        wal.commit(&[Record::Begin(id(last, 1))]).expect("the disk has space");
+        wal.purge_before(id(last, 1)).expect("the disk has space");
+        (before_purge, files())
+    };
+    let (peak, kept) = write_and_purge(60);
+    assert!(peak > 12 && kept + 1 >= peak, "{kept} of {peak} files");
+    assert_eq!(write_and_purge(50).0, kept, "no new file is needed");
+    assert!(write_and_purge(10).1 < peak / 2, "unused spares are removed");
+}
+
+#[test]
 fn an_interrupted_initialization_is_repeated() {
     let whole = MemoryDisk::default();
     open(&whole, 1).expect("a new disk");
