@@ -1,5 +1,6 @@
 //! The `Replica` trait: the interface between a consensus protocol and its driver.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,6 +81,13 @@ pub trait Replica {
     /// Reports a durable local snapshot up to and including the entry `snapshot`, which allows log
     /// compaction.
     fn snapshotted(&mut self, now: Time, snapshot: LogId);
+
+    /// Like [`snapshotted`](Self::snapshotted), but may return the discarded entries. Freeing a
+    /// million of them takes long, so a driver can do that on another thread.
+    fn compact_log(&mut self, now: Time, snapshot: LogId) -> VecDeque<Entry> {
+        self.snapshotted(now, snapshot);
+        VecDeque::new()
+    }
 
     /// Completes an [`Output::LoadChunk`]. `chunk` is `None` if the snapshot no longer exists.
     fn chunk_loaded(&mut self, now: Time, to: NodeId, chunk: Option<Chunk>);

@@ -132,6 +132,16 @@ impl Log {
         self.begin = begin;
     }
 
+    /// Like [`Self::compact_to`], but returns the discarded entries. It moves only the kept ones.
+    pub(crate) fn take_through(&mut self, index: Index) -> VecDeque<Entry> {
+        let Some(begin) = self.id_at(index) else { return VecDeque::new() };
+        // The log will grow to its former length, and growing a large buffer takes long.
+        let mut kept = VecDeque::with_capacity(self.entries.len());
+        kept.extend(self.entries.drain(index.since(self.begin.index) as usize..));
+        self.begin = begin;
+        std::mem::replace(&mut self.entries, kept)
+    }
+
     /// Restarts the log after the snapshot `begin`. Later entries are kept only if the log contains
     /// `begin`.
     pub fn restart_at_snapshot(&mut self, begin: LogId) {

@@ -34,6 +34,7 @@ use crate::peers::{InboundEvent, PeerEvent, PeerMessage, Peers};
 use crate::probes::{LogPosition, Probe, Probes};
 use crate::proposals::Proposals;
 use crate::reads::Reads;
+use crate::snapshot_turns::SnapshotTurns;
 use crate::snapshots::SnapshotJob;
 
 /// Runs a consensus replica: feeds it inputs, executes its outputs and applies committed entries.
@@ -82,6 +83,7 @@ pub(crate) struct Driver<R: Replica> {
     delayed_through: Index,
     snapshot_policy: SnapshotPolicy,
     since_snapshot: AppliedSinceSnapshot,
+    snapshot_turns: SnapshotTurns,
     /// The snapshot that is being installed. No entries are applied meanwhile.
     installing: Option<LogId>,
     /// The earliest time for another leadership transfer during a snapshot installation.
@@ -126,7 +128,7 @@ const PERIODIC_TASK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of inputs per channel to process before outputs are sent.
 const INPUTS_PER_DRAIN_MAX: usize = 4096;
 /// Number of compacted changes freed per sweep. Each takes about a microsecond.
-const SWEEP_CHANGES_MAX: usize = 2_000;
+const SWEEP_CHANGES_MAX: usize = 400;
 /// A wake-up that is later than this counts as a stall.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
@@ -138,6 +140,9 @@ impl<R: Replica> Driver<R> {
     pub(crate) fn new(config: DriverConfig<R>) -> Self {
         let periodic_tasks_at = config.clock.now() + PERIODIC_TASK_INTERVAL;
         config.shared.published.publish_applied_ballot(config.applied.ballot);
+        let (run, members) =
+            (config.first_request_id as u32, config.replica.status().configuration);
+        let snapshot_turns = SnapshotTurns::new(config.shared.node, run, &members);
         Self {
             replica: config.replica,
             clock: config.clock,
@@ -172,6 +177,7 @@ impl<R: Replica> Driver<R> {
             delayed_through: Index::ZERO,
             snapshot_policy: config.snapshot_policy,
             since_snapshot: AppliedSinceSnapshot::default(),
+            snapshot_turns,
             installing: None,
             next_transfer_at: Time::ZERO,
             wake_at: periodic_tasks_at,
@@ -309,14 +315,7 @@ impl<R: Replica> Driver<R> {
                 self.replica.persisted(now, op);
             }
             Event::LogFailed(why) => return Err(why.into()),
-            Event::SnapshotSaved { id, outcome } => {
-                self.since_snapshot.is_saving = false;
-                match outcome {
-                    Ok(()) => self.replica.snapshotted(now, id),
-                    // The log still has all entries, and the next snapshot may succeed.
-                    Err(why) => tracing::warn!("cannot save snapshot {id}: {why}"),
-                }
-            }
+            Event::SnapshotSaved { id, outcome } => self.on_snapshot_saved(now, id, outcome),
             Event::ChunkLoaded { to, chunk } => self.replica.chunk_loaded(now, to, chunk),
             Event::ChunkStored { id, stored } => {
                 self.replica.chunk_stored(now, id, stored);
@@ -361,6 +360,7 @@ impl<R: Replica> Driver<R> {
             let replica = &mut self.replica;
             self.proposals.submit_parked(|id, payload| replica.propose(now, id, payload));
             self.propose_lease_commands(now);
+            self.propose_turn_message(now);
             if let Some(id) = self.reads.start_attempt(now, self.leader.is_some()) {
                 self.replica.read(now, id);
             }
@@ -435,7 +435,10 @@ impl<R: Replica> Driver<R> {
                 self.send_snapshot_job(SnapshotJob::Restore { id: snapshot })?;
             }
             Output::Transfer { to, outcome } => self.on_transfer_finished(to, outcome),
-            Output::Configured { configuration, .. } => self.on_configuration(configuration),
+            Output::Configured { configuration, .. } => {
+                self.snapshot_turns.set_members(&configuration);
+                self.on_configuration(configuration);
+            }
             Output::Leader { epoch, leader } => {
                 if self.leader.is_some() && leader != self.leader {
                     self.shared.metrics.leader_changes_seen.increment();

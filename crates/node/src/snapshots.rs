@@ -15,6 +15,7 @@ use althing_storage::{
 use tokio::sync::mpsc;
 
 use crate::driver::{Event, PanicGuard};
+use crate::pace::Pace;
 
 /// Size of a snapshot chunk in bytes. It is large because each round trip carries one chunk, but
 /// small enough not to delay heartbeats.
@@ -27,7 +28,7 @@ const DOWNLOAD_RETENTION: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(crate) enum SnapshotJob {
     /// Saves the state and the configuration as of entry `id`.
-    Save { id: LogId, configuration: Arc<Configuration>, snapshot: Snapshot },
+    Save { id: LogId, configuration: Arc<Configuration>, snapshot: Snapshot, pace: Pace },
     /// Reads a chunk for a peer. The witness gets only the header.
     Load { to: NodeId, id: LogId, offset: u64, header_only: bool },
     /// Stores a chunk received from a peer.
@@ -117,8 +118,9 @@ impl From<SnapshotError> for SaveError {
 impl SnapshotWorker {
     fn execute(&mut self, job: SnapshotJob) -> Option<Event> {
         Some(match job {
-            SnapshotJob::Save { id, configuration, snapshot } => {
-                let outcome = self.save(id, &configuration, snapshot).map_err(|why| match why {
+            SnapshotJob::Save { id, configuration, snapshot, pace } => {
+                let saved = self.save(id, &configuration, snapshot, pace);
+                let outcome = saved.map_err(|why| match why {
                     SaveError::Stopped => "the node is shutting down".to_owned(),
                     SaveError::Failed(error) => error.to_string(),
                 });
@@ -171,14 +173,16 @@ impl SnapshotWorker {
         id: LogId,
         configuration: &Configuration,
         snapshot: Snapshot,
+        pace: Pace,
     ) -> Result<(), SaveError> {
         self.remove_all_but_newest();
         let mut writer = self.store.write(id, configuration)?;
-        let stopping = &self.stopping;
+        let (stopping, mut pause) = (&self.stopping, pace.into_pauses());
         snapshot.write(&mut |block| {
             if stopping.load(Ordering::Relaxed) {
                 return Err(SaveError::Stopped);
             }
+            pause();
             Ok(writer.write(block)?)
         })?;
         writer.finish()?;

@@ -28,6 +28,7 @@ mod snapshot;
 mod start;
 mod witness;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -396,13 +397,17 @@ impl<P: Protocol> Replica for Machine<P> {
     }
 
     fn snapshotted(&mut self, now: Time, snapshot: LogId) {
+        self.compact_log(now, snapshot);
+    }
+
+    fn compact_log(&mut self, now: Time, snapshot: LogId) -> VecDeque<Entry> {
         if snapshot.index <= self.snapshot.index {
-            return;
+            return VecDeque::new();
         }
         assert!(snapshot.index <= self.commit, "a snapshot of {snapshot}, which is not committed");
         self.snapshot = snapshot;
         self.journal.record_log_start(snapshot);
-        self.compact(now);
+        self.compact(now)
     }
 
     fn chunk_loaded(&mut self, now: Time, to: NodeId, chunk: Option<Chunk>) {

@@ -1,9 +1,10 @@
 //! Log compaction, and sending and installing snapshots (section 7 of the paper).
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing_core::{Configuration, Index, LogId, NodeId, Time};
+use althing_core::{Configuration, Entry, Index, LogId, NodeId, Time};
 
 use super::message::Body;
 use super::progress::ReplicationMode;
@@ -60,23 +61,23 @@ struct PendingChunk {
 impl<P: Protocol> Machine<P> {
     /// Discards entries that the snapshot covers. Keeps a tail for slow followers, and the entries
     /// after any snapshot that is being sent. Otherwise a follower could need a new snapshot every
-    /// time it has installed one.
-    pub(super) fn compact(&mut self, now: Time) {
+    /// time it has installed one. Returns the discarded entries.
+    pub(super) fn compact(&mut self, now: Time) -> VecDeque<Entry> {
         let keep = self.options.keep_bytes;
         let tail = self.tail_start(self.snapshot.index, keep);
         let Some(oldest_sent) = self.oldest_snapshot_in_transfer(now) else {
-            self.compact_to(tail);
-            return;
+            return self.compact_to(tail);
         };
         // Memory is bounded, so a very slow transfer still has to restart.
         let kept_at_most = self.tail_start(self.snapshot.index, self.options.transfer_keep_bytes);
-        self.compact_to(tail.min(oldest_sent.max(kept_at_most)));
+        self.compact_to(tail.min(oldest_sent.max(kept_at_most)))
     }
 
-    fn compact_to(&mut self, index: Index) {
-        self.log.compact_to(index);
+    fn compact_to(&mut self, index: Index) -> VecDeque<Entry> {
+        let discarded = self.log.take_through(index);
         self.configurations.compact_to(self.log.begin().index);
         self.acceptances.compact_to(self.log.begin().index);
+        discarded
     }
 
     /// Returns the lowest index such that the entries after it, up to `end`, total at most

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::Driver;
 use super::long_command::{INLINE_KEYS_MAX, LongCommand};
+use super::snapshots::turn_message;
 use crate::handle::{Applied, RequestError, Shared};
 use crate::leases::Leases;
 use crate::proposals::Proposals;
@@ -62,6 +63,9 @@ impl<R: Replica> Driver<R> {
                         break;
                     }
                 }
+            }
+            if let Some(message) = turn_message(entry) {
+                self.snapshot_turns.apply(now, message);
             }
             self.applied = entry.id;
             self.since_snapshot.record_entry(entry);
@@ -139,7 +143,7 @@ fn apply_command(
 ) -> Option<LongCommand> {
     let index = entry.id.index;
     let Ok(ProposedCommand { origin, proposal, command }) = ProposedCommand::decode(bytes) else {
-        // No node writes a malformed entry. All nodes skip it, so their states stay equal.
+        // The entry is about a snapshot turn. All nodes skip it, so their states stay equal.
         keyspace.skip_entry(index);
         return None;
     };

@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use althing_consensus::Replica;
-use althing_core::{Entry, LogId, Time};
+use althing_core::{Entry, LogId, Payload, Time};
 use althing_keyspace::Keyspace;
+use tokio::task::spawn_blocking;
 
 use super::Driver;
+use crate::pace::Pace;
+use crate::snapshot_turns::{SnapshotActivity, TurnMessage};
 use crate::snapshots::SnapshotJob;
 
 /// The thresholds that trigger a snapshot.
@@ -22,49 +25,113 @@ pub(crate) struct SnapshotPolicy {
     pub(crate) bytes_max: u64,
 }
 
-/// Counts the entries and bytes applied since the last snapshot.
+/// A smaller keyspace is saved too quickly to need a turn.
+const TURN_KEYSPACE_BYTES_MIN: u64 = 16 << 20;
+
+/// Counts the entries and bytes applied since the last snapshot began.
 #[derive(Debug, Default)]
 pub(super) struct AppliedSinceSnapshot {
-    pub(super) entries: u64,
-    pub(super) bytes: u64,
-    pub(super) is_saving: bool,
+    entries: u64,
+    bytes: u64,
+    /// The pace of that snapshot, until it is saved.
+    saving: Option<Pace>,
 }
 
 impl AppliedSinceSnapshot {
     pub(super) fn record_entry(&mut self, entry: &Entry) {
-        self.entries += 1;
-        self.bytes += entry.payload.size() as u64;
+        // The entries of one turn must not make the next snapshot due.
+        if turn_message(entry).is_none() {
+            self.entries += 1;
+            self.bytes += entry.payload.size() as u64;
+        }
     }
+}
+
+pub(super) fn turn_message(entry: &Entry) -> Option<TurnMessage> {
+    let Payload::Command(bytes) = &entry.payload else { return None };
+    TurnMessage::decode(bytes)
 }
 
 impl<R: Replica> Driver<R> {
     pub(super) fn send_snapshot_job(&self, job: SnapshotJob) -> Result<(), String> {
+        // The job waits behind a running snapshot, and a peer may wait for the job.
+        self.since_snapshot.saving.iter().for_each(Pace::hurry);
         self.snapshots.send(job).map_err(|_| "the snapshot thread has stopped".to_owned())
     }
 
-    /// Starts saving a snapshot in the background if one is due.
+    /// Requests, renews or releases this node's turn at saving a snapshot.
+    pub(super) fn propose_turn_message(&mut self, now: Time) {
+        let activity = match self.since_snapshot.saving {
+            Some(_) => SnapshotActivity::Saving,
+            None if self.is_snapshot_due(now) => SnapshotActivity::Waiting,
+            None => SnapshotActivity::Idle,
+        };
+        let is_shared = activity != SnapshotActivity::Idle && self.needs_turn();
+        self.send_turn_message(now, if is_shared { activity } else { SnapshotActivity::Idle });
+    }
+
+    fn send_turn_message(&mut self, now: Time, activity: SnapshotActivity) {
+        if let Some(message) = self.snapshot_turns.poll(now, activity) {
+            // A lost request is repeated, and a turn whose release is lost expires.
+            let _ = self.replica.propose(now, self.shared.next_proposal_id(), message.encode());
+        }
+    }
+
+    /// Starts saving a snapshot in the background if one is due and it is this node's turn.
     pub(super) fn save_snapshot_if_due(&mut self, now: Time) -> Result<(), String> {
-        let since = &mut self.since_snapshot;
-        let SnapshotPolicy { entries, bytes, bytes_max } = self.snapshot_policy;
-        if since.is_saving || (since.entries < entries && since.bytes < bytes) {
+        let (since, bytes_max) = (&self.since_snapshot, self.snapshot_policy.bytes_max);
+        if let Some(pace) = &since.saving {
+            if since.bytes >= bytes_max {
+                pace.hurry();
+            }
             return Ok(());
         }
-        let keyspace_bytes = self.shared.keyspace().size_bytes();
-        let is_due =
-            since.entries >= entries || since.bytes >= keyspace_bytes.clamp(bytes, bytes_max);
-        // Defer while a peer downloads a snapshot, but not for too long: the log retained behind
-        // the next snapshot must still cover the entries after the downloaded one.
-        let is_downloading = now < self.snapshot_download_until && since.bytes < bytes_max / 4 * 3;
-        if !is_due || is_downloading || self.installing.is_some() {
+        // The log is held in memory, so the wait for a turn has a limit.
+        let is_overdue = since.bytes / 2 >= bytes_max;
+        let may_start = || self.snapshot_turns.is_own_turn(now) || is_overdue || !self.needs_turn();
+        if !self.is_snapshot_due(now) || !may_start() {
             return Ok(());
         }
         let Some(configuration) = self.replica.configuration_at(self.applied.index) else {
             return Ok(());
         };
-        let configuration = Arc::clone(configuration);
-        *since = AppliedSinceSnapshot { is_saving: true, ..AppliedSinceSnapshot::default() };
-        let snapshot = self.shared.keyspace().snapshot();
-        self.send_snapshot_job(SnapshotJob::Save { id: self.applied, configuration, snapshot })
+        let (id, configuration) = (self.applied, Arc::clone(configuration));
+        let (snapshot, pace) = (self.shared.keyspace().snapshot(), Pace::default());
+        let job = SnapshotJob::Save { id, configuration, snapshot, pace: pace.clone() };
+        self.send_snapshot_job(job)?;
+        self.since_snapshot = AppliedSinceSnapshot { entries: 0, bytes: 0, saving: Some(pace) };
+        Ok(())
+    }
+
+    /// Compacts the log behind a saved snapshot, and ends this node's turn.
+    pub(super) fn on_snapshot_saved(&mut self, now: Time, id: LogId, outcome: Result<(), String>) {
+        self.since_snapshot.saving = None;
+        match outcome {
+            Ok(()) => {
+                let discarded = self.replica.compact_log(now, id);
+                spawn_blocking(move || drop(discarded));
+            }
+            // The log still has all entries, and the next snapshot may succeed.
+            Err(why) => tracing::warn!("cannot save snapshot {id}: {why}"),
+        }
+        self.send_turn_message(now, SnapshotActivity::Idle);
+    }
+
+    fn is_snapshot_due(&self, now: Time) -> bool {
+        let since = &self.since_snapshot;
+        let SnapshotPolicy { entries, bytes, bytes_max } = self.snapshot_policy;
+        let bytes_due = || self.shared.keyspace().size_bytes().clamp(bytes, bytes_max);
+        let is_due =
+            since.entries >= entries || (since.bytes >= bytes && since.bytes >= bytes_due());
+        // Defer while a peer downloads a snapshot, but not for too long: the log retained behind
+        // the next snapshot must still cover the entries after the downloaded one.
+        let is_downloading = now < self.snapshot_download_until && since.bytes < bytes_max / 4 * 3;
+        is_due && !is_downloading && self.installing.is_none()
+    }
+
+    fn needs_turn(&self) -> bool {
+        self.snapshot_turns.is_taking_part()
+            && self.shared.keyspace().size_bytes() >= TURN_KEYSPACE_BYTES_MIN
     }
 
     /// Replaces the keyspace with a snapshot from the leader.
