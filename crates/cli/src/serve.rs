@@ -8,7 +8,10 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use althing_node::client::{AUDIT_TARGET, TokenSettings, serve_monitoring};
-use althing_node::{AdditionalListeners, Listeners, MemberAddress, Node, NodeError, OpenError};
+use althing_node::{
+    AdditionalListeners, Listeners, MemberAddress, Node, NodeError, OpenError,
+    recommended_client_threads,
+};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::timeout;
 use tracing::Subscriber;
@@ -157,6 +160,7 @@ pub(crate) fn node_settings(settings: Settings, tokens: TokenSettings) -> althin
         retention: settings.retention,
         allowed_origins: settings.cors,
         snapshot_entries: settings.snapshot_entries,
+        client_threads: settings.client_threads.unwrap_or_else(recommended_client_threads),
         corrupt_check_time: settings.corrupt_check_time,
         ..althing_node::Settings::new(settings.name, settings.data, members)
     }

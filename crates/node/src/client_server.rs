@@ -12,6 +12,17 @@ use crate::listener_set::ListenerSet;
 use crate::settings::Settings;
 use crate::tls::{ClientTls, ReloadingTls};
 
+/// Returns the number of client threads that suits a node with this machine to itself.
+pub fn recommended_client_threads() -> usize {
+    client_threads_for(std::thread::available_parallelism().map_or(1, usize::from))
+}
+
+/// With fewer than four cores, switching threads costs more than it gains. Otherwise two cores are
+/// left to consensus and the log. Eight threads accept more than the consensus thread can commit.
+fn client_threads_for(cores: usize) -> usize {
+    if cores < 4 { 0 } else { (cores - 2).min(8) }
+}
+
 /// The running client server task.
 pub(crate) enum ClientServer {
     /// The server runs on the consensus thread.
@@ -63,7 +74,7 @@ impl ClientServer {
         }
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads)
-            .thread_name(format!("althing-{}-client", settings.name))
+            .thread_name("althing-client")
             .enable_all()
             .build()?;
         let task = runtime.spawn(serve);
@@ -92,5 +103,15 @@ impl Drop for ClientServer {
         {
             runtime.shutdown_background();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_get_threads_from_four_cores_on() {
+        assert_eq!([1, 2, 3, 4, 8, 64].map(client_threads_for), [0, 0, 0, 2, 6, 8]);
     }
 }

@@ -56,6 +56,7 @@ mod watches;
 pub mod client;
 
 pub use althing_storage::OpenError;
+pub use client_server::recommended_client_threads;
 pub use consensus::Consensus;
 pub use handle::{Applied, Handle, MemberStatus, NodeState, RequestError, Status};
 pub use initial_settings::has_data;

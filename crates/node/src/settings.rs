@@ -72,7 +72,8 @@ pub struct Settings {
     pub request_timeout: Duration,
     /// Number of threads for client connections. Zero uses the consensus thread, which is cheapest.
     /// Separate threads keep heavy reads away from consensus. TLS always uses at least one, because
-    /// handshakes would delay heartbeats. Default 0.
+    /// handshakes would delay heartbeats. Default 0. A dedicated server should use
+    /// [`recommended_client_threads`](crate::recommended_client_threads).
     pub client_threads: usize,
     /// The kind of authentication token. Default: simple tokens that expire after five idle
     /// minutes.

@@ -30,6 +30,7 @@ pub(super) fn server(values: &Values) -> Result<Server, Failure> {
     let name = values.text("name").unwrap_or("default");
     let data = values.text("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
     let mut node = Settings::new(name, data, Vec::new());
+    node.client_threads = althing_node::recommended_client_threads();
     let mut warnings = Vec::new();
     let ignored = values.check(althing_node::has_data(&node.data))?;
     if !ignored.is_empty() {

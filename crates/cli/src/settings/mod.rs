@@ -100,6 +100,8 @@ pub(crate) struct Settings {
     pub(crate) retention: Retention,
     /// The number of log entries between snapshots. Never zero.
     pub(crate) snapshot_entries: u64,
+    /// The number of threads for client connections. `None` selects it by the number of cores.
+    pub(crate) client_threads: Option<usize>,
     /// The interval at which the leader compares the members' data.
     pub(crate) corrupt_check_time: Duration,
     /// The type and lifetime of authentication tokens.
@@ -159,6 +161,7 @@ impl Settings {
             quota: layers.parse("quota", size::parse)?,
             retention: layers.parse("retention", retention::parse)?,
             snapshot_entries: layers.parse("snapshot-entries", parse_count)?,
+            client_threads: layers.parse("client-threads", parse_client_threads)?,
             corrupt_check_time: layers.parse("corrupt-check-time", duration::parse)?,
             tokens: layers.parse("auth-token", tokens::parse)?,
             audit_log: layers.parse_optional("audit-log", security::parse_file_path)?,
@@ -317,6 +320,15 @@ fn parse_path(text: &str) -> Result<PathBuf, String> {
 fn parse_count(text: &str) -> Result<u64, String> {
     let count = input::normalize(text).parse::<u64>().ok().filter(|count| *count > 0);
     count.ok_or_else(|| "expected an integer above zero".to_owned())
+}
+
+fn parse_client_threads(text: &str) -> Result<Option<usize>, String> {
+    let text = input::normalize(text);
+    if text == "auto" {
+        return Ok(None);
+    }
+    let threads = text.parse().ok().filter(|threads| *threads <= 256);
+    threads.map(Some).ok_or_else(|| "expected auto, or an integer from 0 to 256".to_owned())
 }
 
 fn parse_write_quorum(text: &str) -> Result<Option<NonZero<u8>>, String> {

@@ -30,7 +30,7 @@ const ACCESS_HEADING: &str = "Access control";
 const TLS_HEADING: &str = "TLS";
 
 /// All settings, in the order in which `--check` prints them.
-pub(super) const SETTINGS: [Setting; 32] = [
+pub(super) const SETTINGS: [Setting; 33] = [
     setting("name", "NAME", "Name of this node, as listed in --initial-cluster", |it| {
         it.name.clone()
     })
@@ -68,6 +68,14 @@ pub(super) const SETTINGS: [Setting; 32] = [
         "Address that clients use to reach this node [default: first of --listen-client]",
         |it| it.advertise_client.to_string(),
     ),
+    setting(
+        "client-threads",
+        "COUNT|auto",
+        "Threads for client connections; 0 uses the consensus thread. `auto` is 0 below four \
+         cores, and otherwise the number of cores minus two, at most 8",
+        |it| it.client_threads.map_or_else(|| "auto".to_owned(), |count| count.to_string()),
+    )
+    .with_default("auto"),
     setting(
         "initial-cluster",
         "NAME=HOST:PORT,..",

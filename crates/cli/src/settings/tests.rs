@@ -47,6 +47,7 @@ fn the_default_is_one_node_on_loopback() {
             "",
             "",
             "127.0.0.1:2379",
+            "auto",
             "default=127.0.0.1:2380",
             "",
             "127.0.0.1:2380",
