@@ -20,6 +20,7 @@ use super::blocking::run_blocking;
 use super::credentials::Credentials;
 use super::memory_budget::MemoryBudget;
 use super::rate_limiter::RateLimiter;
+use super::watch::RecentBatches;
 use super::{ETCD_CLUSTER_VERSION, ETCD_VERSION, Limits, REQUEST_BYTES_MAX, convert, status};
 use crate::handle::Handle;
 use crate::metrics::Method;
@@ -39,6 +40,7 @@ pub(super) struct Api {
     pub(super) backups: Arc<Semaphore>,
     /// Memory budget for the unsent results of range streams.
     pub(super) range_stream_budget: Arc<MemoryBudget>,
+    pub(super) recent_batches: Arc<RecentBatches>,
 }
 
 /// Maximum number of concurrent backup downloads. Each one keeps an old state in memory.
@@ -57,6 +59,7 @@ impl Api {
             audit: Arc::default(),
             backups,
             range_stream_budget: MemoryBudget::new(limits.response_bytes),
+            recent_batches: Arc::default(),
         }
     }
 

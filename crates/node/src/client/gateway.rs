@@ -61,7 +61,9 @@ fn routes(api: &Api) -> Router {
         .route("/maintenance/snapshot", snapshot_route(api))
         .route(
             "/watch",
-            streaming_route(api, |api, credentials, requests| api.watch(credentials, requests)),
+            streaming_route(api, |api, credentials, requests| {
+                api.watch(credentials, requests).map(|message| message.map(pb::WatchResponse::from))
+            }),
         )
         .route("/lease/grant", unary!(api, lease_grant))
         .route("/lease/revoke", unary!(api, lease_revoke))

@@ -8,7 +8,6 @@ use althing_etcd_api::etcdserverpb::cluster_server::ClusterServer;
 use althing_etcd_api::etcdserverpb::kv_server::KvServer;
 use althing_etcd_api::etcdserverpb::lease_server::LeaseServer;
 use althing_etcd_api::etcdserverpb::maintenance_server::MaintenanceServer;
-use althing_etcd_api::etcdserverpb::watch_server::WatchServer;
 use althing_etcd_api::v3electionpb::election_server::ElectionServer;
 use althing_etcd_api::v3lockpb::lock_server::LockServer;
 use axum::Router;
@@ -28,7 +27,7 @@ use super::memory_budget::{MemoryBudget, MeteredBody};
 use super::response::{BoxedResponse, ResponseFuture};
 use super::response_memory::ResponseMemory;
 use super::{AllowedOrigins, Api, Limits, TokenSettings};
-use super::{gateway, grpc_health, gzip, json_stream, monitoring, require_leader};
+use super::{gateway, grpc_health, gzip, json_stream, monitoring, require_leader, watch};
 use crate::handle::Handle;
 
 /// A request body, either straight from the connection or from an adapter.
@@ -40,7 +39,7 @@ pub struct Services {
     kv: KvServer<Api>,
     cluster: ClusterServer<Api>,
     maintenance: MaintenanceServer<Api>,
-    watch: WatchServer<Api>,
+    watch: Arc<Api>,
     lease: LeaseServer<Api>,
     lock: LockServer<Api>,
     election: ElectionServer<Api>,
@@ -86,7 +85,7 @@ impl Services {
             cluster: ClusterServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
             maintenance: MaintenanceServer::new(api.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
-            watch: WatchServer::new(api.clone()).max_decoding_message_size(WATCH_REQUEST_BYTES_MAX),
+            watch: Arc::new(api.clone()),
             lease: LeaseServer::new(api.clone()).max_decoding_message_size(LEASE_REQUEST_BYTES_MAX),
             lock: LockServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
             election: ElectionServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
@@ -165,8 +164,8 @@ impl Services {
             self.call_http(request)
         } else if path.starts_with("/etcdserverpb.KV/") {
             self.kv.clone().call(request)
-        } else if path.starts_with("/etcdserverpb.Watch/") {
-            self.watch.clone().call(request)
+        } else if path == "/etcdserverpb.Watch/Watch" {
+            watch::serve_grpc(Api::clone(&self.watch), request)
         } else if path.starts_with("/etcdserverpb.Lease/") {
             self.lease.clone().call(request)
         } else if path.starts_with("/v3lockpb.Lock/") {

@@ -122,6 +122,30 @@ async fn a_watch_from_the_past_catches_up_and_goes_on() {
 }
 
 #[tokio::test]
+async fn watches_of_one_key_share_events_but_keep_their_options() {
+    let server = Server::start().await;
+    server.put("a", "1").await;
+    server.put("a", "2").await;
+    server.delete("a", "").await;
+    let (plain, no_put) = (watch("a", "", 4), vec![FilterType::Noput.into()]);
+    let with_previous = pb::WatchCreateRequest { prev_kv: true, ..plain.clone() };
+    let check = async |request: &pb::WatchCreateRequest, expected: &[&str]| {
+        let mut stream = Stream::open(&server).await;
+        stream.create(request.clone()).await;
+        assert_eq!(stream.received(expected.len()).await, expected);
+    };
+    check(&plain, &["4 a ->2", "5 a ->-"]).await;
+    check(&with_previous, &["4 a 1>2", "5 a 2>-"]).await;
+    check(&pb::WatchCreateRequest { filters: no_put, ..plain.clone() }, &["5 a ->-"]).await;
+    // The first watch's batch ends before this write.
+    server.put("a", "3").await;
+    check(&plain, &["4 a ->2", "5 a ->-", "6 a ->3"]).await;
+    let mut kv = pb::kv_client::KvClient::new(server.channel().await);
+    kv.compact(pb::CompactionRequest { revision: 4, physical: false }).await.expect("it exists");
+    check(&with_previous, &["4 a ->2", "5 a 2>-", "6 a ->3"]).await;
+}
+
+#[tokio::test]
 async fn a_watch_of_the_future_waits_for_it() {
     let server = Server::start().await;
     let mut stream = Stream::open(&server).await;

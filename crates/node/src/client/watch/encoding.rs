@@ -20,6 +20,7 @@ use tonic::body::Body;
 use tonic::{Response, Status};
 
 use super::WatchResponseStream;
+use super::grpc::WatchMessage;
 use crate::client::blocking::run_blocking;
 
 /// Encoding this many events takes about a millisecond.
@@ -37,13 +38,13 @@ impl OffThreadEncodingHint {
     /// Builds a response whose messages set the hint.
     pub(super) fn attach(
         mut responses: WatchResponseStream,
-    ) -> Response<BoxStream<'static, Result<WatchResponse, Status>>> {
+    ) -> Response<BoxStream<'static, Result<WatchMessage, Status>>> {
         let hint = Self::default();
         let (is_large, mut held) = (Arc::clone(&hint.0), None);
         let messages = stream::poll_fn(move |context| {
             if held.is_none() {
                 held = ready!(responses.poll_next_unpin(context));
-                if matches!(&held, Some(Ok(response)) if needs_off_thread_encoding(response)) {
+                if matches!(&held, Some(Ok(it)) if needs_off_thread_encoding(&it.response)) {
                     is_large.store(true, Ordering::Relaxed);
                     context.waker().wake_by_ref();
                     return Poll::Pending;

@@ -5,6 +5,8 @@
 //! unread history is compacted, the watch is cancelled with a compaction error.
 
 mod encoding;
+mod grpc;
+mod shared_batch;
 mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -14,18 +16,20 @@ use std::sync::Arc;
 
 use althing_etcd_api::etcdserverpb as pb;
 use althing_keyspace::{AccessRequest, Principal, Rejection};
-use futures_util::stream::BoxStream;
 use pb::watch_request::RequestUnion;
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, interval_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Code, Status};
 
 pub(super) use self::encoding::OffThreadEncodingHint;
 use self::encoding::needs_off_thread_encoding;
-use self::watcher::{EventBatch, WatchOptions, Watcher};
+use self::grpc::WatchMessage;
+pub(super) use self::grpc::serve as serve_grpc;
+pub(super) use self::shared_batch::RecentBatches;
+use self::watcher::{EventBatch, Events, WatchOptions, Watcher};
 use super::blocking::run_blocking;
 use super::credentials::Credentials;
 use super::{Api, REQUEST_BYTES_MAX, status};
@@ -33,26 +37,13 @@ use crate::metrics::Method;
 use crate::watches::Mailbox;
 
 /// The response stream of a Watch call.
-pub(super) type WatchResponseStream = ReceiverStream<Result<pb::WatchResponse, Status>>;
+pub(super) type WatchResponseStream = ReceiverStream<Result<WatchMessage, Status>>;
 
 /// The watch ID of a response that applies to the whole stream.
 const ALL_WATCHES: i64 = -1;
 
 /// Maximum number of queued responses. At the limit, the stream reads no further requests.
 const QUEUED_RESPONSES_MAX: usize = 64;
-
-#[tonic::async_trait]
-impl pb::watch_server::Watch for Api {
-    type WatchStream = BoxStream<'static, Result<pb::WatchResponse, Status>>;
-
-    async fn watch(
-        &self,
-        request: Request<Streaming<pb::WatchRequest>>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
-        let credentials = Credentials::from_grpc(&request);
-        Ok(OffThreadEncodingHint::attach(self.watch(credentials, request.into_inner())))
-    }
-}
 
 impl Api {
     /// Serves a watch stream. If `requests` ends, the watches continue until the response stream is
@@ -106,7 +97,7 @@ struct WatchStreamState {
     /// ID of the watch that was read last. Watches are served round-robin in ID order.
     last_served: i64,
     /// Responses to send, in order.
-    queued: VecDeque<pb::WatchResponse>,
+    queued: VecDeque<WatchMessage>,
     next_id: i64,
     /// Whether a progress request is pending. It is answered once all watches have caught up.
     is_progress_requested: bool,
@@ -131,7 +122,7 @@ impl WatchStreamState {
     async fn serve(
         mut self,
         requests: impl Stream<Item = Result<pb::WatchRequest, Status>>,
-        responses: &mpsc::Sender<Result<pb::WatchResponse, Status>>,
+        responses: &mpsc::Sender<Result<WatchMessage, Status>>,
     ) -> Result<(), Status> {
         let handle = self.api.handle.clone();
         let mailbox = Arc::clone(&self.mailbox);
@@ -144,6 +135,14 @@ impl WatchStreamState {
         loop {
             if self.queued.is_empty() {
                 self.queue_next_responses().await?;
+            }
+            // Usually there is one response and room for it. That saves a poll of all branches.
+            let is_last = self.queued.len() == 1 && self.behind.is_empty();
+            if is_last
+                && !self.is_progress_requested
+                && let Ok(permit) = responses.try_reserve()
+            {
+                permit.send(Ok(self.queued.pop_front().expect("the queue is not empty")));
             }
             // With nothing to send but more history to scan, yield to other tasks and continue.
             let has_more_history = self.queued.is_empty() && !self.behind.is_empty();
@@ -213,7 +212,7 @@ impl WatchStreamState {
                     cancel_reason: why,
                     ..self.response(ALL_WATCHES, self.revision())
                 };
-                self.queued.push_back(rejection);
+                self.queued.push_back(rejection.into());
             }
         }
     }
@@ -223,18 +222,19 @@ impl WatchStreamState {
         let caller = self.caller.as_ref().map_err(Status::clone)?;
         self.api
             .handle
-            .with_view(caller, |view| view.authorize(AccessRequest::Watch(&options.range)))
+            .with_view(caller, |view| view.authorize(AccessRequest::Watch(&options.filter.range)))
     }
 
     fn start_watch(&mut self, id: i64, start: i64, options: WatchOptions) {
         // Subscribe before reading the revision, so that a write in between is not missed.
-        let subscription = self.api.handle.watches.subscribe(&options.range, id, &self.mailbox);
+        let subscription =
+            self.api.handle.watches.subscribe(&options.filter.range, id, &self.mailbox);
         let revision = self.revision();
         let next = if start == 0 { revision + 1 } else { start.max(0) };
         self.watchers.insert(id, Watcher::new(options, next, subscription));
         self.api.handle.metrics.watchers.increment();
         let created = pb::WatchResponse { created: true, ..self.response(id, revision) };
-        self.queued.push_back(created);
+        self.queued.push_back(created.into());
         if next <= revision {
             self.behind.insert(id);
         }
@@ -244,7 +244,7 @@ impl WatchStreamState {
         if self.remove_watch(id) {
             let canceled =
                 pb::WatchResponse { canceled: true, ..self.response(id, self.revision()) };
-            self.queued.push_back(canceled);
+            self.queued.push_back(canceled.into());
         }
     }
 
@@ -285,33 +285,53 @@ impl WatchStreamState {
             let has_started = |watcher: &Watcher| watcher.has_started(notified_revision);
             if self.behind.is_empty() && self.watchers.values().all(has_started) {
                 self.is_progress_requested = false;
-                self.queued.push_back(self.response(ALL_WATCHES, notified_revision));
+                self.queued.push_back(self.response(ALL_WATCHES, notified_revision).into());
             }
         }
         let Some(id) = self.pop_next_lagging_watch() else { return Ok(()) };
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
         let caller = self.caller.as_ref().expect("only authenticated callers have watches");
-        let read = watcher.read_batch(&self.api.handle, caller).await?;
+        let read = watcher.read_batch(&self.api, caller).await?;
         let fragments = watcher.options().fragments;
         match read {
             Ok(EventBatch { events, through, has_more }) => {
                 if has_more {
                     self.behind.insert(id);
                 }
-                if !events.is_empty() {
-                    self.api.handle.metrics.watch_events.add(events.len() as u64);
-                    let response = pb::WatchResponse { events, ..self.response(id, through) };
-                    self.queued.extend(match fragments {
-                        true if needs_off_thread_encoding(&response) => {
-                            run_blocking(|| move || split_into_fragments(response)).await?
-                        }
-                        true => split_into_fragments(response),
-                        false => vec![response],
-                    });
-                }
+                let response = self.response(id, through);
+                self.queue_events(response, events, fragments).await?;
             }
             Err(Rejection::Compacted) => self.cancel_compacted(id),
             Err(rejection) => self.cancel_denied(id, rejection),
+        }
+        Ok(())
+    }
+
+    async fn queue_events(
+        &mut self,
+        response: pb::WatchResponse,
+        events: Events,
+        fragments: bool,
+    ) -> Result<(), Status> {
+        let sent = &self.api.handle.metrics.watch_events;
+        match events {
+            Events::None => {}
+            Events::Shared(batch) => {
+                sent.add(batch.events().len() as u64);
+                self.queued.push_back(WatchMessage { response, shared: Some(batch) });
+            }
+            Events::Owned(events) => {
+                sent.add(events.len() as u64);
+                let response = pb::WatchResponse { events, ..response };
+                let parts = match fragments {
+                    true if needs_off_thread_encoding(&response) => {
+                        run_blocking(|| move || split_into_fragments(response)).await?
+                    }
+                    true => split_into_fragments(response),
+                    false => vec![response],
+                };
+                self.queued.extend(parts.into_iter().map(WatchMessage::from));
+            }
         }
         Ok(())
     }
@@ -331,7 +351,7 @@ impl WatchStreamState {
             cancel_reason: go_error_text(&status::from_rejection(rejection)),
             ..self.response(id, self.revision())
         };
-        self.queued.push_back(canceled);
+        self.queued.push_back(canceled.into());
     }
 
     fn cancel_compacted(&mut self, id: i64) {
@@ -343,7 +363,7 @@ impl WatchStreamState {
             cancel_reason: Rejection::Compacted.to_string(),
             ..self.response(id, self.revision())
         };
-        self.queued.push_back(canceled);
+        self.queued.push_back(canceled.into());
     }
 
     /// Queues progress notifications for the caught-up watches that requested them.
@@ -357,7 +377,8 @@ impl WatchStreamState {
         let ids: Vec<i64> = self.watchers.iter().filter_map(options).collect();
         // Skip this round if the client has not read the earlier responses.
         if self.queued.is_empty() {
-            self.queued = ids.into_iter().map(|id| self.response(id, notified_revision)).collect();
+            self.queued =
+                ids.into_iter().map(|id| self.response(id, notified_revision).into()).collect();
         }
     }
 

@@ -1,13 +1,15 @@
 //! Reads batches of events from the history for one watch.
 
+use std::sync::Arc;
+
 use althing_etcd_api::etcdserverpb as pb;
 use althing_etcd_api::mvccpb;
 use althing_keyspace::{Event, EventRef, KeyRange, Principal, Rejection};
 use pb::watch_create_request::FilterType;
 use tonic::Status;
 
-use super::super::authorized::AuthorizedHandle;
-use super::super::convert;
+use super::super::{Api, convert};
+use super::shared_batch::{RecentBatches, SharedBatch};
 use crate::watches::Subscription;
 
 /// The options and the history position of one watch.
@@ -22,13 +24,19 @@ pub(super) struct Watcher {
     _subscription: Subscription,
 }
 
-/// The key range, filters and options of a watch.
+/// Selects the events of a watch, and their content.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct EventFilter {
+    pub(super) range: KeyRange,
+    puts: bool,
+    deletes: bool,
+    prev_kv: bool,
+}
+
+/// The options of a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct WatchOptions {
-    pub(super) range: KeyRange,
-    pub(super) puts: bool,
-    pub(super) deletes: bool,
-    pub(super) prev_kv: bool,
+    pub(super) filter: EventFilter,
     /// Whether oversized responses may be split into fragments.
     pub(super) fragments: bool,
     /// Whether to send periodic progress notifications.
@@ -36,16 +44,26 @@ pub(super) struct WatchOptions {
 }
 
 /// The events of consecutive revisions.
-#[derive(Debug, PartialEq)]
+#[derive(Debug)]
 pub(super) struct EventBatch {
-    /// The events that match the watch.
-    pub(super) events: Vec<mvccpb::Event>,
+    pub(super) events: Events,
     /// The last revision of the batch. A batch never splits a revision.
     pub(super) through: i64,
     /// Whether the history continues after `through`.
     pub(super) has_more: bool,
 }
 
+/// The events of a batch that match the watch.
+#[derive(Debug)]
+pub(super) enum Events {
+    None,
+    /// Few enough to be sent in one message, and to stay in memory for other watches.
+    Shared(Arc<SharedBatch>),
+    Owned(Vec<mvccpb::Event>),
+}
+
+/// Maximum estimated size of a shared batch in bytes. Such a batch never needs fragments.
+const SHARED_BYTES_MAX: usize = 1 << 20;
 /// A batch ends after the revision in which its events reach this many bytes.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// A batch also ends after the revision in which this many writes have been scanned, matching or
@@ -62,17 +80,15 @@ impl WatchOptions {
         let range = KeyRange::new(key.into(), request.range_end.as_ref().into())?;
         let has = |filter: FilterType| request.filters.contains(&filter.into());
         Some(Self {
-            range,
-            puts: !has(FilterType::Noput),
-            deletes: !has(FilterType::Nodelete),
-            prev_kv: request.prev_kv,
+            filter: EventFilter {
+                range,
+                puts: !has(FilterType::Noput),
+                deletes: !has(FilterType::Nodelete),
+                prev_kv: request.prev_kv,
+            },
             fragments: request.fragment,
             progress: request.progress_notify,
         })
-    }
-
-    fn accepts_event_type(&self, event: &Event) -> bool {
-        if event.is_delete { self.deletes } else { self.puts }
     }
 }
 
@@ -108,45 +124,67 @@ impl Watcher {
     /// shutting down.
     pub(super) async fn read_batch(
         &mut self,
-        handle: &AuthorizedHandle,
+        api: &Api,
         caller: &Principal,
     ) -> Result<Result<EventBatch, Rejection>, Status> {
-        let (range, next_revision) = (&self.options.range, self.next_revision);
-        let short = handle.read_history(caller, range, next_revision, |current, history| {
+        let (filter, from, recent) =
+            (&self.options.filter, self.next_revision, &api.recent_batches);
+        // A recent batch can have previous values that are compacted by now.
+        let may_reuse = !filter.prev_kv || from > api.handle.compacted_revision();
+        // This checks the caller's permission and the compaction, also for a shared batch.
+        let short = api.handle.read_history(caller, &filter.range, from, |current, history| {
+            if let Some(batch) = recent.find(filter, from).filter(|_| may_reuse) {
+                let (through, has_more) = (batch.through, batch.through < current);
+                return Some(EventBatch { events: Events::Shared(batch), through, has_more });
+            }
             let mut limited = history.take(INLINE_WRITES_MAX);
-            let batch = self.options.collect_batch(next_revision, current, &mut limited);
-            (batch.has_more || history.next().is_none()).then_some(batch)
+            let batch = filter.collect_batch(from, current, &mut limited);
+            (batch.has_more || history.next().is_none()).then(|| batch.share(filter, from, recent))
         });
         let batch = match short.transpose() {
             Some(batch) => batch,
             None => {
-                let options = self.options.clone();
-                handle
-                    .read_history_blocking(caller, range, next_revision, move |current, history| {
-                        options.collect_batch(next_revision, current, history)
+                let owned = filter.clone();
+                api.handle
+                    .read_history_blocking(caller, &filter.range, from, move |current, history| {
+                        owned.collect_batch(from, current, history)
                     })
                     .await?
             }
         };
-        Ok(batch.inspect(|batch| self.next_revision = next_revision.max(batch.through + 1)))
+        Ok(batch.inspect(|batch| self.next_revision = from.max(batch.through + 1)))
     }
 }
 
-impl WatchOptions {
+impl EventBatch {
+    /// Offers a small batch to the other watches with the same filter.
+    fn share(self, filter: &EventFilter, from: i64, recent: &RecentBatches) -> Self {
+        let events = match self.events {
+            Events::Owned(events)
+                if events.iter().map(event_size).sum::<usize>() <= SHARED_BYTES_MAX =>
+            {
+                Events::Shared(recent.insert(filter.clone(), (from, self.through), events))
+            }
+            events => events,
+        };
+        Self { events, ..self }
+    }
+}
+
+impl EventFilter {
     fn collect_batch(
         &self,
         next_revision: i64,
         current: i64,
         history: &mut dyn Iterator<Item = EventRef<'_>>,
     ) -> EventBatch {
-        let mut batch = EventBatch { events: Vec::new(), through: current, has_more: false };
+        let (mut events, mut through, mut has_more) = (Vec::new(), current, false);
         let (mut bytes, mut writes) = (0, 0);
         let mut revision = next_revision;
         for write in history {
             if write.revision() > revision {
                 if bytes >= BATCH_BYTES_MAX || writes >= BATCH_WRITES_MAX {
-                    batch.through = revision;
-                    batch.has_more = true;
+                    (through, has_more) = (revision, true);
                     break;
                 }
                 revision = write.revision();
@@ -155,20 +193,21 @@ impl WatchOptions {
             if !self.range.contains(write.key()) {
                 continue;
             }
-            let event = write.event(self.prev_kv);
-            let Some(event) = event.filter(|event| self.accepts_event_type(event)) else {
-                continue;
-            };
+            let event = write.event(self.prev_kv).filter(|event| self.accepts_event_type(event));
+            let Some(event) = event.map(convert::event) else { continue };
             bytes += event_size(&event);
-            batch.events.push(convert::event(event));
+            events.push(event);
         }
-        batch
+        let events = if events.is_empty() { Events::None } else { Events::Owned(events) };
+        EventBatch { events, through, has_more }
+    }
+
+    const fn accepts_event_type(&self, event: &Event) -> bool {
+        if event.is_delete { self.deletes } else { self.puts }
     }
 }
 
 /// Estimates the encoded size of an event in bytes.
-fn event_size(event: &Event) -> usize {
-    let previous = event.previous.iter();
-    let kvs = std::iter::once(&event.kv).chain(previous);
-    kvs.map(|kv| kv.key.len() + kv.value.len() + 32).sum()
+fn event_size(event: &mvccpb::Event) -> usize {
+    event.kv.iter().chain(&event.prev_kv).map(|kv| kv.key.len() + kv.value.len() + 32).sum()
 }
