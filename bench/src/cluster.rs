@@ -1,4 +1,4 @@
-//! A three-node Althing or etcd cluster on loopback, with its data in a temporary folder.
+//! An Althing or etcd cluster on loopback, with its data in a temporary folder.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -16,8 +16,8 @@ use crate::metrics;
 use crate::process::cpu_seconds_of;
 use crate::system::System;
 
-/// Maximum time for a new cluster to accept writes.
-const READY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum time for a started cluster to accept writes.
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum time for a connect, status or probe request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -26,6 +26,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Cluster {
     // Declared before the folder, so that the processes are killed before their data is deleted.
     nodes: Vec<Node>,
+    members: Vec<Member>,
     _folder: TempDir,
 }
 
@@ -38,23 +39,42 @@ pub(crate) struct Usage {
 }
 
 impl Cluster {
-    /// Starts three nodes with their data below `parent`, and waits until each accepts writes.
-    pub(crate) async fn start(system: &System, parent: &Path) -> Result<Self> {
+    /// Starts `size` nodes with their data below `parent`, and waits until each accepts writes.
+    pub(crate) async fn start(system: &System, size: usize, parent: &Path) -> Result<Self> {
         let folder = tempfile::Builder::new()
             .prefix("althing-bench-")
             .tempdir_in(parent)
             .with_context(|| format!("cannot create a folder in {}", parent.display()))?;
-        let members = Member::numbered(3, folder.path());
+        let members = Member::numbered(size, folder.path());
         let nodes = members.iter().map(|member| member.node(system.command(member, &members)));
-        let mut cluster = Self { nodes: nodes.collect(), _folder: folder };
-        for node in &mut cluster.nodes {
+        let mut cluster = Self { nodes: nodes.collect(), members, _folder: folder };
+        cluster.restart(system).await?;
+        Ok(cluster)
+    }
+
+    /// Kills all nodes, starts them on their data, and waits until each accepts writes.
+    pub(crate) async fn restart(&mut self, system: &System) -> Result<()> {
+        self.nodes.iter_mut().for_each(Node::kill);
+        for (node, member) in self.nodes.iter_mut().zip(&self.members) {
+            node.set_command(system.command(member, &self.members));
             node.try_start().with_context(|| format!("cannot start {}", system.name.text()))?;
         }
-        cluster
-            .wait_until_ready()
+        self.wait_until_ready()
             .await
-            .with_context(|| format!("{} is not ready", system.name.text()))?;
-        Ok(cluster)
+            .with_context(|| format!("{} is not ready", system.name.text()))
+    }
+
+    pub(crate) fn process_ids(&self) -> impl Iterator<Item = u32> {
+        self.nodes.iter().map(|node| node.process().id())
+    }
+
+    pub(crate) fn data_folders(&self) -> impl Iterator<Item = &Path> {
+        self.members.iter().map(|member| &*member.data)
+    }
+
+    /// Opens one connection to each node, the leader first.
+    pub(crate) async fn connect_to_each(&self) -> Result<Vec<Channel>> {
+        self.connect(self.nodes.len()).await
     }
 
     /// Opens `count` connections, assigned round-robin to the nodes. The first goes to the leader,
@@ -70,7 +90,7 @@ impl Cluster {
     }
 
     pub(crate) fn usage(&self) -> Result<Usage> {
-        let cpu = self.nodes.iter().map(|node| cpu_seconds_of(node.process().id()));
+        let cpu = self.process_ids().map(cpu_seconds_of);
         let syncs = self.nodes.iter().map(|node| metrics::fetch_fsync_count(node.address()));
         Ok(Usage { cpu_seconds: cpu.sum::<Result<f64>>()?, log_syncs: syncs.sum() })
     }

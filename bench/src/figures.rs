@@ -5,22 +5,22 @@ use std::time::Duration;
 /// The results of one run, or their medians over several runs.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Figures {
-    pub(crate) puts_per_second: f64,
+    pub(crate) per_second: f64,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
-    /// CPU seconds of the three servers per 1,000 puts.
+    /// CPU seconds of the three servers per 1,000 requests.
     pub(crate) cpu_per_1000: f64,
-    /// Log fsyncs of the three servers per 1,000 puts. `None` if a server does not report them.
+    /// Log fsyncs of the three servers per 1,000 requests. `None` if a server does not report them.
     pub(crate) log_syncs_per_1000: Option<f64>,
-    /// CPU seconds of the load generator per 1,000 puts.
+    /// CPU seconds of the load generator per 1,000 requests.
     pub(crate) load_cpu_per_1000: f64,
 }
 
 impl Figures {
-    /// Computes the results from a run's totals. `latencies_us` has one entry per put, in any
+    /// Computes the results from a run's totals. `latencies_us` has one entry per request, in any
     /// order.
     pub(crate) fn new(
-        puts: u64,
+        requests: u64,
         elapsed: Duration,
         mut latencies_us: Vec<u32>,
         cpu_seconds: f64,
@@ -28,9 +28,9 @@ impl Figures {
         load_cpu_seconds: f64,
     ) -> Self {
         latencies_us.sort_unstable();
-        let per_1000 = |amount: f64| amount * 1000.0 / puts as f64;
+        let per_1000 = |amount: f64| amount * 1000.0 / requests as f64;
         Self {
-            puts_per_second: puts as f64 / elapsed.as_secs_f64(),
+            per_second: requests as f64 / elapsed.as_secs_f64(),
             p50_ms: f64::from(percentile(&latencies_us, 50)) / 1000.0,
             p99_ms: f64::from(percentile(&latencies_us, 99)) / 1000.0,
             cpu_per_1000: per_1000(cpu_seconds),
@@ -44,7 +44,7 @@ impl Figures {
         let of = |figure: fn(&Self) -> f64| median(runs.iter().map(figure).collect());
         let syncs: Option<Vec<f64>> = runs.iter().map(|run| run.log_syncs_per_1000).collect();
         Self {
-            puts_per_second: of(|run| run.puts_per_second),
+            per_second: of(|run| run.per_second),
             p50_ms: of(|run| run.p50_ms),
             p99_ms: of(|run| run.p99_ms),
             cpu_per_1000: of(|run| run.cpu_per_1000),
@@ -55,12 +55,12 @@ impl Figures {
 }
 
 /// Returns the nearest-rank percentile. `sorted` must not be empty.
-fn percentile(sorted: &[u32], percent: usize) -> u32 {
+pub(crate) fn percentile(sorted: &[u32], percent: usize) -> u32 {
     let rank = (sorted.len() * percent).div_ceil(100);
     sorted[rank.saturating_sub(1)]
 }
 
-fn median(mut values: Vec<f64>) -> f64 {
+pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     assert!(!values.is_empty(), "the median needs at least one value");
     values.sort_unstable_by(f64::total_cmp);
     let middle = values.len() / 2;
@@ -91,7 +91,7 @@ mod tests {
         assert_eq!(
             figures,
             Figures {
-                puts_per_second: 500.0,
+                per_second: 500.0,
                 p50_ms: 1.0,
                 p99_ms: 1.0,
                 cpu_per_1000: 0.5,

@@ -1,4 +1,4 @@
-//! The closed-loop load generator: each client has one put in flight.
+//! The closed-loop load generator: each client has one request in flight.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -15,16 +15,28 @@ use crate::cluster::{Cluster, Usage};
 use crate::figures::Figures;
 use crate::process::own_cpu_seconds;
 
-/// Maximum duration of a put. A slower put fails the run.
-const PUT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum duration of a request. A slower one fails the run.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum duration of each read that verifies the acknowledged writes.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum total size of the values that are read back.
+const SAMPLE_BYTES_MAX: usize = 32 << 20;
+
+/// The request that each client repeats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Operation {
+    /// Writes a new key.
+    Put,
+    /// Reads one key linearizably.
+    Read,
+}
 
 /// Parameters of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Load {
     /// The prefix of all keys of this run. No other key may have it.
     pub(crate) prefix: String,
+    pub(crate) operation: Operation,
     pub(crate) clients: u32,
     pub(crate) connections: u32,
     pub(crate) value: Bytes,
@@ -42,9 +54,9 @@ enum Phase {
 /// The counts and latencies recorded by one client.
 #[derive(Debug, Default)]
 struct ClientStats {
-    /// Number of acknowledged puts, including the warm-up.
+    /// Number of acknowledged requests, including the warm-up.
     acknowledged: u64,
-    /// Latency in microseconds of each put that began and ended in the measured phase.
+    /// Latency in microseconds of each request that began and ended in the measured phase.
     latencies_us: Vec<u32>,
 }
 
@@ -52,6 +64,14 @@ struct ClientStats {
 pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
     let connections = load.connections.min(load.clients) as usize;
     let channels = cluster.connect(connections).await?;
+    if load.operation == Operation::Read {
+        let (key, value) = (load.prefix.clone().into(), load.value.clone());
+        let put = PutRequest { key, value, ..PutRequest::default() };
+        KvClient::new(channels[0].clone())
+            .put(put)
+            .await
+            .context("cannot write the key to read")?;
+    }
     let phase = Rc::new(Cell::new(Phase::WarmUp));
     let mut clients = tokio::task::JoinSet::new();
     for number in 0..load.clients {
@@ -70,12 +90,14 @@ pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
         stats.add(client.context("a client panicked")??);
     }
 
-    verify_writes(channels[0].clone(), load, stats.acknowledged).await?;
-    let puts = stats.latencies_us.len() as u64;
-    ensure!(puts > 0, "no put completed in {elapsed:?}");
+    if load.operation == Operation::Put {
+        verify_writes(&channels[0], &load.prefix, &load.value, stats.acknowledged).await?;
+    }
+    let requests = stats.latencies_us.len() as u64;
+    ensure!(requests > 0, "no request completed in {elapsed:?}");
     let log_syncs = after.servers.log_syncs.zip(before.servers.log_syncs);
     Ok(Figures::new(
-        puts,
+        requests,
         elapsed,
         stats.latencies_us,
         after.servers.cpu_seconds - before.servers.cpu_seconds,
@@ -128,14 +150,11 @@ async fn run_client(
     let mut stats = ClientStats { acknowledged: 0, latencies_us: Vec::with_capacity(4096) };
     let mut began_in = phase.get();
     while began_in != Phase::Over {
-        let key = format!("{}{number:05}/{:010}", load.prefix, stats.acknowledged);
-        let (key, value) = (key.into(), load.value.clone());
-        let request = PutRequest { key, value, ..PutRequest::default() };
         let start = Instant::now();
-        let response = timeout(PUT_TIMEOUT, stub.put(request)).await;
-        let response =
-            response.with_context(|| format!("a put timed out after {PUT_TIMEOUT:?}"))?;
-        response.context("a put failed")?;
+        let response = timeout(REQUEST_TIMEOUT, send(&mut stub, &load, number, stats.acknowledged));
+        response
+            .await
+            .with_context(|| format!("a request timed out after {REQUEST_TIMEOUT:?}"))??;
         let latency = start.elapsed();
         stats.acknowledged += 1;
         let ended_in = phase.get();
@@ -147,30 +166,55 @@ async fn run_client(
     Ok(stats)
 }
 
+async fn send(stub: &mut KvClient<Channel>, load: &Load, client: u32, number: u64) -> Result<()> {
+    match load.operation {
+        Operation::Put => {
+            let key = format!("{}{client:05}/{number:010}", load.prefix).into();
+            let put = PutRequest { key, value: load.value.clone(), ..PutRequest::default() };
+            stub.put(put).await.context("a put failed")?;
+        }
+        Operation::Read => {
+            let read = RangeRequest { key: load.prefix.clone().into(), ..RangeRequest::default() };
+            let pairs = stub.range(read).await.context("a read failed")?.into_inner().kvs;
+            ensure!(pairs.iter().map(|pair| &pair.value).eq([&load.value]), "a read is wrong");
+        }
+    }
+    Ok(())
+}
+
+/// Returns a read of all keys with `prefix`, which ends with a slash.
+pub(crate) fn prefix_range(prefix: &str) -> RangeRequest {
+    // `0` is the byte after `/`.
+    let range_end = format!("{}0", prefix.trim_end_matches('/')).into();
+    RangeRequest { key: prefix.to_owned().into(), range_end, ..RangeRequest::default() }
+}
+
+pub(crate) async fn count_keys(channel: &Channel, prefix: &str) -> Result<u64> {
+    let request = RangeRequest { count_only: true, ..prefix_range(prefix) };
+    let response = timeout(VERIFY_TIMEOUT, KvClient::new(channel.clone()).range(request)).await;
+    Ok(response.context("timed out counting the written keys")??.into_inner().count.try_into()?)
+}
+
 /// Checks that the store has one key per acknowledged write, and compares a sample of the values.
-async fn verify_writes(channel: Channel, load: &Load, acknowledged: u64) -> Result<()> {
-    // `0` is the byte after `/`, which ends every prefix.
-    let range_end = format!("{}0", load.prefix.trim_end_matches('/'));
-    let request = RangeRequest {
-        key: load.prefix.clone().into(),
-        range_end: range_end.into(),
-        count_only: true,
-        ..RangeRequest::default()
-    };
-    let response =
-        timeout(VERIFY_TIMEOUT, KvClient::new(channel.clone()).range(request.clone())).await;
-    let found = response.context("timed out counting the written keys")??.into_inner().count;
+pub(crate) async fn verify_writes(
+    channel: &Channel,
+    prefix: &str,
+    value: &Bytes,
+    acknowledged: u64,
+) -> Result<()> {
+    let found = count_keys(channel, prefix).await?;
     ensure!(
-        u64::try_from(found) == Ok(acknowledged),
+        found == acknowledged,
         "{acknowledged} writes were acknowledged but {found} were found; results discarded"
     );
     // The count does not cover the values, so check a sample of them.
-    let request = RangeRequest { count_only: false, limit: 1000, ..request };
-    let response = timeout(VERIFY_TIMEOUT, KvClient::new(channel).range(request)).await;
-    let pairs = response.context("timed out reading the written values")??.into_inner().kvs;
-    let are_right = pairs.iter().all(|pair| pair.value == load.value && pair.version == 1);
+    let limit = (SAMPLE_BYTES_MAX / value.len()).min(1000).try_into()?;
+    let mut stub = KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
+    let response =
+        timeout(VERIFY_TIMEOUT, stub.range(RangeRequest { limit, ..prefix_range(prefix) }));
+    let pairs = response.await.context("timed out reading the written values")??.into_inner().kvs;
     ensure!(
-        are_right && !pairs.is_empty(),
+        pairs.iter().all(|pair| pair.value == value) && !pairs.is_empty(),
         "a stored value differs from the written one; results discarded"
     );
     Ok(())

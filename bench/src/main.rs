@@ -5,6 +5,8 @@
 //! in machine load affect both. Only one cluster runs at a time. A failed verification discards the
 //! results.
 //!
+//! `server` runs the whole comparison with etcd in the same way, and writes its report page.
+//!
 //! More subcommands each need the Cargo feature of the same name:
 //! - `ring` compares Althing's ring with other consistent-hashing crates.
 //! - `locks` compares its locks with the usual ones on each engine.
@@ -29,6 +31,8 @@ mod queues;
 mod report;
 #[cfg(feature = "ring")]
 mod ring;
+mod server;
+mod setup;
 mod system;
 #[cfg(feature = "transactions")]
 mod transactions;
@@ -58,6 +62,9 @@ enum Benchmark {
 Build both first: cargo build --profile dist -p althing-cli -p althing-bench
 Example: cargo run --profile dist -p althing-bench -- etcd --rounds 5 -o json > figures.json")]
     Etcd(Plan),
+    /// Compare with etcd in full: rates, large values, watches, millions of keys, threads
+    #[command(after_help = "Example: cargo xtask bench --parts rates,watchers --rounds 1")]
+    Server(server::Options),
     /// Compare the ring with other crates: lookup, replicas, build, add, balance
     #[cfg(feature = "ring")]
     #[command(after_help = "\
@@ -112,6 +119,16 @@ pub(crate) struct Plan {
     /// Maximum number of connections that the clients share
     #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..=1000))]
     connections: u32,
+    #[command(flatten)]
+    servers: Servers,
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "table")]
+    output: Output,
+}
+
+/// The systems to compare, and where they store their data.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Servers {
     /// Run only one system, and print no ratios
     #[arg(long, value_enum)]
     only: Option<system::Name>,
@@ -124,9 +141,6 @@ pub(crate) struct Plan {
     /// Folder for the servers' data; by default next to this program
     #[arg(long, value_name = "FOLDER")]
     data: Option<PathBuf>,
-    /// Output format
-    #[arg(short, long, value_enum, default_value = "table")]
-    output: Output,
 }
 
 /// Output format.
@@ -151,6 +165,7 @@ impl Plan {
 fn main() -> ExitCode {
     let result = match Arguments::parse().benchmark {
         Benchmark::Etcd(plan) => run(&plan),
+        Benchmark::Server(options) => server::run(&options),
         #[cfg(feature = "ring")]
         Benchmark::Ring(plan) => ring::run(&plan),
         #[cfg(feature = "locks")]
@@ -182,6 +197,16 @@ fn warn_if_unoptimized() {
 }
 
 fn run(plan: &Plan) -> Result<()> {
+    let rounds = block_on_interruptibly(compare::run(plan))?;
+    match plan.output {
+        Output::Table => print!("{}", report::table(plan, &rounds)),
+        Output::Json => println!("{}", report::json(plan, &rounds)),
+    }
+    Ok(())
+}
+
+/// Runs a benchmark of servers until it ends or a signal arrives.
+fn block_on_interruptibly<T>(benchmark: impl Future<Output = Result<T>>) -> Result<T> {
     warn_if_unoptimized();
     // Use one thread, so that on a small machine the load generator leaves cores to the servers.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -189,17 +214,12 @@ fn run(plan: &Plan) -> Result<()> {
     let mut terminate = runtime
         .block_on(async { signal(SignalKind::terminate()) })
         .context("cannot install the SIGTERM handler")?;
-    let rounds = runtime.block_on(local.run_until(async {
+    runtime.block_on(local.run_until(async {
         // Cancelling the run drops its cluster, which kills the server processes.
         tokio::select! {
-            rounds = compare::run(plan) => rounds,
+            results = benchmark => results,
             _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted; results discarded")),
             _ = terminate.recv() => Err(anyhow::anyhow!("terminated; results discarded")),
         }
-    }))?;
-    match plan.output {
-        Output::Table => print!("{}", report::table(plan, &rounds)),
-        Output::Json => println!("{}", report::json(plan, &rounds)),
-    }
-    Ok(())
+    }))
 }

@@ -1,4 +1,6 @@
-//! Reads the CPU time of processes from `/proc`.
+//! Reads the CPU time and the memory of processes from `/proc`.
+
+use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
 
@@ -13,6 +15,28 @@ pub(crate) fn cpu_seconds_of(pid: u32) -> Result<f64> {
 /// Returns the CPU seconds of this process.
 pub(crate) fn own_cpu_seconds() -> Result<f64> {
     cpu_seconds("self")
+}
+
+/// Returns the name and the CPU seconds of each thread of the process `pid`, by thread ID.
+pub(crate) fn threads_of(pid: u32) -> Result<BTreeMap<String, (String, f64)>> {
+    let mut threads = BTreeMap::new();
+    for entry in std::fs::read_dir(format!("/proc/{pid}/task"))? {
+        let id = entry?.file_name().to_string_lossy().into_owned();
+        let name = std::fs::read_to_string(format!("/proc/{pid}/task/{id}/comm"));
+        // A thread can exit meanwhile.
+        if let (Ok(name), Ok(seconds)) = (name, cpu_seconds(&format!("{pid}/task/{id}"))) {
+            threads.insert(id, (name.trim_end().to_owned(), seconds));
+        }
+    }
+    Ok(threads)
+}
+
+/// Returns the resident memory of the process `pid` in bytes.
+pub(crate) fn resident_bytes_of(pid: u32) -> Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
+    Ok(kib.context("cannot read the resident memory of a server")? << 10)
 }
 
 fn cpu_seconds(process: &str) -> Result<f64> {

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use crate::Plan;
 use crate::compare::Measurements;
 use crate::figures::Figures;
+use crate::setup::cores;
 use crate::system::{Name, System};
 
 /// Formats the medians over all rounds, and the ratios between the two systems.
@@ -24,11 +25,11 @@ pub(crate) fn table(plan: &Plan, measured: &Measurements) -> String {
         "LOAD CPU S/1000",
     ]);
     for clients in &plan.clients {
-        for system in &measured.systems {
+        for system in &measured.setup.systems {
             let runs = figures_of_runs(measured, system.name, *clients);
             table.add_row(row(*clients, system, &runs));
         }
-        if let [ours, theirs] = &measured.systems[..] {
+        if let [ours, theirs] = &measured.setup.systems[..] {
             let ours = Figures::median(&figures_of_runs(measured, ours.name, *clients));
             let theirs = Figures::median(&figures_of_runs(measured, theirs.name, *clients));
             table.add_row(ratio_row(&ours, &theirs));
@@ -46,7 +47,7 @@ pub(crate) fn table(plan: &Plan, measured: &Measurements) -> String {
 /// Returns every run and every median.
 pub(crate) fn json(plan: &Plan, measured: &Measurements) -> Value {
     let medians = plan.clients.iter().flat_map(|clients| {
-        measured.systems.iter().map(|system| {
+        measured.setup.systems.iter().map(|system| {
             let figures = Figures::median(&figures_of_runs(measured, system.name, *clients));
             figures_json(system.name, *clients, &figures)
         })
@@ -57,6 +58,7 @@ pub(crate) fn json(plan: &Plan, measured: &Measurements) -> Value {
         entry
     });
     let versions = measured
+        .setup
         .systems
         .iter()
         .map(|system| (system.name.text().to_owned(), json!(system.version)));
@@ -69,8 +71,8 @@ pub(crate) fn json(plan: &Plan, measured: &Measurements) -> Value {
         "value_bytes": plan.value_bytes,
         "connections": plan.connections,
         "cores": cores(),
-        "file_system": measured.file_system,
-        "load_before": measured.load_before,
+        "file_system": measured.setup.file_system,
+        "load_before": measured.setup.load_before,
     })
 }
 
@@ -83,7 +85,7 @@ fn figures_json(system: Name, clients: u32, figures: &Figures) -> Value {
     json!({
         "system": system.text(),
         "clients": clients,
-        "puts_per_second": figures.puts_per_second,
+        "puts_per_second": figures.per_second,
         "p50_ms": figures.p50_ms,
         "p99_ms": figures.p99_ms,
         "cpu_seconds_per_1000": figures.cpu_per_1000,
@@ -94,12 +96,12 @@ fn figures_json(system: Name, clients: u32, figures: &Figures) -> Value {
 
 fn row(clients: u32, system: &System, runs: &[Figures]) -> [String; 9] {
     let median = Figures::median(runs);
-    let rates = || runs.iter().map(|run| run.puts_per_second);
+    let rates = || runs.iter().map(|run| run.per_second);
     let (least, most) = (rates().fold(f64::MAX, f64::min), rates().fold(0.0, f64::max));
     [
         clients.to_string(),
         system.name.text().to_owned(),
-        format!("{:.0}", median.puts_per_second),
+        format!("{:.0}", median.per_second),
         format!("({least:.0}-{most:.0})"),
         format!("{:.2}", median.p50_ms),
         format!("{:.2}", median.p99_ms),
@@ -115,7 +117,7 @@ fn ratio_row(ours: &Figures, theirs: &Figures) -> [String; 9] {
     [
         String::new(),
         "ratio".to_owned(),
-        of(ours.puts_per_second, theirs.puts_per_second),
+        of(ours.per_second, theirs.per_second),
         String::new(),
         of(ours.p50_ms, theirs.p50_ms),
         of(ours.p99_ms, theirs.p99_ms),
@@ -128,6 +130,7 @@ fn ratio_row(ours: &Figures, theirs: &Figures) -> [String; 9] {
 /// Describes the conditions of the measurement.
 fn describe_conditions(plan: &Plan, measured: &Measurements) -> String {
     let systems: Vec<String> = measured
+        .setup
         .systems
         .iter()
         .map(|system| format!("{} {}", system.name.text(), system.version))
@@ -140,14 +143,10 @@ fn describe_conditions(plan: &Plan, measured: &Measurements) -> String {
         systems.join(" and "),
         plan.rounds,
         plan.seconds,
-        measured.file_system,
+        measured.setup.file_system,
         plan.value_bytes,
         plan.connections,
         cores(),
-        measured.load_before,
+        measured.setup.load_before,
     )
-}
-
-fn cores() -> usize {
-    std::thread::available_parallelism().map_or(0, std::num::NonZero::get)
 }

@@ -7,7 +7,7 @@ use althing_testbed::Member;
 use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum;
 
-use crate::Plan;
+use crate::Servers;
 
 /// A system under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -31,6 +31,8 @@ pub(crate) struct System {
     pub(crate) name: Name,
     program: PathBuf,
     pub(crate) version: String,
+    /// Further arguments for each node.
+    arguments: Vec<String>,
 }
 
 /// The storage quota. It is larger than any run writes.
@@ -38,13 +40,13 @@ const QUOTA_BYTES: u64 = 8 << 30;
 
 impl System {
     /// Finds the binary and reads its version. If it is missing, the error says how to get it.
-    pub(crate) fn find(name: Name, plan: &Plan) -> Result<Self> {
+    pub(crate) fn find(name: Name, servers: &Servers) -> Result<Self> {
         let program = match name {
-            Name::Althing => match &plan.althing {
+            Name::Althing => match &servers.althing {
                 Some(program) => program.clone(),
                 None => next_to_executable("althing")?,
             },
-            Name::Etcd => plan.etcd.clone().unwrap_or_else(|| "etcd".into()),
+            Name::Etcd => servers.etcd.clone().unwrap_or_else(|| "etcd".into()),
         };
         let hint = match name {
             Name::Althing => "build it: cargo build --profile dist -p althing-cli",
@@ -58,7 +60,14 @@ impl System {
         let text = String::from_utf8_lossy(&output.stdout);
         let first = text.lines().next().unwrap_or_default();
         let version = first.rsplit(' ').next().unwrap_or_default().to_owned();
-        Ok(Self { name, program, version })
+        Ok(Self { name, program, version, arguments: Vec::new() })
+    }
+
+    /// Returns the system with one more flag for each node.
+    pub(crate) fn with_flag(&self, flag: &str, value: impl ToString) -> Self {
+        let mut system = self.clone();
+        system.arguments.extend([flag.to_owned(), value.to_string()]);
+        system
     }
 
     /// Returns the command that runs `member` of the cluster of `members`.
@@ -67,7 +76,7 @@ impl System {
     /// heartbeats. These are also their defaults. Each keeps its default snapshot policy.
     pub(crate) fn command(&self, member: &Member, members: &[Member]) -> Command {
         let quota = QUOTA_BYTES.to_string();
-        match self.name {
+        let mut command = match self.name {
             Name::Althing => {
                 let mut command = Command::new(&self.program);
                 command.args(member.bootstrap_arguments(members)).args(["--quota", &quota]);
@@ -80,7 +89,9 @@ impl System {
                 command.args(["--election-timeout", "1000", "--heartbeat-interval", "100"]);
                 command
             }
-        }
+        };
+        command.args(&self.arguments);
+        command
     }
 }
 

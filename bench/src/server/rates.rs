@@ -1,0 +1,67 @@
+//! Closed-loop rates: small puts, reads and large values.
+
+use anyhow::Result;
+use bytes::Bytes;
+
+use super::Run;
+use super::results::number;
+use crate::cluster::Cluster;
+use crate::load::{self, Load, Operation};
+
+/// The measure of a rate.
+pub(super) const RATE: &str = "requests/s";
+/// The size of a small value in bytes.
+pub(super) const VALUE_BYTES: usize = 256;
+/// Maximum number of connections that the clients share.
+pub(super) const CONNECTIONS: u32 = 12;
+
+pub(super) async fn small_requests(mut run: Run<'_>) -> Result<()> {
+    let cluster = Cluster::start(run.system, 3, &run.setup.parent).await?;
+    let puts = [1, 64, 256, 1024].map(|clients| ("put", Operation::Put, clients));
+    let reads = [64, 256].map(|clients| ("read", Operation::Read, clients));
+    for (name, operation, clients) in puts.into_iter().chain(reads) {
+        let load = new_load(&run, operation, clients, VALUE_BYTES);
+        measure(&mut run, &cluster, name, &load).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn large_values(mut run: Run<'_>) -> Result<()> {
+    for (name, value_bytes, clients) in [("100 KB", 100_000, 16), ("1 MB", 1_000_000, 8)] {
+        let cluster = Cluster::start(run.system, 3, &run.setup.parent).await?;
+        let load = new_load(&run, Operation::Put, clients, value_bytes);
+        measure(&mut run, &cluster, name, &load).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn lease_reads(mut run: Run<'_>) -> Result<()> {
+    for lease in ["off", "on"] {
+        let system = run.system.with_flag("--read-lease", lease);
+        let cluster = Cluster::start(&system, 3, &run.setup.parent).await?;
+        let load = new_load(&run, Operation::Read, 1, VALUE_BYTES);
+        measure(&mut run, &cluster, &format!("lease {lease}"), &load).await?;
+    }
+    Ok(())
+}
+
+pub(super) fn new_load(run: &Run<'_>, operation: Operation, clients: u32, bytes: usize) -> Load {
+    Load {
+        prefix: format!("{operation:?}/{clients}/"),
+        operation,
+        clients,
+        connections: CONNECTIONS,
+        value: Bytes::from(vec![b'v'; bytes]),
+        warm_up: run.duration() / 5,
+        measured: run.duration(),
+    }
+}
+
+async fn measure(run: &mut Run<'_>, cluster: &Cluster, name: &str, load: &Load) -> Result<()> {
+    let figures = load::run(cluster, load).await?;
+    let plural = if load.clients == 1 { "" } else { "s" };
+    let case = format!("{name}, {} client{plural}", number(load.clients.into()));
+    let cpu = ("CPU µs/request", figures.cpu_per_1000 * 1000.0);
+    run.recorder.record(&case, &[(RATE, figures.per_second), cpu, ("p99 ms", figures.p99_ms)]);
+    Ok(())
+}
