@@ -99,6 +99,7 @@ impl PartialOrd for Key {
 }
 
 impl Ord for Key {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         match (&self.0, &other.0) {
             (
@@ -108,20 +109,21 @@ impl Ord for Key {
                 // Comparing two integers is faster than a variable-length comparison. The zero
                 // padding of a shorter key can equal real zeros of a longer key, and the length
                 // breaks that tie.
-                let (head, tail) = as_comparable_integers(bytes);
-                let (other_head, other_tail) = as_comparable_integers(other);
-                (head, tail, length).cmp(&(other_head, other_tail, other_length))
+                let heads = head(bytes).cmp(&head(other));
+                heads.then_with(|| (tail(bytes), length).cmp(&(tail(other), other_length)))
             }
             _ => self.as_bytes().cmp(other.as_bytes()),
         }
     }
 }
 
-fn as_comparable_integers(bytes: &[u8; Key::INLINE_SIZE_MAX]) -> (u128, u128) {
-    let mut tail = [0; 16];
-    tail[..Key::INLINE_SIZE_MAX - 16].copy_from_slice(&bytes[16..]);
-    let head = bytes.first_chunk().expect("the inline buffer is longer than 16 bytes");
-    (u128::from_be_bytes(*head), u128::from_be_bytes(tail))
+const fn head(bytes: &[u8; Key::INLINE_SIZE_MAX]) -> u128 {
+    u128::from_be_bytes(*bytes.first_chunk().expect("the inline buffer has 16 bytes"))
+}
+
+/// The tail overlaps the head, which is harmless because it only decides between equal heads.
+const fn tail(bytes: &[u8; Key::INLINE_SIZE_MAX]) -> u128 {
+    u128::from_be_bytes(*bytes.last_chunk().expect("the inline buffer has 16 bytes"))
 }
 
 impl Hash for Key {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::{EditFn, Span, Summary, split_in_half};
+use super::{EditFn, Span, Summary, count_leading, split_in_half};
 use crate::Key;
 use crate::history::{History, Version};
 
@@ -207,7 +207,9 @@ impl Leaf {
     }
 
     fn search(&self, key: &Key) -> Result<usize, usize> {
-        self.entries.binary_search_by(|(stored, _)| stored.cmp(key))
+        let position = count_leading(&self.entries, |(stored, _)| stored < key);
+        let is_found = self.entries.get(position).is_some_and(|(stored, _)| stored == key);
+        if is_found { Ok(position) } else { Err(position) }
     }
 
     fn positions(&self, span: Span<'_>) -> Range<usize> {

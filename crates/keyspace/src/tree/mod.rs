@@ -346,7 +346,16 @@ impl Node {
 
 /// Returns the position of the child that `key` belongs to.
 fn child_for(children: &[Subtree], key: &Key) -> usize {
-    children[1..].partition_point(|child| child.separator <= *key)
+    count_leading(&children[1..], |child| child.separator <= *key)
+}
+
+/// Like `partition_point`, but with two linear scans. In a large tree each probe misses the cache.
+/// The probes of a scan overlap in time, and those of a binary search wait for each other.
+fn count_leading<T>(items: &[T], holds: impl Fn(&T) -> bool) -> usize {
+    const STRIDE: usize = 6;
+    let groups = items.chunks_exact(STRIDE).take_while(|group| holds(&group[STRIDE - 1])).count();
+    let start = groups * STRIDE;
+    start + items[start..].iter().take(STRIDE - 1).take_while(|item| holds(item)).count()
 }
 
 /// Restores the size limits of the child at `at`.
