@@ -13,6 +13,8 @@ use crate::OpenError;
 const LOCK_FILE: &str = "lock";
 const FOLDER_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
+/// A sync evicts the file from the page cache after this many written bytes.
+const CACHED_BYTES_MAX: usize = 1 << 20;
 
 /// A folder in the file system, exclusively locked by this process.
 ///
@@ -32,6 +34,14 @@ struct Folder {
 pub struct RealFile {
     file: File,
     name: String,
+    /// Bytes written since the file was last evicted from the page cache.
+    cached_bytes: usize,
+}
+
+impl RealFile {
+    fn new(file: File, name: &str) -> Self {
+        Self { file, name: name.into(), cached_bytes: 0 }
+    }
 }
 
 impl RealDisk {
@@ -116,7 +126,7 @@ impl Disk for RealDisk {
         options.read(true).write(true).create(true).truncate(true).mode(FILE_MODE);
         let file = options.open(path).map_err(|error| disk_error("create", name, &error))?;
         reserve(&file, length).map_err(|error| disk_error("reserve space for", name, &error))?;
-        Ok(RealFile { file, name: name.into() })
+        Ok(RealFile::new(file, name))
     }
 
     fn open(&self, name: &str) -> Result<RealFile, DiskError> {
@@ -126,7 +136,7 @@ impl Disk for RealDisk {
             .write(true)
             .open(path)
             .map_err(|error| disk_error("open", name, &error))?;
-        Ok(RealFile { file, name: name.into() })
+        Ok(RealFile::new(file, name))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
@@ -166,6 +176,7 @@ impl DiskFile for RealFile {
     }
 
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        self.cached_bytes = self.cached_bytes.saturating_add(bytes.len());
         self.file
             .write_all_at(bytes, offset)
             .map_err(|error| disk_error("write", &self.name, &error))
@@ -173,9 +184,25 @@ impl DiskFile for RealFile {
 
     fn sync(&mut self) -> Result<(), DiskError> {
         // This is fdatasync on Linux and F_FULLFSYNC on macOS, where fsync is not durable.
-        self.file.sync_data().map_err(|error| disk_error("sync", &self.name, &error))
+        self.file.sync_data().map_err(|error| disk_error("sync", &self.name, &error))?;
+        if self.cached_bytes >= CACHED_BYTES_MAX {
+            self.cached_bytes = 0;
+            evict_from_page_cache(&self.file);
+        }
+        Ok(())
     }
 }
+
+/// Logs and snapshots are rarely read before the next start. In the page cache, they would take
+/// fresh memory for every write and displace the files of other programs.
+#[cfg(target_os = "linux")]
+fn evict_from_page_cache(file: &File) {
+    // This is only advice, so its failure is harmless.
+    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+}
+
+#[cfg(not(target_os = "linux"))]
+const fn evict_from_page_cache(_: &File) {}
 
 /// Locks the folder. The operating system releases the lock when the process exits.
 fn lock(folder: &Path) -> Result<File, OpenError> {
@@ -255,7 +282,7 @@ mod tests {
     #[test]
     fn a_full_disk_has_its_own_error_kind() {
         let file = OpenOptions::new().write(true).open("/dev/full").expect("Linux has it");
-        let mut file = RealFile { file, name: "log".into() };
+        let mut file = RealFile::new(file, "log");
         let error = file.write_at(0, b"x").expect_err("it is always full");
         assert_eq!(error.kind, DiskErrorKind::Full);
         assert_eq!(error.to_string(), "cannot write log: no space left on the disk");
