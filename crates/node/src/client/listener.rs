@@ -21,6 +21,7 @@ use tokio_util::either::Either;
 
 use super::connection_service::{ClientInfo, ConnectionService};
 use super::credentials::ClientAddress;
+use super::deferred_flush::DeferredFlush;
 use super::rewind::Rewind;
 use super::{CertificateName, Limits, Services};
 use crate::connection_limit::{ConnectionLimiter, Slot};
@@ -156,9 +157,11 @@ impl Server {
                     run_until_closed(pin!(services.serve_upgrade()), |_| {}, closing).await;
                 }
                 Protocol::Http2 => {
-                    let stream = TokioIo::new(stream.with_authority_filter());
-                    let connection = self.http2.serve_connection(stream, services);
-                    run_until_closed(pin!(connection), |it| it.graceful_shutdown(), closing).await;
+                    let (stream, flusher) = DeferredFlush::pair(stream.with_authority_filter());
+                    let connection =
+                        pin!(self.http2.serve_connection(TokioIo::new(stream), services));
+                    let served = run_until_closed(connection, |it| it.graceful_shutdown(), closing);
+                    flusher.flush_after_each_poll(served).await;
                 }
             }
         };

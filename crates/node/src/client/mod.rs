@@ -16,6 +16,7 @@ mod connection_service;
 mod convert;
 mod cors;
 mod credentials;
+mod deferred_flush;
 mod election;
 mod etcd_metrics;
 mod gateway;
