@@ -77,14 +77,18 @@ impl Cluster {
         self.connect(self.nodes.len()).await
     }
 
-    /// Opens `count` connections, assigned round-robin to the nodes. The first goes to the leader,
-    /// so a single client always uses the leader.
-    pub(crate) async fn connect(&self, count: usize) -> Result<Vec<Channel>> {
+    /// Returns `count` client addresses, round-robin over the nodes. The first is the leader's, so
+    /// a single client always uses the leader.
+    pub(crate) async fn addresses(&self, count: usize) -> Result<Vec<&str>> {
         let leader = self.leader_index().await?;
+        Ok(self.nodes.iter().cycle().skip(leader).take(count).map(Node::address).collect())
+    }
+
+    /// Opens a connection to each of `count` [addresses](Self::addresses).
+    pub(crate) async fn connect(&self, count: usize) -> Result<Vec<Channel>> {
         let mut channels = Vec::with_capacity(count);
-        for position in 0..count {
-            let node = &self.nodes[(leader + position) % self.nodes.len()];
-            channels.push(connect(node).await?);
+        for address in self.addresses(count).await? {
+            channels.push(connect(address).await?);
         }
         Ok(channels)
     }
@@ -98,7 +102,7 @@ impl Cluster {
     /// Returns the index of the leader.
     async fn leader_index(&self) -> Result<usize> {
         for (position, node) in self.nodes.iter().enumerate() {
-            let mut client = MaintenanceClient::new(connect(node).await?);
+            let mut client = MaintenanceClient::new(connect(node.address()).await?);
             let status =
                 timeout(REQUEST_TIMEOUT, client.status(StatusRequest {})).await??.into_inner();
             let id = status.header.map_or(0, |header| header.member_id);
@@ -124,15 +128,15 @@ impl Cluster {
     }
 }
 
-async fn connect(node: &Node) -> Result<Channel> {
-    let endpoint = Endpoint::from_shared(format!("http://{}", node.address()))?;
+async fn connect(address: &str) -> Result<Channel> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
     let endpoint = endpoint.tcp_nodelay(true).connect_timeout(REQUEST_TIMEOUT);
-    endpoint.connect().await.with_context(|| format!("cannot reach {}", node.address()))
+    endpoint.connect().await.with_context(|| format!("cannot reach {address}"))
 }
 
 /// Writes a key through this node.
 async fn put_probe_key(node: &Node) -> Result<()> {
-    let mut client = KvClient::new(connect(node).await?);
+    let mut client = KvClient::new(connect(node.address()).await?);
     let request = PutRequest { key: "ready".into(), ..PutRequest::default() };
     timeout(REQUEST_TIMEOUT, client.put(request)).await??;
     Ok(())

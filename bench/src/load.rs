@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use althing_etcd_api::etcdserverpb::kv_client::KvClient;
-use althing_etcd_api::etcdserverpb::{PutRequest, RangeRequest};
+use althing_etcd_api::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
@@ -14,6 +14,7 @@ use tonic::transport::Channel;
 use crate::cluster::{Cluster, Usage};
 use crate::figures::Figures;
 use crate::process::own_cpu_seconds;
+use crate::unary::UnaryClient;
 
 /// Maximum duration of a request. A slower one fails the run.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,6 +30,15 @@ pub(crate) enum Operation {
     Put,
     /// Reads one key linearizably.
     Read,
+}
+
+impl Operation {
+    const fn method(self) -> &'static str {
+        match self {
+            Self::Put => "/etcdserverpb.KV/Put",
+            Self::Read => "/etcdserverpb.KV/Range",
+        }
+    }
 }
 
 /// Parameters of one run.
@@ -63,19 +73,20 @@ struct ClientStats {
 /// Runs the load. Returns results only if [`verify_writes`] passes.
 pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
     let connections = load.connections.min(load.clients) as usize;
-    let channels = cluster.connect(connections).await?;
+    let channel = cluster.connect(1).await?.remove(0);
+    let mut stubs = Vec::new();
+    for address in cluster.addresses(connections).await? {
+        stubs.push(UnaryClient::connect(address, load.operation.method()).await?);
+    }
     if load.operation == Operation::Read {
         let (key, value) = (load.prefix.clone().into(), load.value.clone());
         let put = PutRequest { key, value, ..PutRequest::default() };
-        KvClient::new(channels[0].clone())
-            .put(put)
-            .await
-            .context("cannot write the key to read")?;
+        KvClient::new(channel.clone()).put(put).await.context("cannot write the key to read")?;
     }
     let phase = Rc::new(Cell::new(Phase::WarmUp));
     let mut clients = tokio::task::JoinSet::new();
     for number in 0..load.clients {
-        let stub = KvClient::new(channels[number as usize % connections].clone());
+        let stub = stubs[number as usize % connections].clone();
         clients.spawn_local(run_client(stub, number, load.clone(), phase.clone()));
     }
 
@@ -91,7 +102,7 @@ pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
     }
 
     if load.operation == Operation::Put {
-        verify_writes(&channels[0], &load.prefix, &load.value, stats.acknowledged).await?;
+        verify_writes(&channel, &load.prefix, &load.value, stats.acknowledged).await?;
     }
     let requests = stats.latencies_us.len() as u64;
     ensure!(requests > 0, "no request completed in {elapsed:?}");
@@ -142,7 +153,7 @@ async fn sleep_unless_failed(
 }
 
 async fn run_client(
-    mut stub: KvClient<Channel>,
+    mut stub: UnaryClient,
     number: u32,
     load: Load,
     phase: Rc<Cell<Phase>>,
@@ -166,16 +177,16 @@ async fn run_client(
     Ok(stats)
 }
 
-async fn send(stub: &mut KvClient<Channel>, load: &Load, client: u32, number: u64) -> Result<()> {
+async fn send(stub: &mut UnaryClient, load: &Load, client: u32, number: u64) -> Result<()> {
     match load.operation {
         Operation::Put => {
             let key = format!("{}{client:05}/{number:010}", load.prefix).into();
             let put = PutRequest { key, value: load.value.clone(), ..PutRequest::default() };
-            stub.put(put).await.context("a put failed")?;
+            stub.call::<PutResponse>(put).await.context("a put failed")?;
         }
         Operation::Read => {
             let read = RangeRequest { key: load.prefix.clone().into(), ..RangeRequest::default() };
-            let pairs = stub.range(read).await.context("a read failed")?.into_inner().kvs;
+            let pairs = stub.call::<RangeResponse>(read).await.context("a read failed")?.kvs;
             ensure!(pairs.iter().map(|pair| &pair.value).eq([&load.value]), "a read is wrong");
         }
     }

@@ -36,6 +36,7 @@ mod setup;
 mod system;
 #[cfg(feature = "transactions")]
 mod transactions;
+mod unary;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
