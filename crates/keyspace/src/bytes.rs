@@ -41,6 +41,7 @@ impl Key {
     pub const INLINE_SIZE_MAX: usize = 30;
 
     /// Returns the key's bytes.
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         match &self.0 {
             KeyBytes::Inline { length, bytes } => &bytes[..usize::from(*length)],
@@ -93,6 +94,7 @@ impl PartialEq for Key {
 impl Eq for Key {}
 
 impl PartialOrd for Key {
+    #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }

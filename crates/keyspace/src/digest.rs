@@ -33,6 +33,7 @@ impl Digest {
     }
 
     /// Hashes the length and then the bytes, so that the boundaries between slices matter.
+    #[inline]
     pub(crate) fn write_bytes(&mut self, bytes: &[u8]) {
         self.write_u64(bytes.len() as u64);
         let (pairs, rest) = bytes.as_chunks::<16>();
@@ -41,12 +42,21 @@ impl Digest {
             self.0 = folded_multiply(self.0 ^ low ^ MIX_CONSTANT_A, high ^ MIX_CONSTANT_B);
         }
         if !rest.is_empty() {
-            let mut pair = [0; 16];
-            pair[..rest.len()].copy_from_slice(rest);
-            let [low, high] = split_into_words(&pair);
+            let [low, high] = split_into_words(&pad_rest(bytes, rest));
             self.0 = folded_multiply(self.0 ^ low ^ MIX_CONSTANT_A, high ^ MIX_CONSTANT_B);
         }
     }
+}
+
+/// Pads `rest`, the end of `bytes`, with zeros.
+fn pad_rest(bytes: &[u8], rest: &[u8]) -> [u8; 16] {
+    // A shift is faster than a copy of variable length.
+    if let Some(last) = bytes.last_chunk() {
+        return (u128::from_le_bytes(*last) >> (8 * (16 - rest.len()))).to_le_bytes();
+    }
+    let mut pair = [0; 16];
+    pair[..rest.len()].copy_from_slice(rest);
+    pair
 }
 
 fn split_into_words(pair: &[u8; 16]) -> [u64; 2] {

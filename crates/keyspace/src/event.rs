@@ -23,7 +23,7 @@ pub struct Event {
 #[derive(Clone, Copy, Debug)]
 pub struct EventRef<'a> {
     keyspace: &'a Keyspace,
-    change: &'a Change,
+    change: Change<&'a Key>,
 }
 
 /// A key or a non-empty key range of a watch or a permission.
@@ -108,7 +108,7 @@ impl EventRef<'_> {
 
     /// Returns the written key.
     pub const fn key(&self) -> &Key {
-        &self.change.key
+        self.change.key
     }
 
     /// Builds the event. Returns `None` if a later write of the same revision replaced this one and
@@ -116,12 +116,12 @@ impl EventRef<'_> {
     pub fn event(&self, with_previous: bool) -> Option<Event> {
         let Change { revision, sub, key } = self.change;
         let stored = self.keyspace.state.keys.get(key)?;
-        let version = stored.written_at((*revision, *sub))?;
+        let version = stored.written_at((revision, sub))?;
         let kv = match version.is_tombstone() {
             true => KeyValue {
                 key: key.clone(),
                 create_revision: 0,
-                mod_revision: *revision,
+                mod_revision: revision,
                 version: 0,
                 value: Value::default(),
                 lease: 0,

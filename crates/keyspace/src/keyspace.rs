@@ -282,15 +282,17 @@ impl Keyspace {
     ) {
         let mut digest = Digest::resume(self.state.applied_hash);
         let mut leased = Vec::new();
-        self.state.keys.delete(span, (revision, first_sub), &mut |key, last, sub| {
-            let tombstone = Version::tombstone(revision, sub);
-            hash_write(&mut digest, key, &tombstone);
-            self.size += version_size(&tombstone) + CHANGE_SIZE;
-            self.changes.push(Change { revision, sub, key: key.clone() });
-            if last.lease != 0 {
-                leased.push((key.clone(), last.lease));
+        self.state.keys.delete(span, (revision, first_sub), &mut |keys| {
+            for (key, last, sub) in keys.iter() {
+                let tombstone = Version::tombstone(revision, sub);
+                hash_write(&mut digest, key, &tombstone);
+                self.size += version_size(&tombstone) + CHANGE_SIZE;
+                if last.lease != 0 {
+                    leased.push((key.clone(), last.lease));
+                }
+                on_delete(key, last);
             }
-            on_delete(key, last);
+            self.changes.push_deleted(keys);
         });
         self.state.applied_hash = digest.value();
         for (key, lease) in leased {
@@ -352,11 +354,13 @@ pub(crate) fn version_size(version: &Version) -> u64 {
     size_of::<Version>() as u64 + value
 }
 
+#[inline]
 fn hash_write(digest: &mut Digest, key: &Key, version: &Version) {
     digest.write_bytes(key.as_bytes());
     hash_version(digest, version);
 }
 
+#[inline]
 pub(crate) fn hash_version(digest: &mut Digest, version: &Version) {
     digest.write_i64(version.mod_revision);
     digest.write_i64(version.create_revision);

@@ -35,6 +35,14 @@ pub(crate) struct StoredKey<'a> {
     position: usize,
 }
 
+/// The keys that a range delete removes from one leaf. A clone shares them with the leaf.
+#[derive(Clone, Debug)]
+pub(crate) struct DeletedKeys {
+    entries: Arc<Vec<(Key, History)>>,
+    positions: Range<usize>,
+    delete: RangeDelete,
+}
+
 /// What the tree does with a key after an edit.
 #[derive(Debug)]
 pub(crate) enum Edit {
@@ -64,7 +72,7 @@ impl<'a> StoredKey<'a> {
 
     /// Returns the revision of the last put or delete.
     pub(crate) fn last_revision(self) -> i64 {
-        self.pending_delete().map_or(self.history().latest().mod_revision, |it| it.revision)
+        self.pending_delete().map_or_else(|| self.history().latest().mod_revision, |it| it.revision)
     }
 
     /// Returns the version written at exactly this revision and sub-revision.
@@ -120,6 +128,19 @@ impl<'a> StoredKey<'a> {
     }
 }
 
+impl DeletedKeys {
+    /// Returns the revision and sub-revision of the first key's delete.
+    pub(crate) const fn first(&self) -> (i64, u32) {
+        (self.delete.revision, self.delete.first_sub)
+    }
+
+    /// Returns each key with its last version and the sub-revision of its delete.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Key, &Version, u32)> {
+        let live = self.entries[self.positions.clone()].iter().filter(|entry| is_live(entry));
+        live.zip(self.delete.first_sub..).map(|((key, history), sub)| (key, history.latest(), sub))
+    }
+}
+
 impl Leaf {
     pub(super) fn len(&self) -> usize {
         self.entries.len()
@@ -162,20 +183,20 @@ impl Leaf {
         (before, if is_stored { summary(self) } else { Summary::default() })
     }
 
-    /// Deletes the live keys of `span`, and returns their number.
+    /// Deletes the live keys of `span`, and returns their number. The leaf must have a live key.
     pub(super) fn delete(
         &mut self,
         span: Span<'_>,
         delete: RangeDelete,
-        on_delete: &mut dyn FnMut(&Key, &Version, u32),
+        on_delete: &mut dyn FnMut(DeletedKeys),
     ) -> u32 {
-        let mut deleted = 0;
-        for stored in self.keys(span) {
-            let Some(version) = stored.live() else { continue };
-            on_delete(stored.key(), version, delete.first_sub + deleted);
-            deleted += 1;
+        assert!(self.deleted.is_none(), "the tree skips a leaf without live keys");
+        let (entries, positions) = (Arc::clone(&self.entries), self.positions(span));
+        let keys = DeletedKeys { entries, positions: positions.clone(), delete };
+        let deleted = keys.iter().count() as u32;
+        if deleted > 0 {
+            on_delete(keys);
         }
-        let positions = self.positions(span);
         match deleted {
             0 => {}
             _ if positions.len() == self.len() => self.deleted = Some(delete),

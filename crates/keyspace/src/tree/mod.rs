@@ -10,7 +10,7 @@ mod tests;
 
 use std::sync::Arc;
 
-pub(crate) use self::leaf::{Edit, StoredKey};
+pub(crate) use self::leaf::{DeletedKeys, Edit, StoredKey};
 use self::leaf::{Leaf, RangeDelete};
 use crate::Key;
 use crate::history::{History, Version};
@@ -155,12 +155,12 @@ impl KeyTree {
     }
 
     /// Deletes the live keys of `span` at `revision`, with sub-revisions from `first_sub` on. Calls
-    /// `on_delete` for each key in ascending order, with its last version and its sub-revision.
+    /// `on_delete` for each affected leaf in ascending order.
     pub(crate) fn delete(
         &mut self,
         span: Span<'_>,
         (revision, first_sub): (i64, u32),
-        on_delete: &mut dyn FnMut(&Key, &Version, u32),
+        on_delete: &mut dyn FnMut(DeletedKeys),
     ) {
         self.root.delete(span, RangeDelete { revision, first_sub }, on_delete);
     }
@@ -268,7 +268,7 @@ impl Subtree {
         &mut self,
         span: Span<'_>,
         delete: RangeDelete,
-        on_delete: &mut dyn FnMut(&Key, &Version, u32),
+        on_delete: &mut dyn FnMut(DeletedKeys),
     ) -> u32 {
         if self.summary.live == 0 {
             return 0;

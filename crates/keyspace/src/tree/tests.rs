@@ -31,7 +31,9 @@ fn put(tree: &mut KeyTree, model: &mut Model, key: Key, revision: i64) {
 fn delete(tree: &mut KeyTree, model: &mut Model, (start, end): (Key, Key), revision: i64) {
     let (mut reported, mut expected) = (Vec::new(), Vec::new());
     let span = Span::new(&start, &end).expect("the range is not empty");
-    tree.delete(span, (revision, 5), &mut |key, _, sub| reported.push((key.clone(), sub)));
+    tree.delete(span, (revision, 5), &mut |keys| {
+        reported.extend(keys.iter().map(|(key, _, sub)| (key.clone(), sub)));
+    });
     let live = model.range_mut(start..end).filter(|(_, versions)| exists_at(versions, revision));
     for (sub, (key, versions)) in (5..).zip(live) {
         versions.push(Version::tombstone(revision, sub));

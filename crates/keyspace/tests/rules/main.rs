@@ -3,6 +3,7 @@
 
 mod alarms;
 mod hashes;
+mod large;
 mod leader_changes;
 mod leases;
 mod new_cluster;
