@@ -211,7 +211,10 @@ impl Node {
         };
         let name = format!("althing-{}", run.settings.name);
         let thread = thread::Builder::new().name(name).spawn(move || {
-            let outcome = runtime.block_on(run.run());
+            // Before each poll of the future that it blocks on, the runtime asks the kernel for
+            // events. A task is polled without that system call.
+            let task = runtime.spawn(run.run());
+            let outcome = runtime.block_on(task).unwrap_or(Err(NodeError::Panicked));
             // The `Node` may have been dropped.
             let _ = end.send(outcome);
         })?;
