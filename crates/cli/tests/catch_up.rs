@@ -1,7 +1,8 @@
-//! A follower catches up from a snapshot if the leader has compacted the entries that it missed.
+//! Snapshots in a cluster: a lagging follower catches up from one, and the nodes save in turn.
 
 mod support;
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use althing_etcd_api::etcdserverpb as pb;
@@ -78,4 +79,33 @@ async fn a_lagging_follower_catches_up_from_a_snapshot() {
     let users =
         auth.user_list(pb::AuthUserListRequest {}).await.expect("authentication is disabled");
     assert_eq!(users.into_inner().users, ["ann"], "the snapshot includes users");
+}
+
+/// Returns the name of the node's newest snapshot file.
+fn newest_snapshot(server: &Server) -> Option<String> {
+    let files = server.data.read_dir().expect("the data folder exists").flatten();
+    let names = files.map(|file| file.file_name().to_string_lossy().into_owned());
+    names.filter(|name| name.starts_with("snapshot-")).max()
+}
+
+#[tokio::test]
+async fn nodes_with_client_threads_take_turns_at_a_large_snapshot() {
+    let entries = (LARGE + 50).to_string();
+    let cluster = Cluster::start(3, &["--snapshot-entries", &entries, "--client-threads", "2"]);
+    let mut kv = cluster.servers[cluster.wait_for_leader().await].kv();
+    for number in 0..LARGE + 50 {
+        let bytes = if number < LARGE { 256 << 10 } else { 16 };
+        kv.put(put(format!("k/{number}"), bytes)).await.expect("a quorum is running");
+    }
+    // Without turns, all nodes would save at the same index. Each turn adds entries to the log.
+    let start = Instant::now();
+    let snapshots = loop {
+        let snapshots = cluster.servers.iter().map(newest_snapshot);
+        if let Some(snapshots) = snapshots.collect::<Option<BTreeSet<_>>>() {
+            break snapshots;
+        }
+        assert!(start.elapsed() < TEST_TIMEOUT, "a node got no turn");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    };
+    assert_eq!(snapshots.len(), 3, "{snapshots:?}");
 }
