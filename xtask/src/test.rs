@@ -16,7 +16,7 @@ use crate::tally::Tally;
 use crate::{clients, lab, python, schedule, servers};
 
 /// External tools that the tests need: program, Debian package and purpose.
-const TOOLS: [(&str, &str, &str); 16] = [
+const TOOLS: [(&str, &str, &str); 17] = [
     ("etcdctl", "etcd-client", "the tests that speak to Althing with etcd's own client"),
     ("etcd", "etcd-server", "the tests that compare Althing with etcd"),
     ("ip", "iproute2", "the tests that start Althing in a private network namespace"),
@@ -33,6 +33,7 @@ const TOOLS: [(&str, &str, &str); 16] = [
     ("chromium", "chromium", "the tests of the lab in a browser"),
     ("pgbouncer", "pgbouncer", "the test of PostgreSQL behind a pooler"),
     ("openssl", "openssl", "the tests that reach engines with a certificate"),
+    ("valgrind", "valgrind", "the test that counts the instructions of the hot paths"),
 ];
 
 /// ZooKeeper has no executable in `PATH`, so its jar is looked up instead.
