@@ -1,9 +1,10 @@
-//! Project tasks: `cargo xtask check`, `test`, `mutants`, `lab`, `dist` and `wheel`.
+//! Project tasks: `cargo xtask check`, `test`, `mutants`, `bench`, `lab`, `dist` and `wheel`.
 //!
 //! `check` runs the static checks: formatting, lints, documentation, crate layering, style rules
 //! and dependency policy. `test` installs what the tests need, runs them and lists skipped tests.
 //! CI runs exactly these two.
 
+mod bench;
 mod check;
 mod clients;
 mod command;
@@ -34,6 +35,8 @@ usage: cargo xtask <task>
                                  --soak     also the long runs (sets ALTHING_SOAK=1)
                                  --python   only the tests of the Python package
   mutants                        plant every bug of the catalogue; each must be found
+  bench [ARGS]                   compare the server with etcd, and write docs/benchmarks/server.md
+                                 with ARGS, only print the results; --help lists them
   lab [--screenshots]            build the lab's page, and the pictures of it in docs/
   dist                           build the release archive and the Debian package
   wheel                          build the Python package, with the command in it
@@ -51,6 +54,7 @@ fn main() -> ExitCode {
             Err(message) => return usage_error(&message),
         },
         Some("mutants") if arguments.len() == 1 => mutants::run(&root()),
+        Some("bench") => bench::run(&root(), &arguments[1..]),
         Some("lab") if arguments.len() == 1 => lab::run(&root(), false),
         Some("lab") if arguments[1..] == ["--screenshots"] => lab::run(&root(), true),
         Some("dist") if arguments.len() == 1 => dist::run(&root()),

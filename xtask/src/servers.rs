@@ -4,7 +4,7 @@
 //! `crates/testbed/src/tools.rs` finds them.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
@@ -38,15 +38,8 @@ pub(crate) const SKIP_REASON: &str = "is not in the target folder";
 /// Prints a message if an installation fails.
 pub(crate) fn install(root: &Path) -> Result<()> {
     let folder = target_dir(root).join("servers");
-    for (variable, name, packages) in [
-        ("ALTHING_ETCD_3_5", "etcd-3.5", &ETCD_PACKAGES[..]),
-        ("ALTHING_NATS", "nats", &NATS_PACKAGES),
-    ] {
-        if std::env::var_os(variable).is_none() {
-            let files: Vec<&str> = packages.iter().map(|(file, _)| *file).collect();
-            install_once(&folder.join(name), &files, |it| install_from_debian(it, packages))?;
-        }
-    }
+    install_etcd(root)?;
+    debian_programs(root, "ALTHING_NATS", "nats", &NATS_PACKAGES)?;
     for (variable, name, packages) in [
         ("ALTHING_KUBERNETES", "kubernetes", &KUBERNETES_PACKAGES[..]),
         ("ALTHING_RABBITMQ", "rabbitmq", &RABBITMQ_PACKAGES),
@@ -56,6 +49,26 @@ pub(crate) fn install(root: &Path) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Like [`install`], but only for etcd 3.5. Returns the folder of its programs.
+pub(crate) fn install_etcd(root: &Path) -> Result<PathBuf> {
+    debian_programs(root, "ALTHING_ETCD_3_5", "etcd-3.5", &ETCD_PACKAGES)
+}
+
+fn debian_programs(
+    root: &Path,
+    variable: &str,
+    name: &str,
+    packages: &[(&str, &str)],
+) -> Result<PathBuf> {
+    if let Some(folder) = std::env::var_os(variable) {
+        return Ok(folder.into());
+    }
+    let folder = target_dir(root).join("servers").join(name);
+    let files: Vec<&str> = packages.iter().map(|(file, _)| *file).collect();
+    install_once(&folder, &files, |it| install_from_debian(it, packages))?;
+    Ok(folder.join("usr/bin"))
 }
 
 /// Calls `install` unless `folder` already holds exactly `packages`. Returns whether it does

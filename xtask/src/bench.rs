@@ -1,0 +1,27 @@
+//! Builds the server with full optimization, and runs its comparison with etcd.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::command::{cargo, succeeds, target_dir};
+use crate::servers;
+
+/// Passes `arguments` to `althing-bench server`. Without any, it rewrites the report page.
+pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<bool> {
+    let packages = ["--package", "althing-cli", "--package", "althing-bench"];
+    let mut bench = Command::new(target_dir(root).join("dist/althing-bench"));
+    bench.arg("server").args(arguments);
+    if !arguments.iter().any(|argument| argument.starts_with("--etcd")) {
+        bench.arg("--etcd").arg(servers::install_etcd(root)?.join("etcd"));
+    }
+    if arguments.is_empty() {
+        bench.arg("--page").arg(root.join("docs/benchmarks"));
+    }
+    let mut build = cargo(root, &["build", "--locked", "--profile", "dist"]);
+    // Writing back the build's files would slow down the first measurements.
+    Ok(succeeds(build.args(packages))?
+        && succeeds(&mut Command::new("sync"))?
+        && succeeds(&mut bench)?)
+}
