@@ -60,6 +60,7 @@ pub(crate) fn build(root: &Path) -> Result<PathBuf> {
     let bundle = |file: &str| {
         let mut esbuild = Command::new(tools.join("esbuild"));
         esbuild.args([file, "--bundle", "--format=esm", "--charset=utf8", "--log-level=warning"]);
+        esbuild.arg("--minify");
         Ok::<_, anyhow::Error>(String::from_utf8(output(
             esbuild.current_dir(root.join("web/lab")),
         )?)?)
