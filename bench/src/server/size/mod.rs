@@ -74,7 +74,8 @@ impl Store<'_> {
         self.settle().await?;
         let wait = async {
             let began = Instant::now();
-            sleep(self.run.duration()).await;
+            // In a shorter time, one stall of the disk would decide the percentile.
+            sleep(self.run.duration() * 5).await;
             Ok(began)
         };
         let impact = self.probe.during(&self.cluster, wait).await?;
