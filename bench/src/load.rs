@@ -225,7 +225,7 @@ pub(crate) async fn verify_writes(
         timeout(VERIFY_TIMEOUT, stub.range(RangeRequest { limit, ..prefix_range(prefix) }));
     let pairs = response.await.context("timed out reading the written values")??.into_inner().kvs;
     ensure!(
-        pairs.iter().all(|pair| pair.value == value) && !pairs.is_empty(),
+        pairs.iter().all(|pair| pair.value == value && pair.version == 1) && !pairs.is_empty(),
         "a stored value differs from the written one; results discarded"
     );
     Ok(())
