@@ -28,6 +28,8 @@ pub mod kv;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub mod outbox;
 pub mod queue;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+pub mod schema;
 #[cfg(feature = "services")]
 pub mod services;
 #[cfg(feature = "transactions")]

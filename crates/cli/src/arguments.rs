@@ -30,6 +30,7 @@ use crate::outbox::OutboxCommand;
 use crate::output::Format;
 use crate::queue::QueueCommand;
 use crate::ring::RingCommand;
+use crate::schema::SchemaArguments;
 use crate::settings::ServeArguments;
 use crate::sim::SimArguments;
 use crate::snapshot::SnapshotCommand;
@@ -80,6 +81,8 @@ pub(crate) enum Command {
     /// Relay messages that a database transaction has written
     #[command(subcommand)]
     Outbox(OutboxCommand),
+    /// Print the script that creates or upgrades the tables on PostgreSQL or MySQL
+    Schema(SchemaArguments),
     /// Run a command for each input, on every machine that works along
     Run(Box<RunArguments>),
     /// Run the tasks of all open jobs

@@ -8,7 +8,7 @@ use crate::arguments::Arguments;
 pub(crate) const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
     ("Run a server", &["dev", "serve", "etcd"]),
     ("Keys and leases", &["kv", "watch", "lease", "compact"]),
-    ("Coordination", &["lock", "elect", "locks", "txn"]),
+    ("Coordination", &["lock", "elect", "locks", "txn", "schema"]),
     ("Messages and jobs", &["queue", "outbox", "run", "work", "jobs"]),
     ("Cluster administration", &["status", "health", "member", "snapshot", "import", "alarm"]),
     ("Security", &["auth", "user", "role", "certificate"]),

@@ -38,6 +38,7 @@ mod process_group;
 mod queue;
 mod ring;
 mod runner;
+mod schema;
 mod serve;
 mod settings;
 mod signals;
@@ -118,6 +119,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Elect(arguments) => block_on(elect::run(global, arguments)),
         Command::Queue(command) => block_on_all_cores(queue::run(global, command)),
         Command::Outbox(command) => block_on(outbox::run(global, command)),
+        Command::Schema(arguments) => schema::run(global, &arguments),
         Command::Run(arguments) => block_on_all_cores(jobs::run(global, &arguments)),
         Command::Work(arguments) => block_on_all_cores(jobs::work(global, &arguments)),
         Command::Jobs(arguments) => block_on(jobs::manage(global, arguments)),

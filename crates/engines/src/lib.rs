@@ -56,7 +56,7 @@ pub mod sqlite;
 mod zookeeper;
 
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-pub use sql::outbox;
+pub use sql::{migrations, outbox};
 
 use std::sync::Arc;
 

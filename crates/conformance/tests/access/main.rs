@@ -1,5 +1,6 @@
 //! How clients reach each engine: URLs, TLS, permissions, connection limits and replaced stores.
 
+mod migrations;
 mod replaced;
 mod rights;
 mod secrets;

@@ -1,4 +1,4 @@
-//! Checks the server's version and settings, and installs the schema.
+//! Checks the server's version and settings.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,10 +7,7 @@ use althing_engine_api::engine::{Durability, Guarantees, Reach, Wakes, Weakness}
 use althing_engine_api::{Error, ErrorKind};
 
 use super::driver::{MySql, is_read_only};
-use super::failure;
 use crate::sql::{LEASE_RANGE, Pool, Row};
-
-const SCHEMA: &str = include_str!("schema.sql");
 
 const SETTINGS_QUERY: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN (
   'version', 'read_only', 'innodb_flush_log_at_trx_commit', 'log_bin', 'sync_binlog',
@@ -108,67 +105,4 @@ fn weaknesses(is_unsynced: bool, replicas: usize) -> Vec<Weakness> {
         is_grave: false,
     });
     unsynced.into_iter().chain(asynchronous).collect()
-}
-
-/// Creates the tables and procedures if they are missing or outdated.
-pub(super) async fn install_schema(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<(), Error> {
-    if has_schema(pool, prefix, 2).await? {
-        return Ok(());
-    }
-    // Procedures of version 1 are replaced. Clients of that version work with the new ones.
-    let is_older = has_schema(pool, prefix, 1).await?;
-    run_script(pool, &SCHEMA.replace("{prefix}", prefix), is_older).await
-}
-
-/// Runs the statements of `schema`. With `is_older`, its procedures replace the existing ones.
-pub(super) async fn run_script(
-    pool: &Arc<Pool<MySql>>,
-    schema: &str,
-    is_older: bool,
-) -> Result<(), Error> {
-    /// Error codes for a procedure or column that a concurrent client has already created.
-    const ALREADY_EXISTS_CODES: [u16; 2] = [1304, 1060];
-    const ACCESS_DENIED_CODES: [u16; 4] = [1044, 1142, 1227, 1370];
-    let statements = schema.split("$$").map(str::trim).filter(|statement| !statement.is_empty());
-    for statement in statements {
-        if let Some(procedure) = created_procedure_name(statement).filter(|_| is_older) {
-            pool.run(format!("DROP PROCEDURE IF EXISTS {procedure}")).await?;
-        }
-        let Err(error) = pool.run(statement).await else { continue };
-        match failure::code(&error) {
-            Some(code) if ALREADY_EXISTS_CODES.contains(&code) => {}
-            Some(code) if ACCESS_DENIED_CODES.contains(&code) => {
-                let message =
-                    "permission denied: the user cannot create Althing's tables and procedures";
-                let hint = format!(
-                    "have an administrator run this script, and grant the user SELECT, INSERT, \
-                     UPDATE, DELETE and EXECUTE on the database:\nDELIMITER \
-                     $$\n{schema}DELIMITER ;"
-                );
-                return Err(Error::new(ErrorKind::Denied, message)
-                    .with_hint(hint)
-                    .with_source(error));
-            }
-            _ => return Err(error),
-        }
-    }
-    Ok(())
-}
-
-/// Returns whether this version of the schema is fully installed.
-pub(super) async fn has_schema(
-    pool: &Arc<Pool<MySql>>,
-    prefix: &str,
-    version: u32,
-) -> Result<bool, Error> {
-    match pool.run(format!("CALL {prefix}_schema_{version}()")).await {
-        Err(error) if matches!(failure::code(&error), Some(1305 | 1146)) => Ok(false),
-        response => response.map(|_| true),
-    }
-}
-
-/// Returns the name of the procedure that a statement creates.
-fn created_procedure_name(statement: &str) -> Option<&str> {
-    let (_, rest) = statement.split_once("CREATE PROCEDURE ")?;
-    rest.split('(').next()
 }

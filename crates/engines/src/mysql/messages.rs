@@ -9,11 +9,12 @@ use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 
 use super::driver::MySql;
-use super::{StoredProcedures, checks};
+use super::{StoredProcedures, migrations};
 use crate::sql::messages::{self, MessageRoutines};
+use crate::sql::migrations::Part;
 use crate::sql::{Pool, Row, Value};
 
-/// Creates the tables and procedures if they are missing.
+/// Creates or migrates the tables and procedures.
 pub(super) async fn open(server: &StoredProcedures) -> Result<Arc<dyn MessageQueues>, Error> {
     let StoredProcedures { pool, prefix, guarantees, .. } = server;
     // `SKIP LOCKED` and `JSON_TABLE` came with 10.6. Connecting refuses versions before 10.5.
@@ -22,10 +23,7 @@ pub(super) async fn open(server: &StoredProcedures) -> Result<Arc<dyn MessageQue
         let hint = "upgrade to MariaDB 10.6 or newer";
         return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
-    if !checks::has_schema(pool, &format!("{prefix}_queue"), 1).await? {
-        let schema = messages::expand_schema(include_str!("messages.sql"), prefix);
-        checks::run_script(pool, &schema, false).await?;
-    }
+    migrations::run(pool, prefix, &migrations::series(Part::Queues)).await?;
     Ok(messages::open(Procedures { pool: pool.clone(), prefix: prefix.clone() }))
 }
 

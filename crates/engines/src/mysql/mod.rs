@@ -11,12 +11,13 @@
 //! polls when its blocker's lease would expire. Of a process's waiters in one queue, only the first
 //! polls.
 //!
-//! The engine opens dedicated connections and uses no session-level locks.
+//! The engine opens dedicated connections and uses a session-level lock only for migrations.
 
 mod checks;
 mod driver;
 mod failure;
 mod messages;
+pub(crate) mod migrations;
 mod tls;
 
 use std::sync::Arc;
@@ -31,6 +32,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use mysql_async::Conn;
 
+use super::sql::migrations::{Part, Series};
 use super::sql::outbox::Statements;
 use super::sql::{
     Backoff, Database, Pool, Row, Server, Subscription, Subscriptions, Topic, Value, take_prefix,
@@ -56,7 +58,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     let prefix = take_prefix(url)?;
     let pool = Pool::new(MySql::new(url)?);
     let guarantees = checks::check_server(&pool).await?;
-    checks::install_schema(&pool, &prefix).await?;
+    migrations::run(&pool, &prefix, &migrations::series(Part::Locks)).await?;
     let subscriptions = Arc::default();
     Ok(Arc::new(Database(StoredProcedures { pool, prefix, guarantees, subscriptions })))
 }
@@ -71,6 +73,12 @@ pub fn connector(
         let server = server.clone();
         async move { server.connect().await }.boxed()
     })
+}
+
+/// Runs the missing migrations of `series` in the database of a URL.
+pub(crate) async fn migrate(url: &mut EngineUrl, series: &Series) -> Result<(), Error> {
+    let prefix = take_prefix(url)?;
+    migrations::run(&Pool::new(MySql::new(url)?), &prefix, series).await
 }
 
 /// Returns a pool for the statements of an outbox. Does not connect.

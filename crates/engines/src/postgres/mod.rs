@@ -21,6 +21,7 @@ mod driver;
 mod errors;
 mod listener;
 mod messages;
+pub(crate) mod migrations;
 mod release_batch;
 mod schema;
 mod tls;
@@ -36,6 +37,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio_postgres::Client;
 
+use super::sql::migrations::Series;
 use super::sql::outbox::Statements;
 use super::sql::{Database, Pool, Row, Server, Subscription, Topic, Value, take_prefix};
 use advisory::Advisory;
@@ -80,6 +82,12 @@ pub fn connector(
         let server = server.clone();
         async move { server.connect_for_transactions().await }.boxed()
     })
+}
+
+/// Runs the missing migrations of `series` in the database of a URL.
+pub(crate) async fn migrate(url: &mut EngineUrl, series: &Series) -> Result<(), Error> {
+    let prefix = take_prefix(url)?;
+    Schema::open(Pool::new(driver_from_url(url)?.0), prefix).await?.migrate(series).await
 }
 
 /// Returns a pool for the statements of an outbox. Does not connect.

@@ -8,10 +8,9 @@ use std::sync::Arc;
 use althing_engine_api::{Error, ErrorKind};
 
 use super::driver::Postgres;
-use super::errors;
+use super::migrations;
+use crate::sql::migrations::{Part, Series};
 use crate::sql::{Pool, Row, Value};
-
-const SCHEMA_SQL: &str = include_str!("schema.sql");
 
 /// The tables and functions of one prefix.
 #[derive(Debug)]
@@ -22,25 +21,15 @@ pub(super) struct Schema {
     name: String,
 }
 
-/// A schema that holds the lease table.
-struct FoundSchema {
-    name: String,
-    is_complete: bool,
-}
-
 impl Schema {
-    /// Finds the tables. If there are none, creates them in the role's current schema.
+    /// Finds and migrates the tables. If there are none, creates them in the role's current schema.
     pub(super) async fn open(pool: Arc<Pool<Postgres>>, prefix: String) -> Result<Self, Error> {
-        if let Some(FoundSchema { name, is_complete: true }) = locate(&pool, &prefix).await? {
-            return Ok(Self { pool, prefix, name });
-        }
-        let installed = install(&pool, &prefix, &SCHEMA_SQL.replace("{prefix}", &prefix)).await;
-        // The installation fails harmlessly if another role has just created the tables.
-        if let Some(FoundSchema { name, is_complete: true }) = locate(&pool, &prefix).await? {
-            return Ok(Self { pool, prefix, name });
-        }
-        installed?;
-        Err(Error::new(ErrorKind::Server, "Althing's tables were dropped after their creation"))
+        let found = locate(&pool, &prefix).await?;
+        migrations::run(&pool, &prefix, &migrations::series(Part::Locks)).await?;
+        let found = if found.is_some() { found } else { locate(&pool, &prefix).await? };
+        let dropped =
+            || Error::new(ErrorKind::Server, "Althing's tables were dropped after their creation");
+        Ok(Self { name: found.ok_or_else(dropped)?, pool, prefix })
     }
 
     pub(super) fn prefix(&self) -> &str {
@@ -52,19 +41,9 @@ impl Schema {
         format!("{}, pg_temp", self.name)
     }
 
-    /// Returns whether the schema has these tables and this function, all named without the prefix.
-    pub(super) async fn has(&self, tables: [&str; 2], function: &str) -> Result<bool, Error> {
-        let query = "SELECT to_regclass($1) IS NOT NULL AND to_regclass($2) IS NOT NULL
-                        AND to_regproc($3) IS NOT NULL";
-        let qualified = |name| format!("{}.{}_{name}", self.name, self.prefix).into();
-        let names = tables.into_iter().chain([function]).map(qualified).collect();
-        let rows = self.pool.query(query.to_owned(), names, false).await?;
-        rows.first().map_or(Ok(false), |row| row.flag(0))
-    }
-
-    /// Creates more tables and functions in this schema.
-    pub(super) async fn extend(&self, definitions: &str) -> Result<(), Error> {
-        install(&self.pool, &self.prefix, definitions).await
+    /// Runs the missing migrations of another part in this schema.
+    pub(super) async fn migrate(&self, series: &Series) -> Result<(), Error> {
+        migrations::run(&self.pool, &self.prefix, series).await
     }
 
     /// Calls a function in one round trip.
@@ -104,7 +83,7 @@ impl Schema {
 /// Returns a SQL fragment that selects a prefix's lease tables in all schemas from the catalog,
 /// which every role may read. It skips copies and unrelated tables of the same name, because their
 /// schemas lack the functions.
-fn lease_tables_sql(prefix: &str) -> String {
+pub(super) fn lease_tables_sql(prefix: &str) -> String {
     format!(
         "pg_class leases
           WHERE relname = '{prefix}_leases' AND relkind = 'r' AND relpersistence <> 't'
@@ -115,13 +94,9 @@ fn lease_tables_sql(prefix: &str) -> String {
 
 /// Finds the schema that holds the tables. Fails if there are several, or if the role may not use
 /// it.
-async fn locate(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<Option<FoundSchema>, Error> {
+async fn locate(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<Option<String>, Error> {
     let query = format!(
-        "SELECT relnamespace::regnamespace::text, has_schema_privilege(relnamespace, 'USAGE'),
-                (SELECT count(*) FROM pg_class WHERE relnamespace = leases.relnamespace
-                    AND relname IN ('{prefix}_numbers', '{prefix}_places', '{prefix}_entries')) = 3
-                AND EXISTS (SELECT FROM pg_proc WHERE pronamespace = leases.relnamespace
-                               AND proname = '{prefix}_schema_5')
+        "SELECT relnamespace::regnamespace::text, has_schema_privilege(relnamespace, 'USAGE')
            FROM {} ORDER BY 1",
         lease_tables_sql(prefix)
     );
@@ -129,7 +104,7 @@ async fn locate(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<Option<Found
     let names = rows.iter().map(|row| row.text(0)).collect::<Result<Vec<_>, _>>()?.join(" and ");
     match &rows[..] {
         [] => Ok(None),
-        [row] if row.flag(1)? => Ok(Some(FoundSchema { name: names, is_complete: row.flag(2)? })),
+        [row] if row.flag(1)? => Ok(Some(names)),
         [_] => {
             let message = format!(
                 "permission denied: the role may not use the schema {names}, which holds the locks"
@@ -147,27 +122,4 @@ async fn locate(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<Option<Found
             Err(Error::new(ErrorKind::Unsafe, message).with_hint(hint))
         }
     }
-}
-
-/// Creates missing tables and functions, in the schema of the existing ones if there are any.
-async fn install(pool: &Arc<Pool<Postgres>>, prefix: &str, definitions: &str) -> Result<(), Error> {
-    // The lock lets concurrent clients see the schema that the first one chose.
-    let statements = format!(
-        "SELECT pg_advisory_xact_lock(hashtextextended('{prefix} schema', 0));
-         SELECT set_config('search_path', relnamespace::regnamespace::text, true) FROM {};
-         {definitions}",
-        lease_tables_sql(prefix)
-    );
-    pool.run(statements).await.map(|_| ()).map_err(|error| {
-        if !matches!(errors::code(&error), Some("42501" | "3F000")) {
-            return error;
-        }
-        let message =
-            "permission denied: the role may not create Althing's tables in this database";
-        let hint = format!(
-            "run this as the schema's owner, and grant the role all privileges on what it \
-             creates:\n{definitions}"
-        );
-        Error::new(ErrorKind::Denied, message).with_hint(hint).with_source(error)
-    })
 }

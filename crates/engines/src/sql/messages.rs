@@ -21,9 +21,8 @@ use std::time::{Duration, Instant};
 use althing_engine_api::Error;
 use althing_engine_api::engine::Wakes;
 use althing_engine_api::queue::{
-    BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Claimed, ConsumerSettings, Counts, GroupName,
-    LEASE_EXPIRED_REASON, Listing, Message, MessageQueues, Outcome, Purge, QueueGuarantees,
-    Receipt, Record, State, Subscription,
+    BATCH_MESSAGES_MAX, Claimed, ConsumerSettings, Counts, GroupName, Listing, Message,
+    MessageQueues, Outcome, Purge, QueueGuarantees, Receipt, Record, State, Subscription,
 };
 use async_trait::async_trait;
 use tokio::sync::Notify;
@@ -49,15 +48,6 @@ pub(crate) trait MessageRoutines: fmt::Debug + Send + Sync + 'static {
 /// Returns the message queues that `routines` store.
 pub(crate) fn open(routines: impl MessageRoutines) -> Arc<dyn MessageQueues> {
     Arc::new(Queues { routines: Arc::new(routines), changes: Mutex::default() })
-}
-
-/// Fills in the prefix and the constants of the contract in a schema.
-pub(crate) fn expand_schema(schema: &str, prefix: &str) -> String {
-    schema
-        .replace("{prefix}", prefix)
-        .replace("{rows_max}", &BATCH_MESSAGES_MAX.to_string())
-        .replace("{bytes_max}", &BATCH_BYTES_MAX.to_string())
-        .replace("{expired_reason}", &LEASE_EXPIRED_REASON.replace('\'', "''"))
 }
 
 /// The numbers by which the routines know the outcomes.

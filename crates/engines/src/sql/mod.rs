@@ -14,6 +14,7 @@
 
 mod backoff;
 pub(crate) mod messages;
+pub mod migrations;
 pub mod outbox;
 mod pool;
 mod prefix;

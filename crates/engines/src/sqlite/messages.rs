@@ -13,7 +13,7 @@ use rusqlite::{CachedStatement, Connection, OptionalExtension as _, Params, Resu
 
 use super::file::File;
 use super::routines::unix_micros;
-use crate::sql::messages::{self, MessageRoutines, expand_schema, outcome};
+use crate::sql::messages::{self, MessageRoutines, outcome};
 use crate::sql::{Row, Value};
 
 const ROWS_MAX: i64 = BATCH_MESSAGES_MAX as i64;
@@ -82,7 +82,7 @@ pub(super) fn run(
     let tables = Tables { connection, prefix, now: unix_micros() };
     match (routine, arguments) {
         ("queue_install", []) => {
-            let schema = expand_schema(include_str!("messages.sql"), prefix);
+            let schema = include_str!("messages.sql").replace("{prefix}", prefix);
             connection.execute_batch(&schema).map(|()| Vec::new())
         }
         ("queue_names", []) => {

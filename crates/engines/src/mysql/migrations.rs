@@ -1,0 +1,124 @@
+//! MySQL's migrations. Each statement commits, so a lock of the session orders concurrent clients.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_engine_api::{Error, ErrorKind};
+use mysql_async::Conn;
+use tokio::time::timeout;
+
+use super::driver::MySql;
+use super::failure;
+use crate::sql::migrations::{Migration, Part, Series};
+use crate::sql::outbox::Dialect;
+use crate::sql::{Driver as _, Pool, REQUEST_TIMEOUT};
+
+const LOCKS: &[Migration] = &[Migration { version: 2, statements: include_str!("schema.sql") }];
+const QUEUES: &[Migration] = &[Migration { version: 1, statements: include_str!("messages.sql") }];
+
+/// Maximum wait for the migrations of another client.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
+/// The errors for a procedure, column or index that an interrupted migration has created.
+const ALREADY_EXISTS_CODES: [u16; 3] = [1304, 1060, 1061];
+const ACCESS_DENIED_CODES: [u16; 4] = [1044, 1142, 1227, 1370];
+/// The errors for a missing procedure or table.
+const MISSING_CODES: [u16; 2] = [1305, 1146];
+/// Galera may refuse `GET_LOCK` with this error. Its clients then repeat each other's statements.
+const NOT_SUPPORTED_CODE: u16 = 1235;
+
+pub(crate) fn series(part: Part) -> Series {
+    let migrations = match part {
+        Part::Locks => LOCKS,
+        Part::Queues => QUEUES,
+    };
+    Series { dialect: Dialect::MySql, part, migrations: migrations.to_vec() }
+}
+
+/// Returns the migrations after the version `after`, for the command-line client.
+pub(crate) fn script(series: &Series, prefix: &str, after: u32) -> String {
+    let statements = statements(series, prefix, after).into_iter().map(|it| it + "\n$$\n\n");
+    format!("DELIMITER $$\n{}DELIMITER ;\n", statements.collect::<String>())
+}
+
+/// Runs the missing migrations.
+pub(super) async fn run(
+    pool: &Arc<Pool<MySql>>,
+    prefix: &str,
+    series: &Series,
+) -> Result<(), Error> {
+    let mut found = 0;
+    let result = async {
+        found = version(pool, prefix, series).await?;
+        if found == series.latest() {
+            return Ok(());
+        }
+        // The end of this connection releases the lock.
+        let mut session = lock(pool, prefix).await?;
+        found = version(pool, prefix, series).await?;
+        for statement in statements(series, prefix, found) {
+            let running = pool.driver().query(&mut session, &statement, &[]);
+            let response = timeout(REQUEST_TIMEOUT, running).await;
+            match response.map_err(|_| pool.timeout_error())? {
+                Err(error) if !has_code(&error, &ALREADY_EXISTS_CODES) => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
+    };
+    result.await.map_err(|error| match has_code(&error, &ACCESS_DENIED_CODES) {
+        true => series.denied(prefix, found, error),
+        false => error,
+    })
+}
+
+/// Returns the latest known version that the database has, or 0 if it lacks a table.
+async fn version(pool: &Arc<Pool<MySql>>, prefix: &str, series: &Series) -> Result<u32, Error> {
+    for version in (1..=series.latest()).rev() {
+        match pool.run(format!("CALL {}()", series.marker(prefix, version))).await {
+            Err(error) if has_code(&error, &MISSING_CODES) => {}
+            response => return response.map(|_| version),
+        }
+    }
+    Ok(0)
+}
+
+/// Opens a session that holds the lock on the migrations of this prefix.
+async fn lock(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<Conn, Error> {
+    let connected = timeout(REQUEST_TIMEOUT, pool.driver().connect()).await;
+    let mut session = connected.map_err(|_| pool.unreachable_error())??;
+    let seconds = LOCK_TIMEOUT.as_secs();
+    let query = format!("SELECT GET_LOCK(LEFT(CONCAT('{prefix} of ', DATABASE()), 64), {seconds})");
+    let locking = pool.driver().query(&mut session, &query, &[]);
+    let response = timeout(LOCK_TIMEOUT + REQUEST_TIMEOUT, locking).await;
+    match response.map_err(|_| pool.timeout_error())? {
+        Ok(rows) if rows.first().is_some_and(|row| row.text(0).is_ok_and(|it| it == "1")) => {}
+        Ok(_) => {
+            let message = "another client has not finished migrating Althing's tables";
+            return Err(Error::new(ErrorKind::Busy, message)
+                .with_hint("find its session with SHOW PROCESSLIST, and end it if it hangs"));
+        }
+        Err(error) if has_code(&error, &[NOT_SUPPORTED_CODE]) => {}
+        Err(error) => return Err(error),
+    }
+    Ok(session)
+}
+
+/// Splits the migrations into statements. A procedure replaces that of an earlier version.
+fn statements(series: &Series, prefix: &str, after: u32) -> Vec<String> {
+    let mut statements = Vec::new();
+    for (index, migration) in series.after(after).enumerate() {
+        let text = migration.expand(prefix);
+        for statement in text.split("$$").map(str::trim).filter(|it| !it.is_empty()) {
+            let created =
+                statement.split_once("CREATE PROCEDURE ").filter(|_| after > 0 || index > 0);
+            let name = created.and_then(|(_, rest)| rest.split('(').next());
+            statements.extend(name.map(|name| format!("DROP PROCEDURE IF EXISTS {name}")));
+            statements.push(statement.to_owned());
+        }
+    }
+    statements
+}
+
+fn has_code(error: &Error, codes: &[u16]) -> bool {
+    failure::code(error).is_some_and(|code| codes.contains(&code))
+}

@@ -1,0 +1,148 @@
+//! The numbered migrations that create and change the tables and routines in a user's database.
+//!
+//! A database has version N of a part if it has the routine `PREFIX_schema_N`, or
+//! `PREFIX_queue_schema_N`. Each client looks for the version that it was built with, and runs the
+//! missing migrations under a lock. A migration follows these rules:
+//!
+//! - It is never edited after a release, and ends by creating its version's routine.
+//! - It keeps older clients working. It drops no table, column or version routine, and a routine
+//!   with other arguments or another meaning gets a new name.
+//! - It can be repeated after an interruption, because MySQL commits each statement.
+//! - It takes no longer than a request, so it rewrites no large table.
+//!
+//! SQLite and Redis need none, because their routines are part of the client.
+
+use althing_engine_api::queue::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, LEASE_EXPIRED_REASON};
+use althing_engine_api::{EngineUrl, Error, ErrorKind};
+
+use super::outbox::Dialect;
+use super::prefix::{DEFAULT_PREFIX, check_prefix};
+
+/// The migrations of one part of the schema, for one kind of database.
+#[derive(Clone, Debug)]
+pub struct Series {
+    /// The kind of database.
+    pub dialect: Dialect,
+    /// The tables and routines that it concerns.
+    pub part: Part,
+    /// In ascending order. The first one creates everything.
+    pub migrations: Vec<Migration>,
+}
+
+/// A set of tables and routines with a version of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Part {
+    /// Locks, elections, groups and keys. Connecting needs it.
+    Locks,
+    /// Queues and jobs. Their first use needs it.
+    Queues,
+}
+
+/// One change of the schema.
+#[derive(Clone, Copy, Debug)]
+pub struct Migration {
+    /// The version that it leads to.
+    pub version: u32,
+    /// Its statements, with `{prefix}` before each name. `$$` separates those of MySQL.
+    pub statements: &'static str,
+}
+
+/// Returns the script that brings `part` from the version `after` to the one that this build needs.
+/// Version 0 is a database without it. `prefix` is the URL option of that name.
+///
+/// # Errors
+/// The prefix is invalid, or the dialect needs no script or is not part of this build.
+pub fn script(
+    dialect: Dialect,
+    part: Part,
+    prefix: Option<&str>,
+    after: u32,
+) -> Result<String, Error> {
+    let prefix = prefix.unwrap_or(DEFAULT_PREFIX);
+    check_prefix(prefix)?;
+    match dialect {
+        #[cfg(feature = "postgres")]
+        Dialect::Postgres => {
+            use crate::postgres::migrations::{script, series};
+            Ok(script(&series(part), prefix, after))
+        }
+        #[cfg(feature = "mysql")]
+        Dialect::MySql => {
+            use crate::mysql::migrations::{script, series};
+            Ok(script(&series(part), prefix, after))
+        }
+        _ => Err(no_migrations(dialect, part, after)),
+    }
+}
+
+impl Series {
+    /// Runs the missing migrations in the database of `url`, as connecting runs the built-in ones.
+    ///
+    /// # Errors
+    /// The URL is invalid, or the database fails or denies a statement.
+    pub async fn run(&self, url: &mut EngineUrl) -> Result<(), Error> {
+        match self.dialect {
+            #[cfg(feature = "postgres")]
+            Dialect::Postgres => crate::postgres::migrate(url, self).await,
+            #[cfg(feature = "mysql")]
+            Dialect::MySql => crate::mysql::migrate(url, self).await,
+            _ => url.finish().and(Err(no_migrations(self.dialect, self.part, 0))),
+        }
+    }
+
+    pub(crate) fn latest(&self) -> u32 {
+        self.migrations.last().map_or(0, |migration| migration.version)
+    }
+
+    pub(crate) fn after(&self, version: u32) -> impl Iterator<Item = &Migration> {
+        self.migrations.iter().filter(move |migration| migration.version > version)
+    }
+
+    /// Returns the name of the routine that marks `version`.
+    pub(crate) fn marker(&self, prefix: &str, version: u32) -> String {
+        match self.part {
+            Part::Locks => format!("{prefix}_schema_{version}"),
+            Part::Queues => format!("{prefix}_queue_schema_{version}"),
+        }
+    }
+
+    /// Returns the error for a user who may not migrate from the version `found`.
+    pub(crate) fn denied(&self, prefix: &str, found: u32, source: Error) -> Error {
+        let database = if self.dialect == Dialect::Postgres { "postgres" } else { "mysql" };
+        let part = match self.part {
+            Part::Locks => "locks",
+            Part::Queues => "queues",
+        };
+        let (verb, mut options) = match (found, self.part) {
+            (0, Part::Locks) => ("create", String::new()),
+            (0, Part::Queues) => ("create", " --only queues".to_owned()),
+            _ => ("upgrade", format!(" --only {part} --after {found}")),
+        };
+        if prefix != DEFAULT_PREFIX {
+            options += &format!(" --prefix {prefix}");
+        }
+        let message = format!("permission denied: the user may not {verb} the tables of {part}");
+        let hint = format!(
+            "have the schema's owner connect once, or run the script that `althing schema \
+             {database}{options}` prints"
+        );
+        Error::new(ErrorKind::Denied, message).with_hint(hint).with_source(source)
+    }
+}
+
+impl Migration {
+    /// Fills in the prefix and the constants of the queue contract.
+    pub(crate) fn expand(&self, prefix: &str) -> String {
+        self.statements
+            .replace("{prefix}", prefix)
+            .replace("{rows_max}", &BATCH_MESSAGES_MAX.to_string())
+            .replace("{bytes_max}", &BATCH_BYTES_MAX.to_string())
+            .replace("{expired_reason}", &LEASE_EXPIRED_REASON.replace('\'', "''"))
+    }
+}
+
+fn no_migrations(dialect: Dialect, part: Part, after: u32) -> Error {
+    let message = format!("this build has no {dialect:?} migrations of {part:?} after {after}");
+    Error::new(ErrorKind::Unsupported, message)
+}
