@@ -73,6 +73,11 @@ pub(crate) fn is_shutdown(signal: Signal) -> bool {
     SHUTDOWN.contains(&signal)
 }
 
+/// Whether a process ended by a signal that requests a shutdown, or reports one as shells do.
+pub(crate) fn is_shutdown_status(status: ExitStatus) -> bool {
+    SHUTDOWN.map(exit_code).contains(&exit_status_code(status))
+}
+
 /// The signals that this process ignores. Without `/proc`, it assumes `nohup`.
 fn ignored_mask() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();

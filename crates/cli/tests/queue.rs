@@ -56,6 +56,7 @@ fn a_handlers_exit_code_completes_retries_or_rejects() {
     let dead = "m-2\t2\texit status: 1: oops\t1\nm-3\t1\texit status: 65: oops\t65\n";
     assert_eq!(site.prints("queue dead mail"), dead);
     assert_eq!(code(&site.feed("queue replay mail --id m-1", "")), Some(3));
+    assert_eq!(code(&site.feed("queue replay mail --id=", "")), Some(2));
     assert_eq!(site.prints("queue replay mail --id m-3"), "1\n");
     wait_until("it ran again", || site.file("log").lines().count() == 5);
 }
@@ -83,6 +84,41 @@ fn a_handler_dies_with_its_consumer_and_the_message_returns() {
         });
     }
     assert_eq!(attempts, ["1", "1", "2"], "a shutdown costs no attempt, and a crash does");
+}
+
+#[test]
+fn neither_a_stop_nor_a_look_makes_a_message_dead() {
+    let site = Site::new();
+    site.prints("queue send mail healthy");
+    // systemd signals the handler together with the consumer, in either order.
+    for script in [
+        "kill $PPID; kill $$",
+        "trap 'exit 1' TERM; kill $PPID; sleep 0.5; kill $$",
+        "(sleep 0.05; kill $PPID) 2>/dev/null & kill $$",
+    ] {
+        let output = feed(&mut site.command("queue run mail --attempts 1", script), b"");
+        assert_eq!((code(&output), &*site.prints("queue dead mail")), (Some(143), ""), "{script}");
+    }
+    for _ in 0..5 {
+        feed(&mut site.command("queue run mail --attempts 9 --lease 1s", "kill -9 $PPID"), b"");
+    }
+    let received = site.json("queue receive mail --wait 20s");
+    assert!(received["body"] == "healthy" && received["attempt"].as_u64() > Some(5), "{received}");
+}
+
+#[test]
+fn a_message_that_kills_a_consumer_with_several_slots_dies_alone() {
+    let site = Site::new();
+    site.feed("queue send mail --lines", "killer\na\nb\n");
+    let script = r#"if [ "$(cat)" = killer ]; then sleep 0.5; kill -9 $PPID; fi
+                    [ $ALTHING_ATTEMPT = 3 ] || sleep 5"#;
+    let line = "queue run mail --slots 3 --attempts 2 --lease 2s --wait 3s";
+    wait_until("no message is left", || {
+        feed(&mut site.command(line, script), b"").status.success()
+    });
+    assert!(
+        site.prints("queue dead mail").lines().map(|it| it.split('\t').nth(3)).eq([Some("killer")])
+    );
 }
 
 #[test]

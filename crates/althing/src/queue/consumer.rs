@@ -1,15 +1,17 @@
 //! A consumer of one group, and its settings.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
+use super::claims::Source;
 use super::engine::{BATCH_MESSAGES_MAX, ConsumerSettings, Message};
 use super::inventory::Inventory;
 use super::{Delivery, Queue, tasks};
@@ -25,6 +27,8 @@ pub struct ConsumerBuilder {
     queue: Queue,
     settings: ConsumerSettings,
     backoff: (Duration, Duration),
+    isolates: bool,
+    keeps_group: bool,
 }
 
 impl ConsumerBuilder {
@@ -35,7 +39,8 @@ impl ConsumerBuilder {
             prefetch_max: 500,
             retention: Duration::from_secs(24 * 3600),
         };
-        Self { queue, settings, backoff: (Duration::from_secs(1), Duration::from_secs(300)) }
+        let backoff = (Duration::from_secs(1), Duration::from_secs(300));
+        Self { queue, settings, backoff, isolates: false, keeps_group: true }
     }
 
     /// Sets how long a crashed consumer keeps its messages. The default is 30 seconds. The lease
@@ -71,13 +76,31 @@ impl ConsumerBuilder {
         self
     }
 
+    /// Protects the messages of a consumer that works on several at a time from each other. If it
+    /// crashes during their last attempt, each gets one more, alone, so that only the one that
+    /// causes the crash is dead. [`Consumer::run`] turns this on by itself.
+    ///
+    /// [`Consumer::receive`] waits during such an attempt, and before it until the other deliveries
+    /// have ended. It has no effect if only one attempt is allowed.
+    pub const fn isolate(mut self, isolates: bool) -> Self {
+        self.isolates = isolates;
+        self
+    }
+
+    /// Sets whether the consumer creates its group again if that vanishes.
+    #[cfg(feature = "jobs")]
+    pub(crate) const fn keep_group(mut self, keeps_group: bool) -> Self {
+        self.keeps_group = keeps_group;
+        self
+    }
+
     /// Creates the group if necessary, and starts the consumer. It claims nothing before the first
     /// [`Consumer::receive`].
     ///
     /// # Errors
     /// A name or setting is invalid, or the engine has no queues or fails the request.
     pub async fn start(self) -> Result<Consumer, Error> {
-        let Self { queue, mut settings, backoff } = self;
+        let Self { queue, mut settings, backoff, isolates, keeps_group } = self;
         if settings.attempts_max == 0 || !(1..=BATCH_MESSAGES_MAX).contains(&settings.prefetch_max)
         {
             let message = "a consumer needs at least one attempt, and a prefetch of 1 to 1,000";
@@ -87,9 +110,11 @@ impl ConsumerBuilder {
         let guarantees = queues.guarantees().clone();
         settings.lease = settings.lease.clamp(guarantees.lease.0, guarantees.lease.1);
         settings.retention = settings.retention.min(Message::DELAY_MAX);
-        let subscription = queues.subscribe(name, &settings).await?;
         let inventory = Arc::new(Inventory::new(name.clone(), settings, backoff, guarantees));
-        tokio::spawn(tasks::run(inventory.clone(), subscription, queue));
+        inventory.update(|state| state.wants_isolation = isolates);
+        let source = Source { inventory: inventory.clone(), queues: queues.clone(), keeps_group };
+        let subscribed = source.subscribe().await?;
+        tokio::spawn(tasks::run(source, subscribed, queue));
         Ok(Consumer { inventory })
     }
 }
@@ -97,7 +122,8 @@ impl ConsumerBuilder {
 /// Receives the messages of one group, in competition with its other consumers.
 ///
 /// Several tasks can share a consumer by reference. It reconnects without limit while the engine is
-/// unreachable. Dropping it gives back the messages that it has claimed ahead.
+/// unreachable, and creates its group again if that vanishes. Dropping it gives back the messages
+/// that it has claimed ahead.
 #[derive(Debug)]
 pub struct Consumer {
     inventory: Arc<Inventory>,
@@ -121,6 +147,9 @@ impl Consumer {
     /// Passes messages to `handler`, up to `concurrency` at a time, until an error or until this
     /// call is cancelled. `Ok` completes a message, and `Err` retries it with that reason.
     ///
+    /// Cancelling this call gives the running messages back without counting an attempt. So does a
+    /// panic, except for the message whose handler has panicked.
+    ///
     /// A handler is cancelled if its lease is lost. The outcomes are stored in batches while the
     /// next handlers run, which makes this the fastest way to consume.
     ///
@@ -131,15 +160,25 @@ impl Consumer {
         concurrency: usize,
         handler: impl AsyncFn(&Delivery) -> Result<(), E>,
     ) -> Result<std::convert::Infallible, Error> {
-        let handle = async |delivery: Delivery| {
+        self.inventory.update(|state| state.wants_isolation |= concurrency > 1);
+        let handle = async |mut delivery: Delivery| {
+            delivery.release_on_drop();
+            let work = async { handler(&delivery).await }.instrument(delivery.span());
             let result = tokio::select! {
                 biased;
-                result = handler(&delivery).instrument(delivery.span()) => result,
-                () = delivery.lost() => return,
+                result = AssertUnwindSafe(work).catch_unwind() => Some(result),
+                () = delivery.lost() => None,
             };
             match result {
-                Ok(()) => delivery.done().detach(),
-                Err(reason) => delivery.retry(reason).detach(),
+                Some(Ok(Ok(()))) => delivery.done().detach(),
+                Some(Ok(Err(reason))) => delivery.retry(reason).detach(),
+                Some(Err(panic)) => {
+                    delivery.retry_after(Duration::ZERO, "the handler panicked").detach();
+                    resume_unwind(panic);
+                }
+                None => {
+                    delivery.retry_after(Duration::ZERO, "the consumer lost its lease").detach()
+                }
             }
         };
         let mut running = FuturesUnordered::new();

@@ -9,7 +9,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::engine::{Claimed, Feature, Message, Outcome};
-use super::inventory::{Hold, Inventory};
+use super::hold::Hold;
+use super::inventory::Inventory;
 use super::telemetry;
 use crate::{Error, ErrorKind, Token, clock};
 
@@ -69,7 +70,8 @@ impl Delivery {
         self.hold.as_ref().is_some_and(|hold| hold.is_valid())
     }
 
-    /// Waits until another consumer may have the message, or it was purged. Stop the work then.
+    /// Waits until the lease is about to end without a renewal, or the message was purged. Stop the
+    /// work then: another consumer can have it after 30% of the lease, or at most 10 seconds.
     pub async fn lost(&self) {
         if let Some(hold) = &self.hold {
             hold.lost().await;

@@ -1,6 +1,6 @@
 //! The messages that one consumer holds, shared by its handles and its background tasks.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,6 +9,8 @@ use tokio::sync::{Notify, oneshot};
 
 use super::Delivery;
 use super::engine::{Claimed, ConsumerSettings, GroupName, Outcome, QueueGuarantees, Receipt};
+use super::hold::Hold;
+use crate::term::Term;
 use crate::{Error, clock};
 
 /// A consumer doubles its claims while it works one off within this time.
@@ -41,6 +43,12 @@ pub(super) struct State {
     ahead: usize,
     /// When the last claim returned, if it filled its limit.
     filled_at: Option<Duration>,
+    /// Whether a crash on the last attempt earns a message one more, alone.
+    pub(super) wants_isolation: bool,
+    isolation: Option<Isolation>,
+    /// The messages on their last attempt whose release is not stored yet. A crash would make them
+    /// dead, so no work starts meanwhile.
+    endangered: BTreeSet<Receipt>,
     /// The error for the next receiver.
     pub(super) error: Option<Error>,
     pub(super) is_claiming: bool,
@@ -50,11 +58,22 @@ pub(super) struct State {
     pub(super) is_finished: bool,
 }
 
+/// Why a consumer claims nothing until it holds nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Isolation {
+    /// It gave back a message that must run alone. It looks again at this time, because another
+    /// consumer may have taken that message.
+    Draining(Duration),
+    /// It holds that message.
+    Alone,
+}
+
 #[derive(Debug)]
 struct Buffered {
     claimed: Claimed,
     hold: Arc<Hold>,
     since: Duration,
+    is_last_attempt: bool,
 }
 
 /// An outcome on its way to the engine.
@@ -170,7 +189,9 @@ impl Drop for Receiver<'_> {
 
 impl State {
     fn take_next(&mut self) -> Option<Result<Buffered, Error>> {
-        while let Some(buffered) = self.buffer.pop_front() {
+        while self.endangered.is_empty()
+            && let Some(buffered) = self.buffer.pop_front()
+        {
             if buffered.hold.is_valid() {
                 return Some(Ok(buffered));
             }
@@ -187,6 +208,11 @@ impl State {
 
     /// Returns how many messages to claim now, if any.
     pub(super) fn start_claim(&mut self, limit_max: usize) -> Option<usize> {
+        match self.isolation.filter(|_| !self.holds.is_empty()) {
+            Some(Isolation::Draining(until)) if clock::now() >= until => {}
+            Some(_) => return None,
+            None => {}
+        }
         let missing = self.receivers.saturating_sub(self.buffer.len());
         let runs_low =
             self.ahead > 1 && self.filled_at.is_some() && self.buffer.len() <= self.ahead / 2;
@@ -201,32 +227,42 @@ impl State {
             None => {}
         }
         self.is_claiming = true;
+        // The next message may have to run alone too.
+        let limit_max = if self.isolation.take().is_some() { 1 } else { limit_max };
         Some(missing.max(self.ahead).clamp(1, limit_max))
     }
 
-    /// Buffers the result of a claim. The leases are valid until `deadline`.
+    /// Buffers the result of a claim.
     ///
     /// A crash costs every held message an attempt. A message on its last attempt therefore goes
-    /// only to a receiver that waits now, so that it does not die for another message.
+    /// only to a receiver that waits now, so that it does not die for another message. If the
+    /// consumer `isolates`, only a crash leads beyond the last attempt, and that one runs alone.
     pub(super) fn end_claim(
         &mut self,
         messages: Vec<Claimed>,
         limit: usize,
-        deadline: Duration,
-        attempts_max: u32,
+        term: Term,
+        (attempts_max, isolates): (u32, bool),
     ) {
         let (since, mut receivers) = (clock::now(), self.receivers);
         self.is_claiming = false;
         self.filled_at = (messages.len() == limit).then_some(since);
+        if isolates && messages.iter().any(|it| it.attempt > attempts_max) {
+            let is_alone = self.holds.is_empty() && messages.len() == 1;
+            let draining = Isolation::Draining(term.ends_at());
+            self.isolation = Some(if is_alone { Isolation::Alone } else { draining });
+            self.release_buffered(|_| true);
+        }
         for claimed in messages {
-            let hold = Arc::new(Hold::until(deadline));
+            let hold = Arc::new(Hold::new(term));
             self.holds.insert(claimed.receipt, hold.clone());
             let is_last_attempt = claimed.attempt >= attempts_max;
-            let buffered = Buffered { claimed, hold, since };
+            let buffered = Buffered { claimed, hold, since, is_last_attempt };
             if is_last_attempt {
                 (self.ahead, self.filled_at) = (0, None);
             }
-            if self.is_closed || is_last_attempt && receivers == 0 {
+            let is_draining = matches!(self.isolation, Some(Isolation::Draining(_)));
+            if self.is_closed || is_draining || is_last_attempt && receivers == 0 {
                 self.release(buffered);
             } else if is_last_attempt {
                 receivers -= 1;
@@ -251,7 +287,14 @@ impl State {
         }
     }
 
-    fn release(&mut self, Buffered { claimed, hold, .. }: Buffered) {
+    /// Forgets a message whose outcome the engine has answered.
+    pub(super) fn forget(&mut self, receipt: &Receipt) {
+        self.holds.remove(receipt);
+        self.endangered.remove(receipt);
+    }
+
+    fn release(&mut self, Buffered { claimed, hold, is_last_attempt, .. }: Buffered) {
+        self.endangered.extend(is_last_attempt.then_some(claimed.receipt));
         let request = (claimed.receipt, Outcome::Release);
         self.outcomes.push_back(QueuedOutcome { request, hold, response: None });
     }
@@ -265,47 +308,5 @@ impl State {
     /// Returns whether the consumer is closed and holds nothing.
     pub(super) fn is_over(&self) -> bool {
         self.is_closed && !self.is_claiming && self.holds.is_empty()
-    }
-}
-
-/// The lease of one message, as far as this process can be sure of it.
-#[derive(Debug)]
-pub(super) struct Hold {
-    /// A reading of [`clock::now`], or zero if the engine reported the loss.
-    deadline: Mutex<Duration>,
-    ended: Notify,
-}
-
-impl Hold {
-    fn until(deadline: Duration) -> Self {
-        Self { deadline: Mutex::new(deadline), ended: Notify::new() }
-    }
-
-    pub(super) fn deadline(&self) -> Duration {
-        *self.deadline.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn set_deadline(&self, deadline: Duration) {
-        *self.deadline.lock().unwrap_or_else(PoisonError::into_inner) = deadline;
-        if deadline.is_zero() {
-            self.ended.notify_waiters();
-        }
-    }
-
-    pub(super) fn is_valid(&self) -> bool {
-        clock::now() < self.deadline()
-    }
-
-    pub(super) async fn lost(&self) {
-        loop {
-            let ended = self.ended.notified();
-            if !self.is_valid() {
-                return;
-            }
-            tokio::select! {
-                () = ended => {}
-                () = clock::wait_until(self.deadline()) => {}
-            }
-        }
     }
 }

@@ -18,8 +18,10 @@
 //! # }
 //! ```
 
+mod claims;
 mod consumer;
 mod delivery;
+mod hold;
 mod inventory;
 pub(crate) mod retry;
 mod tasks;
@@ -175,8 +177,9 @@ impl Queue {
     /// Like [`Queue::replay`], for the dead message with this ID. Returns whether there was one.
     ///
     /// # Errors
-    /// See [`Queue::guarantees`].
+    /// No message can have this ID, such as an empty one. See also [`Queue::guarantees`].
     pub async fn replay_one(&self, id: &str) -> Result<bool, Error> {
+        Message::validate_id(id)?;
         let (queues, name) = self.open().await?;
         Ok(queues.replay(name, Some(id)).await? > 0)
     }

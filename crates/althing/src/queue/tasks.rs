@@ -1,57 +1,42 @@
 //! The background work of a consumer: it claims messages, renews leases and stores outcomes.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::claims::{Source, Subscribed};
 use super::engine::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Subscription};
 use super::inventory::{Inventory, QueuedOutcome, State};
 use super::retry::Failures;
 use super::{Queue, telemetry};
+use crate::term::Term;
 use crate::{Error, ErrorKind, clock};
 
 /// Maximum wait within one claim, and maximum interval between two looks at the leases.
 const TICK_MAX: Duration = Duration::from_millis(250);
 
 /// Runs until the consumer is closed and all its deliveries have ended.
-pub(super) async fn run(inventory: Arc<Inventory>, engine: Arc<dyn Subscription>, queue: Queue) {
+pub(super) async fn run(source: Source, mut subscribed: Subscribed, queue: Queue) {
+    let inventory = &*source.inventory;
     let tick = TICK_MAX.min(inventory.settings.lease / 8);
-    tokio::select! {
-        () = inventory.wait_until(|state| state.is_over().then_some(())) => {}
-        () = claim(&inventory, &*engine, tick) => {}
-        () = renew(&inventory, &*engine, tick) => {}
-        () = settle(&inventory, &*engine) => {}
-        () = telemetry::sample_counts(&queue) => {}
-    }
-    engine.close().await;
-    inventory.update(|state| state.is_finished = true);
-}
-
-/// Claims on demand. A claim is never cancelled, because its messages would wait for their lease.
-async fn claim(inventory: &Inventory, engine: &dyn Subscription, wait: Duration) {
-    let settings = &inventory.settings;
-    let mut failures = Failures::default();
+    let over = || inventory.wait_until(|state| state.is_over().then_some(()));
     loop {
-        let demand = |state: &mut State| match state.is_closed {
-            true => None,
-            false => state.start_claim(settings.prefetch_max),
-        };
-        let limit = inventory.wait_until(demand).await;
-        let start = clock::now();
-        let claimed = engine.claim(limit, wait).await;
-        telemetry::record_receive(&inventory.name, start, &claimed);
-        let (messages, error) = claimed.map_or_else(|it| (Vec::new(), Some(it)), |it| (it, None));
-        let (deadline, attempts_max) = (start + settings.lease, settings.attempts_max);
-        inventory.update(|state| state.end_claim(messages, limit, deadline, attempts_max));
-        match error {
-            None => failures = Failures::default(),
-            Some(error) if failures.may_retry(&error) => {
-                failures.pause("cannot receive messages", &error).await;
-            }
-            Some(error) => inventory.update(|state| state.error = Some(error)),
+        let engine = &*subscribed.engine;
+        tokio::select! {
+            () = over() => {}
+            () = source.claim(&subscribed, tick) => {}
+            () = renew(inventory, engine, tick) => {}
+            () = settle(inventory, engine) => {}
+            () = telemetry::sample_counts(&queue) => {}
         }
+        engine.close().await;
+        subscribed = tokio::select! {
+            biased;
+            () = over() => break,
+            subscribed = source.subscribe_again() => subscribed,
+        };
     }
+    inventory.update(|state| state.is_finished = true);
 }
 
 /// Renews each lease after a quarter of its time, so short work needs no renewal.
@@ -59,12 +44,10 @@ async fn renew(inventory: &Inventory, engine: &dyn Subscription, tick: Duration)
     let lease = inventory.settings.lease;
     loop {
         sleep(tick).await;
-        let due_before = clock::now() + lease - lease / 4;
+        let now = clock::now();
         let (receipts, holds): (Vec<_>, Vec<_>) = inventory.update(|state| {
             state.release_stale();
-            let holds = state.holds.iter();
-            let due =
-                holds.filter(|(_, it)| !it.deadline().is_zero() && it.deadline() < due_before);
+            let due = state.holds.iter().filter(|(_, hold)| hold.needs_renewal(now));
             due.map(|(receipt, hold)| (*receipt, hold.clone())).unzip()
         });
         let batches = receipts.chunks(BATCH_MESSAGES_MAX).zip(holds.chunks(BATCH_MESSAGES_MAX));
@@ -72,7 +55,7 @@ async fn renew(inventory: &Inventory, engine: &dyn Subscription, tick: Duration)
             let start = clock::now();
             match engine.renew(receipts).await {
                 Ok(kept) => holds.iter().zip(kept).for_each(|(hold, is_kept)| {
-                    hold.set_deadline(if is_kept { start + lease } else { Duration::ZERO });
+                    hold.renew(is_kept.then(|| Term::new(start, lease)));
                 }),
                 Err(error) => tracing::debug!(%error, "cannot renew the leases of messages"),
             }
@@ -84,7 +67,7 @@ async fn renew(inventory: &Inventory, engine: &dyn Subscription, tick: Duration)
 async fn settle(inventory: &Inventory, engine: &dyn Subscription) {
     loop {
         let batch = inventory.wait_until(next_batch).await;
-        let deadline = batch.iter().map(|it| it.hold.deadline()).max().unwrap_or_default();
+        let deadline = batch.iter().map(|it| it.hold.ends_at()).max().unwrap_or_default();
         let (requests, responses): (Vec<_>, Vec<_>) =
             batch.into_iter().map(|it| (it.request, (it.hold, it.response))).unzip();
         let (start, mut failures, mut unknown) = (clock::now(), Failures::default(), None);
@@ -111,7 +94,7 @@ async fn settle(inventory: &Inventory, engine: &dyn Subscription) {
         }
         inventory.update(|state| {
             state.is_settling = false;
-            requests.iter().for_each(|(receipt, _)| drop(state.holds.remove(receipt)));
+            requests.iter().for_each(|(receipt, _)| state.forget(receipt));
         });
     }
 }

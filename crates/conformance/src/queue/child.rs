@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use althing::queue::{ConsumerBuilder, Delivery, Feature, Message};
 use althing::{Error, Queue};
 use althing_testbed::Process;
+use rustix::process::{Signal, getpid, kill_process};
 use tokio::time::sleep;
 
 use super::{Context, text};
@@ -106,6 +107,7 @@ pub fn run_if_child() -> Option<ExitCode> {
             let _ = match role {
                 "produce" => produce(&queue, Path::new(path), &report).await,
                 "apply" => apply(consumer.clone().attempts(1000), &report).await,
+                "crash" => crash(consumer.clone().attempts(2), &report).await,
                 _ => hold(consumer.clone().attempts(2), &report).await,
             };
             sleep(Duration::from_millis(50)).await;
@@ -128,6 +130,22 @@ async fn apply(consumer: ConsumerBuilder, report: &impl Fn(String)) -> Result<()
     let handler = async |delivery: &Delivery| {
         sleep(Duration::from_millis(2)).await;
         report(format!("applied {}", text(delivery)));
+        Ok::<_, Error>(())
+    };
+    consumer.start().await?.run(4, handler).await.map(drop)
+}
+
+/// Kills this process at the message `killer`. Until a crash, the others are running then.
+async fn crash(consumer: ConsumerBuilder, report: &impl Fn(String)) -> Result<(), Error> {
+    let handler = async |delivery: &Delivery| {
+        sleep(Duration::from_millis(500)).await;
+        if text(delivery) == "killer" {
+            report("crashes".to_owned());
+            let _ = kill_process(getpid(), Signal::KILL);
+        }
+        if delivery.attempt() <= 2 {
+            sleep(Duration::from_secs(3)).await;
+        }
         Ok::<_, Error>(())
     };
     consumer.start().await?.run(4, handler).await.map(drop)

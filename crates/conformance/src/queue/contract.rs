@@ -2,13 +2,15 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::AssertUnwindSafe;
 use std::time::{Duration, Instant};
 
 use althing::queue::engine::Listing;
 use althing::queue::{Consumer, Counts, Delivery, Feature, GroupName, Message, Record, State};
 use althing::{Error, ErrorKind, Queue};
-use futures_util::TryStreamExt as _;
 use futures_util::future::select_all;
+use futures_util::{FutureExt as _, TryStreamExt as _};
+use tokio::sync::Barrier;
 use tokio::time::sleep;
 
 use super::{Context, is_soak, receive, receives_nothing, start, text};
@@ -316,6 +318,7 @@ pub(super) async fn a_poison_message_ends_among_the_dead_and_is_replayed(context
         assert_eq!((dead.len(), found.attempts, &found.state), (2, 25, &state));
     }
 
+    assert_eq!(kind(queue.replay_one("").await), Some(ErrorKind::Input));
     assert!(!queue.replay_one("unknown").await.expect("answered"));
     assert!(queue.replay_one("p").await.expect("answered"));
     let again = receive(&consumer).await;
@@ -324,6 +327,67 @@ pub(super) async fn a_poison_message_ends_among_the_dead_and_is_replayed(context
     assert_eq!(queue.replay().await.expect("answered"), 1);
     receive(&consumer).await.done().await.expect("the lease is held");
     context.expect_counts(&queue, Counts { done: 2, ..Counts::default() }).await;
+}
+
+pub(super) async fn a_stop_costs_no_attempt_and_a_panic_only_its_own(context: Context) {
+    let queue = context.queue().await;
+    send(&queue, ["healthy", "panics"]).await;
+    for panics in [false, true] {
+        let (consumer, started) = (start(queue.consumer().attempts(1)).await, Barrier::new(3));
+        let handler = async |delivery: &Delivery| {
+            started.wait().await;
+            if panics && text(delivery) == "panics" {
+                std::panic::resume_unwind(Box::new(()));
+            }
+            std::future::pending::<Result<(), Error>>().await
+        };
+        let stop = async {
+            started.wait().await;
+            if panics {
+                std::future::pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            ended = AssertUnwindSafe(consumer.run(2, handler)).catch_unwind() => {
+                assert!(panics && ended.is_err(), "{ended:?}");
+            }
+            () = stop => {}
+        }
+        consumer.close().await;
+        let dead = u64::from(panics);
+        context.expect_counts(&queue, Counts { ready: 2 - dead, dead, ..Counts::default() }).await;
+    }
+    let healthy = receive(&start(queue.consumer()).await).await;
+    assert_eq!((text(&healthy), healthy.attempt()), ("healthy", 1));
+}
+
+pub(super) async fn a_consumer_outlives_the_deletion_of_its_group(context: Context) {
+    let consumer = start(context.queue().await.group("billing").consumer()).await;
+    let (althing, name) = (context.connect().await, GroupName::new(context.name, "billing"));
+    let (queue, name) = (althing.queue(context.name).group("billing"), name.expect("valid"));
+    let engine = althing.engine().queues().await.expect("the queues open");
+    // Another client can create the group again before the consumer notices.
+    for (round, is_created_by_another) in [false, false, true].into_iter().enumerate() {
+        let directing = async {
+            if round > 0 {
+                queue.delete().await.expect("the group is deleted");
+            }
+            if is_created_by_another {
+                queue.create().await.expect("a new group");
+            }
+            while !engine.has_group(&name).await.expect("the engine works") {
+                sleep(Duration::from_millis(100)).await;
+            }
+            let key = context.supports(Feature::OrderByKey).then(|| Message::new("b").key("k"));
+            send(&queue, [Message::new("a"), key.unwrap_or_else(|| "b".into())]).await;
+        };
+        let receiving = async {
+            for _ in 0..2 {
+                receive(&consumer).await.done().await.expect("the lease is held");
+            }
+        };
+        tokio::join!(directing, receiving);
+    }
 }
 
 pub(super) async fn the_counts_add_up_after_a_purge(context: Context) {

@@ -72,6 +72,25 @@ pub(super) async fn a_message_that_kills_its_consumers_ends_among_the_dead(conte
     assert_eq!((dead.len(), dead[0].attempts, &dead[0].state), (1, 2, &state));
 }
 
+pub(super) async fn a_crash_makes_only_the_message_dead_that_causes_it(context: Context) {
+    if !context.has_processes {
+        return;
+    }
+    let (queue, report) = (context.queue().await, Report::new());
+    queue.send_all(["a", "killer", "b", "c"]).await.expect("they are stored");
+    let mut consumer = report.spawn("crash", &context);
+    while queue.counts().await.is_ok_and(|counts| counts.dead == 0 || counts.unfinished() > 0) {
+        if consumer.try_wait().expect("it is a child").is_some() {
+            consumer = report.spawn("crash", &context);
+        }
+        sleep(Duration::from_millis(200)).await;
+    }
+    let dead: Vec<Record> = queue.dead().try_collect().await.expect("the dead are listed");
+    let dead: Vec<_> = dead.iter().map(|it| (&it.message.body[..], it.attempts)).collect();
+    assert_eq!(dead, [(&b"killer"[..], 3)]);
+    assert!(report.lines("crashes").len() <= 3);
+}
+
 pub(super) async fn consumers_go_on_after_a_server_restart(
     context: Context,
     servers: &mut Deployment,

@@ -79,14 +79,8 @@ impl Message {
         let invalid = |message: String, hint: &str| {
             Err(Error::new(ErrorKind::Input, message).with_hint(hint))
         };
-        let is_text = |text: &str| !text.contains(char::is_control);
-        let fits = |name: &str| (1..=Self::NAME_BYTES_MAX).contains(&name.len());
-        for (what, name) in [("ID", &self.id), ("key", &self.key)] {
-            if name.as_deref().is_some_and(|name| !fits(name) || !is_text(name)) {
-                let hint = "use 1 to 255 bytes of UTF-8 without control characters";
-                return invalid(format!("invalid message {what}"), hint);
-            }
-        }
+        self.id.as_deref().map_or(Ok(()), Self::validate_id)?;
+        self.key.as_deref().map_or(Ok(()), |key| validate_name("key", key))?;
         for (name, value) in &self.headers {
             let is_token = name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b':');
             if !fits(name) || !is_token || !is_text(value) {
@@ -109,6 +103,14 @@ impl Message {
         Ok(())
     }
 
+    /// Checks that a message can have this ID.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Input`] if it is empty, too long, or has control characters.
+    pub fn validate_id(id: &str) -> Result<(), Error> {
+        validate_name("ID", id)
+    }
+
     /// Encodes the headers for storage, as one `name:value` line each.
     pub fn encode_headers(&self) -> String {
         self.headers.iter().flat_map(|(name, value)| [name, ":", value, "\n"]).collect()
@@ -120,6 +122,22 @@ impl Message {
         let pairs = encoded.lines().filter_map(|line| line.split_once(':'));
         Self { headers: pairs.map(|(name, value)| (name.into(), value.into())).collect(), ..self }
     }
+}
+
+fn validate_name(what: &str, name: &str) -> Result<(), Error> {
+    if fits(name) && is_text(name) {
+        return Ok(());
+    }
+    Err(Error::new(ErrorKind::Input, format!("invalid message {what}"))
+        .with_hint("use 1 to 255 bytes of UTF-8 without control characters"))
+}
+
+fn fits(name: &str) -> bool {
+    (1..=Message::NAME_BYTES_MAX).contains(&name.len())
+}
+
+fn is_text(text: &str) -> bool {
+    !text.contains(char::is_control)
 }
 
 macro_rules! message_from_body {

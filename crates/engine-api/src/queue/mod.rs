@@ -68,6 +68,11 @@ pub trait MessageQueues: fmt::Debug + Send + Sync + 'static {
     /// the group does not exist.
     async fn counts(&self, group: &GroupName) -> Result<Option<Counts>, Error>;
 
+    /// Returns whether the group exists. An idle consumer asks this every few seconds.
+    async fn has_group(&self, group: &GroupName) -> Result<bool, Error> {
+        Ok(self.counts(group).await?.is_some())
+    }
+
     /// Returns up to `limit` finished messages whose [`Record::cursor`] exceeds `after`, in that
     /// order. Returns fewer if they exceed [`BATCH_BYTES_MAX`], but none only at the end.
     async fn list(

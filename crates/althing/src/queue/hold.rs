@@ -1,0 +1,81 @@
+//! The lease of one message, as far as this process can be sure of it.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use crate::clock;
+use crate::term::Term;
+
+/// A message counts as lost some time before its lease ends, as a lock does.
+#[derive(Debug)]
+pub(super) struct Hold {
+    /// `None` once the engine has reported the loss.
+    term: Mutex<Option<Term>>,
+    ended: Notify,
+}
+
+impl Hold {
+    pub(super) fn new(term: Term) -> Self {
+        Self { term: Mutex::new(Some(term)), ended: Notify::new() }
+    }
+
+    /// Applies the engine's answer to a renewal: the new term, or `None` for a loss.
+    pub(super) fn renew(&self, term: Option<Term>) {
+        *self.term() = term;
+        if term.is_none() {
+            self.ended.notify_waiters();
+        }
+    }
+
+    pub(super) fn needs_renewal(&self, now: Duration) -> bool {
+        self.term().is_some_and(|term| term.renew_at() < now)
+    }
+
+    /// Returns the reading of [`clock::now`] until which the engine accepts an outcome.
+    pub(super) fn ends_at(&self) -> Duration {
+        self.term().map_or(Duration::ZERO, |term| term.ends_at())
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        clock::now() < self.stop_at()
+    }
+
+    pub(super) async fn lost(&self) {
+        loop {
+            let ended = self.ended.notified();
+            if !self.is_valid() {
+                return;
+            }
+            tokio::select! {
+                () = ended => {}
+                () = clock::wait_until(self.stop_at()) => {}
+            }
+        }
+    }
+
+    fn stop_at(&self) -> Duration {
+        self.term().map_or(Duration::ZERO, |term| term.stop_at())
+    }
+
+    fn term(&self) -> MutexGuard<'_, Option<Term>> {
+        self.term.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_message_is_lost_before_its_lease_ends() {
+        // Three quarters of the lease have passed.
+        let (now, lease) = (clock::now(), clock::now().min(Duration::from_secs(8)));
+        let hold = Hold::new(Term::new(now - lease * 3 / 4, lease));
+        assert!(hold.ends_at() > now && !hold.is_valid());
+        assert_eq!(hold.lost().now_or_never(), Some(()));
+    }
+}
