@@ -40,7 +40,7 @@ pub use submit::Submitted;
 pub use task::{Failed, Finished, Task};
 pub use worker::{Slots, Worker};
 
-use self::record::{Control, Store};
+use self::record::{Control, Record, Store};
 use self::results::Reading;
 use crate::{Althing, Error};
 
@@ -72,7 +72,7 @@ impl<I, O> Job<I, O> {
     /// # Errors
     /// The job does not exist. See also [`Job`].
     pub async fn cancel(&self) -> Result<(), Error> {
-        let record = self.store.set_control(Control::Cancelled).await?;
+        let record = self.store.update(|it| it.control = Control::Cancelled).await?;
         self.store.for_each_queue(&record, |it| Box::pin(it.purge())).await.map(drop)
     }
 
@@ -83,9 +83,11 @@ impl<I, O> Job<I, O> {
     pub async fn retry(&self) -> Result<u64, Error> {
         let record = self.store.require().await?;
         record.require_not_cancelled(self.store.name())?;
+        let done = self.store.status_of(&record).await?.done;
         let replayed = self.store.for_each_queue(&record, |it| Box::pin(it.replay())).await?;
         // The new revision tells waiting workers to look again.
-        self.store.set_control(Control::Open).await.map(|_| replayed.into_iter().sum())
+        let reopen = |it: &mut Record| (it.control, it.continued_at) = (Control::Open, (done, 0));
+        self.store.update(reopen).await.map(|_| replayed.into_iter().sum())
     }
 
     /// Deletes the job with its tasks and results. Succeeds if it does not exist.
@@ -97,7 +99,7 @@ impl<I, O> Job<I, O> {
             return Ok(());
         }
         // The record goes last, so that an interrupted call can be repeated.
-        let record = self.store.set_control(Control::Cancelled).await?;
+        let record = self.store.update(|it| it.control = Control::Cancelled).await?;
         self.store.for_each_queue(&record, |it| Box::pin(it.delete())).await?;
         self.store.remove(&record).await
     }
@@ -139,6 +141,9 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Job<I,
 impl<I: DeserializeOwned + Send + 'static, O: DeserializeOwned + Send + 'static> Job<I, O> {
     /// Streams the results as tasks finish, from the first one. Ends when the job has stopped. A
     /// task that fails and is retried meanwhile appears twice.
+    ///
+    /// If the job is finished and a result is missing or has expired, the last item is an error of
+    /// the kind [`Aborted`](crate::ErrorKind::Aborted).
     pub fn results(&self) -> Results<I, O> {
         results::stream(self.store.clone(), Reading::AsTheyCome)
     }

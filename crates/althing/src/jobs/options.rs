@@ -132,13 +132,16 @@ impl Halt {
         }
     }
 
-    pub(super) fn is_reached(self, status: &Status) -> bool {
-        let count = match self.on {
-            HaltOn::Failure => status.failed,
-            HaltOn::Success => status.done,
-            HaltOn::Either => status.done + status.failed,
+    /// `continued_at` are the done and the failed tasks that have halted the job before.
+    pub(super) fn is_reached(self, status: &Status, continued_at: (u64, u64)) -> bool {
+        let count_of = |(done, failed)| match self.on {
+            HaltOn::Failure => failed,
+            HaltOn::Success => done,
+            HaltOn::Either => done + failed,
         };
+        let count: u64 = count_of((status.done, status.failed));
         match self.threshold {
+            _ if count <= count_of(continued_at) => false,
             Threshold::Count(limit) => count >= limit,
             Threshold::Percent(percent) => {
                 status.total.is_some_and(|total| count * 100 >= total * u64::from(percent))

@@ -31,6 +31,10 @@ pub(super) struct Record {
     pub(super) digest: u64,
     /// Whether the submitter has reached the end of its inputs.
     pub(super) is_complete: bool,
+    /// The done and the failed tasks when the job last continued after a halt. Only a further one
+    /// halts it again.
+    #[serde(default)]
+    pub(super) continued_at: (u64, u64),
     #[serde(skip)]
     pub(super) revision: u64,
 }
@@ -48,6 +52,13 @@ pub(super) enum Control {
 }
 
 impl Record {
+    /// Returns the control to which the job's halt changes an open job, if it is due.
+    pub(super) fn due_halt(&self, status: &Status) -> Option<Control> {
+        let halt = self.settings.halt.filter(|_| self.control == Control::Open)?;
+        let control = if halt.is_immediate { Control::Halted } else { Control::Draining };
+        halt.is_reached(status, self.continued_at).then_some(control)
+    }
+
     pub(super) fn require_not_cancelled(&self, name: &str) -> Result<(), Error> {
         if self.control != Control::Cancelled {
             return Ok(());
@@ -142,16 +153,30 @@ impl Store {
         Ok(revision.is_some())
     }
 
-    /// Changes whether tasks run, unless the job is cancelled. Returns the new record.
-    pub(super) async fn set_control(&self, control: Control) -> Result<Record, Error> {
+    /// Changes the record, unless the job is cancelled. Returns the new record.
+    pub(super) async fn update(&self, change: impl Fn(&mut Record)) -> Result<Record, Error> {
         loop {
             let mut record = self.require().await?;
-            if std::mem::replace(&mut record.control, control) == Control::Cancelled {
-                return Ok(Record { control: Control::Cancelled, ..record });
+            if record.control == Control::Cancelled {
+                return Ok(record);
             }
+            change(&mut record);
             if self.write(&mut record).await? {
                 return Ok(record);
             }
+        }
+    }
+
+    /// Returns the job with this ID and its status, after halting it if that is due.
+    pub(super) async fn check(&self, id: u32) -> Result<Option<(Record, Status)>, Error> {
+        loop {
+            let Some(mut record) = self.read().await?.filter(|it| it.id == id) else {
+                return Ok(None);
+            };
+            let status = self.status_of(&record).await?;
+            let Some(control) = record.due_halt(&status) else { return Ok(Some((record, status))) };
+            record.control = control;
+            self.write(&mut record).await?;
         }
     }
 

@@ -9,11 +9,11 @@ use tokio::time::sleep;
 
 use super::record::Store;
 use super::task::index_of;
-use super::{Finished, Results};
+use super::{Finished, Phase, Results, Status};
 use crate::queue::Record;
 use crate::queue::engine::{BATCH_MESSAGES_MAX, Listing};
 use crate::queue::retry::persist;
-use crate::{Error, Queue};
+use crate::{Error, ErrorKind, Queue};
 
 /// The first and the longest pause while no result is new.
 const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
@@ -33,8 +33,15 @@ where
     O: DeserializeOwned + Send + 'static,
 {
     let is_final = matches!(reading, Reading::SoFar | Reading::Failed);
-    let reader =
-        Reader { store, reading, id: None, partitions: Vec::new(), next_index: 0, is_final };
+    let reader = Reader {
+        store,
+        reading,
+        id: None,
+        partitions: Vec::new(),
+        next_index: 0,
+        is_final,
+        finished: None,
+    };
     Box::pin(try_unfold(reader, |mut reader| async move {
         let finished = reader.next().await?.map(Finished::decode).transpose()?;
         Ok(finished.map(|finished| (finished, reader)))
@@ -47,10 +54,12 @@ struct Reader {
     /// The ID of the job, once it exists.
     id: Option<u32>,
     partitions: Vec<Partition>,
-    /// The index that is due in the order of inputs.
+    /// The number of yielded records. It is the index that is due in the order of inputs.
     next_index: u64,
     /// Whether a missing result is skipped instead of awaited. It was cancelled or has expired.
     is_final: bool,
+    /// The state in which the job was found finished.
+    finished: Option<Status>,
 }
 
 struct Partition {
@@ -72,7 +81,9 @@ impl Reader {
         }
         loop {
             if self.is_final {
-                return self.next_final().await;
+                let record = self.next_final().await?;
+                self.next_index += u64::from(record.is_some());
+                return if record.is_some() { Ok(record) } else { self.end().map(|()| None) };
             }
             if let Some(record) = self.take_due() {
                 return Ok(Some(record));
@@ -92,10 +103,12 @@ impl Reader {
     /// Finds the job, and checks whether it has stopped.
     async fn refresh(&mut self) -> Result<(), Error> {
         let record = self.store.read().await?.filter(|it| self.id.is_none_or(|id| id == it.id));
-        let has_stopped = match &record {
-            Some(record) => self.store.status_of(record).await?.phase.has_stopped(),
-            None => self.id.is_some(),
+        let status = match &record {
+            Some(record) => Some(self.store.status_of(record).await?),
+            None => None,
         };
+        let has_stopped = status.as_ref().map_or(self.id.is_some(), |it| it.phase.has_stopped());
+        self.finished = status.filter(|it| it.phase == Phase::Finished);
         if let Some(record) = record.filter(|_| self.id.is_none()) {
             let new =
                 |queue| Partition { queue, cursor: 0, ahead: BTreeMap::new(), is_exhausted: false };
@@ -108,6 +121,23 @@ impl Reader {
             self.partitions.iter_mut().for_each(|partition| partition.ahead.clear());
         }
         Ok(())
+    }
+
+    /// Fails if a stream of all results of a finished job has not had one for each input.
+    fn end(&self) -> Result<(), Error> {
+        let is_whole = matches!(self.reading, Reading::AsTheyCome | Reading::InOrder);
+        let Some(status) = self.finished.as_ref().filter(|_| is_whole) else { return Ok(()) };
+        let (name, total) = (&status.name, status.total.unwrap_or(0));
+        let fault = match (status.missing(), total.saturating_sub(self.next_index)) {
+            (0, 0) if status.done + status.failed == total => return Ok(()),
+            (0, 0) => "has more results than inputs".to_owned(),
+            (0, expired) => format!("has run, but {expired} of its {total} results have expired"),
+            (missing, _) => format!(
+                "has no result for {missing} of its {total} inputs: their tasks were purged or lost"
+            ),
+        };
+        Err(Error::new(ErrorKind::Aborted, format!("the job `{name}` {fault}"))
+            .with_hint("delete the job, and submit it again"))
     }
 
     fn take_due(&mut self) -> Option<Record> {

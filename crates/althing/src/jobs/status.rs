@@ -25,7 +25,7 @@ pub struct Status {
     pub running: u64,
     /// The tasks that wait for a worker.
     pub open: u64,
-    /// The tasks that a cancellation has deleted.
+    /// The tasks that a cancellation or a purge has deleted.
     pub cancelled: u64,
     /// How long a result is kept after its task is done.
     pub retention: Duration,
@@ -43,7 +43,7 @@ pub enum Phase {
     Submitting,
     /// All inputs are submitted, and some have no result.
     Running,
-    /// Every input has a result.
+    /// No task is left. Every input has a result, unless tasks are [missing](Status::missing).
     Finished,
     /// The job's [`Halt`](super::Halt) has stopped it, and no task is running.
     Halted,
@@ -98,6 +98,13 @@ impl Status {
 
     /// Returns whether every input has a successful result.
     pub fn has_succeeded(&self) -> bool {
-        self.phase == Phase::Finished && self.failed == 0
+        self.phase == Phase::Finished && self.failed == 0 && self.total == Some(self.done)
+    }
+
+    /// Returns how many inputs of a finished job have no result, because their tasks were purged
+    /// or the engine has lost them.
+    pub fn missing(&self) -> u64 {
+        let total = self.total.filter(|_| self.phase == Phase::Finished);
+        total.unwrap_or(0).saturating_sub(self.done + self.failed)
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! A task's message has its index as ID. Before each batch, the record announces the number and the
 //! hash of all inputs so far. A later submission compares its own inputs with that hash before it
-//! sends anything.
+//! sends anything. A queue forgets the IDs of done tasks, so a batch that may have arrived before is
+//! first compared with the number of messages that the queue has received.
 
 use std::pin::pin;
 
@@ -14,7 +15,7 @@ use super::record::{Control, Record, Store};
 use crate::queue::engine::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX};
 use crate::queue::retry::persist;
 use crate::queue::{Feature, Message, check_message};
-use crate::{Error, ErrorKind};
+use crate::{Error, ErrorKind, Queue};
 
 /// The number of partitions of a job with sticky keys.
 const STICKY_PARTITIONS: u32 = 32;
@@ -37,8 +38,9 @@ pub(super) async fn submit<I: Serialize, E: From<Error>>(
     let record = open(store, options).await?;
     let guarantees = store.queues(&record)[0].guarantees().await?.clone();
     let known = record.stored;
+    let partitions = vec![Partition::default(); record.partitions as usize];
     let mut submission =
-        Submission { store, record, count: 0, digest: FNV_START, batch: Vec::new(), bytes: 0 };
+        Submission { store, record, count: 0, digest: FNV_START, partitions, bytes: 0 };
     // A slow producer's inputs do not wait for a full batch.
     let mut chunks = pin!(inputs.ready_chunks(BATCH_MESSAGES_MAX));
     while let Some(chunk) = chunks.next().await {
@@ -73,6 +75,7 @@ async fn open<I>(store: &Store, options: &Options<I>) -> Result<Record, Error> {
         announced,
         digest,
         is_complete,
+        continued_at: (0, 0),
         revision,
     };
     let found = store.read().await?;
@@ -90,8 +93,12 @@ async fn open<I>(store: &Store, options: &Options<I>) -> Result<Record, Error> {
     if (&found.settings.description, found.partitions) != (&new.settings.description, partitions) {
         return Err(conflict(store, "does something else"));
     }
+    let continued_at = match found.control {
+        Control::Open => found.continued_at,
+        _ => store.status_of(&found).await.map(|it| (it.done, it.failed))?,
+    };
     // These are written with the first progress, after the inputs have been compared.
-    Ok(Record { settings: new.settings, control, ..found })
+    Ok(Record { settings: new.settings, control, continued_at, ..found })
 }
 
 struct Submission<'a> {
@@ -100,9 +107,38 @@ struct Submission<'a> {
     /// The number and the hash of the inputs so far.
     count: u64,
     digest: u64,
-    /// The tasks to send, each with its partition.
-    batch: Vec<(u32, Message)>,
+    partitions: Vec<Partition>,
+    /// The size of the unsent tasks.
     bytes: usize,
+}
+
+/// The tasks of one queue.
+#[derive(Clone, Default)]
+struct Partition {
+    /// The number of tasks before `unsent`.
+    stored: u64,
+    unsent: Vec<Message>,
+    /// How many of the unsent tasks an earlier request may have stored.
+    doubtful: usize,
+}
+
+impl Partition {
+    /// Sends the tasks that `queue` does not have yet. It stores a batch in order.
+    async fn send(&mut self, queue: &Queue) -> Result<(), Error> {
+        let Self { stored, unsent, doubtful } = &*self;
+        let mut doubtful = *doubtful;
+        persist(|| {
+            let doubtful = std::mem::replace(&mut doubtful, unsent.len());
+            async move {
+                let received = if doubtful > 0 { queue.counts().await?.sent } else { 0 };
+                let arrived = received.saturating_sub(*stored).min(doubtful as u64);
+                queue.send_all(unsent[arrived as usize..].to_vec()).await
+            }
+        })
+        .await?;
+        *self = Self { stored: stored + unsent.len() as u64, ..Self::default() };
+        Ok(())
+    }
 }
 
 impl Submission<'_> {
@@ -113,26 +149,27 @@ impl Submission<'_> {
         if self.count == self.record.announced && self.digest != self.record.digest {
             return Err(conflict(self.store, "has other inputs"));
         }
+        let partition = &mut self.partitions[partition as usize];
         if self.count > self.record.stored {
             self.bytes += message.size();
-            self.batch.push((partition, message));
+            partition.doubtful += usize::from(self.count <= self.record.announced);
+            partition.unsent.push(message);
+        } else {
+            partition.stored += 1;
         }
         if self.bytes >= BATCH_BYTES_MAX { self.flush().await } else { Ok(()) }
     }
 
     /// Announces and sends the batch, once all earlier inputs have been compared.
     async fn flush(&mut self) -> Result<(), Error> {
-        if self.batch.is_empty() || self.count < self.record.announced {
+        let stored = self.partitions.iter().map(|partition| partition.stored).sum();
+        if stored == self.count || self.count < self.record.announced {
             return Ok(());
         }
-        self.record_progress(self.count - self.batch.len() as u64, false).await?;
-        let mut partitions = vec![Vec::new(); self.record.partitions as usize];
+        self.record_progress(stored, false).await?;
         self.bytes = 0;
-        for (partition, message) in self.batch.drain(..) {
-            partitions[partition as usize].push(message);
-        }
-        for (queue, messages) in self.store.queues(&self.record).iter().zip(partitions) {
-            persist(|| queue.send_all(messages.clone())).await?;
+        for (queue, partition) in self.store.queues(&self.record).iter().zip(&mut self.partitions) {
+            partition.send(queue).await?;
         }
         Ok(())
     }

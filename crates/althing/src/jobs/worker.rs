@@ -27,6 +27,8 @@ const ATTEMPTS_MAX: u32 = 3;
 /// The first and the longest interval at which a worker reads the state of its job.
 const CHECK_INTERVAL: (Duration, Duration) =
     (Duration::from_millis(20), Duration::from_millis(500));
+/// The longest such interval for a job that can halt.
+const HALT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a worker waits for a task of one partition before it tries the next.
 const PARTITION_WAIT: Duration = Duration::from_millis(30);
 /// How long a worker keeps all slots for a task that must run alone, which another may have taken.
@@ -146,18 +148,20 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
                 found if self.id.is_some() && self.id != found.as_ref().map(|it| it.id) => {
                     return Ok(None);
                 }
-                Some(record) if self.store.status_of(&record).await?.phase.has_stopped() => {
-                    return Ok(None);
-                }
-                Some(record) if may_start(&self.store, &record).await? => break record,
-                _ => sleep(pause).await,
+                Some(found) => match self.store.check(found.id).await? {
+                    Some((_, status)) if status.phase.has_stopped() => return Ok(None),
+                    Some((record, _)) if may_start(&self.store, &record).await? => break record,
+                    _ => {}
+                },
+                None => {}
             }
+            sleep(pause).await;
             pause = (pause * 2).min(CHECK_INTERVAL.1);
         };
         let mut consumers = Vec::new();
         for queue in self.store.queues(&record) {
             let builder = queue.consumer().lease(record.settings.lease).attempts(ATTEMPTS_MAX);
-            let builder = builder.retention(record.settings.retention);
+            let builder = builder.retention(record.settings.retention).keep_group(false);
             consumers.push(persist(|| builder.clone().start()).await?);
         }
         let owned = watch::Sender::new(if consumers.len() == 1 { vec![0] } else { Vec::new() });
@@ -205,21 +209,22 @@ impl Shift {
         let Shared { store, record: first, control } = &*self.job;
         let (mut pause, mut membership, mut previous) = (CHECK_INTERVAL.0, None, None);
         loop {
-            let Some(record) = store.read().await?.filter(|it| it.id == first.id) else {
+            // This also sees the failures that no worker stores, and those before the last input.
+            let Some((record, status)) = store.check(first.id).await? else {
                 return Ok(());
             };
             self.job.observe(&record);
             let mut changes = control.subscribe();
-            if record.partitions > 1 {
-                self.share_partitions(machine, &mut membership).await?;
-            }
-            let status = store.status_of(&record).await?;
             if status.phase.has_stopped() || record.control == Control::Halted {
                 return Ok(());
             }
+            if record.partitions > 1 {
+                self.share_partitions(machine, &mut membership).await?;
+            }
             // The end is near if nothing is open and tasks still finish.
             let is_ending = status.open == 0 && previous.as_ref() != Some(&status);
-            pause = if is_ending { CHECK_INTERVAL.0 } else { (pause * 2).min(CHECK_INTERVAL.1) };
+            let longest = record.settings.halt.map_or(CHECK_INTERVAL.1, |_| HALT_CHECK_INTERVAL);
+            pause = if is_ending { CHECK_INTERVAL.0 } else { (pause * 2).min(longest) };
             previous = Some(status);
             let _ = timeout(pause, changes.changed()).await;
         }
@@ -353,13 +358,10 @@ impl Shared {
         }
         // Errors here are those of the engine, which the worker's own checks report.
         let _ = settled.await;
-        if let Some(halt) = halt
-            && self.store.status().await.ok().flatten().is_some_and(|it| halt.is_reached(&it))
+        if halt.is_some()
+            && let Ok(Some((record, _))) = self.store.check(self.record.id).await
         {
-            let control = if halt.is_immediate { Control::Halted } else { Control::Draining };
-            if let Ok(record) = self.store.set_control(control).await {
-                self.observe(&record);
-            }
+            self.observe(&record);
         }
     }
 }

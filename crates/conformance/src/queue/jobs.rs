@@ -6,11 +6,13 @@ use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing::jobs::{Finished, Job, Options, Phase, Results, Status, Task};
+use althing::jobs::{
+    Finished, Halt, HaltOn, Job, Options, Phase, Results, Status, Task, Threshold,
+};
 use althing::queue::Feature;
 use althing::queue::engine::LEASE_EXPIRED_REASON;
 use althing::{Althing, Error, ErrorKind};
-use futures_util::{TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep;
@@ -154,6 +156,105 @@ pub(super) async fn only_the_input_that_kills_workers_is_set_aside(context: Cont
         failed.iter().map(|it| (it.input, it.attempts, it.failure.as_deref())).collect();
     assert_eq!(failed, [(KILLER, 3, Some(LEASE_EXPIRED_REASON))]);
     assert_eq!(status(&job).await.done, 59);
+}
+
+pub(super) async fn a_job_without_all_results_has_not_succeeded(context: Context) {
+    let Some(job) = job::<u64>(&context).await else { return };
+    let althing = context.connect().await;
+    for is_deleted in [false, true] {
+        submit(&job, Options::default(), 0..3).await;
+        let queue = althing.queue(&format!("job.{}.{:08x}.0", context.name, status(&job).await.id));
+        let removed = if is_deleted { queue.delete().await } else { queue.purge().await.map(drop) };
+        removed.expect("the tasks are gone");
+        submit(&job, Options::default(), 0..4).await;
+        job.worker().run(async |task| Ok(task.input)).await.expect("the engine works");
+        let status = status(&job).await;
+        assert_eq!((status.done, status.missing(), status.has_succeeded()), (1, 3, false));
+        for results in [job.results(), job.results_in_order()] {
+            let error = results.try_collect::<Vec<_>>().await.expect_err("results are missing");
+            assert!(error.message().contains("3 of its 4 inputs"), "{error}");
+        }
+        let next = althing.jobs::<u64, u64>("after_missing_results");
+        submit(&next, Options::default().after(context.name), [1]).await;
+        next.worker().run(async |task| Ok(task.input)).await.expect_err("it must not start");
+        job.delete().await.expect("the job exists");
+    }
+}
+
+pub(super) async fn a_continued_job_repeats_nothing_after_its_retention(context: Context) {
+    let Some(job) = job::<u64>(&context).await else { return };
+    let sticky = Options::default().sticky(|input: &u64| (input % 3).to_string().into());
+    for options in [Options::default(), sticky] {
+        let options = options.retention(Duration::from_millis(1));
+        let endless = stream::iter((0..6).map(Ok::<_, Error>)).chain(stream::pending());
+        let all_done = async {
+            while job.status().await.expect("the engine works").is_none_or(|it| it.done < 6) {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::select! {
+            ended = job.submit_with(&options, endless) => panic!("{ended:?}"),
+            ended = job.worker().run_until(all_done, async |task| Ok(task.input)) => {
+                ended.expect("the engine works");
+            }
+        }
+        sleep(Duration::from_millis(50)).await;
+        submit(&job, options, 0..8).await;
+        job.worker().run(async |task| Ok(task.input)).await.expect("the engine works");
+        let status = status(&job).await;
+        assert_eq!((status.done, status.total, status.has_succeeded()), (8, Some(8), true));
+        // The engine may not have deleted the results yet.
+        match job.results_in_order().try_collect::<Vec<_>>().await {
+            Ok(results) => assert!(results.iter().map(|it| it.input).eq(0..8)),
+            Err(error) => assert!(error.message().contains("expired"), "{error}"),
+        }
+        job.delete().await.expect("the job exists");
+    }
+}
+
+pub(super) async fn a_halt_sees_every_failure(context: Context) {
+    let Some(job) = job::<u64>(&context).await.filter(|_| context.has_processes) else { return };
+    let options = |threshold| {
+        let halt = Halt { on: HaltOn::Failure, threshold, is_immediate: true };
+        Options::default().lease(context.short_lease()).halt(halt)
+    };
+    // Only a halt ends this worker.
+    let work = async || {
+        let handler = async |task: Task<u64>| match task.input {
+            0 => Err("it fails".into()),
+            _ => std::future::pending().await,
+        };
+        job.worker().slots(2).run(handler).await.expect("the engine works");
+        assert_eq!(status(&job).await.failed, 1);
+    };
+
+    // The failure comes before the end of the inputs, which a share needs.
+    let last = stream::once(async {
+        while status(&job).await.failed == 0 {
+            sleep(Duration::from_millis(20)).await;
+        }
+        1
+    });
+    let (share, inputs) = (options(Threshold::Percent(50)), stream::iter([0]).chain(last));
+    let (submitted, ()) = tokio::join!(job.submit_with(&share, inputs.map(Ok::<_, Error>)), work());
+    submitted.expect("the inputs are stored");
+    // A job that continues does not halt for the same failure again.
+    submit(&job, share, [0, 1]).await;
+    job.worker().run(async |task| Ok(task.input)).await.expect("the engine works");
+    assert_eq!(status(&job).await.done, 1);
+    job.delete().await.expect("the job exists");
+
+    // No worker stores the failure of an input that kills it.
+    submit(&job, options(Threshold::Count(1)), [KILLER]).await;
+    let report = Report::new();
+    for _ in 0..3 {
+        let mut worker = report.spawn("work", &context);
+        while worker.try_wait().expect("it is a child").is_none() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+    submit(&job, options(Threshold::Count(1)), [KILLER, 1]).await;
+    work().await;
 }
 
 pub(super) async fn sticky_keys_stay_on_one_machine(context: Context) {

@@ -50,16 +50,22 @@ const CASES: &[Case] = cases! {
         a_lease_renews_itself
         a_message_that_is_given_back_arrives_again
         a_poison_message_ends_among_the_dead_and_is_replayed
+        a_stop_costs_no_attempt_and_a_panic_only_its_own
+        a_consumer_outlives_the_deletion_of_its_group
         the_counts_add_up_after_a_purge
         results_are_listed_by_position_and_by_completion;
     faults:
         a_stopped_consumer_cannot_complete_what_another_took_over
-        a_message_that_kills_its_consumers_ends_among_the_dead;
+        a_message_that_kills_its_consumers_ends_among_the_dead
+        a_crash_makes_only_the_message_dead_that_causes_it;
     jobs:
         each_input_of_a_job_ends_as_one_result
         a_job_is_submitted_again_only_with_the_same_inputs
         a_long_task_is_handed_back_on_a_stop_and_ends_on_a_cancel
         only_the_input_that_kills_workers_is_set_aside
+        a_job_without_all_results_has_not_succeeded
+        a_continued_job_repeats_nothing_after_its_retention
+        a_halt_sees_every_failure
         sticky_keys_stay_on_one_machine;
 };
 
