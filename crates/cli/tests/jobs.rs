@@ -43,6 +43,61 @@ fn results_come_in_order_and_a_second_run_repeats_nothing() {
 }
 
 #[test]
+fn an_input_arrives_as_data_or_nothing_runs() {
+    let site = Site::new();
+    let run = |options: &str, command: &[&str], input: &str| {
+        let mut run = site.command(&format!("run j --replace {options}--"), "");
+        support::feed(run.args(command), input.as_bytes())
+    };
+    let hostile = "it's $(touch ran)";
+    let wrapped =
+        run("", &["env", "-i", "/bin/bash", "-ceuo", "pipefail", "echo data/{}"], hostile);
+    assert_eq!(wrapped.stdout, format!("data/{hostile}\n").as_bytes(), "{wrapped:?}");
+    assert_eq!(run("--batch 2 ", &["echo out/{}.tmp"], "a\nb").stdout, b"out/a.tmp out/b.tmp\n");
+    for (options, command) in [
+        ("", &["touch ran;"][..]),
+        ("--batch 2 ", &["touch ran > {}"]),
+        ("", &["touch ran; bash -c 'echo {}'"]),
+        ("", &["bash", "-c", "touch ran; echo $(({}))", ":::", "1", hostile]),
+    ] {
+        let refused = run(options, command, &format!("1\n{hostile}"));
+        assert_eq!((code(&refused), site.path("ran").exists()), (Some(2), false), "{refused:?}");
+    }
+
+    // An input that arrives after the first task fails its own.
+    let late = "echo 1; until test -e first; do sleep 0.1; done; echo 'a[$(touch ran)]'";
+    let mut producer = std::process::Command::new("sh");
+    producer.args(["-c", late]).current_dir(site.path("")).stdout(std::process::Stdio::piped());
+    let mut producer = producer.spawn().expect("sh starts");
+    let mut run = site.command("run late -- bash -c", "");
+    run.arg("touch first; echo $(({}))").stdin(producer.stdout.take().expect("a pipe"));
+    let output = run.output().expect("it starts");
+    assert!(producer.wait().expect("it is a child").success());
+    assert_eq!((code(&output), &output.stdout[..]), (Some(1), &b"1\n"[..]), "{output:?}");
+    assert!(site.prints("jobs failed late").contains("no number") && !site.path("ran").exists());
+}
+
+#[test]
+fn a_run_fails_if_it_cannot_print_a_result_for_each_input() {
+    let site = Site::new();
+    site.prints("run purged --detach -- echo ::: a b");
+    let queue = site.prints("queue list");
+    site.prints(&format!("queue purge {}", queue.split('\t').next().expect("a queue")));
+    site.feed("run expired --keep 1ms -- echo ::: a", "");
+    // The worker for a further input deletes the expired result.
+    site.feed("run expired --keep 1ms -- echo ::: a b", "");
+    for (line, cause) in [
+        ("run purged -- echo ::: a b", "no result for 2 of its 2 inputs"),
+        ("jobs results purged --follow", "no result for 2 of its 2 inputs"),
+        ("run expired --keep 1ms -- echo ::: a b", "results have expired"),
+    ] {
+        let output = site.feed(line, "");
+        let has_cause = String::from_utf8_lossy(&output.stderr).contains(cause);
+        assert!(code(&output) == Some(1) && has_cause, "{line}: {output:?}");
+    }
+}
+
+#[test]
 fn failed_tasks_are_listed_and_retried_and_a_halt_stops_the_rest() {
     let site = Site::new();
     let script = "test -e fixed || test {} != 2 || { echo broken >&2; exit 7; }; echo {}";

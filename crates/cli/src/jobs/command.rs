@@ -156,7 +156,11 @@ impl Executor {
     pub(super) async fn run(self: Arc<Self>, task: Task<Input>) -> Result<Output, Failed<Output>> {
         let (slot, sequence) = (self.machine.take_slot(), task.index + 1);
         let values = Values { rows: &rows(&task.input), sequence, slot: slot.index as u32 + 1 };
-        let Expanded { words, variables } = self.template.expand(&values);
+        let Expanded { words, variables } =
+            self.template.expand(values).map_err(|refusal| match refusal.hint {
+                Some(hint) => format!("{} ({hint})", refusal.message),
+                None => refusal.message,
+            })?;
         let (program, arguments) = words.split_first().ok_or("the task has no input")?;
         let mut command = Command::new(program);
         command.args(arguments).envs(variables).envs([

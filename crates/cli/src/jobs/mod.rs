@@ -3,7 +3,6 @@
 mod command;
 mod inputs;
 mod run;
-mod script;
 mod show;
 mod template;
 mod work;
@@ -22,7 +21,9 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
-use crate::output::{self, Format, escaped_json, note, print, print_json, print_unless_closed};
+use crate::output::{
+    self, Format, escaped_json, note, print, print_json, print_unless_closed, warn,
+};
 
 /// Arguments of `althing jobs`.
 #[derive(Args, Debug)]
@@ -110,11 +111,17 @@ pub(crate) async fn manage(
         }
         JobsCommand::Results { target, follow } => {
             let job = target.open_commands(global).await?;
+            let before = require(&job, &target.name).await?;
             let mut results = if follow { job.results_in_order() } else { job.results_so_far() };
+            let mut printed = 0;
             while let Some(task) = results.try_next().await? {
+                printed += 1;
                 if !print_result(&task, format)? {
                     return Ok(Outcome::Done);
                 }
+            }
+            if let expired @ 1.. = (before.done + before.failed).saturating_sub(printed) {
+                warn(&format!("{expired} results are older than --keep and no longer stored"));
             }
             let status = require(&job, &target.name).await?;
             if !status.has_succeeded() {

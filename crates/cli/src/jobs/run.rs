@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use super::command::{CommandJob, Description, Executor, Input, Machine, Text, rows};
-use super::inputs::{self, Splitting};
+use super::inputs::{self, Inputs, Splitting};
 use super::show::{JobLog, counts_text, has_text, print_result, status_json};
 use super::template::{Template, Values};
 use super::work::MachineArguments;
@@ -22,7 +22,7 @@ use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
 use crate::input::Separator;
-use crate::output::{Format, Progress, note, print_json, warn};
+use crate::output::{Format, Progress, note, print_json};
 use crate::signals::{Signals, exit_code};
 use crate::traces::Traces;
 use crate::{Outcome, blocking, duration, serve};
@@ -36,7 +36,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 The inputs are the lines of standard input, or the words after :::. In the command, {} is the input,
 {.} the input without extension, {/} its file name, {/.} that without extension, {//} its folder,
 {2} a column, {#} the task's number and {%} the slot. Without any, the input is appended. A command
-in one quoted word runs in sh.
+in one quoted word runs in sh, where an input is one word of data, whatever it contains.
 
 Anyone who can write to the engine can make its workers run commands. Results appear in the order
 of the inputs. Exits with 1 if a task failed. After Ctrl-C the job stays, and the same command
@@ -104,6 +104,10 @@ pub(crate) async fn run(
 ) -> Result<Outcome, Failure> {
     serve::init_logging("warn", None, &Traces::default());
     let (description, listed) = arguments.split_command()?;
+    let template = description.template();
+    template.check(arguments.batch.get().into())?;
+    let inputs =
+        inputs::check_ahead(inputs::read(listed, arguments.splitting()), &template).await?;
     let althing = arguments.engine.connect(global).await?;
     if let Some(name) = &arguments.after {
         if *name == arguments.name {
@@ -123,7 +127,7 @@ pub(crate) async fn run(
     });
     let leading = async {
         let outcome = tokio::select! {
-            outcome = run.submit_and_follow(listed, &stage) => outcome,
+            outcome = run.submit_and_follow(inputs, &stage) => outcome,
             signal = signals.received() => {
                 note(run.format, "the job stays; the same command continues it");
                 Ok(Outcome::Exit(exit_code(signal)))
@@ -173,10 +177,10 @@ impl Run<'_> {
 
     async fn submit_and_follow(
         &self,
-        listed: Listed,
+        inputs: Inputs,
         stage: &watch::Sender<Stage>,
     ) -> Result<Outcome, Failure> {
-        let (options, inputs) = (self.options(), inputs::read(listed, self.arguments.splitting()));
+        let options = self.options();
         let submit = async {
             self.job.submit_with(&options, inputs).await.map_err(|failure: Failure| {
                 let is_conflict =
@@ -236,11 +240,10 @@ impl Run<'_> {
         let path = self.arguments.joblog.as_deref();
         let mut log =
             path.map(|path| JobLog::create(path, self.description.template())).transpose()?;
-        let (progress, mut printed) = (Arc::new(Progress::spin("")), 0);
+        let progress = Arc::new(Progress::spin(""));
         let printing = async {
             let mut results = self.job.results_in_order();
-            while let Some(task) = results.try_next().await? {
-                printed += 1;
+            while let Some(task) = results.try_next().await.map_err(missing_results)? {
                 log.as_mut().map(|log| log.append(&task)).transpose()?;
                 let (progress, format) = (progress.clone(), self.format);
                 let has_text = has_text(&task, format);
@@ -260,7 +263,7 @@ impl Run<'_> {
         if !is_complete {
             return Ok(Outcome::Exit(exit_code(rustix::process::Signal::PIPE)));
         }
-        self.conclude(&super::require(&self.job, &self.arguments.name).await?, printed)
+        self.conclude(&super::require(&self.job, &self.arguments.name).await?)
     }
 
     /// Returns only if the engine fails for good.
@@ -287,10 +290,7 @@ impl Run<'_> {
         }
     }
 
-    fn conclude(&self, status: &Status, printed: u64) -> Result<Outcome, Failure> {
-        if let expired @ 1.. = (status.done + status.failed).saturating_sub(printed) {
-            warn(&format!("{expired} results are older than --keep and no longer stored"));
-        }
+    fn conclude(&self, status: &Status) -> Result<Outcome, Failure> {
         let wants_halt = self.arguments.halt.and_then(|it| it.0).is_some_and(|it| match it.on {
             HaltOn::Success => status.done > 0,
             HaltOn::Either => status.failed == 0,
@@ -326,12 +326,8 @@ impl Run<'_> {
             let template = Template::new(&[Vec::new(), key.as_encoded_bytes().to_vec()]);
             options = options.sticky(move |input: &Input| {
                 let values = Values { rows: &rows(input)[..1], sequence: 0, slot: 0 };
-                template
-                    .expand(&values)
-                    .words
-                    .into_iter()
-                    .flat_map(OsString::into_encoded_bytes)
-                    .collect()
+                let words = template.expand(values).expect("no shell reads the key").words;
+                words.into_iter().flat_map(OsString::into_encoded_bytes).collect()
             });
         }
         options
@@ -339,6 +335,15 @@ impl Run<'_> {
 }
 
 const REPLACE_HINT: &str = "use another name, or --replace to delete that job";
+
+/// Names the options of this command in the error with which incomplete results end.
+fn missing_results(error: althing::Error) -> Failure {
+    match error.kind() {
+        althing::ErrorKind::Aborted => Failure::from(error)
+            .hint("--replace runs all inputs again; --keep sets how long results are stored"),
+        _ => error.into(),
+    }
+}
 
 impl RunArguments {
     /// Returns the job's description, and the inputs after `:::` if there is one.

@@ -70,8 +70,9 @@ impl JobLog {
 
     pub(super) fn append(&mut self, task: &FinishedCommand) -> Result<(), Failure> {
         let (sequence, output) = (task.index + 1, task.output.clone().unwrap_or_default());
-        let Expanded { words, variables } =
-            self.template.expand(&Values { rows: &rows(&task.input), sequence, slot: 1 });
+        let values = Values { rows: &rows(&task.input), sequence, slot: 1 };
+        // A refused input had no command.
+        let Expanded { words, variables } = self.template.expand(values).unwrap_or_default();
         let variables = variables
             .iter()
             .map(|(name, value)| format!("{name}={}", printable(value.as_encoded_bytes())));
@@ -103,7 +104,11 @@ fn log_failure(error: io::Error) -> Failure {
 pub(super) fn counts_text(status: &Status) -> String {
     let Status { done, failed, running, open, cancelled, .. } = status;
     let text = format!("{done} done, {failed} failed, {running} running, {open} open");
-    if *cancelled > 0 { format!("{text}, {cancelled} cancelled") } else { text }
+    match (status.missing(), cancelled) {
+        (0, 0) => text,
+        (0, _) => format!("{text}, {cancelled} cancelled"),
+        (missing, _) => format!("{text}, {missing} missing"),
+    }
 }
 
 pub(super) fn status_json(status: &Status) -> Value {
@@ -116,6 +121,7 @@ pub(super) fn status_json(status: &Status) -> Value {
         "running": status.running,
         "open": status.open,
         "cancelled": status.cancelled,
+        "missing": status.missing(),
         "after": status.after,
         "retention_seconds": status.retention.as_secs(),
         "command": status.description.get("command"),

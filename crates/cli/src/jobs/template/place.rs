@@ -1,0 +1,158 @@
+//! What a command does with the place of a replacement string, and which inputs are safe there.
+
+use std::ops::Range;
+
+use crate::failure::Failure;
+use crate::output::printable;
+
+/// Stands for a replacement string in the text of a word. No argument of a process can contain it.
+pub(super) const HOLE: u8 = 0;
+
+/// One replacement string in a script.
+#[derive(Clone, Debug)]
+pub(super) struct Place {
+    pub(super) quoting: Quoting,
+    pub(super) accepts: Accepts,
+    /// `None` in a comment, and until the command around the place has been read.
+    pub(super) role: Option<Role>,
+}
+
+/// The quotes that are open at a place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Quoting {
+    None,
+    Single,
+    /// `$'...'`
+    DollarSingle,
+    /// Also a here-document and arithmetic: variables expand, and are not split.
+    Double,
+}
+
+/// The part of a command that holds a place.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The name of the program.
+    Program,
+    /// An argument that can be repeated, with the bytes that it covers in the script.
+    Argument(Range<usize>),
+    /// A word of which there must be exactly one, such as an assignment or a redirection.
+    Single,
+}
+
+/// The values that are safe at a place. A later variant accepts fewer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Accepts {
+    Anything,
+    /// A shell parses the value, so it must have no character that means something to a shell.
+    Plain,
+    /// A shell computes with the value. Bash runs the commands in anything else.
+    Number,
+    Nothing(Refusal),
+}
+
+/// Why a command cannot be built with any input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Refusal {
+    Unclear,
+    AfterDollar,
+    AfterBackslash,
+    EscapeInBackticks,
+    LiteralDocument,
+    BashSyntax,
+    NotRepeatable,
+    NoPlaceAtEnd,
+    TakenAsName,
+}
+
+impl Quoting {
+    /// Returns the text that expands to exactly the value of a variable. The shell stops if the
+    /// variable is missing, so that `rm -r data/{}` never becomes `rm -r data/`.
+    pub(super) fn reference(self, name: &str) -> String {
+        match self {
+            Self::None => format!("\"${{{name}?}}\""),
+            Self::Single => format!("'\"${{{name}?}}\"'"),
+            Self::DollarSingle => format!("'\"${{{name}?}}\"$'"),
+            Self::Double => format!("${{{name}?}}"),
+        }
+    }
+}
+
+impl Accepts {
+    pub(super) fn check(self, value: &[u8]) -> Result<(), Failure> {
+        let input = || printable(value).chars().take(200).collect::<String>();
+        match self {
+            Self::Plain if !is_plain(value) => {
+                let message = format!("a shell would parse the input `{}` as code", input());
+                Err(Failure::usage(message).hint(
+                    "pass it as an argument, as in `sh -c 'tool \"$1\"' sh {}`; for ssh, quote it \
+                     in bash: `f={}; ssh HOST tool \"${f@Q}\"`",
+                ))
+            }
+            Self::Number if !is_number(value) => {
+                let message = format!("the script computes with `{}`, which is no number", input());
+                Err(Failure::usage(message).hint("remove that input, or select a column: {2}"))
+            }
+            Self::Nothing(refusal) => Err(refusal.into()),
+            Self::Anything | Self::Plain | Self::Number => Ok(()),
+        }
+    }
+}
+
+fn is_plain(value: &[u8]) -> bool {
+    let is_plain = |it: char| it.is_alphanumeric() || "_-./,:@%+=".contains(it);
+    std::str::from_utf8(value).is_ok_and(|text| !text.is_empty() && text.chars().all(is_plain))
+}
+
+/// Accepts hexadecimal numbers and fractions too. A shell rejects what else starts with a digit.
+fn is_number(value: &[u8]) -> bool {
+    let value = value.trim_ascii();
+    let digits = value.strip_prefix(b"-").or_else(|| value.strip_prefix(b"+")).unwrap_or(value);
+    digits.first().is_some_and(u8::is_ascii_digit)
+        && digits.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'.')
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        let (message, hint) = match refusal {
+            Refusal::Unclear => (
+                "the script's quotes or brackets are unbalanced, or shells read them differently",
+                "correct them, or pass the input as an argument: `sh -c 'tool \"$1\"' sh {}`",
+            ),
+            Refusal::AfterDollar => (
+                "a replacement string follows `$`, so it could also be a variable of the shell",
+                "write $1 for the shell's argument, {1} for a column, or \\${} for a dollar sign",
+            ),
+            Refusal::AfterBackslash => (
+                "a replacement string follows a backslash",
+                "write \\\\{} for a backslash and the input, or '{''}' for two braces",
+            ),
+            Refusal::EscapeInBackticks => (
+                "a replacement string follows an escape between backticks",
+                "write $(...) instead of the backticks",
+            ),
+            Refusal::LiteralDocument => (
+                "a replacement string is in the delimiter of a here-document, or in a \
+                 here-document that expands nothing",
+                "write <<END without quotes",
+            ),
+            Refusal::BashSyntax => (
+                "a replacement string follows `&>`, `[[` or `$'`, which sh reads differently",
+                "write `bash -c SCRIPT`",
+            ),
+            Refusal::NotRepeatable => (
+                "--batch repeats each word that has a replacement string, and this command has \
+                 one that cannot be repeated",
+                "write a loop: `for f in {}; do tool \"$f\" > \"$f.out\"; done`",
+            ),
+            Refusal::NoPlaceAtEnd => (
+                "the script has no replacement string, and its end is no place for an argument",
+                "write {} where the input belongs, or `# {}` at the end to ignore it",
+            ),
+            Refusal::TakenAsName => (
+                "the script reads its arguments, but the shell would take the input as $0",
+                "write {} in the script, or `sh {}` after it",
+            ),
+        };
+        Self::usage(message).hint(hint)
+    }
+}

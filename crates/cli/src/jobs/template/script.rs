@@ -1,0 +1,283 @@
+//! Reads a shell script as far as its replacement strings need: words, quotes and commands.
+//!
+//! Each place starts as refused, and is accepted only when the reader arrives at it. An input is
+//! never part of the text that is read, because the script refers to it by a variable.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::place::{Accepts, Place, Refusal, Role};
+use super::shells::{self, is_among};
+use super::words::{Reader, Word};
+
+/// The words after which a command can start.
+const KEYWORDS: &str =
+    "! { } if then elif else fi while until do done time coproc command builtin exec";
+/// The commands whose arguments lose their meaning if they are repeated.
+const UNREPEATABLE: &str = "case declare export local readonly typeset";
+/// Longer operators come first.
+const REDIRECTIONS: [&str; 12] =
+    ["<<<", "<<-", "&>>", "<<", "&>", ">>", ">&", "<&", ">|", "<>", "<", ">"];
+
+/// A script with replacement strings.
+#[derive(Clone, Debug)]
+pub(super) struct Script {
+    /// Has a [`HOLE`](super::place::HOLE) for each replacement string.
+    pub(super) text: Vec<u8>,
+    /// By position in `text`.
+    pub(super) places: BTreeMap<usize, Place>,
+    /// Whether it expands `$1`, `$@` or `$*`.
+    pub(super) reads_arguments: bool,
+}
+
+impl Script {
+    /// `is_minimal` says that the shell may lack the syntax of bash.
+    pub(super) fn read(text: Vec<u8>, is_minimal: bool) -> Self {
+        let mut reader = Reader::new(&text, is_minimal);
+        reader.commands(End::Text);
+        if reader.is_unclear {
+            reader.narrow(0..text.len(), Accepts::Nothing(Refusal::Unclear));
+        }
+        let Reader { places, reads_arguments, .. } = reader;
+        Self { text, places, reads_arguments }
+    }
+}
+
+/// What ends a list of commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    Text,
+    Parenthesis,
+}
+
+/// The state of one list of commands.
+#[derive(Default)]
+struct List {
+    command: Command,
+    /// The here-documents that start after this line.
+    documents: Vec<Document>,
+    /// The subshells and `case`s that are open. Each gives `)` another meaning.
+    open: Vec<Block>,
+}
+
+#[derive(Default)]
+struct Command {
+    /// From the program on, without keywords, assignments and redirections.
+    words: Vec<Word>,
+    documents: Vec<Document>,
+    here_strings: Vec<Range<usize>>,
+    /// The position of `&>`, where a minimal shell starts another command.
+    split_at: Option<usize>,
+}
+
+struct Document {
+    delimiter: Vec<u8>,
+    strips_tabs: bool,
+    expands: bool,
+    is_code: bool,
+}
+
+#[derive(PartialEq, Eq)]
+enum Block {
+    Subshell,
+    Case,
+}
+
+impl Reader<'_> {
+    /// Reads commands, and what ends them.
+    pub(super) fn commands(&mut self, end: End) {
+        let mut list = List::default();
+        loop {
+            self.skip_blanks();
+            let separator = match self.rest() {
+                [] => None,
+                [b'(', b'(', ..] if self.arithmetic_command() => {
+                    self.end_command(&mut list);
+                    continue;
+                }
+                [b'<' | b'>', next, ..] | [b'&', next @ b'>', ..] if *next != b'(' => {
+                    self.redirection(&mut list.command);
+                    continue;
+                }
+                [separator @ (b'\n' | b';' | b'&' | b'|' | b'(' | b')'), ..] => Some(*separator),
+                _ => {
+                    self.command_word(&mut list.command);
+                    continue;
+                }
+            };
+            self.end_command(&mut list);
+            self.skip(1);
+            match (separator, list.open.last()) {
+                (Some(b'\n'), _) => list.documents.drain(..).for_each(|it| self.document(&it)),
+                (Some(b'('), _) => list.open.push(Block::Subshell),
+                (Some(b')'), Some(Block::Subshell)) => drop(list.open.pop()),
+                (None, _) | (Some(b')'), None) => {
+                    self.is_unclear |= separator.is_some() != (end == End::Parenthesis);
+                    self.is_unclear |= !list.documents.is_empty();
+                    return;
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Reads `(( ))`. Reads nothing and returns `false` if those are two subshells.
+    fn arithmetic_command(&mut self) -> bool {
+        let before = (self.at, self.is_unclear);
+        self.skip(2);
+        self.arithmetic(b'(', b')');
+        let is_closed = self.eat(b")");
+        if !is_closed {
+            (self.at, self.is_unclear) = before;
+        }
+        is_closed
+    }
+
+    fn command_word(&mut self, command: &mut Command) {
+        let word = self.word();
+        let source = &self.text[word.range.clone()];
+        let is_descriptor =
+            source.iter().all(u8::is_ascii_digit) && matches!(self.rest(), [b'<' | b'>', ..]);
+        let names_function = matches!(&command.words[..], [only] if only.text == b"function");
+        if names_function {
+            command.words.clear();
+        }
+        if source.is_empty() {
+            self.is_unclear = true;
+            self.skip(1);
+        } else if is_descriptor || names_function {
+            self.claim(&word.range, &Role::Single);
+        } else if !command.words.is_empty() {
+            command.words.push(word);
+        } else if source == b"[[" {
+            self.condition();
+        } else if is_assignment(source) {
+            self.restrict_subscript(&word);
+            self.claim(&word.range, &Role::Single);
+        } else if !is_among(source, KEYWORDS) {
+            command.words.push(word);
+        }
+    }
+
+    /// Reads up to `]]`. Operators do not end a command there.
+    fn condition(&mut self) {
+        let (start, mut words, mut first_operator) = (self.at, Vec::new(), None);
+        while !self.rest().is_empty() {
+            let word = self.word();
+            match &self.text[word.range.clone()] {
+                b"]]" => break,
+                [] if matches!(self.rest(), [b' ' | b'\t', ..]) => self.skip(1),
+                [] => {
+                    first_operator.get_or_insert(self.at);
+                    self.skip(1);
+                }
+                _ => words.push(word),
+            }
+        }
+        for pair in words.windows(2) {
+            for (operator, operand) in [(&pair[0], &pair[1]), (&pair[1], &pair[0])] {
+                if is_among(&operator.text, "-eq -ne -lt -le -gt -ge") {
+                    self.narrow_unclaimed(operand.range.clone(), Accepts::Number);
+                }
+            }
+            if pair[0].text == b"-v" {
+                self.narrow_unclaimed(pair[1].range.clone(), Accepts::Plain);
+            }
+        }
+        if let Some(operator) = first_operator.filter(|_| self.is_minimal) {
+            self.narrow_unclaimed(operator..self.at, Accepts::Nothing(Refusal::BashSyntax));
+        }
+        self.claim(&(start..self.at), &Role::Single);
+    }
+
+    fn redirection(&mut self, command: &mut Command) {
+        let start = self.at;
+        let operator = REDIRECTIONS.into_iter().find(|it| self.eat(it.as_bytes()));
+        self.skip_blanks();
+        let Word { range, text } = self.word();
+        match operator.unwrap_or_default() {
+            operator @ ("<<" | "<<-") => {
+                self.narrow(range.clone(), Accepts::Nothing(Refusal::LiteralDocument));
+                let (strips_tabs, expands) = (operator == "<<-", self.text[range.clone()] == text);
+                let document = Document { delimiter: text, strips_tabs, expands, is_code: false };
+                command.documents.push(document);
+            }
+            "<<<" => command.here_strings.push(range.clone()),
+            // Bash expands this word twice.
+            ">&" => self.narrow(range.clone(), Accepts::Plain),
+            "&>" | "&>>" => drop(command.split_at.get_or_insert(start)),
+            _ => {}
+        }
+        self.claim(&range, &Role::Single);
+    }
+
+    /// Gives the places of a complete command their roles.
+    fn end_command(&mut self, list: &mut List) {
+        let Command { words, documents, here_strings, split_at } =
+            std::mem::take(&mut list.command);
+        let texts: Vec<&[u8]> = words.iter().map(|word| &word.text[..]).collect();
+        match &texts[..] {
+            [b"case", _, ..] => list.open.push(Block::Case),
+            [b"esac", ..] => drop(list.open.pop_if(|it| *it == Block::Case)),
+            _ => {}
+        }
+        for (index, (word, usage)) in words.iter().zip(shells::usages(&texts)).enumerate() {
+            // The elements of an array are never parsed again.
+            if word.text.ends_with(b"=()") {
+                self.narrow_unclaimed(word.range.clone(), usage.accepts);
+            } else {
+                self.narrow(word.range.clone(), usage.accepts);
+            }
+            if self.is_minimal && split_at.is_some_and(|it| it < word.range.start) {
+                self.narrow(word.range.clone(), Accepts::Nothing(Refusal::BashSyntax));
+            }
+            let role = match index {
+                0 => Role::Program,
+                _ if usage.repeats && !is_among(texts[0], UNREPEATABLE) => {
+                    Role::Argument(word.range.clone())
+                }
+                _ => Role::Single,
+            };
+            self.claim(&word.range, &role);
+        }
+        let is_code = shells::runs_its_input(&texts);
+        for range in here_strings.into_iter().filter(|_| is_code) {
+            self.narrow(range, Accepts::Plain);
+        }
+        list.documents.extend(documents.into_iter().map(|it| Document { is_code, ..it }));
+    }
+
+    /// Reads the lines of a here-document, and its delimiter.
+    fn document(&mut self, document: &Document) {
+        let (start, mut end, mut is_continued) = (self.at, self.text.len(), false);
+        for line in self.rest().split_inclusive(|byte| *byte == b'\n') {
+            let line_start = self.at;
+            self.skip(line.len());
+            let line = line.strip_suffix(b"\n").unwrap_or(line);
+            let tabs = line.iter().take_while(|it| **it == b'\t' && document.strips_tabs).count();
+            if !is_continued && line[tabs..] == document.delimiter {
+                end = line_start;
+                break;
+            }
+            let backslashes = line.iter().rev().take_while(|it| **it == b'\\').count();
+            is_continued = document.expands && backslashes % 2 == 1;
+        }
+        self.within(start..end, |reader| match document.expands {
+            true => reader.expanding(None, &mut Vec::new()),
+            false => reader.refuse(start..end, Refusal::LiteralDocument),
+        });
+        if document.is_code {
+            self.narrow(start..end, Accepts::Plain);
+        }
+        self.claim(&(start..end), &Role::Single);
+    }
+}
+
+fn is_assignment(word: &[u8]) -> bool {
+    let name = word.iter().take_while(|it| it.is_ascii_alphanumeric() || **it == b'_').count();
+    match &word[name..] {
+        [b'=', ..] | [b'+', b'=', ..] => name > 0,
+        [b'[', rest @ ..] => name > 0 && rest.contains(&b'='),
+        _ => false,
+    }
+}

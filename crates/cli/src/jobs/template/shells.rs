@@ -1,0 +1,187 @@
+//! Finds the arguments of a command that a shell parses.
+
+use super::place::{Accepts, HOLE};
+
+/// The shells whose `-c` takes a POSIX script.
+const SHELLS: &str = "sh ash dash bash rbash ksh mksh oksh yash zsh";
+
+/// Programs that run the rest of their arguments as a command.
+const WRAPPERS: &str = "chroot chrt conda doas docker env find flock ionice kubectl nice nohup \
+                        podman setsid srun sshpass stdbuf sudo taskset time timeout xargs";
+
+/// Programs that pass the value of an option to some shell: their names, and the option's.
+const CODE_OPTIONS: [(&str, &str); 3] = [
+    ("$SHELL $BASH csh fish flock runuser script sg su tcsh", "-c -ec -ic -lc -qc --command"),
+    ("env", "-S --split-string"),
+    ("sbatch", "--wrap"),
+];
+
+/// The options of `ssh` that take a value.
+const SSH_VALUE_OPTIONS: &[u8] = b"BbcDEeFIiJLlmOoPpQRSWw";
+
+/// What a command does with one of its words.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Usage {
+    /// The values that can be pasted into the word.
+    pub(super) accepts: Accepts,
+    /// Whether more words of this kind can follow it.
+    pub(super) repeats: bool,
+    /// The index of the POSIX shell whose script this word is.
+    pub(super) script_of: Option<usize>,
+}
+
+const DATA: Usage = Usage { accepts: Accepts::Anything, repeats: true, script_of: None };
+
+/// Returns the usage of each word of a command. The words have [`HOLE`]s and no quotes.
+pub(super) fn usages(words: &[&[u8]]) -> Vec<Usage> {
+    let mut usages = vec![DATA; words.len()];
+    let is_wrapped = words.first().is_some_and(|first| is_among(program(first), WRAPPERS));
+    for (at, word) in words.iter().enumerate() {
+        let (name, rest) = (program(word), &words[at + 1..]);
+        let after = &mut usages[at + 1..];
+        // Any program can start a shell. The other names are too common to count everywhere.
+        if let Some(index) = script_index(&words[..=at], rest) {
+            after[index] = Usage { script_of: Some(at), ..code(rest[index]) };
+        } else if at > 0 && !is_wrapped {
+            continue;
+        } else if let Some(index) = code_option_index(name, rest) {
+            after[index] = code(rest[index]);
+        } else if name == b"ssh" {
+            let start = ssh_command_index(rest);
+            mark_joined(&rest[start..], &mut after[start..]);
+        } else if name == b"watch" || at == 0 && is_among(name, "eval alias trap") {
+            mark_joined(rest, after);
+        } else if at == 0 && is_among(name, "let declare local typeset read unset") {
+            mark_variables(name, rest, after);
+        } else {
+            continue;
+        }
+        break;
+    }
+    usages
+}
+
+/// Returns whether a command runs its standard input in a shell.
+pub(super) fn runs_its_input(words: &[&[u8]]) -> bool {
+    let is_wrapped = words.first().is_some_and(|first| is_among(program(first), WRAPPERS));
+    let is_remote = words.first().is_some_and(|first| program(first) == b"ssh");
+    let searched = if is_wrapped || is_remote { words.len() } else { words.len().min(1) };
+    (0..searched).any(|at| {
+        let (name, rest) = (program(words[at]), &words[at + 1..]);
+        let (operand, flags) = shell_options(rest);
+        is_among(name, SHELLS) && (operand == rest.len() || flags.contains(&b's'))
+            || name == b"ssh" && ssh_command_index(rest) == rest.len()
+    })
+}
+
+/// Returns whether the shell that `word` names may lack `[[` and `&>`.
+pub(super) fn is_minimal(word: &[u8]) -> bool {
+    is_among(program(word), "sh ash dash")
+}
+
+/// Returns whether `word` is one of the `names`, which spaces separate.
+pub(super) fn is_among(word: &[u8], names: &str) -> bool {
+    names.split_ascii_whitespace().any(|name| name.as_bytes() == word)
+}
+
+/// Returns the name of a program without its folder.
+pub(super) fn program(word: &[u8]) -> &[u8] {
+    let word = word.strip_prefix(b"--entrypoint=").unwrap_or(word);
+    word.rsplit(|byte| *byte == b'/').next().unwrap_or_default()
+}
+
+/// Returns the index of the script in `rest`, if the last word of `start` is a shell that has one.
+fn script_index(start: &[&[u8]], rest: &[&[u8]]) -> Option<usize> {
+    start.last().filter(|last| is_among(program(last), SHELLS))?;
+    let script = |options: usize| {
+        let (operand, flags) = shell_options(&rest[options..]);
+        Some(options + operand).filter(|index| *index < rest.len() && flags.contains(&b'c'))
+    };
+    // A container's image stands between its entry point and the shell's options.
+    let is_entry_point = start.iter().rev().take(2).any(|it| it.starts_with(b"--entrypoint"));
+    if is_entry_point { (0..rest.len()).find_map(script) } else { script(0) }
+}
+
+/// Reads a shell's options. Returns the index of the first operand, and the one-letter options.
+fn shell_options(arguments: &[&[u8]]) -> (usize, Vec<u8>) {
+    let (mut index, mut flags) = (0, Vec::new());
+    while let Some(argument) = arguments.get(index) {
+        index += match *argument {
+            b"-" | b"--" => return (index + 1, flags),
+            b"--rcfile" | b"--init-file" => 2,
+            [b'-', b'-', ..] => 1,
+            [b'-' | b'+', letters @ ..] if letters.iter().all(u8::is_ascii_alphabetic) => {
+                flags.extend(letters);
+                1 + letters.iter().filter(|it| matches!(it, b'o' | b'O')).count()
+            }
+            _ => break,
+        };
+    }
+    (index.min(arguments.len()), flags)
+}
+
+fn code_option_index(name: &[u8], arguments: &[&[u8]]) -> Option<usize> {
+    let (_, options) = CODE_OPTIONS.iter().find(|(programs, _)| is_among(name, programs))?;
+    // Later options are those of the wrapped program.
+    let own = match name {
+        b"env" => arguments.iter().take_while(|it| it.starts_with(b"-")).count(),
+        b"flock" => arguments.iter().take_while(|it| is_flock_option(it)).count() + 2,
+        _ => arguments.len(),
+    };
+    arguments.iter().take(own).enumerate().find_map(|(index, argument)| {
+        let mut parts = argument.splitn(2, |byte| *byte == b'=');
+        parts.next().filter(|option| is_among(option, options))?;
+        Some(index + usize::from(parts.next().is_none())).filter(|it| *it < arguments.len())
+    })
+}
+
+fn is_flock_option(word: &[u8]) -> bool {
+    word.starts_with(b"-") || word.iter().all(|byte| byte.is_ascii_digit() || *byte == b'.')
+}
+
+/// Skips the options and the destination.
+fn ssh_command_index(arguments: &[&[u8]]) -> usize {
+    let (mut index, mut has_destination) = (0, false);
+    while let Some(argument) = arguments.get(index) {
+        if let [b'-', letters @ ..] = argument {
+            let option = letters.iter().position(|it| SSH_VALUE_OPTIONS.contains(it));
+            index += usize::from(option.is_some_and(|it| it + 1 == letters.len()));
+        } else if std::mem::replace(&mut has_destination, true) {
+            break;
+        }
+        index += 1;
+    }
+    index.min(arguments.len())
+}
+
+/// An input that is all of the code is meant to run.
+fn code(word: &[u8]) -> Usage {
+    let accepts = if word == [HOLE] { Accepts::Anything } else { Accepts::Plain };
+    Usage { accepts, repeats: false, script_of: None }
+}
+
+/// Marks words that a shell parses after they are joined with spaces.
+fn mark_joined(words: &[&[u8]], usages: &mut [Usage]) {
+    for (word, usage) in words.iter().zip(usages) {
+        let repeats = !word.iter().any(u8::is_ascii_whitespace);
+        *usage = match words {
+            [only] => code(only),
+            _ => Usage { accepts: Accepts::Plain, repeats, ..DATA },
+        };
+    }
+}
+
+/// Marks the arguments of a builtin that names variables. Bash evaluates a subscript in a name.
+fn mark_variables(builtin: &[u8], words: &[&[u8]], usages: &mut [Usage]) {
+    let has_option = |letters: &[u8]| {
+        words.iter().any(|it| it.starts_with(b"-") && it.iter().any(|it| letters.contains(it)))
+    };
+    for (word, usage) in words.iter().zip(usages) {
+        let mut name = word.iter().take_while(|byte| **byte != b'=');
+        if builtin == b"let" || builtin != b"read" && has_option(b"i") {
+            usage.accepts = Accepts::Number;
+        } else if name.any(|byte| *byte == HOLE) || word.contains(&b'=') && has_option(b"aAn") {
+            usage.accepts = Accepts::Plain;
+        }
+    }
+}

@@ -1,0 +1,298 @@
+//! Reads the words of a shell script: their quotes, and the expansions inside them.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::place::{Accepts, HOLE, Place, Quoting, Refusal, Role};
+use super::script::End;
+
+/// Maximum depth of nested expansions. It bounds the stack, and the second tries at `((`.
+const DEPTH_MAX: usize = 16;
+
+/// A position in a script, and what is known of its places so far.
+pub(super) struct Reader<'a> {
+    /// The script up to the end of the part that is being read.
+    pub(super) text: &'a [u8],
+    pub(super) at: usize,
+    pub(super) places: BTreeMap<usize, Place>,
+    /// Whether the shell may lack the syntax of bash.
+    pub(super) is_minimal: bool,
+    /// Whether something is not closed, or is read differently by different shells.
+    pub(super) is_unclear: bool,
+    pub(super) reads_arguments: bool,
+    depth: usize,
+}
+
+/// One word of a script.
+pub(super) struct Word {
+    pub(super) range: Range<usize>,
+    /// The word without its quotes. An expansion in brackets is shortened.
+    pub(super) text: Vec<u8>,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(text: &'a [u8], is_minimal: bool) -> Self {
+        let accepts = Accepts::Nothing(Refusal::Unclear);
+        let unread = Place { quoting: Quoting::None, accepts, role: None };
+        let holes = (0..text.len()).filter(|at| text[*at] == HOLE);
+        let places = holes.map(|at| (at, unread.clone())).collect();
+        let (is_unclear, reads_arguments) = (false, false);
+        Self { text, at: 0, places, is_minimal, is_unclear, reads_arguments, depth: 0 }
+    }
+
+    /// Reads up to a blank or an operator. The word is empty if one of them comes first.
+    pub(super) fn word(&mut self) -> Word {
+        let (start, mut text) = (self.at, Vec::new());
+        loop {
+            match self.rest() {
+                // A process substitution, or a pattern of bash's `extglob`.
+                [b'<' | b'>' | b'!' | b'@' | b'*' | b'+' | b'?', b'(', ..] => {
+                    self.nested(2, &mut text, |it| it.commands(End::Parenthesis));
+                }
+                [b'=', b'(', ..] => {
+                    self.nested(2, &mut Vec::new(), Self::array);
+                    text.extend(b"=()");
+                }
+                []
+                | [b' ' | b'\t' | b'\n' | b';' | b'&' | b'|' | b'(' | b')' | b'<' | b'>', ..] => {
+                    return Word { range: start..self.at, text };
+                }
+                _ => self.unquoted(&mut text),
+            }
+        }
+    }
+
+    /// Skips blanks, continued lines and a comment.
+    pub(super) fn skip_blanks(&mut self) {
+        while self.eat(b" ") || self.eat(b"\t") || self.eat(b"\\\n") {}
+        if self.rest().starts_with(b"#") {
+            while !matches!(self.rest(), [] | [b'\n', ..]) {
+                self.literal(Quoting::None, &mut Vec::new());
+            }
+        }
+    }
+
+    /// Reads text in which only expansions count, up to and with `end`.
+    pub(super) fn expanding(&mut self, end: Option<u8>, text: &mut Vec<u8>) {
+        while self.rest().first().is_some_and(|next| Some(*next) != end) {
+            self.step(Quoting::Double, text);
+        }
+        self.is_unclear |= end.is_some_and(|end| !self.eat(&[end]));
+    }
+
+    /// Reads up to and with the bracket that closes one that is open.
+    pub(super) fn arithmetic(&mut self, open: u8, close: u8) {
+        let start = self.at;
+        self.bracketed(open, close);
+        self.narrow_unclaimed(start..self.at, Accepts::Number);
+    }
+
+    /// Restricts the subscript of an assignment such as `a[{}]=x`, which bash evaluates.
+    pub(super) fn restrict_subscript(&mut self, word: &Word) {
+        let source = &self.text[word.range.clone()];
+        let first = source.iter().find(|it| matches!(it, b'[' | b'='));
+        let end = source.windows(2).position(|it| matches!(it, b"]=" | b"]+"));
+        if let (Some(b'['), Some(end)) = (first, end) {
+            self.narrow(word.range.start..word.range.start + end, Accepts::Plain);
+        }
+    }
+
+    /// Lets `read` see only `range`, and then continues at the current position.
+    pub(super) fn within(&mut self, range: Range<usize>, read: impl FnOnce(&mut Self)) {
+        let before = (self.text, self.at);
+        (self.text, self.at) = (&self.text[..range.end], range.start);
+        read(self);
+        (self.text, self.at) = before;
+    }
+
+    pub(super) fn narrow(&mut self, range: Range<usize>, accepts: Accepts) {
+        self.places.range_mut(range).for_each(|(_, it)| it.accepts = it.accepts.max(accepts));
+    }
+
+    /// Like [`Self::narrow`], but not for the places of the commands that are nested in `range`.
+    pub(super) fn narrow_unclaimed(&mut self, range: Range<usize>, accepts: Accepts) {
+        let unclaimed = self.places.range_mut(range).filter(|(_, it)| it.role.is_none());
+        unclaimed.for_each(|(_, it)| it.accepts = it.accepts.max(accepts));
+    }
+
+    pub(super) fn refuse(&mut self, range: Range<usize>, refusal: Refusal) {
+        self.places.range_mut(range).for_each(|(_, it)| it.accepts = Accepts::Nothing(refusal));
+    }
+
+    /// Gives a role to the places in `range` that no nested command has claimed.
+    pub(super) fn claim(&mut self, range: &Range<usize>, role: &Role) {
+        for (_, place) in self.places.range_mut(range.clone()) {
+            place.role.get_or_insert_with(|| role.clone());
+        }
+    }
+
+    pub(super) fn rest(&self) -> &'a [u8] {
+        &self.text[self.at..]
+    }
+
+    pub(super) fn skip(&mut self, count: usize) {
+        self.at = self.text.len().min(self.at + count);
+    }
+
+    pub(super) fn eat(&mut self, expected: &[u8]) -> bool {
+        let is_next = self.rest().starts_with(expected);
+        self.skip(if is_next { expected.len() } else { 0 });
+        is_next
+    }
+
+    /// Reads one byte, one quoted string or one expansion.
+    fn unquoted(&mut self, text: &mut Vec<u8>) {
+        if self.eat(b"'") {
+            self.single_quoted(Quoting::Single, text);
+        } else if self.eat(b"$'") {
+            self.single_quoted(Quoting::DollarSingle, text);
+        } else if self.eat(b"\"") {
+            self.expanding(Some(b'"'), text);
+        } else {
+            self.step(Quoting::None, text);
+        }
+    }
+
+    fn single_quoted(&mut self, quoting: Quoting, text: &mut Vec<u8>) {
+        let start = self.at;
+        loop {
+            match self.rest() {
+                [] | [b'\'', ..] => break,
+                [b'\\', next, ..] if quoting == Quoting::DollarSingle => {
+                    // Without `$'`, an escaped quote ends the string.
+                    self.is_unclear |= self.is_minimal && *next == b'\'';
+                    self.escape(text);
+                }
+                _ => self.literal(quoting, text),
+            }
+        }
+        if self.is_minimal && quoting == Quoting::DollarSingle {
+            self.refuse(start..self.at, Refusal::BashSyntax);
+        }
+        self.is_unclear |= !self.eat(b"'");
+    }
+
+    /// Reads one byte, one escape or one expansion.
+    fn step(&mut self, quoting: Quoting, text: &mut Vec<u8>) {
+        match self.rest() {
+            [b'\\', ..] => self.escape(text),
+            [b'$', HOLE, ..] => {
+                self.refuse(self.at..self.at + 2, Refusal::AfterDollar);
+                self.skip(2);
+            }
+            [b'$', b'(', b'(', ..] => self.nested(3, text, |reader| {
+                reader.arithmetic(b'(', b')');
+                reader.is_unclear |= !reader.eat(b")");
+            }),
+            [b'$', b'(', ..] => self.nested(2, text, |it| it.commands(End::Parenthesis)),
+            [b'$', b'[', ..] => self.nested(2, text, |it| it.arithmetic(b'[', b']')),
+            [b'$', b'{', ..] => self.nested(2, text, |it| it.parameter(quoting)),
+            [b'$', special @ (b'$' | b'1' | b'@' | b'*'), ..] => {
+                self.reads_arguments |= *special != b'$';
+                self.nested(2, text, |_| {});
+            }
+            [b'`', ..] => self.nested(1, text, Self::backticks),
+            _ => self.literal(quoting, text),
+        }
+    }
+
+    fn literal(&mut self, quoting: Quoting, text: &mut Vec<u8>) {
+        if let Some(place) = self.places.get_mut(&self.at) {
+            *place = Place { quoting, accepts: Accepts::Anything, role: None };
+        }
+        text.extend(self.rest().first());
+        self.skip(1);
+    }
+
+    fn escape(&mut self, text: &mut Vec<u8>) {
+        self.refuse(self.at..self.at + 2, Refusal::AfterBackslash);
+        text.extend(self.rest().get(1).filter(|next| **next != b'\n'));
+        self.skip(2);
+    }
+
+    /// Skips the `opening` bytes of an expansion, and lets `read` read the rest of it.
+    fn nested(&mut self, opening: usize, text: &mut Vec<u8>, read: impl FnOnce(&mut Self)) {
+        text.push(b'$');
+        self.skip(opening);
+        self.is_unclear |= self.depth == DEPTH_MAX;
+        if self.depth < DEPTH_MAX {
+            self.depth += 1;
+            read(self);
+            self.depth -= 1;
+        }
+    }
+
+    fn bracketed(&mut self, open: u8, close: u8) {
+        let mut depth = 1;
+        while let Some(next) = self.rest().first().filter(|_| depth > 0) {
+            depth = depth + usize::from(*next == open) - usize::from(*next == close);
+            self.step(Quoting::Double, &mut Vec::new());
+        }
+        self.is_unclear |= depth > 0;
+    }
+
+    fn array(&mut self) {
+        loop {
+            self.skip_blanks();
+            if self.rest().is_empty() || self.eat(b")") {
+                return;
+            }
+            let word = self.word();
+            self.skip(usize::from(word.range.is_empty()));
+            self.restrict_subscript(&word);
+            self.claim(&word.range, &Role::Argument(word.range.clone()));
+        }
+    }
+
+    /// Reads the inside of `${ }`, around which `outer` is open.
+    fn parameter(&mut self, outer: Quoting) {
+        self.reads_arguments |= matches!(self.rest(), [b'1' | b'@' | b'*', ..]);
+        let is_name = |it: &&u8| it.is_ascii_alphanumeric() || b"_#!@*".contains(it);
+        self.skip(self.rest().iter().take_while(is_name).count());
+        let start = self.at;
+        if self.eat(b"[") {
+            self.bracketed(b'[', b']');
+            self.narrow_unclaimed(start..self.at, Accepts::Plain);
+        }
+        if matches!(self.rest(), [b':', next, ..] if !b"-=?+".contains(next)) {
+            return self.arithmetic(b'{', b'}');
+        }
+        if self.rest().starts_with(&[HOLE]) && self.text[self.at - 1] != b'#' {
+            self.refuse(self.at..self.at + 1, Refusal::AfterDollar);
+            self.skip(1);
+        }
+        loop {
+            match self.rest() {
+                [] | [b'}', ..] => break,
+                // Between double quotes, it depends on the operator whether this is a quote.
+                [b'\'', quoted @ ..] | [b'$', b'\'', quoted @ ..] if outer == Quoting::Double => {
+                    let mut inside = quoted.iter().take_while(|it| **it != b'\'');
+                    self.is_unclear |= inside.any(|it| matches!(*it, HOLE | b'}' | b'"' | b'`'));
+                    self.unquoted(&mut Vec::new());
+                }
+                [b'$', b'{', ..] => self.step(outer, &mut Vec::new()),
+                _ => self.unquoted(&mut Vec::new()),
+            }
+        }
+        self.is_unclear |= !self.eat(b"}");
+    }
+
+    /// The shell removes some escapes between backticks before it reads the commands there.
+    fn backticks(&mut self) {
+        let (start, mut first_escape) = (self.at, None);
+        while !matches!(self.rest(), [] | [b'`', ..]) {
+            if let [b'\\', b'\\' | b'$' | b'`' | b'"', ..] = self.rest() {
+                first_escape.get_or_insert(self.at);
+                self.skip(1);
+            }
+            self.skip(1);
+        }
+        let (end, was_unclear) = (self.at, self.is_unclear);
+        self.within(start..end, |it| it.commands(End::Text));
+        if let Some(escape) = first_escape {
+            self.refuse(escape..end, Refusal::EscapeInBackticks);
+            self.is_unclear = was_unclear;
+        }
+        self.is_unclear |= !self.eat(b"`");
+    }
+}
