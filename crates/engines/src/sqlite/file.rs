@@ -278,16 +278,20 @@ pub(super) fn query_error(error: rusqlite::Error) -> Error {
 /// Builds an error with `message`, and with the kind and hint that fit the SQLite error.
 pub(super) fn map_error(error: rusqlite::Error, message: String) -> Error {
     let (kind, hint) = match error.sqlite_error_code() {
-        _ if is_busy(&error) => {
-            (ErrorKind::Unreachable, "another process holds the file's write lock for too long")
-        }
+        _ if is_busy(&error) => (
+            ErrorKind::Unreachable,
+            "end the long transaction that this program or another one has open on the file",
+        ),
         Some(ErrorCode::PermissionDenied | ErrorCode::ReadOnly | ErrorCode::CannotOpen) => {
             (ErrorKind::Denied, "this process needs write permission for the file and its folder")
         }
         Some(ErrorCode::DiskFull) => (ErrorKind::Server, "free disk space"),
-        Some(ErrorCode::NotADatabase | ErrorCode::DatabaseCorrupt) => {
-            (ErrorKind::Server, "move the file away; Althing then creates a new one")
-        }
+        // The file can hold the application's own tables.
+        Some(ErrorCode::NotADatabase | ErrorCode::DatabaseCorrupt) => (
+            ErrorKind::Server,
+            "check the path; if the database is damaged, stop its programs, copy it with its \
+             `-wal` file, and run `.recover` of `sqlite3` on the copy",
+        ),
         _ => return Error::new(ErrorKind::Server, message).with_source(error),
     };
     Error::new(kind, message).with_hint(hint).with_source(error)
