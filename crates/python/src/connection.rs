@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use althing::{Althing, Error, ErrorKind};
+use althing::{Althing, EngineUrl, Error, ErrorKind};
 use pyo3::prelude::*;
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
@@ -54,8 +54,11 @@ struct Link {
 #[pymethods]
 impl Connection {
     #[new]
-    fn new(url: &str) -> Self {
-        Self { url: url.into(), is_closed: AtomicBool::new(false), link: PerProcess::new() }
+    fn new(url: &str) -> PyResult<Self> {
+        if url.parse::<EngineUrl>().is_ok_and(|url| url.scheme() == "sqlite") {
+            prepare_sqlite().map_err(raise)?;
+        }
+        Ok(Self { url: url.into(), is_closed: AtomicBool::new(false), link: PerProcess::new() })
     }
 
     /// Connects, and returns the engine's description.
@@ -114,6 +117,15 @@ impl Link {
     async fn connect(&self, url: &str) -> Result<Althing, Error> {
         self.althing.get_or_try_init(|| Box::pin(Althing::connect(url))).await.cloned()
     }
+}
+
+fn prepare_sqlite() -> Result<(), Error> {
+    #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
+    if crate::file_locks::install() {
+        return Ok(());
+    }
+    let message = "on this system, Althing and `sqlite3` would damage a file that both have open";
+    Err(Error::new(ErrorKind::Unsupported, message).with_hint("use 64-bit Linux or another engine"))
 }
 
 fn closed_error() -> Error {

@@ -9,6 +9,9 @@ mod call;
 mod claim;
 mod connection;
 mod convert;
+#[cfg(all(target_os = "linux", target_pointer_width = "64"))]
+mod file_locks;
+mod fork;
 mod jobs;
 mod keys;
 mod log;
@@ -25,9 +28,10 @@ mod _althing {
         call::{Call, Notifier},
         claim::{Guard, Resource},
         connection::Connection,
+        fork::{after_fork, before_fork},
         jobs::{Job, Submission, Task},
         keys::Keys,
-        process::{after_fork, before_fork, flush},
+        process::flush,
         queue::{Delivery, Queue},
         ring::Ring,
         stream::Stream,

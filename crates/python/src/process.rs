@@ -4,12 +4,10 @@
 //! nor drops what it has inherited: a drop would release the parent's locks, or wait for a thread
 //! that does not exist.
 
-use std::cell::Cell;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use althing::{Error, ErrorKind};
-use althing_engines::sqlite::{ClosedForFork, close_for_fork};
 use pyo3::prelude::*;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::task::TaskTracker;
@@ -92,22 +90,6 @@ impl<T> Drop for Local<T> {
             std::mem::forget(value);
         }
     }
-}
-
-thread_local! {
-    static FORKING: Cell<Option<ClosedForFork>> = const { Cell::new(None) };
-}
-
-/// Closes the SQLite files, which must not be open across a fork.
-#[pyfunction]
-pub(crate) fn before_fork(py: Python<'_>) {
-    py.detach(|| FORKING.set(Some(close_for_fork())));
-}
-
-/// Lets the SQLite files reopen, in the parent and in the child.
-#[pyfunction]
-pub(crate) fn after_fork() {
-    FORKING.take();
 }
 
 /// Waits a few seconds at most for the writes and releases that have no caller any more.
