@@ -1,5 +1,8 @@
 //! Locks, semaphores, elections, groups and barriers, and the guard of a held claim.
 
+use std::mem::ManuallyDrop;
+use std::sync::Arc;
+
 use althing::{Acquire, Althing, Error, ErrorKind, Kind};
 use futures_util::{FutureExt as _, TryStreamExt as _};
 use pyo3::prelude::*;
@@ -171,6 +174,25 @@ impl Guard {
             let Some(guard) = guard.await else { return Ok(()) };
             guard.release().await
         }))
+    }
+
+    /// Releases the guard in the background after `delay`.
+    fn release_after(&self, delay: Seconds) -> PyResult<()> {
+        let guard = self.guard.handle().map_err(raise)?;
+        self.guard.process().runtime.spawn(async move {
+            if guard.with(|_| tokio::time::sleep(delay.0).boxed()).await.is_some() {
+                drop(guard.take().await);
+            }
+        });
+        Ok(())
+    }
+}
+
+impl Guard {
+    /// Gives the guard up without a release. Returns the ID of its lease, unless it is released.
+    pub(crate) fn leak(&self) -> PyResult<impl Future<Output = Option<Arc<str>>> + use<>> {
+        let guard = self.guard.handle().map_err(raise)?.take();
+        Ok(guard.map(|guard| Some(ManuallyDrop::new(guard?).lease().into())))
     }
 }
 

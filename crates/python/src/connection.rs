@@ -1,15 +1,18 @@
 //! A connection to an engine. A forked child opens a new one on its first call.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use althing::engine::Lease;
 use althing::{Althing, EngineUrl, Error, ErrorKind};
 use pyo3::prelude::*;
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 
 use crate::call::{Call, Operation, Output};
-use crate::convert::raise;
+use crate::claim::Guard;
+use crate::convert::{Seconds, raise};
 use crate::process::{Local, Process, lock};
 
 /// A value that each process creates for itself.
@@ -68,12 +71,32 @@ impl Connection {
 
     /// Ends all waits, and releases everything that is held through this connection.
     fn close(&self, py: Python<'_>) -> PyResult<Call> {
-        self.is_closed.store(true, Ordering::Relaxed);
-        let link = self.link.take().unwrap_or_default();
-        link.closed.cancel();
+        let link = self.end_waits();
         Ok(Call::finishing(Process::current(py)?, async move {
             if let Some(althing) = link.althing.get() {
                 althing.clone().close().await;
+            }
+            Ok(())
+        }))
+    }
+
+    /// Replaces `close` at the interpreter's exit. Each of these guards stays held for its seconds,
+    /// or for one more lease if the engine cannot change a lease's length.
+    fn abandon(&self, py: Python<'_>, guards: Vec<(Py<Guard>, Seconds)>) -> PyResult<Call> {
+        let link = self.end_waits();
+        let leak = |(guard, rest): (Py<Guard>, Seconds)| Ok((guard.get().leak()?, rest.0));
+        let guards = guards.into_iter().map(leak).collect::<PyResult<Vec<_>>>()?;
+        Ok(Call::finishing(Process::current(py)?, async move {
+            // Guards can share a lease, which must last for all of them.
+            let mut leases = BTreeMap::new();
+            for (lease, rest) in guards {
+                let Some(id) = lease.await else { continue };
+                let ttl = leases.entry(id).or_insert(rest);
+                *ttl = rest.max(*ttl);
+            }
+            let Some(althing) = link.althing.get() else { return Ok(()) };
+            for (id, ttl) in leases {
+                althing.engine().renew(&Lease { id, ttl }).await?;
             }
             Ok(())
         }))
@@ -103,6 +126,13 @@ impl Connection {
     ) -> PyResult<Call> {
         let ((process, link), url) = (self.link(py)?, self.url.clone());
         Ok(Call::finishing(process, async move { operation(link.connect(&url).await?).await }))
+    }
+
+    fn end_waits(&self) -> Arc<Link> {
+        self.is_closed.store(true, Ordering::Relaxed);
+        let link = self.link.take().unwrap_or_default();
+        link.closed.cancel();
+        link
     }
 
     fn link(&self, py: Python<'_>) -> PyResult<(&'static Process, Arc<Link>)> {

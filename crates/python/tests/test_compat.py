@@ -11,7 +11,7 @@ from redis.exceptions import LockError, LockNotOwnedError
 from redis.lock import Lock
 
 from althing.compat import redis_lock
-from support import TIMEOUT, eventually, in_thread
+from support import TIMEOUT, eventually, in_thread, script
 
 NewLock = Callable[..., Lock]
 
@@ -108,3 +108,39 @@ def test_a_lost_lock_is_not_owned(new_lock: NewLock, redis: Redis) -> None:
         redis.flushdb()
     with new_lock(timeout=2, raise_on_release_error=False):
         redis.flushdb()
+
+
+@pytest.mark.parametrize("timeout", [600, None])
+def test_an_unreferenced_lock_stays_held(new_lock: NewLock, timeout: int | None) -> None:
+    assert in_thread(lambda: new_lock(timeout=timeout).acquire(blocking=False)).result(TIMEOUT)
+    assert not new_lock(timeout=timeout).acquire(blocking_timeout=0.5)
+
+
+def test_an_unreferenced_lock_ends_at_its_timeout(new_lock: NewLock) -> None:
+    start, lock = time.monotonic(), new_lock(timeout=2)
+    assert lock.acquire()
+    lock.extend(1)
+    del lock
+    with new_lock(blocking_timeout=TIMEOUT):
+        assert time.monotonic() - start > 2.9
+
+
+@pytest.mark.parametrize("reference", ["", "lock := "])
+def test_an_unreleased_lock_outlasts_the_program_until_its_timeout(
+    redis: Redis, redis_url: str, name: str, reference: str
+) -> None:
+    source = f"""
+        import redis
+        from althing.compat import redis_lock
+        r = redis.Redis.from_url(url)
+        ({reference}redis_lock(r, name, timeout=600)).acquire()
+        shortened = redis_lock(r, name + "-shortened", timeout=500)
+        shortened.acquire()
+        shortened.extend(2, replace_ttl=True)
+        redis_lock(r, name + "-endless").acquire()
+        """
+    with script(source, f"{redis_url}/3", name) as process:
+        assert process.communicate(timeout=TIMEOUT) == ("", "")
+    assert not redis_lock(redis, f"{name}-endless").locked()
+    with redis_lock(redis, f"{name}-shortened", blocking_timeout=TIMEOUT):
+        assert redis_lock(redis, name).locked()

@@ -57,9 +57,10 @@ def test_ctrl_c_ends_a_wait(url: str, name: str, waiting: str) -> None:
 
 def test_a_closed_event_loop_is_no_error(redis_url: str, name: str) -> None:
     source = """
-        import gc, warnings
+        import gc, logging, warnings
         # The collector can finalize a guard before the coroutine that would release it.
         warnings.filterwarnings("ignore", "<Guard")
+        logging.getLogger("althing").addFilter(lambda it: "unreferenced" not in it.msg)
         other = althing.connect(url).lock(name)
         other.acquire()
         loop = asyncio.new_event_loop()
@@ -82,7 +83,24 @@ def test_a_closed_event_loop_is_no_error(redis_url: str, name: str) -> None:
         assert process.communicate(timeout=TIMEOUT) == ("done\n", "")
 
 
-def test_a_collected_guard_is_released_with_a_warning(url: str, name: str) -> None:
+def test_an_acquired_lock_stays_held_without_a_reference(name: str) -> None:
+    async def acquire() -> bool:
+        return await (await aio.connect(url)).lock(f"{name}-aio").acquire()
+
+    url = f"mem:{name}"
+    with althing.connect(url) as client:
+        assert althing.connect(url).lock(name).acquire(blocking=False)
+        assert client.semaphore(name, 1).acquire()
+        assert client.rw_lock(name).read.acquire()
+        assert asyncio.run(acquire())
+        gc.collect()
+        rivals = [client.lock(name), client.lock(f"{name}-aio"), client.semaphore(name, 1)]
+        assert not any(it.acquire(timeout=0.2) for it in [*rivals, client.rw_lock(name).write])
+
+
+def test_a_collected_guard_is_released_with_a_warning(
+    url: str, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
     with althing.connect(url) as client:
         guard = client.lock(name, lease=600).hold()
         guard.on_lost(print)
@@ -95,15 +113,22 @@ def test_a_collected_guard_is_released_with_a_warning(url: str, name: str) -> No
         queue.get()
         with queue.get() as delivery:
             assert delivery.attempt == 2
+    assert f"`{name}` is released" in caplog.text
+    assert f"a message of `{name}` is retried" in caplog.text
 
 
 @across_processes
 def test_the_interpreters_exit_releases(url: str, name: str) -> None:
-    source = "held = althing.connect(url).lock(name, lease=600).hold(); print(held.held)"
+    source = """
+        althing.connect(url).lock(name + "-unreferenced", lease=600).acquire()
+        held = althing.connect(url).lock(name, lease=600).hold()
+        print(held.held)
+        """
     with script(source, url, name) as process:
         assert process.communicate(timeout=TIMEOUT) == ("True\n", "")
     with althing.connect(url) as client:
         assert not client.lock(name).locked()
+        assert not client.lock(f"{name}-unreferenced").locked()
 
 
 def test_a_leader_runs_again_after_a_loss(redis_url: str, name: str) -> None:

@@ -2,9 +2,12 @@
 
 import atexit
 import json
+import logging
+import math
 import os
 import socket
 import threading
+import time
 import warnings
 import weakref
 from collections.abc import Hashable, Iterable, Iterator, Mapping
@@ -16,6 +19,8 @@ from .errors import InvalidInput, Lost, NotHeld
 from .records import Duration, Message
 
 T = TypeVar("T")
+
+log = logging.getLogger("althing")
 
 
 class Claim(NamedTuple):
@@ -57,14 +62,36 @@ class Session:
             self.connection.close()
 
 
+class _Unreferenced:
+    """The guards that stay held although the program has no reference to them."""
+
+    def __init__(self) -> None:
+        self.guards: set[GuardBase] = set()
+        self._count_max = 0
+
+    def add(self, guard: "GuardBase") -> None:
+        """Keeps `guard`, and drops the ended ones each time the number has doubled."""
+        self.guards.add(guard)
+        if len(self.guards) > self._count_max:
+            self.guards -= {it for it in self.guards.copy() if not it.held}
+            self._count_max = 2 * len(self.guards)
+
+
+_unreferenced = _Unreferenced()
 _sessions: weakref.WeakSet[Session] = weakref.WeakSet()
 _guards: "weakref.WeakSet[GuardBase]" = weakref.WeakSet()
 
 
 @atexit.register
 def _release_everything() -> None:
-    for guard in list(_guards):
-        guard._start_release()
+    lasting: dict[Session, list[tuple[_althing.Guard, float]]] = {}
+    for guard in _unreferenced.guards.union(_guards):
+        if 0 < (rest := guard._kept_seconds()) < math.inf:
+            lasting.setdefault(guard._session, []).append((guard._native, rest))
+        else:
+            guard._start_release()
+    for session, guards in lasting.items():
+        session.connection.abandon(guards)
     for session in list(_sessions):
         session.start_closing()
     _althing.flush().wait()
@@ -79,6 +106,12 @@ os.register_at_fork(
 
 class GuardBase:
     """The local state of a held lock, permit, leadership or membership."""
+
+    _kept_until = -math.inf
+    """The monotonic time before which garbage collection does not release the guard.
+
+    If it is finite, the interpreter's exit does not release the guard either.
+    """
 
     def __init__(self, native: _althing.Guard, session: Session, name: str) -> None:
         self._native = native
@@ -115,9 +148,24 @@ class GuardBase:
     def _start_release(self) -> _althing.Call[object] | None:
         return None if self._native.is_inherited else self._native.release()
 
+    def _kept_seconds(self) -> float:
+        return max(self._kept_until - time.monotonic(), 0) if self.held else 0
+
     def __del__(self) -> None:
-        if not self._native.is_inherited and not self._native.is_released:
-            self._start_release()
+        if self._native.is_inherited or self._native.is_released:
+            return
+        if rest := self._kept_seconds():
+            _unreferenced.add(self)
+            if rest < math.inf:
+                self._native.release_after(rest)
+            return
+        was_held = self.held
+        self._start_release()
+        if self._kept_until == -math.inf:
+            # Python hides a `ResourceWarning` by default, and the caller may rely on the guard.
+            if was_held:
+                hint = "keep the guard in a variable or a `with` block"
+                log.warning("`%s` is released, as its guard is unreferenced (%s)", self._name, hint)
             warnings.warn(f"{self!r} was not released", ResourceWarning, 2, self)
 
     def __repr__(self) -> str:
@@ -182,6 +230,11 @@ class LockBase(Generic[G]):
 
     def _caller(self) -> Hashable:
         return threading.current_thread()
+
+    def _keep(self, guard: G) -> None:
+        """Holds the result of `acquire` until a release, also if this object is collected."""
+        guard._kept_until = math.inf
+        self._guards[guard] = self._caller()
 
     def _own_guard(self) -> G | None:
         caller, guards = self._caller(), reversed(self._guards.copy().items())
@@ -275,6 +328,8 @@ class DeliveryBase:
     def __del__(self) -> None:
         if self._native.is_open:
             self._native.retry("the delivery was dropped without an outcome", None)
+            name, hint = self._queue.name, "keep the delivery in a `with` block"
+            log.warning("a message of `%s` is retried, as it got no outcome (%s)", name, hint)
 
     def __repr__(self) -> str:
         return f"<Delivery of {self._queue.name!r}, attempt {self.attempt}>"

@@ -13,7 +13,7 @@ from .records import Duration, Member
 class Guard(GuardBase):
     """A held lock, permit, leadership or membership. A background thread renews its lease.
 
-    A guard that is garbage-collected is released, with a `ResourceWarning`.
+    A guard that is garbage-collected is released, with a warning.
     """
 
     def release(self) -> None:
@@ -73,10 +73,11 @@ class Lock(LockBase[Guard]):
     def acquire(self, blocking: bool = True, timeout: Duration | None = -1) -> bool:
         """Acquires the lock, and returns false if it is held for the whole wait.
 
-        The default `timeout` is the lock's `wait`. `guard` has the fencing token afterwards.
+        The default `timeout` is the lock's `wait`. `guard` has the fencing token afterwards. The
+        lock stays held until `release` or the client's end, also without a reference to it.
         """
         try:
-            self._guards[self._hold(self._limit(blocking, timeout))] = self._caller()
+            self._keep(self._hold(self._limit(blocking, timeout)))
         except Busy:
             return False
         return True

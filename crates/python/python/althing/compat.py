@@ -1,6 +1,8 @@
 """The lock API of redis-py, for trying Althing by changing one import."""
 
+import math
 import threading
+import time
 import weakref
 from types import SimpleNamespace, TracebackType
 from typing import Any, Self
@@ -25,8 +27,9 @@ class RedisLock:
     It differs in three ways:
 
     - It does not exclude redis-py's own lock of the same name. Switch all programs together.
-    - `timeout` is a lease that renews itself, so the lock expires only after a crash. Without a
-      `timeout`, it expires 10 seconds after a crash. `extend` and `reacquire` only check it.
+    - `timeout` is a lease that renews itself while the program has this object. A lock that is
+      left unreleased ends at its `timeout`, also after the program's exit. Without a `timeout`, it
+      ends at the exit, or 10 seconds after a crash.
     - Waiters are notified in order, so `sleep` has no effect.
 
     `redis` is a client of redis-py or of Althing.
@@ -70,9 +73,11 @@ class RedisLock:
             wait = 0
         lock = self._client.lock(self.name, wait=wait, lease=self.timeout or 10)
         try:
-            self._local.guard = lock.hold()
+            guard = lock.hold()
         except Busy:
             return False
+        guard._kept_until = time.monotonic() + (self.timeout or math.inf)
+        self._local.guard = guard
         return True
 
     def release(self) -> None:
@@ -93,11 +98,7 @@ class RedisLock:
         return guard is not None and guard.held
 
     def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
-        """Checks that the lock is held. Its lease renews itself."""
-        return self.reacquire()
-
-    def reacquire(self) -> bool:
-        """Checks that the lock is held. Its lease renews itself."""
+        """Checks that the lock is held, and adds to the time that it lasts if left unreleased."""
         guard = self._guard("extend")
         if self.timeout is None:
             raise LockError("cannot extend a lock without a timeout", lock_name=self.name)
@@ -105,7 +106,13 @@ class RedisLock:
             guard.check()
         except Lost as error:
             raise LockNotOwnedError(str(error), lock_name=self.name) from error
+        rest = 0 if replace_ttl else guard._kept_seconds()
+        guard._kept_until = time.monotonic() + rest + additional_time
         return True
+
+    def reacquire(self) -> bool:
+        """Checks that the lock is held, and restarts its `timeout`."""
+        return self.extend(self.timeout or math.inf, replace_ttl=True)
 
     def _guard(self, action: str) -> Guard:
         guard: Guard | None = getattr(self._local, "guard", None)

@@ -82,7 +82,7 @@ class Lock(LockBase[Guard]):
     async def acquire(self, blocking: bool = True, timeout: Duration | None = -1) -> bool:  # noqa: ASYNC109
         """Acquires the lock, and returns false if it is held for the whole wait."""
         try:
-            self._guards[await self._hold(self._limit(blocking, timeout))] = self._caller()
+            self._keep(await self._hold(self._limit(blocking, timeout)))
         except Busy:
             return False
         return True
