@@ -5,6 +5,7 @@ from functools import wraps
 from typing import Concatenate, ParamSpec, Self, TypeVar
 
 from ._base import Claim, ClientBase, Consuming, Session
+from ._callables import require_plain
 from ._jobs import Jobs
 from ._keys import Keys
 from ._locks import Guard, Lock, ReadWriteLock
@@ -81,6 +82,8 @@ class Client(ClientBase):
         election = self.election(name, candidate, lease=lease)
 
         def decorate(function: Callable[Concatenate[Guard, P], T]) -> Callable[P, T]:
+            require_plain(function)
+
             @wraps(function)
             def lead(*args: P.args, **kwargs: P.kwargs) -> T:
                 return election.lead(function, *args, **kwargs)

@@ -6,6 +6,7 @@ from types import TracebackType
 from typing import Self
 
 from ._base import Claim, GuardBase, LockBase, Session, encode, unless_failing
+from ._callables import finished, require_plain
 from .errors import Busy
 from .records import Duration, Member
 
@@ -35,12 +36,13 @@ class Guard(GuardBase):
 
     def on_lost(self, callback: Callable[[], object]) -> None:
         """Has a new thread call `callback` if the guard is lost before it is released."""
+        require_plain(callback)
         # The thread does not refer to the guard, which can still be garbage-collected.
         ending = self._native.lost()
 
         def watch() -> None:
             if ending.wait():
-                callback()
+                finished(callback())
 
         threading.Thread(target=watch, name="althing-on-lost", daemon=True).start()
 

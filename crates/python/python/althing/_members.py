@@ -5,6 +5,7 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 from . import _althing
 from ._base import Claim, Session, Waits, iterate, payload_or_name
+from ._callables import finished, require_plain
 from ._locks import Guard
 from .errors import Lost
 from .records import Duration, Member
@@ -48,10 +49,12 @@ class Election(_Membership):
         """Campaigns, calls `function` once, and resigns.
 
         Raises:
+            InvalidInput: The function is an `async def` or a generator.
             Lost: The leadership was lost while the function ran.
         """
+        require_plain(function)
         with self.campaign():
-            return function(*args, **kwargs)
+            return finished(function(*args, **kwargs))
 
     def lead(
         self, function: Callable[Concatenate[Guard, P], T], /, *args: P.args, **kwargs: P.kwargs
@@ -59,14 +62,15 @@ class Election(_Membership):
         """Calls `function` with the guard while leading, and again after each new election.
 
         The function stops by `guard.check()` or `guard.held`. The call ends when the function ends
-        with the leadership still held.
+        with the leadership still held. The function is a plain one, as for `run`.
         """
+        require_plain(function)
         while True:
             guard, was_held = self.campaign(), False
             try:
                 with guard:
                     try:
-                        return function(guard, *args, **kwargs)
+                        return finished(function(guard, *args, **kwargs))
                     except Lost:
                         was_held = guard.held
                         raise

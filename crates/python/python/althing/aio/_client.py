@@ -5,6 +5,7 @@ from functools import wraps
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from .._base import Claim, ClientBase, Consuming, Session
+from .._callables import refuse_generator
 from .._jobs import Jobs
 from ..records import Duration
 from . import _loop
@@ -67,6 +68,8 @@ class Client(ClientBase):
         def decorate(
             function: Callable[Concatenate[Guard, P], Awaitable[T]],
         ) -> Callable[P, Coroutine[Any, Any, T]]:
+            refuse_generator(function)
+
             @wraps(function)
             async def lead(*args: P.args, **kwargs: P.kwargs) -> T:
                 return await election.lead(function, *args, **kwargs)

@@ -1,11 +1,13 @@
 """Locks and their guards."""
 
 import asyncio
+import inspect
 from collections.abc import Callable, Hashable
 from types import TracebackType
 from typing import Self
 
 from .._base import Claim, GuardBase, LockBase, Session, encode, unless_failing
+from .._callables import finished, refuse_generator
 from ..errors import Busy
 from ..records import Duration, Member
 from ._loop import wait
@@ -33,12 +35,14 @@ class Guard(GuardBase):
         return self._native.is_inherited or await wait(self._native.lost())
 
     def on_lost(self, callback: Callable[[], object]) -> None:
-        """Has the running loop call `callback` if the guard is lost before it is released."""
+        """Has the running loop call or await `callback` if the guard is lost before its release."""
+        refuse_generator(callback)
         ending = self._native.lost()
 
         async def watch() -> None:
             if await wait(ending):
-                callback()
+                result = callback()
+                finished(await result if inspect.iscoroutine(result) else result)
 
         # The loop keeps the task alive through the future that it awaits.
         asyncio.create_task(watch(), name="althing-on-lost")  # noqa: RUF006

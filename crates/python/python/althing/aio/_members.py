@@ -5,6 +5,7 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 from .. import _althing
 from .._base import Claim, Session, Waits, payload_or_name
+from .._callables import awaitable, refuse_generator
 from ..errors import Lost
 from ..records import Duration, Member
 from . import _loop
@@ -45,8 +46,9 @@ class Election(_Membership):
         self, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
     ) -> T:
         """Campaigns, calls `function` once, and resigns."""
+        refuse_generator(function)
         async with await self.campaign():
-            return await function(*args, **kwargs)
+            return await awaitable(function(*args, **kwargs))
 
     async def lead(
         self,
@@ -56,12 +58,13 @@ class Election(_Membership):
         **kwargs: P.kwargs,
     ) -> T:
         """Calls `function` with the guard while leading. A loss cancels and later restarts it."""
+        refuse_generator(function)
         while True:
             guard, was_held = await self.campaign(), False
             try:
                 async with guard:
                     try:
-                        return await function(guard, *args, **kwargs)
+                        return await awaitable(function(guard, *args, **kwargs))
                     except Lost:
                         was_held = guard.held
                         raise
