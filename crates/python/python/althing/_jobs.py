@@ -12,10 +12,11 @@ from types import TracebackType
 from typing import Any, ParamSpec, Self, TypeVar
 
 from . import _althing
-from ._base import Claim, Session, iterate
+from ._base import Claim, Session, iterate, log
+from ._functions import Function, Functions
 from ._locks import Lock
-from ._worker import Function, Functions, Worker, failure
-from .errors import Busy, Error, InvalidInput, Lost
+from ._worker import Worker, failure
+from .errors import Aborted, Busy, Error, InvalidInput, Lost
 from .records import Duration
 
 P = ParamSpec("P")

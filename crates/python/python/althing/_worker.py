@@ -1,50 +1,14 @@
-"""The threads that run a job's calls, and the format of those calls."""
+"""The threads that run a job's calls."""
 
 import json
 import threading
 import traceback
 from collections.abc import Callable
-from typing import Any
 
 from . import _althing
 from ._base import describe
-from .errors import Error, InvalidInput, TaskFailed
-
-Function = Callable[..., Any]
-
-
-class Functions:
-    """The functions that a process runs. A call names its function, so no code travels."""
-
-    def __init__(self) -> None:
-        self._by_name: dict[str, Function] = {}
-
-    def add(self, function: Function) -> str:
-        """Registers a function, and returns its name."""
-        # The module is not part of the name, because a script is `__main__` only in one process.
-        name: str = getattr(function, "__qualname__", "<>")
-        if "<" in name:
-            raise InvalidInput(f"{function!r} has no name for workers (define it in a module)")
-        if self._by_name.setdefault(name, function) != function:
-            raise InvalidInput(f"two functions have the name `{name}` (rename one)")
-        return name
-
-    def encode(self, function: Function, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-        """Returns a call as the input of a task."""
-        call = {"function": self.add(function), "args": args, "kwargs": kwargs}
-        return json.dumps(call, allow_nan=False)
-
-    def run(self, task: _althing.Task) -> None:
-        """Runs the call of a task. A failure has its traceback as the output."""
-        try:
-            call = json.loads(task.input)
-            name = call["function"]
-            if name not in self._by_name:
-                raise InvalidInput(f"the worker lacks the function `{name}` (pass it to `work`)")
-            result = self._by_name[name](*call["args"], **call["kwargs"])
-            task.finish(json.dumps(result, allow_nan=False), None)
-        except BaseException as error:
-            task.finish(json.dumps(traceback.format_exc()), describe(error))
+from ._functions import Functions
+from .errors import Error, TaskFailed
 
 
 def failure(reason: str, output: str | None) -> TaskFailed:
@@ -81,7 +45,14 @@ class Worker:
         try:
             while tasks := self._tasks.next().wait():
                 if tasks[0].is_wanted:
-                    self._functions.run(tasks[0])
+                    self._run_task(tasks[0])
         except Error as error:
             if not self._is_stopped:
                 self._on_error(error)
+
+    def _run_task(self, task: _althing.Task) -> None:
+        """Runs the call of a task. A failure has its traceback as the output."""
+        try:
+            task.finish(json.dumps(self._functions.run(task.input), allow_nan=False), None)
+        except BaseException as error:
+            task.finish(json.dumps(traceback.format_exc()), describe(error))
