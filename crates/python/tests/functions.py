@@ -2,6 +2,7 @@
 
 import os
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 
@@ -18,3 +19,22 @@ def hang_once(marker: str) -> int:
         Path(marker).touch()
         time.sleep(3600)
     return os.getpid()
+
+
+def touch_later(marker: str) -> None:
+    time.sleep(0.3)
+    with ThreadPoolExecutor() as threads:
+        threads.submit(Path(marker).touch)
+
+
+class Shop:
+    def purge(self) -> None:
+        pass
+
+    @classmethod
+    def kind(cls) -> str:
+        return cls.__name__
+
+
+class Outlet(Shop):
+    pass

@@ -1,16 +1,19 @@
 """Jobs as an executor."""
 
 import asyncio
+import json
 import signal
+import subprocess
+import sys
 from concurrent.futures import CancelledError, as_completed
 from pathlib import Path
 
 import pytest
 
 import althing
-from althing import Client, aio
-from functions import hang_once, power, process_id
-from support import TIMEOUT, across_processes, eventually, script
+from althing import Client, _althing, aio
+from functions import Outlet, Shop, hang_once, power, process_id
+from support import TIMEOUT, across_processes, eventually, in_thread, line, running, script
 
 WORKER = """
     import functions
@@ -80,3 +83,115 @@ def test_the_call_of_a_stopped_worker_runs_elsewhere(
             first.send_signal(stop)
             with script(WORKER, url, name) as second:
                 assert future.result(TIMEOUT) == second.pid
+
+
+def test_a_method_runs_only_on_its_own_class(althing_client: Client) -> None:
+    in_thread(althing_client.jobs("methods", slots=1).work, Shop.kind)
+    with althing_client.jobs("methods", slots=0) as pool:
+        for method in (Shop().purge, [1].pop):
+            with pytest.raises(althing.InvalidInput, match="bound to an object"):
+                pool.submit(method)
+        assert pool.submit(Shop.kind).result(TIMEOUT) == "Shop"
+    with althing_client.jobs("methods", slots=0) as pool:
+        assert "not of `functions:Outlet`" in str(pool.submit(Outlet.kind).exception(TIMEOUT))
+    with pytest.raises(althing.InvalidInput, match="bound to an object"):
+        althing_client.jobs("methods").work(Shop().purge)
+
+
+PROGRAM = """
+import althing, sys
+def run(): return "{result}"
+def main(role):
+    jobs = althing.connect("sqlite:jobs.db").jobs("nightly", slots=int(role == "work"))
+    if role == "work":
+        jobs.work(run)
+    with jobs:
+        print(jobs.submit(run).result())
+if __name__ == "__main__":
+    main(sys.argv[1])
+"""
+
+
+@pytest.mark.parametrize(
+    ("submitter", "worker", "is_same"),
+    [
+        ("shop.billing", "shop.cleanup", False),
+        ("shop.billing", "shop/cleanup.py", False),
+        ("shop/billing.py", "shop.cleanup", False),
+        ("shop/billing.py", "shop/cleanup.py", False),
+        ("shop/billing.py", "shop.billing", True),
+        ("shop.billing", "shop/billing.py", True),
+        ("shop/billing.py", "shop/duplicate.py", True),
+    ],
+)
+def test_a_worker_runs_no_function_of_another_module(
+    submitter: str, worker: str, is_same: bool, tmp_path: Path
+) -> None:
+    def command(program: str, role: str) -> list[str]:
+        imported = ["-c", f"import {program} as it; it.main('{role}')"]
+        return [sys.executable, *([program, role] if program.endswith(".py") else imported)]
+
+    (tmp_path / "shop").mkdir()
+    for file, result in [("billing", "billed"), ("duplicate", "billed"), ("cleanup", "deleted")]:
+        (tmp_path / f"shop/{file}.py").write_text(PROGRAM.format(result=result))
+    with running(command(worker, "work"), cwd=tmp_path):
+        submit = command(submitter, "submit")
+        ran = subprocess.run(submit, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT)
+    expected = ("billed\n", False) if is_same else ("", True)
+    assert (ran.stdout, "the worker has `run` of" in ran.stderr) == expected, ran.stderr
+
+
+def test_a_call_of_an_earlier_release_has_no_origin_and_runs(url: str, name: str) -> None:
+    with althing.connect(url) as client:
+        job = _althing.Job(client._session.connection, name)
+        submission, storing = job.submit(15)
+        submission.push(json.dumps({"function": "power", "args": [3], "kwargs": {}})).wait()
+        submission.close()
+        storing.wait()
+        in_thread(client.jobs(name, slots=1).work, power)
+        assert job.results().next().wait() == [(0, "9", None)]
+
+
+@pytest.mark.parametrize(
+    "ending",
+    [
+        "submit()",
+        "submit().shutdown(wait=False)",
+        "submit(); sys.exit()",
+        "child = multiprocessing.get_context('fork').Process(target=submit); child.start()",
+    ],
+)
+def test_the_exit_waits_for_the_calls(ending: str, tmp_path: Path) -> None:
+    source = f"""
+        import functions, multiprocessing
+        def submit():
+            pool = althing.connect(url).jobs("exit", slots=1)
+            for number in range(2):
+                pool.submit(functions.touch_later, f"{{name}}/done-{{number}}")
+            return pool
+        {ending}
+        """
+    with script(source, f"sqlite:{tmp_path}/jobs.db", str(tmp_path)) as process:
+        _, errors = process.communicate(timeout=TIMEOUT)
+    assert (process.returncode, len(list(tmp_path.glob("done-*")))) == (0, 2), errors
+
+
+def test_ctrl_c_does_not_wait_for_the_calls(name: str) -> None:
+    source = """
+        althing.connect(url).jobs(name, slots=0).submit(abs, 1)
+        print("submitted")
+        input()
+        """
+    with script(source, "mem:", name) as process:
+        line(process)
+        process.send_signal(signal.SIGINT)
+        assert process.wait(TIMEOUT) == -signal.SIGINT
+
+
+def test_closing_the_client_reports_the_dropped_calls(
+    althing_client: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    future = althing_client.jobs("dropped", slots=0).submit(power, 1)
+    althing_client.close()
+    assert future.exception(TIMEOUT)
+    assert "drops 1 calls of `dropped`" in caplog.text

@@ -1,8 +1,11 @@
 """Jobs as a `concurrent.futures.Executor`."""
 
 import asyncio
+import atexit
+import concurrent.futures
 import json
 import os
+import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import CancelledError, Executor, Future
@@ -22,12 +25,16 @@ from .records import Duration
 P = ParamSpec("P")
 T = TypeVar("T")
 
+# The seconds after which the interpreter's exit logs what it waits for.
+_EXIT_NOTICE = 5
+
 
 class Jobs(Executor):
     """An executor whose calls run in this process and in every process that calls `work`.
 
     Arguments and results travel as JSON. A call runs again if its worker dies, and has exactly one
-    result. One executor at a time submits under a name.
+    result. One executor at a time submits under a name. The program does not exit before its calls
+    have their results.
     """
 
     def __init__(self, session: Session, name: str, slots: int | None, lease: Duration) -> None:
@@ -101,7 +108,7 @@ class _Run:
     """The job of one executor, from its first call until it is deleted."""
 
     def __init__(self, jobs: Jobs) -> None:
-        self._session, self._job = jobs._session, jobs._job
+        self._name, self._session, self._job = jobs.name, jobs._session, jobs._job
         lock = Lock(self._session, "lock", f"python-jobs/{jobs.name}", Claim(jobs._lease), 0)
         try:
             self._guard = lock.hold()
@@ -122,6 +129,7 @@ class _Run:
         self._guard.on_lost(lambda: self.fail(Lost(f"the lock of `{jobs.name}` was lost")))
         self._storer = threading.Thread(target=self._store, name="althing-jobs", daemon=True)
         self._collector = threading.Thread(target=self._collect, name="althing-jobs", daemon=True)
+        _runs.add(self)
         self._storer.start()
         self._collector.start()
 
@@ -141,6 +149,15 @@ class _Run:
             self.fail(self._error)
         return future
 
+    def await_results(self) -> None:
+        """Blocks until every call has a result, also those that are submitted meanwhile."""
+        timeout: float | None = _EXIT_NOTICE
+        while futures := self._futures.copy().values():
+            if running := concurrent.futures.wait(futures, timeout).not_done:
+                message = "the exit waits for %d calls of `%s` (Ctrl-C cancels them)"
+                log.warning(message, len(running), self._name)
+                timeout = None
+
     def close(self, wait: bool) -> None:
         self._submission.close()
         try:
@@ -152,6 +169,9 @@ class _Run:
 
     def fail(self, error: BaseException) -> None:
         """Ends the job, and gives every call without a result the first error."""
+        if not self._error and isinstance(error, Aborted) and (count := len(self._futures)):
+            hint = "shut the executor down first"
+            log.warning("closing the client drops %d calls of `%s` (%s)", count, self._name, hint)
         self._error = self._error or error
         self._storing.cancel()
         self._results.close()
@@ -182,3 +202,42 @@ class _Run:
         with suppress(Error), self._guard:
             self._guard.check()
             self._job.delete().wait()
+        _runs.discard(self)
+
+
+_runs: set[_Run] = set()
+os.register_at_fork(after_in_child=_runs.clear)
+
+
+def _await_all_results() -> None:
+    # As at the end of a `with` block, an interrupt does not wait for the remaining calls.
+    if isinstance(getattr(sys, "last_value", None), KeyboardInterrupt):
+        _cancel_all()
+    try:
+        for run in _runs.copy():
+            run.await_results()
+    except BaseException:
+        _cancel_all()
+        raise
+
+
+def _cancel_all() -> None:
+    for run in _runs.copy():
+        run.fail(CancelledError())
+
+
+@atexit.register
+def _finish_all() -> None:
+    """Runs after the last thread that can submit, and before the clients close."""
+    _await_all_results()
+    for run in _runs.copy():
+        run.close(wait=True)
+
+
+# The standard executors use this hook too. Unlike `atexit`, it runs in a child of
+# `multiprocessing`. The import makes it run before the hook of `ThreadPoolExecutor`, which a call
+# may need. No hook can be added once the exit has begun.
+with suppress(RuntimeError):
+    import concurrent.futures.thread
+
+    threading._register_atexit(_await_all_results)  # type: ignore[attr-defined]
