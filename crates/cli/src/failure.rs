@@ -28,8 +28,8 @@ pub(crate) enum Kind {
     Lost = 9,
     /// The lock was not acquired in time.
     Busy = 10,
-    /// This node was removed from the cluster, or its data was rolled back. Restarting does not
-    /// help.
+    /// This node was removed from the cluster, or its data is lost, damaged or outdated. Restarting
+    /// does not help.
     Removed = 11,
 }
 

@@ -35,7 +35,7 @@ pub(crate) const EXIT_CODES: [(&str, &str); 14] = [
     ("8", "authentication failed or permission denied"),
     ("9", "lock or leadership lost"),
     ("10", "lock or leadership not acquired in time, or transaction ID in use"),
-    ("11", "this node was removed from its cluster, or its data is outdated"),
+    ("11", "this node was removed from its cluster, or its data is lost or outdated"),
     ("126, 127", "the command of lock or elect cannot be run, or does not exist"),
     ("128 + N", "ended by signal N"),
 ];

@@ -242,11 +242,11 @@ pub(crate) fn bind(address: &Address, flag: &str) -> Result<TcpListener, Failure
 
 /// Converts a node's fatal error to a failure with a next step.
 pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
-    let folder = data.display();
+    let (folder, kind) = (data.display(), exit_kind(error));
     let (message, hint) = match error {
         NodeError::Removed => {
             let message = format!("this node was removed from the cluster ({folder})");
-            return Failure::new(Kind::Removed, message)
+            return Failure::new(kind, message)
                 .cause("a removed member cannot rejoin with its old data")
                 .hint(
                     "run `althing member add`, then start the node with --join and an empty --data",
@@ -280,24 +280,18 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
             "the node stopped because its storage failed; acknowledged writes are safe",
             "free disk space or repair the disk, then restart the node",
         ),
-        NodeError::DataLost(_) => {
-            let message =
-                format!("this member lost its data and must not bootstrap again ({folder})");
-            return Failure::new(Kind::Other, message).cause(error).hint(
-                "restore its data folder; or run `althing member remove` and `althing member \
-                 add`, then start it with --join instead of --initial-cluster. If the other \
-                 members were restored from a backup, restore this one from the same backup",
-            );
-        }
-        NodeError::LogRolledBack { .. } => {
-            let message =
-                format!("this member's data is older than what it acknowledged ({folder})");
-            return Failure::new(Kind::Removed, message).cause(error).hint(
-                "restore its latest data folder; or run `althing member remove` and `althing \
-                 member add`, then start it with --join and an empty folder. If the cluster was \
-                 restored from a backup, a node of the old cluster is running: stop that node",
-            );
-        }
+        NodeError::DataLost(_) => (
+            "this member lost its data and must not bootstrap again",
+            "restore its data folder; or run `althing member remove` and `althing member add`, \
+             then start it with --join instead of --initial-cluster. If the other members were \
+             restored from a backup, restore this one from the same backup",
+        ),
+        NodeError::LogRolledBack { .. } => (
+            "this member's data is older than what it acknowledged",
+            "restore its latest data folder; or run `althing member remove` and `althing member \
+             add`, then start it with --join and an empty folder. If the cluster was restored \
+             from a backup, a node of the old cluster is running: stop that node",
+        ),
         NodeError::StartedBefore(_) => (
             "this node cannot join: the member at its address has already started with other data",
             "start it with that data folder, or run `althing member remove` and add it again",
@@ -308,7 +302,22 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
         ),
         NodeError::Panicked => ("the node panicked", "report this bug with the log lines above"),
     };
-    Failure::new(Kind::Other, format!("{message} ({folder})")).cause(error).hint(hint)
+    Failure::new(kind, format!("{message} ({folder})")).cause(error).hint(hint)
+}
+
+/// Tells a supervisor whether a restart can help. It cannot if the member or its data is gone.
+const fn exit_kind(error: &NodeError) -> Kind {
+    match error {
+        NodeError::Removed
+        | NodeError::LogRolledBack { .. }
+        | NodeError::DataLost(_)
+        | NodeError::StartedBefore(_)
+        | NodeError::Snapshot(_)
+        | NodeError::Open(OpenError::Damaged { .. } | OpenError::NoIdentity { .. }) => {
+            Kind::Removed
+        }
+        _ => Kind::Other,
+    }
 }
 
 /// Time to stay up after a storage failure. It exceeds the usual metrics scrape interval.

@@ -66,7 +66,7 @@ fn a_member_that_lost_its_data_must_rejoin_as_a_new_member() {
     lose_data(&cluster.servers[2]);
     let refused = cluster.servers[2].run_until_exit();
     let stderr = String::from_utf8_lossy(&refused.stderr);
-    assert_eq!(code(&refused), Some(1), "{stderr}");
+    assert_eq!(code(&refused), Some(11), "{stderr}");
     for part in ["lost its data", "has started before", "member remove", "member add", "--join"] {
         assert!(stderr.contains(part), "{part} is missing: {stderr}");
     }
@@ -81,6 +81,23 @@ fn a_member_that_lost_its_data_must_rejoin_as_a_new_member() {
     cluster.servers[newcomer].start();
     cluster.servers[newcomer].wait_until_ready();
     assert!(prints(&cluster, &["kv", "get", "key"]).contains("value"));
+}
+
+#[test]
+fn a_member_that_lost_a_part_of_its_data_exits_with_11() {
+    for lost in ["identity", "log-"] {
+        let mut cluster = Cluster::start(1, &[]);
+        prints(&cluster, &["kv", "put", "key", "value"]);
+        let server = &mut cluster.servers[0];
+        server.kill();
+        for file in std::fs::read_dir(&server.data).expect("it exists").flatten() {
+            if file.file_name().to_string_lossy().starts_with(lost) {
+                std::fs::remove_file(file.path()).expect("the test owns it");
+            }
+        }
+        let refused = server.run_until_exit();
+        assert_eq!(code(&refused), Some(11), "{lost}: {refused:?}");
+    }
 }
 
 #[test]

@@ -543,7 +543,7 @@ async fn a_removed_member_or_one_without_its_data_cannot_rejoin() {
     std::fs::rename(&data, &aside).expect("the folder is renamed");
     let pretender = cluster.servers[newcomer].run_until_exit();
     let stderr = String::from_utf8_lossy(&pretender.stderr).into_owned();
-    assert_eq!(pretender.status.code(), Some(1), "{stderr}");
+    assert_eq!(pretender.status.code(), Some(11), "{stderr}");
     assert!(
         stderr.contains("has started before, and its data is not in this data folder"),
         "{stderr}"
