@@ -78,10 +78,10 @@ fn replay(opened: OpenedStore<RealDisk>) -> Result<Keyspace, OfflineBackupError>
         match &entry.payload {
             Payload::Withheld => return Err(OfflineBackupError::Witness),
             Payload::Noop | Payload::Configuration(_) => keyspace.skip_entry(index),
-            Payload::Command(bytes) => match ProposedCommand::decode(bytes) {
+            Payload::Command(bytes) => match ProposedCommand::of_entry(index, bytes) {
                 // Rejected commands are rejected again, as on the running node.
-                Ok(proposed) => drop(keyspace.apply_without_reads(index, proposed.command)),
-                Err(_) => keyspace.skip_entry(index),
+                Some(proposed) => drop(keyspace.apply_without_reads(index, proposed.command)),
+                None => keyspace.skip_entry(index),
             },
         }
     }

@@ -142,8 +142,9 @@ fn apply_command(
     now: Time,
 ) -> Option<LongCommand> {
     let index = entry.id.index;
-    let Ok(ProposedCommand { origin, proposal, command }) = ProposedCommand::decode(bytes) else {
-        // The entry is about a snapshot turn. All nodes skip it, so their states stay equal.
+    let Some(ProposedCommand { origin, proposal, command }) =
+        ProposedCommand::of_entry(index, bytes)
+    else {
         keyspace.skip_entry(index);
         return None;
     };
