@@ -32,11 +32,9 @@ async fn etcd_3_4_moves_here_and_back() {
 
 #[tokio::test]
 async fn etcd_3_5_moves_here_and_back() {
-    let found =
-        ["etcd", "etcdctl", "etcdutl"].map(|it| etcd_3_5("etcd_3_5_moves_here_and_back", it));
-    let [Some(etcd), Some(etcdctl), Some(etcdutl)] = found else { return };
+    let Some(tools) = Tools::of_3_5("etcd_3_5_moves_here_and_back") else { return };
     let keys = if std::env::var_os("ALTHING_SOAK").is_some() { KEYS } else { KEYS / 10 };
-    move_here_and_back(Tools { etcd, etcdctl, etcdutl }, keys).await;
+    move_here_and_back(tools, keys).await;
 }
 
 async fn move_here_and_back(tools: Tools, keys: usize) {
@@ -90,11 +88,6 @@ fn a_data_folder_is_imported_only_if_it_holds_every_write() {
     let (source, database) =
         (member.data.display().to_string(), member.data.join("member/snap/db"));
     cluster.servers[0].move_data(member.data.clone());
-    let stop = |etcd: &mut Node| {
-        etcd.process().signal(Signal::TERM);
-        etcd.process_mut().wait().expect("etcd exits");
-        etcd.kill();
-    };
     let is_refused = |reason: &str| {
         let output = import(&source, &cluster, 0).output().expect("the binary starts");
         assert!(code(&output) == Some(1) && stderr(&output).contains(reason), "{output:?}");
@@ -121,6 +114,58 @@ fn a_data_folder_is_imported_only_if_it_holds_every_write() {
     cluster.servers[0].wait_until_ready();
     assert_eq!(tools.etcdctl(&cluster.endpoints(), &["get", "key", "--rev=2"]), "key\nfirst\n");
     assert!(fs::read(&database).expect("readable") == current, "etcd's files are unchanged");
+}
+
+/// A crash leaves the log with an older database. Each change is the only one that it lacks.
+#[test]
+fn a_crashed_folder_is_refused_whatever_change_its_database_lacks() {
+    for tools in Tools::of_each_version("a_crashed_folder_is_refused") {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let (member, mut etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
+        let (endpoint, database) = (member.endpoint(), member.data.join("member/snap/db"));
+        let grant = |id: i64| {
+            let body = format!(r#"{{"ID": {id}, "TTL": 3600}}"#);
+            let response = support::http(member.client, "POST", "/v3/lease/grant", &body);
+            assert_eq!(response.expect("a response").0, 200);
+        };
+        let status = || {
+            let output = althing().args(["snapshot", "status"]).arg(&member.data).output();
+            output.expect("the binary starts")
+        };
+        grant(1);
+        tools.script(&endpoint, &["put leased 1 --lease=1", "put key 1", "role add reader"]);
+        tools.script(&endpoint, &["user add root:secret", "user grant-role root root"]);
+        tools.script(&endpoint, &["user grant-role root reader"]);
+        stop(&mut etcd);
+        for change in [
+            "grant",
+            "lease revoke 2",
+            "lease revoke 1",
+            "compact 3",
+            "user revoke-role root reader",
+            "auth enable",
+            "auth disable --user=root:secret",
+        ] {
+            let outdated = fs::read(&database).expect("readable");
+            etcd.start();
+            wait_for_etcd(&member);
+            match change {
+                "grant" => grant(2),
+                _ => tools.script(&endpoint, &[change]),
+            }
+            if change != "auth enable" {
+                // Reads of users pass through the log too.
+                tools.script(&endpoint, &["user list", "user get root", "alarm list"]);
+            }
+            stop(&mut etcd);
+            let (clean, case) = (status(), format!("{change} on {}", tools.etcd.display()));
+            assert_eq!(code(&clean), Some(0), "{case}: {clean:?}");
+            let current = fs::read(&database).expect("readable");
+            fs::write(&database, outdated).expect("writable");
+            assert!(stderr(&status()).contains("that the database lacks"), "{case}");
+            fs::write(&database, current).expect("writable");
+        }
+    }
 }
 
 /// Writes every key three times, with leases, deletes, a compaction, users and roles.
@@ -336,6 +381,25 @@ struct Tools {
 }
 
 impl Tools {
+    /// Returns etcd 3.4 and 3.5, as far as they are installed.
+    fn of_each_version(test: &str) -> Vec<Self> {
+        let old = tool(test, "etcd", "etcd-server").zip(tool(test, "etcdctl", "etcd-client"));
+        let old = old.map(|(etcd, etcdctl)| Self { etcd, etcdutl: etcdctl.clone(), etcdctl });
+        old.into_iter().chain(Self::of_3_5(test)).collect()
+    }
+
+    fn of_3_5(test: &str) -> Option<Self> {
+        let [etcd, etcdctl, etcdutl] = ["etcd", "etcdctl", "etcdutl"].map(|it| etcd_3_5(test, it));
+        Some(Self { etcd: etcd?, etcdctl: etcdctl?, etcdutl: etcdutl? })
+    }
+
+    /// Runs `etcdctl` with each line as its arguments.
+    fn script(&self, endpoint: &str, lines: &[&str]) {
+        for line in lines {
+            self.etcdctl(endpoint, &line.split(' ').collect::<Vec<_>>());
+        }
+    }
+
     fn start_etcd(&self, member: Member) -> (Member, Node) {
         let members = std::slice::from_ref(&member);
         let mut node = member.node(member.etcd_command(&self.etcd, members, "http"));
@@ -366,6 +430,13 @@ fn etcd_tool(program: &Path) -> Command {
     let mut command = Command::new(program);
     command.env("ETCDCTL_API", "3");
     command
+}
+
+/// Stops a server cleanly.
+fn stop(server: &mut Node) {
+    server.process().signal(Signal::TERM);
+    server.process_mut().wait().expect("the server exits");
+    server.kill();
 }
 
 fn wait_for_etcd(member: &Member) {

@@ -1,21 +1,15 @@
-//! Opens the database in etcd's data folder, and checks that it holds all writes of the log.
+//! Opens the database in etcd's data folder, and checks that it holds all changes of the log.
 //!
-//! etcd acknowledges a write when its log has it, and commits its database up to 100 ms later.
-//! After a crash the database alone therefore lacks acknowledged writes.
+//! etcd acknowledges a change when its log has it, and commits its database up to 100 ms later.
+//! After a crash the database alone therefore lacks acknowledged changes.
 
-use std::fs::{self, File};
-use std::io::{self, BufReader, Read as _};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::path::Path;
 
-use bytes::Bytes;
-use prost::Message as _;
-
+use crate::log::{Effect, Log, numbered_files};
 use crate::{Database, Error};
-
-/// Maximum size of a log record in bytes. A larger length is taken for a torn write.
-const RECORD_SIZE_MAX: u64 = 1 << 30;
-/// The [`Record::kind`] of a log entry.
-const ENTRY_RECORD: i64 = 2;
 
 impl Database {
     /// Opens the database of a stopped member. Changes nothing in `folder`.
@@ -23,120 +17,71 @@ impl Database {
     /// # Errors
     /// The folder is not etcd's, etcd is running, or the database is behind the log.
     pub fn open_folder(folder: &Path) -> Result<Self, Error> {
-        let member = folder.join("member");
-        let file = File::open(member.join("snap/db")).map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => Error::NotADataFolder,
-            _ => error.into(),
-        })?;
-        let database = Self::open(file)?;
+        let database = Self::open_folder_unchecked(folder)?;
         let applied = database.applied_index()?;
         // A snapshot from the leader is named after its index until it replaces the database.
-        let received = numbered_files(&member.join("snap"), ".snap.db")?;
+        let received = numbered_files(&folder.join("member/snap"), ".snap.db")?;
         if received.iter().any(|(index, _)| *index > applied) {
             return Err(Error::BehindLog(applied + 1));
         }
-        match first_write_after(applied, &member.join("wal"))? {
+        let log = Log::open(folder)?.ok_or(Error::NoLog)?;
+        match database.first_missing_change(&changes_after(applied, &log)?)? {
             Some(index) => Err(Error::BehindLog(index)),
             None => Ok(database),
         }
     }
-}
 
-/// Returns the index of the first entry after `applied` that may write keys.
-fn first_write_after(applied: u64, log: &Path) -> Result<Option<u64>, Error> {
-    let segments = numbered_files(log, ".wal")?;
-    if segments.is_empty() {
-        return Err(Error::NoLog);
+    /// Like [`Self::open_folder`], but the database may be behind the log.
+    ///
+    /// # Errors
+    /// The folder is not etcd's, or etcd is running.
+    pub fn open_folder_unchecked(folder: &Path) -> Result<Self, Error> {
+        Self::open(File::open(folder.join("member/snap/db")).map_err(
+            |error| match error.kind() {
+                io::ErrorKind::NotFound => Error::NotADataFolder,
+                _ => error.into(),
+            },
+        )?)
     }
-    let start = segments.iter().rposition(|(first_index, _)| *first_index <= applied);
-    let mut first_write = None;
-    for (_, path) in &segments[start.unwrap_or(0)..] {
-        let mut segment = BufReader::new(File::open(path)?);
-        while let Some(record) = next_record(&mut segment)? {
-            let entry = (record.kind == ENTRY_RECORD).then(|| Entry::decode(record.data).ok());
-            let Some(entry) = entry.flatten() else { continue };
-            // An entry replaces the earlier ones from its index on.
-            first_write = first_write.filter(|index| *index < entry.index);
-            if entry.index > applied && entry.writes_keys() {
-                first_write.get_or_insert(entry.index);
+
+    /// Returns the index of the first change that the database does not show. etcd 3.4 applies
+    /// some changes without recording their index, so the index alone would refuse good folders.
+    fn first_missing_change(&self, changes: &[(u64, Effect)]) -> Result<Option<u64>, Error> {
+        let leases: BTreeSet<i64> = self.leases()?.iter().map(|lease| lease.id).collect();
+        let (compacted, is_auth_enabled) = (self.compacted_revision()?, self.is_auth_enabled()?);
+        let (mut revoked_later, mut first) = (BTreeSet::new(), None);
+        for (index, effect) in changes.iter().rev() {
+            let is_shown = match *effect {
+                Effect::Nothing | Effect::Snapshot => true,
+                Effect::GrantLease(id) => leases.contains(&id) || revoked_later.contains(&id),
+                Effect::RevokeLease(id) => {
+                    revoked_later.insert(id);
+                    !leases.contains(&id)
+                }
+                Effect::Compact(revision) => revision <= compacted.unwrap_or(0),
+                Effect::SetAuthEnabled(is_enabled) => is_enabled == is_auth_enabled,
+                Effect::Write => false,
+            };
+            if !is_shown {
+                first = Some(*index);
             }
         }
+        Ok(first)
     }
-    Ok(first_write)
 }
 
-/// Lists the files named `[SEQUENCE-]INDEX` plus `suffix` by name, each with its hexadecimal index.
-fn numbered_files(folder: &Path, suffix: &str) -> io::Result<Vec<(u64, PathBuf)>> {
-    let entries = match fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
-    };
-    let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-    paths.sort();
-    let numbered = |path: PathBuf| {
-        let index = path.file_name()?.to_str()?.strip_suffix(suffix)?.rsplit('-').next()?;
-        Some((u64::from_str_radix(index, 16).ok()?, path))
-    };
-    Ok(paths.into_iter().filter_map(numbered).collect())
-}
-
-/// Returns the next record, or `None` at the end of the segment, at its zeros or at a torn write.
-///
-/// A record is an 8-byte header, a [`Record`] and padding. The header holds the size in its low 56
-/// bits, and the padding in the three bits above them.
-fn next_record(segment: &mut BufReader<File>) -> io::Result<Option<Record>> {
-    let mut header = [0; 8];
-    match segment.read_exact(&mut header) {
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
-        read => read?,
-    }
-    let header = u64::from_le_bytes(header);
-    let (size, padding) = (header << 8 >> 8, header >> 56 & 7);
-    if size == 0 || size > RECORD_SIZE_MAX {
-        return Ok(None);
-    }
-    let mut record = Vec::new();
-    segment.by_ref().take(size).read_to_end(&mut record)?;
-    segment.seek_relative(padding.cast_signed())?;
-    Ok(Record::decode(Bytes::from(record)).ok())
-}
-
-/// The fields of `walpb.Record` that the check needs.
-#[derive(prost::Message)]
-struct Record {
-    #[prost(int64, tag = "1")]
-    kind: i64,
-    #[prost(bytes = "bytes", tag = "3")]
-    data: Bytes,
-}
-
-/// The fields of `raftpb.Entry` that the check needs.
-#[derive(prost::Message)]
-struct Entry {
-    /// Zero for a request, otherwise a membership change.
-    #[prost(int32, tag = "1")]
-    kind: i32,
-    #[prost(uint64, tag = "3")]
-    index: u64,
-    #[prost(bytes = "bytes", tag = "4")]
-    data: Bytes,
-}
-
-/// The fields of `InternalRaftRequest` that write keys. A v2 request fails to decode as this.
-#[derive(prost::Message)]
-struct Request {
-    #[prost(bytes = "bytes", optional, tag = "4")]
-    put: Option<Bytes>,
-    #[prost(bytes = "bytes", optional, tag = "5")]
-    delete: Option<Bytes>,
-    #[prost(bytes = "bytes", optional, tag = "6")]
-    txn: Option<Bytes>,
-}
-
-impl Entry {
-    /// Other entries do not count, because etcd 3.4 applies them without recording their index.
-    fn writes_keys(&self) -> bool {
-        let is_write = |it: Request| it.put.is_some() || it.delete.is_some() || it.txn.is_some();
-        self.kind == 0 && Request::decode(self.data.clone()).is_ok_and(is_write)
-    }
+/// Returns the entries after `applied` that change the store, by index.
+fn changes_after(applied: u64, log: &Log) -> io::Result<Vec<(u64, Effect)>> {
+    let mut changes: Vec<(u64, Effect)> = Vec::new();
+    log.visit_from(applied, |item| {
+        if item.effect == Effect::Snapshot {
+            return;
+        }
+        // An entry replaces the earlier ones from its index on.
+        changes.truncate(changes.partition_point(|(index, _)| *index < item.index));
+        if item.index > applied && item.effect != Effect::Nothing {
+            changes.push((item.index, item.effect));
+        }
+    })?;
+    Ok(changes)
 }

@@ -67,14 +67,7 @@ impl Database {
     /// # Errors
     /// See [`Self::load`].
     pub fn keys(&self) -> Result<Importer, Error> {
-        let mut compacted = None;
-        // A restarted etcd completes a scheduled compaction, so it counts too.
-        for name in [schema::FINISHED_COMPACTION, schema::SCHEDULED_COMPACTION] {
-            if let Some(key) = self.get(schema::META, name)? {
-                compacted = compacted.max(Some(parse_revision_key(&key).ok_or(INVALID_RECORD)?.0));
-            }
-        }
-        let mut importer = Importer::new(compacted);
+        let mut importer = Importer::new(self.compacted_revision()?);
         self.for_each(schema::KEYS, |key, value| {
             let (mod_revision, sub, is_delete) = parse_revision_key(key).ok_or(INVALID_RECORD)?;
             // A delete has its revision only in the bucket's key.
@@ -84,7 +77,18 @@ impl Database {
         Ok(importer)
     }
 
-    fn leases(&self) -> Result<Vec<StoredLease>, Error> {
+    pub(crate) fn compacted_revision(&self) -> Result<Option<i64>, Error> {
+        let mut compacted = None;
+        // A restarted etcd completes a scheduled compaction, so it counts too.
+        for name in [schema::FINISHED_COMPACTION, schema::SCHEDULED_COMPACTION] {
+            if let Some(key) = self.get(schema::META, name)? {
+                compacted = compacted.max(Some(parse_revision_key(&key).ok_or(INVALID_RECORD)?.0));
+            }
+        }
+        Ok(compacted)
+    }
+
+    pub(crate) fn leases(&self) -> Result<Vec<StoredLease>, Error> {
         let mut leases = Vec::new();
         self.for_each(schema::LEASES, |_, value| {
             let schema::Lease { id, ttl, remaining } = decode(value)?;
@@ -99,9 +103,8 @@ impl Database {
     /// # Errors
     /// See [`Self::load`].
     pub fn auth(&self) -> Result<AuthState, Error> {
-        let is_enabled = self.get(schema::AUTH, schema::AUTH_ENABLED)?.as_deref() == Some(&[1]);
         let revision = self.number(schema::AUTH, schema::AUTH_REVISION)?.max(1);
-        let mut auth = AuthState::from_parts(is_enabled, revision);
+        let mut auth = AuthState::from_parts(self.is_auth_enabled()?, revision);
         self.for_each(schema::ROLES, |_, value| {
             let stored: schema::Role = decode(value)?;
             auth.set_role(stored.name.as_str().into(), role(&stored)?);
@@ -117,6 +120,10 @@ impl Database {
             Ok(())
         })?;
         if auth.is_oversize() { Err(Error::AuthTooLarge) } else { Ok(auth) }
+    }
+
+    pub(crate) fn is_auth_enabled(&self) -> Result<bool, Error> {
+        Ok(self.get(schema::AUTH, schema::AUTH_ENABLED)?.as_deref() == Some(&[1]))
     }
 
     /// Returns the index of the last log entry that the database records as applied.

@@ -12,6 +12,7 @@ mod bolt;
 mod export;
 mod folder;
 mod import;
+mod log;
 mod schema;
 
 #[cfg(test)]
