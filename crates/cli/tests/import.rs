@@ -168,6 +168,28 @@ fn a_crashed_folder_is_refused_whatever_change_its_database_lacks() {
     }
 }
 
+#[test]
+fn a_snapshot_without_its_hash_needs_skip_hash_check() {
+    let Some(tools) = Tools::of_3_5("a_snapshot_without_its_hash") else { return };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (member, _etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
+    let file = folder.path().join("etcd.db").display().to_string();
+    tools.script(&member.endpoint(), &["put key value", &format!("snapshot save {file}")]);
+    let whole = fs::read(&file).expect("readable");
+    let cut = &whole[..whole.len() - 32];
+    for (bytes, reason) in [(cut, "--skip-hash-check"), (&[cut, &[0; 32]].concat(), "mismatch")] {
+        fs::write(&file, bytes).expect("writable");
+        for words in ["import", "snapshot restore", "snapshot status"] {
+            let (mut command, here) = (althing(), tempfile::tempdir().expect("a folder"));
+            command.current_dir(&here).args(words.split(' ')).arg(&file);
+            let refused = command.output().expect("the binary starts");
+            assert!(code(&refused) == Some(1) && stderr(&refused).contains(reason), "{refused:?}");
+            let forced = succeeds(command.arg("--skip-hash-check"));
+            assert!(stderr(&forced).contains("warning: the hash was not checked"), "{forced:?}");
+        }
+    }
+}
+
 /// Writes every key three times, with leases, deletes, a compaction, users and roles.
 async fn fill(tools: &Tools, endpoint: &str, keys: usize) {
     let channel = connect(endpoint, None).await;

@@ -36,12 +36,12 @@ impl Database {
     /// # Errors
     /// The folder is not etcd's, or etcd is running.
     pub fn open_folder_unchecked(folder: &Path) -> Result<Self, Error> {
-        Self::open(File::open(folder.join("member/snap/db")).map_err(
-            |error| match error.kind() {
+        Self::open_unverified(File::open(folder.join("member/snap/db")).map_err(|error| {
+            match error.kind() {
                 io::ErrorKind::NotFound => Error::NotADataFolder,
                 _ => error.into(),
-            },
-        )?)
+            }
+        })?)
     }
 
     /// Returns the index of the first change that the database does not show. etcd 3.4 applies

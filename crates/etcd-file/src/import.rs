@@ -27,11 +27,24 @@ pub struct Database {
 }
 
 impl Database {
-    /// Opens a snapshot file and verifies its checksum, or opens a database, which has none.
+    /// Opens a snapshot file and verifies its checksum.
     ///
     /// # Errors
-    /// The file is unreadable or damaged, or etcd is running on it.
+    /// The file is unreadable or damaged, has no checksum, or etcd is running on it.
     pub fn open(file: File) -> Result<Self, Error> {
+        Self::open_with(file, true)
+    }
+
+    /// Opens a database, or a snapshot file without regard to its checksum. Damage can then give
+    /// wrong data instead of an error.
+    ///
+    /// # Errors
+    /// The file is unreadable or visibly damaged, or etcd is running on it.
+    pub fn open_unverified(file: File) -> Result<Self, Error> {
+        Self::open_with(file, false)
+    }
+
+    fn open_with(file: File, verifies: bool) -> Result<Self, Error> {
         let metadata = file.metadata()?;
         if !metadata.is_file() {
             let reason = "an etcd snapshot cannot be read from a pipe; save it to a file first";
@@ -42,8 +55,10 @@ impl Database {
             return Err(Error::InUse);
         }
         let size = match metadata.len() % 512 {
+            0 if verifies => return Err(Error::NoChecksum),
             0 => metadata.len(),
-            CHECKSUM_SIZE => verify_checksum(&file, metadata.len() - CHECKSUM_SIZE)?,
+            CHECKSUM_SIZE if verifies => verify_checksum(&file, metadata.len() - CHECKSUM_SIZE)?,
+            CHECKSUM_SIZE => metadata.len() - CHECKSUM_SIZE,
             _ => return Err(Error::Damaged("the last page is incomplete")),
         };
         let reader = Reader::new(file, size)?;

@@ -36,6 +36,9 @@ pub enum Error {
     /// The file is not a valid database.
     #[error("the file is truncated or damaged: {0}")]
     Damaged(&'static str),
+    /// The file ends without a checksum.
+    #[error("the file ends without its hash: it is truncated, or a copy of etcd's database")]
+    NoChecksum,
     /// The database is valid, but its keys are not.
     #[error("{0}")]
     History(#[from] InvalidHistory),

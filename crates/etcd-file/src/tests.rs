@@ -44,7 +44,9 @@ fn export(keyspace: &Keyspace) -> Vec<u8> {
 fn load(bytes: &[u8]) -> Result<Keyspace, Error> {
     let mut file = tempfile::tempfile()?;
     file.write_all(bytes)?;
-    Ok(Database::open(file)?.load()?.keyspace)
+    let has_checksum = !bytes.len().is_multiple_of(512);
+    let open = if has_checksum { Database::open } else { Database::open_unverified };
+    Ok(open(file)?.load()?.keyspace)
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::failure::{Failure, Kind};
 use crate::output::{Format, Progress};
 use crate::settings::{self, ServeArguments, Settings};
 use crate::signals::{Signals, exit_code};
-use crate::snapshot::{self, PartialFile};
+use crate::snapshot::{self, HashCheck, PartialFile};
 
 /// Arguments of `althing import`.
 #[derive(Args, Debug)]
@@ -39,6 +39,8 @@ pub(crate) struct ImportArguments {
     /// Follow the running cluster until Ctrl-C, then write this file for the nodes to import
     #[arg(long, value_name = "FILE", conflicts_with = "data")]
     follow: Option<PathBuf>,
+    #[command(flatten)]
+    hash_check: HashCheck,
     #[command(flatten)]
     serve: ServeArguments,
 }
@@ -72,7 +74,7 @@ pub(crate) async fn run(
         }
         None => {
             let _progress = Progress::spin("reading the source");
-            snapshot::read(source)?
+            snapshot::read(source, arguments.hash_check)?
         }
     };
     snapshot::create_data_folder(settings, source, backup, 0, format).map(|()| Outcome::Done)

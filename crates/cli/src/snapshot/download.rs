@@ -59,7 +59,7 @@ pub(crate) async fn download(
         file.write_all(&response.blob).map_err(|error| target.write_error(&error))?;
     }
     progress.finish_and_clear();
-    // Without its checksum, the file would pass for a database copied from etcd's data folder.
+    // The error of reading the file would advise to skip the check.
     if received % 512 != 32 {
         return Err(Failure::new(Kind::Unknown, "the snapshot transfer ended without a checksum")
             .hint("try again, or use another endpoint"));

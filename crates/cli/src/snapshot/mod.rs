@@ -10,8 +10,8 @@ use std::path::Path;
 
 use althing_etcd_file::Error as EtcdError;
 use althing_keyspace::Key;
-use althing_node::backup::{Backup, BackupSummary, ReadOrRestoreError};
-use clap::Subcommand;
+use althing_node::backup::{Backup, BackupFormat, BackupSummary, ReadOrRestoreError};
+use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 pub(crate) use self::download::download;
@@ -45,9 +45,21 @@ pub(crate) async fn run(
     }
 }
 
+/// The `--skip-hash-check` option.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct HashCheck {
+    /// Accept a file of etcd whose hash is missing or wrong, such as a copy of member/snap/db
+    #[arg(long)]
+    skip_hash_check: bool,
+}
+
 /// Reads and verifies a backup file or etcd's data folder.
-pub(crate) fn read(source: &Path) -> Result<Backup, Failure> {
-    let backup = Backup::read(source).map_err(|error| backup_failure(source, &error))?;
+pub(crate) fn read(source: &Path, check: HashCheck) -> Result<Backup, Failure> {
+    let read = if check.skip_hash_check { Backup::read_unverified } else { Backup::read };
+    let backup = read(source).map_err(|error| backup_failure(source, &error))?;
+    if check.skip_hash_check && backup.format == BackupFormat::Etcd {
+        warn("the hash was not checked, so damage to keys or values would go unnoticed");
+    }
     warn_about_detached_keys(&backup.detached);
     Ok(backup)
 }
@@ -155,12 +167,15 @@ const fn etcd_hint(error: &EtcdError) -> &'static str {
         EtcdError::Damaged(_) | EtcdError::History(_) => {
             "save a new snapshot from another member with `etcdctl snapshot save FILE`"
         }
+        EtcdError::NoChecksum => {
+            "copy or save the snapshot again; for a copy of member/snap/db, pass --skip-hash-check"
+        }
         EtcdError::AuthTooLarge => "delete unused users and permissions in etcd",
         EtcdError::InUse => "stop etcd, or import from the running cluster with etcd://HOST:PORT",
         EtcdError::NotADataFolder => "pass the folder of etcd's --data-dir, or a snapshot file",
         EtcdError::NoLog | EtcdError::BehindLog(_) => {
             "start etcd and use `etcdctl snapshot save FILE`; to import the database as it is, \
-             pass its file member/snap/db"
+             pass its file member/snap/db with --skip-hash-check"
         }
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use althing_node::backup::{self, Backup};
 use clap::Args;
 
-use super::{backup_failure, read, show};
+use super::{HashCheck, backup_failure, read, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::Failure;
@@ -34,6 +34,8 @@ pub(crate) struct RestoreArguments {
     #[arg(value_parser = input::parse_normalized::<u32>)]
     bump_revision: u32,
     #[command(flatten)]
+    hash_check: HashCheck,
+    #[command(flatten)]
     serve: ServeArguments,
 }
 
@@ -45,7 +47,8 @@ pub(super) fn run(
         return Ok(Outcome::Done);
     };
     let (file, bump) = (&arguments.file, arguments.bump_revision);
-    create_data_folder(settings, file, read(file)?, bump, global.format()).map(|()| Outcome::Done)
+    let backup = read(file, arguments.hash_check)?;
+    create_data_folder(settings, file, backup, bump, global.format()).map(|()| Outcome::Done)
 }
 
 /// Writes a node's data folder from `backup`, which came from `source`, and prints a summary.

@@ -6,7 +6,7 @@ use althing_node::backup::{BackupFormat, BackupSummary};
 use althing_node::backup_offline;
 use clap::{Args, ValueEnum};
 
-use super::{PartialFile, download, read, show, warn_about_etcd_passwords};
+use super::{HashCheck, PartialFile, download, read, show, warn_about_etcd_passwords};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Client;
@@ -77,7 +77,9 @@ async fn save_online(
 ) -> Result<BackupSummary, Failure> {
     let file = download(client, format, target).await?;
     let path = target.path().to_owned();
-    let summary = crate::blocking(move || read(&path).map(|backup| backup.summary())).await?;
+    let summary =
+        crate::blocking(move || read(&path, HashCheck::default()).map(|backup| backup.summary()))
+            .await?;
     target.persist(file).map(|()| summary)
 }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use althing_node::backup::BackupFormat;
 use clap::Args;
 
-use super::{read, show, warn_about_etcd_passwords};
+use super::{HashCheck, read, show, warn_about_etcd_passwords};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::Failure;
@@ -20,6 +20,8 @@ Example:
 pub(crate) struct StatusArguments {
     /// Snapshot file
     file: PathBuf,
+    #[command(flatten)]
+    hash_check: HashCheck,
 }
 
 pub(super) fn run(
@@ -27,7 +29,7 @@ pub(super) fn run(
     arguments: &StatusArguments,
 ) -> Result<Outcome, Failure> {
     let file = &arguments.file;
-    let backup = read(file)?;
+    let backup = read(file, arguments.hash_check)?;
     let summary = backup.summary();
     if backup.format == BackupFormat::Etcd {
         warn_about_etcd_passwords(&summary);

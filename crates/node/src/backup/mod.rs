@@ -62,6 +62,21 @@ impl Backup {
     /// # Errors
     /// Fails if the source is unreadable, damaged or not a backup.
     pub fn read(path: &Path) -> Result<Self, ReadOrRestoreError> {
+        Self::read_with(path, Database::open)
+    }
+
+    /// Like [`Self::read`], but accepts a file of etcd whose checksum is missing or wrong.
+    ///
+    /// # Errors
+    /// See [`Self::read`].
+    pub fn read_unverified(path: &Path) -> Result<Self, ReadOrRestoreError> {
+        Self::read_with(path, Database::open_unverified)
+    }
+
+    fn read_with(
+        path: &Path,
+        open_etcd_file: fn(File) -> Result<Database, althing_etcd_file::Error>,
+    ) -> Result<Self, ReadOrRestoreError> {
         if path.is_dir() {
             let imported = Database::open_folder(path)?.load()?;
             return Ok(Self::of_etcd(imported, path.join("member/snap/db").metadata()?.len()));
@@ -70,7 +85,7 @@ impl Backup {
         (&mut file).take(32).read_to_end(&mut start)?;
         if has_bolt_header(&start) {
             let bytes = file.metadata()?.len();
-            return Ok(Self::of_etcd(Database::open(file)?.load()?, bytes));
+            return Ok(Self::of_etcd(open_etcd_file(file)?.load()?, bytes));
         }
         let (keyspace, bytes) = native::BackupReader::read(start.chain(file))?;
         Ok(Self { keyspace, format: BackupFormat::Althing, bytes, detached: Vec::new() })
