@@ -16,7 +16,7 @@ use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 use pb::request_op::Request as Operation;
 use rustix::process::Signal;
-use support::{Cluster, TEST_TIMEOUT, althing, code, http_get, tool};
+use support::{Cluster, Server, TEST_TIMEOUT, althing, code, http_get, tool, wait_until};
 use tempfile::TempDir;
 
 const KEYS: usize = 100_000;
@@ -187,6 +187,57 @@ fn a_snapshot_without_its_hash_needs_skip_hash_check() {
             let forced = succeeds(command.arg("--skip-hash-check"));
             assert!(stderr(&forced).contains("warning: the hash was not checked"), "{forced:?}");
         }
+    }
+}
+
+#[test]
+fn a_second_switch_serves_etcds_later_writes_or_stops() {
+    for tools in Tools::of_each_version("a_second_switch") {
+        let mut cluster = Cluster::plan(1, &[]);
+        let folder = cluster.servers[0].data.parent().expect("it has a parent").to_owned();
+        let (member, mut etcd) = tools.start_etcd(Member::new("etcd", &folder));
+        let (data, file) = (member.data.display().to_string(), folder.join("first.db"));
+        let file = file.display().to_string();
+        cluster.servers[0].move_data(member.data.clone());
+        tools.script(&member.endpoint(), &["put key first", &format!("snapshot save {file}")]);
+        stop(&mut etcd);
+        let mut go_back = |lines: &[&str]| {
+            etcd.start();
+            wait_for_etcd(&member);
+            tools.script(&member.endpoint(), lines);
+            stop(&mut etcd);
+        };
+        let serves = |cluster: &mut Cluster, value: &str| {
+            cluster.servers[0].start();
+            cluster.servers[0].wait_until_ready();
+            let got = tools.etcdctl(&cluster.endpoints(), &["get", "key"]);
+            assert_eq!(got, format!("key\n{value}\n"));
+            cluster.servers[0].kill();
+        };
+        succeeds(&mut import(&file, &cluster, 0));
+        go_back(&["get key"]);
+        serves(&mut cluster, "first");
+
+        go_back(&["put key second"]);
+        let mut serve = althing();
+        serve.args(cluster.servers[0].arguments());
+        for command in [serve, althing_as_etcd(&cluster.servers[0], &cluster.servers[..1])] {
+            refuses_to_start(&member, command, 11, "after the import");
+        }
+        is_refused(&mut import(&data, &cluster, 0), "every file beside `member`");
+        for entry in fs::read_dir(&member.data).expect("it exists").flatten() {
+            if entry.file_name() != "member" {
+                fs::remove_file(entry.path()).expect("Althing has only files there");
+            }
+        }
+        is_refused(&mut import(&file, &cluster, 0), "older than etcd's data");
+        succeeds(&mut import(&data, &cluster, 0));
+        serves(&mut cluster, "second");
+
+        // Earlier versions kept no record.
+        fs::remove_file(member.data.join("etcd-position.json")).expect("it exists");
+        serves(&mut cluster, "second");
+        assert!(cluster.servers[0].log().contains("cannot tell whether etcd has run"));
     }
 }
 
@@ -385,13 +436,40 @@ fn import(source: &str, cluster: &Cluster, server: usize) -> Command {
     command
 }
 
+/// Returns `althing etcd` with the flags of `server` in a cluster of `servers`.
+fn althing_as_etcd(server: &Member, servers: &[Server]) -> Command {
+    let members: Vec<Member> = servers.iter().map(|it| Member::clone(it)).collect();
+    let mut command = althing();
+    command.arg("etcd").args(server.etcd_command(Path::new("etcd"), &members, "http").get_args());
+    command
+}
+
+#[track_caller]
+fn refuses_to_start(member: &Member, command: Command, exit_code: i32, reason: &str) {
+    let mut node = member.node(command);
+    node.start();
+    let mut status = None;
+    wait_until("the node exits", || {
+        status = node.process_mut().try_wait().expect("a child");
+        status.is_some()
+    });
+    assert_eq!(status.and_then(|it| it.code()), Some(exit_code), "{}", node.log());
+    assert!(node.log_tail(3).contains(reason), "{}", node.log());
+}
+
+#[track_caller]
+fn is_refused(command: &mut Command, reason: &str) {
+    let output = command.output().expect("the binary starts");
+    assert!(!output.status.success() && stderr(&output).contains(reason), "{output:?}");
+}
+
 fn import_and_start(source: &str, nodes: usize) -> Cluster {
     let mut cluster = Cluster::plan(nodes, &[]);
     for server in 0..nodes {
         succeeds(&mut import(source, &cluster, server));
         cluster.servers[server].start();
     }
-    cluster.servers.iter().for_each(support::Server::wait_until_ready);
+    cluster.servers.iter().for_each(Server::wait_until_ready);
     cluster
 }
 

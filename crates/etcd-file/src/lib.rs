@@ -13,6 +13,7 @@ mod export;
 mod folder;
 mod import;
 mod log;
+mod position;
 mod schema;
 
 #[cfg(test)]
@@ -25,6 +26,7 @@ use althing_keyspace::{AuthState, InvalidHistory};
 pub use bolt::has_bolt_header;
 pub use export::Export;
 pub use import::Database;
+pub use position::Position;
 pub use schema::stored_write;
 
 /// An error from reading one of etcd's files.

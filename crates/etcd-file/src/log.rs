@@ -53,6 +53,18 @@ impl Log {
         let mut segments = self.0[start.unwrap_or(0)..].iter();
         segments.try_for_each(|(_, path)| visit_segment(path, &mut visitor))
     }
+
+    /// Returns the item that was written last.
+    pub(crate) fn last(&self) -> io::Result<Option<Item>> {
+        let mut last = None;
+        for (_, path) in self.0.iter().rev() {
+            visit_segment(path, &mut |item| last = Some(item))?;
+            if last.is_some() {
+                break;
+            }
+        }
+        Ok(last)
+    }
 }
 
 /// Lists the files named `[SEQUENCE-]INDEX` plus `suffix` by name, each with its hexadecimal index.

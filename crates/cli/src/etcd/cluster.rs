@@ -20,6 +20,7 @@ pub(super) fn configure(values: &Values, node: &mut Settings) -> Result<(), Fail
     node.advertise_peer = own.address.to_string();
     let name = node.name.clone();
     if load_from_data_folder(node)? {
+        reject_unimported_data(node)?;
         return adopt_name(node, name, advertised.is_some());
     }
     // etcd replaces its default if the name is another one, even if the default is written out.

@@ -1,15 +1,18 @@
-//! Keeps a node from starting an empty store in etcd's data folder.
+//! Keeps a node from serving an empty or outdated store in etcd's data folder.
 
 use althing_node::Settings;
 
+use super::handover::{holds_etcd_data, reject_outdated_import};
 use crate::failure::{Failure, Kind};
 
-/// Fails if the data folder holds etcd's data and none of Althing's.
+/// Fails if the data folder holds data of etcd that was not imported.
 pub(crate) fn reject_unimported_data(settings: &Settings) -> Result<(), Failure> {
     let data = &settings.data;
-    let is_etcds = ["member/snap/db", "member/wal"].iter().any(|path| data.join(path).exists());
-    if !is_etcds || althing_node::has_data(data) {
+    if !holds_etcd_data(data) {
         return Ok(());
+    }
+    if althing_node::has_data(data) {
+        return reject_outdated_import(data);
     }
     let folder = quote(&data.to_string_lossy());
     let members = settings.members.iter().map(|member| format!("{}={}", member.name, member.peer));

@@ -7,6 +7,7 @@ mod cluster;
 mod config_file;
 mod convert;
 mod data_folder;
+mod handover;
 #[cfg(test)]
 mod page;
 mod table;
@@ -22,6 +23,7 @@ use althing_node::client::ETCD_VERSION;
 use clap::Args;
 
 pub(crate) use self::data_folder::reject_unimported_data;
+pub(crate) use self::handover::Handover;
 use self::values::{Request, Values};
 use crate::failure::Failure;
 use crate::output::{print, printable};

@@ -13,6 +13,7 @@ use self::follow::Follower;
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Client;
+use crate::etcd::Handover;
 use crate::failure::{Failure, Kind};
 use crate::output::{Format, Progress};
 use crate::settings::{self, ServeArguments, Settings};
@@ -64,6 +65,7 @@ pub(crate) async fn run(
     let Some(settings) = settings::resolve(&arguments.serve, format)? else {
         return Ok(Outcome::Done);
     };
+    let handover = Handover::begin(&settings.data)?;
     let backup = match client {
         Some(client) => {
             let mut signals = Signals::listen()?;
@@ -74,10 +76,13 @@ pub(crate) async fn run(
         }
         None => {
             let _progress = Progress::spin("reading the source");
-            snapshot::read(source, arguments.hash_check)?
+            let backup = snapshot::read(source, arguments.hash_check)?;
+            handover.reject_older_source(backup.keyspace.revision())?;
+            backup
         }
     };
-    snapshot::create_data_folder(settings, source, backup, 0, format).map(|()| Outcome::Done)
+    snapshot::create_data_folder(settings, handover, source, backup, 0, format)
+        .map(|()| Outcome::Done)
 }
 
 /// Returns the endpoints if `source` is a URL.

@@ -143,7 +143,7 @@ pub(crate) fn backup_failure(file: &Path, error: &ReadOrRestoreError) -> Failure
         ReadOrRestoreError::Etcd(cause) => {
             failure(format!("cannot use {name}")).hint(etcd_hint(cause))
         }
-        ReadOrRestoreError::InUse => failure("the data folder is not empty".to_owned())
+        ReadOrRestoreError::InUse => Failure::new(Kind::Other, error.to_string())
             .hint("choose a new or empty folder with --data"),
         ReadOrRestoreError::Settings(_) => failure("the settings are inconsistent".to_owned()),
         ReadOrRestoreError::JoinNotAllowed => failure(

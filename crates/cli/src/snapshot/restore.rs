@@ -8,6 +8,7 @@ use clap::Args;
 use super::{HashCheck, backup_failure, read, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
+use crate::etcd::Handover;
 use crate::failure::Failure;
 use crate::input;
 use crate::output::{Format, format_size, warn};
@@ -47,13 +48,16 @@ pub(super) fn run(
         return Ok(Outcome::Done);
     };
     let (file, bump) = (&arguments.file, arguments.bump_revision);
+    let handover = Handover::begin(&settings.data)?;
     let backup = read(file, arguments.hash_check)?;
-    create_data_folder(settings, file, backup, bump, global.format()).map(|()| Outcome::Done)
+    create_data_folder(settings, handover, file, backup, bump, global.format())
+        .map(|()| Outcome::Done)
 }
 
 /// Writes a node's data folder from `backup`, which came from `source`, and prints a summary.
 pub(crate) fn create_data_folder(
     settings: Settings,
+    handover: Handover,
     source: &Path,
     backup: Backup,
     revision_bump: u32,
@@ -63,6 +67,7 @@ pub(crate) fn create_data_folder(
     let node = serve::node_settings(settings, Default::default());
     let summary = backup::restore(&node, backup, revision_bump);
     let summary = summary.map_err(|error| backup_failure(source, &error))?;
+    handover.finish()?;
     if summary.memory > quota {
         let (memory, quota) = (format_size(summary.memory), format_size(quota));
         warn(&format!("the keys need {memory}; the node rejects writes with a quota of {quota}"));

@@ -1,0 +1,130 @@
+//! Records how far etcd's `member` folder had come when Althing's data was put beside it, and
+//! refuses to serve that data if etcd has gone on since.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use althing_etcd_file::{Database, Error, Position};
+use serde_json::{Value, json};
+
+use crate::failure::{Failure, Kind};
+use crate::output::warn;
+
+const FILE: &str = "etcd-position.json";
+
+/// What to do with a folder in which both programs have data.
+const CHOICE_HINT: &str = "stop all members. To continue with etcd's data, move every file beside \
+                           `member` out of the folder on each, and import a new snapshot. To \
+                           continue with Althing's, move `member` out of the folder";
+
+/// The state of etcd's files in a folder that is about to get Althing's data.
+#[derive(Debug)]
+pub(crate) struct Handover {
+    data: PathBuf,
+    position: Position,
+}
+
+impl Handover {
+    /// Call this before reading the source, so that a write during the import counts as later.
+    pub(crate) fn begin(data: &Path) -> Result<Self, Failure> {
+        if holds_etcd_data(data) && althing_node::has_data(data) {
+            return Err(Failure::new(Kind::Other, "the data folder is not empty")
+                .cause(format!("{} holds an earlier import beside etcd's data", data.display()))
+                .hint(CHOICE_HINT));
+        }
+        let position = match holds_etcd_data(data) {
+            true => Position::of(data).map_err(|error| unreadable(data, &error))?,
+            false => Position::default(),
+        };
+        Ok(Self { data: data.to_owned(), position })
+    }
+
+    /// Fails if etcd has put keys in this folder after `revision`, at which the source ends.
+    pub(crate) fn reject_older_source(&self, revision: i64) -> Result<(), Failure> {
+        if !holds_etcd_data(&self.data) {
+            return Ok(());
+        }
+        match Database::open_folder_unchecked(&self.data).and_then(|it| it.last_put_revision()) {
+            Ok(last) if last > revision => {
+                let folder = self.data.display();
+                Err(Failure::new(Kind::Other, "the source is older than etcd's data")
+                    .cause(format!("it ends at revision {revision}, and {folder} has {last}"))
+                    .hint(
+                        "stop etcd's clients and save a new snapshot; to drop the later writes, \
+                         move `member` out of the folder",
+                    ))
+            }
+            Err(error @ (Error::InUse | Error::Read(_))) => Err(unreadable(&self.data, &error)),
+            // A damaged database is a reason to import a snapshot.
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes the record, after Althing's data.
+    pub(crate) fn finish(self) -> Result<(), Failure> {
+        let (Position { index, checksum }, path) = (self.position, self.data.join(FILE));
+        let write = || {
+            let partial = path.with_extension("partial");
+            let mut file = File::create(&partial)?;
+            writeln!(file, "{}", json!({ "index": index, "checksum": checksum }))?;
+            file.sync_all()?;
+            fs::rename(partial, &path)?;
+            File::open(&self.data)?.sync_all()
+        };
+        write().map_err(|error| {
+            Failure::new(Kind::Other, format!("cannot write {}", path.display()))
+                .cause(error)
+                .hint("free disk space, remove the files that were written, and try again")
+        })
+    }
+}
+
+/// Returns whether etcd has run on the folder.
+pub(super) fn holds_etcd_data(data: &Path) -> bool {
+    ["member/snap/db", "member/wal"].iter().any(|path| data.join(path).exists())
+}
+
+/// Fails if etcd has changed its data in a folder that also holds Althing's.
+pub(super) fn reject_outdated_import(data: &Path) -> Result<(), Failure> {
+    let folder = data.display();
+    let Some(position) = recorded_position(data).map_err(|it| unreadable(data, &it.into()))? else {
+        warn(&format!(
+            "cannot tell whether etcd has run on {folder} after the import; if it has, this node \
+             lacks etcd's later writes, and otherwise you can move `member` out of the folder"
+        ));
+        return Ok(());
+    };
+    if position.is_outdated(data).map_err(|error| unreadable(data, &error))? {
+        return Err(Failure::new(
+            Kind::Removed,
+            format!("etcd has written to {folder} after the import"),
+        )
+        .cause("this node would serve data that lacks those writes")
+        .hint(CHOICE_HINT));
+    }
+    Ok(())
+}
+
+/// Returns `None` for an import by a version that kept no record.
+fn recorded_position(data: &Path) -> io::Result<Option<Position>> {
+    let bytes = match fs::read(data.join(FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        bytes => bytes?,
+    };
+    let parse = |record: Value| {
+        let checksum = record["checksum"].as_u64()?.try_into().ok()?;
+        Some(Position { index: record["index"].as_u64()?, checksum })
+    };
+    let position = serde_json::from_slice(&bytes).ok().and_then(parse);
+    position.map(Some).ok_or_else(|| io::Error::other(format!("{FILE} is damaged")))
+}
+
+fn unreadable(data: &Path, error: &Error) -> Failure {
+    let hint = match error {
+        Error::InUse => "stop etcd",
+        _ => "check the permissions; if etcd's data is not needed, move `member` out of the folder",
+    };
+    let message = format!("cannot check etcd's data in {}", data.display());
+    Failure::new(Kind::Other, message).cause(error).hint(hint)
+}
