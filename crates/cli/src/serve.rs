@@ -273,6 +273,12 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
             "start it with --initial-cluster, as before; if it was removed and added again, use \
              an empty --data",
         ),
+        NodeError::RestoredAlone => (
+            "--initial-cluster lists several members, but the data folder has only this one",
+            "move Althing's files out of the folder on every member, and import or restore the \
+             same snapshot on each with all members in --initial-cluster. For a cluster of one, \
+             list only this member",
+        ),
         NodeError::Start(_) => {
             ("the node cannot start", "check the resource limits of this process")
         }
@@ -336,7 +342,8 @@ fn explain_open_error(error: &OpenError) -> (&'static str, &'static str) {
         OpenError::OtherCluster { .. } | OpenError::OtherNode { .. } => (
             "the data folder belongs to another member",
             "start it with its original --name, --initial-cluster, --cluster-token and \
-             --write-quorum, or with --join if it joined",
+             --write-quorum, or with --join if it joined. If it was imported or restored without \
+             all members in --initial-cluster, repeat that on every member",
         ),
         OpenError::Disk(_) => (UNUSABLE_FOLDER, "free disk space or repair the disk"),
         OpenError::InUse { .. } => {

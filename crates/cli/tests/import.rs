@@ -241,6 +241,52 @@ fn a_second_switch_serves_etcds_later_writes_or_stops() {
     }
 }
 
+#[test]
+fn members_that_are_imported_one_by_one_do_not_become_separate_clusters() {
+    let Some(tools) = Tools::of_3_5("members_that_are_imported_one_by_one") else { return };
+    let cluster = Cluster::plan(3, &[]);
+    let members: Vec<Member> = cluster.servers.iter().map(|it| Member::clone(it)).collect();
+    let start = |member: &Member, command| {
+        let mut node = member.node(command);
+        node.start();
+        node
+    };
+    let etcd = members.iter().map(|it| start(it, it.etcd_command(&tools.etcd, &members, "http")));
+    let mut etcd: Vec<Node> = etcd.collect();
+    members.iter().for_each(wait_for_etcd);
+    let file = members[0].data.with_extension("db").display().to_string();
+    tools.script(&members[0].endpoint(), &["put key value", &format!("snapshot save {file}")]);
+    etcd.iter_mut().for_each(Node::kill);
+
+    let alone = |words: &str, member: &Member| {
+        let mut command = althing();
+        command.args(words.split(' ')).args([&file, "--name", &member.name, "--data"]);
+        command.arg(&member.data);
+        command
+    };
+    for (at, words) in ["import", "snapshot restore"].into_iter().enumerate() {
+        let member = &members[at];
+        is_refused(&mut alone(words, member), "--initial-cluster is missing");
+        fs::remove_dir_all(&member.data).expect("the test owns it");
+        assert!(stderr(&succeeds(&mut alone(words, member))).contains("had more members"));
+        let as_etcd = althing_as_etcd(member, &cluster.servers);
+        refuses_to_start(member, as_etcd, 1, "lists several members");
+        let mut serve = althing();
+        serve.args(cluster.servers[at].arguments());
+        refuses_to_start(member, serve, 1, "without all members");
+    }
+
+    // A cluster of one that has grown starts with the longer list.
+    let first = &members[0];
+    let mut node = start(first, althing_as_etcd(first, &cluster.servers[..1]));
+    cluster.servers[0].wait_until_ready();
+    let add = format!("member add n2 --learner --peer-urls http://{}", members[1].peer_address());
+    tools.script(&first.endpoint(), &[&add]);
+    node.kill();
+    let _node = start(first, althing_as_etcd(first, &cluster.servers[..2]));
+    cluster.servers[0].wait_until_ready();
+}
+
 /// Writes every key three times, with leases, deletes, a compaction, users and roles.
 async fn fill(tools: &Tools, endpoint: &str, keys: usize) {
     let channel = connect(endpoint, None).await;

@@ -92,6 +92,19 @@ impl Database {
         Ok(importer)
     }
 
+    /// Returns the number of members of the cluster, or zero if the file lists none.
+    ///
+    /// # Errors
+    /// See [`Self::load`].
+    pub fn member_count(&self) -> Result<usize, Error> {
+        let mut count = 0;
+        self.for_each(schema::MEMBERS, |_, _| {
+            count += 1;
+            Ok(())
+        })?;
+        Ok(count)
+    }
+
     /// Returns the revision of the last put, or zero. Unlike a delete, a put proves a client's
     /// activity, because leases also expire without one.
     ///

@@ -13,6 +13,9 @@ pub(crate) const USERS: &str = "authUsers";
 /// Maps a name to a [`Role`].
 pub(crate) const ROLES: &str = "authRoles";
 
+/// Maps a hexadecimal member ID to JSON.
+pub(crate) const MEMBERS: &str = "members";
+
 pub(crate) const AUTH: &str = "auth";
 /// One byte, 1 or 0.
 pub(crate) const AUTH_ENABLED: &str = "authEnabled";

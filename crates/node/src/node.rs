@@ -118,6 +118,9 @@ pub enum NodeError {
          tell it to join"
     )]
     InitialMemberCannotJoin(NodeId),
+    /// The node expects peers, but was imported or restored as the only member.
+    #[error("each member that was imported or restored alone would be a separate cluster")]
+    RestoredAlone,
     /// The cluster uses a different consensus protocol or protocol version.
     #[error(transparent)]
     OtherProtocol(OtherProtocol),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use althing_consensus::RecoveredState;
-use althing_core::{Configuration, LogId};
+use althing_core::{Configuration, LogId, Payload};
 use althing_keyspace::Keyspace;
 use althing_storage::{Identity, OpenError, OpenedStore, Options, RealDisk, SnapshotError, Store};
 
@@ -84,9 +84,27 @@ impl RecoveredNode {
         acceptances.compact_to(begin.index);
         let replica_state =
             RecoveredState { promise, configuration, begin, entries, acceptances, no_vote_for };
+        if settings.expects_peers && is_restored_alone(settings, &disk, &replica_state)? {
+            return Err(NodeError::RestoredAlone);
+        }
         let peer_positions = PeerPositionTracker::load(disk);
         Ok(Self { opened, replica_state, keyspace, stale_promise, peer_positions })
     }
+}
+
+/// Returns whether the node was restored as a cluster of one, and has no other member by now.
+fn is_restored_alone(
+    settings: &Settings,
+    disk: &RealDisk,
+    state: &RecoveredState,
+) -> Result<bool, NodeError> {
+    let logged = state.entries.iter().rev().find_map(|entry| match &entry.payload {
+        Payload::Configuration(configuration) => Some(&**configuration),
+        _ => None,
+    });
+    Ok(settings.members.len() == 1
+        && logged.unwrap_or(&state.configuration).members().count() == 1
+        && Store::restored_from(disk).map_err(NodeError::Open)?.is_some())
 }
 
 /// Returns how long an earlier run may have promised a leader not to vote for another node. A

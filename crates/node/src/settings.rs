@@ -30,6 +30,10 @@ pub struct Settings {
     /// The initial cluster, including this node. Addresses in the replicated configuration later
     /// take precedence.
     pub members: Vec<MemberAddress>,
+    /// Whether the operator has listed other members, although `members` came from the data folder.
+    /// A node that was restored as a cluster of one, and still is one, then refuses to start.
+    /// Default `false`.
+    pub expects_peers: bool,
     /// Peer addresses of a running cluster to join, as `host:port`. `members` must then be empty. A
     /// new node waits until it has been added to that cluster. Default: empty, which bootstraps a
     /// new cluster.
@@ -170,6 +174,7 @@ impl Settings {
             data: data.into(),
             advertise_client: Vec::new(),
             members,
+            expects_peers: false,
             join: Vec::new(),
             advertise_peer: String::new(),
             cluster_token: "althing".to_owned(),

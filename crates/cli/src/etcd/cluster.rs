@@ -21,6 +21,9 @@ pub(super) fn configure(values: &Values, node: &mut Settings) -> Result<(), Fail
     let name = node.name.clone();
     if load_from_data_folder(node)? {
         reject_unimported_data(node)?;
+        // As in etcd, a list that is not used need not be valid.
+        let listed = values.parse("initial-cluster", parse_members).ok().flatten();
+        node.expects_peers = listed.is_some_and(|all| all.iter().any(|it| it.0 != all[0].0));
         return adopt_name(node, name, advertised.is_some());
     }
     // etcd replaces its default if the name is another one, even if the default is written out.

@@ -61,6 +61,11 @@ impl Handover {
         }
     }
 
+    /// Returns the size of the cluster of which etcd was a member here, or zero if it is unknown.
+    pub(crate) fn etcd_member_count(&self) -> usize {
+        Database::open_folder_unchecked(&self.data).and_then(|it| it.member_count()).unwrap_or(0)
+    }
+
     /// Writes the record, after Althing's data.
     pub(crate) fn finish(self) -> Result<(), Failure> {
         let (Position { index, checksum }, path) = (self.position, self.data.join(FILE));

@@ -12,7 +12,8 @@ it is started under the name `etcd`, for example through a symbolic link.
 - A mapped flag means what it means in etcd. An ignored flag is named in one log line, together with
   unknown variables and config keys. A refused flag stops the start with exit code 2.
 - A node with data takes its name and cluster from the data folder, and ignores `--initial-cluster`,
-  `--initial-cluster-state` and `--initial-cluster-token`.
+  `--initial-cluster-state` and `--initial-cluster-token`. It does not start if it was imported or
+  restored as a cluster of one and still is one, but `--initial-cluster` lists several members.
 - A data folder of etcd must be imported first. The error shows the command.
 - Althing and etcd cannot be members of the same cluster.
 - As in etcd, an `http` URL can listen on any address. `0.0.0.0` covers only IPv4; `[::]` also

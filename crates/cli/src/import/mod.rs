@@ -25,14 +25,16 @@ use crate::snapshot::{self, HashCheck, PartialFile};
 #[command(after_help = "\
 Keeps every key's revisions, version and lease, the history, and users and roles. Run it once for
 each node, with the same source. Use the --name, --data, --cluster-token and --initial-cluster that
-the node will use. --data can be etcd's data folder, whose files stay unchanged.
+the node will use. Without --initial-cluster, the node is a cluster of one. --data can be etcd's
+data folder, whose files stay unchanged.
 
 A running cluster is copied once, or followed with --follow until Ctrl-C. Both end by comparing
 every key. --cacert, --cert, --key and --user apply to etcd, and the user needs the role root.
 
 Examples:
-  althing import backup.db --name n1 --data /var/lib/althing/data
-  althing import /var/lib/etcd/default --data /var/lib/etcd/default
+  althing import backup.db --name n1 --data /var/lib/etcd/default \\
+    --initial-cluster n1=10.0.0.1:2380,n2=10.0.0.2:2380,n3=10.0.0.3:2380
+  althing import /var/lib/etcd/default --data trial
   althing import etcd://10.0.0.1:2379,10.0.0.2:2379 --follow etcd.snapshot")]
 pub(crate) struct ImportArguments {
     /// Snapshot file, data folder of a stopped etcd, or etcd://HOST:PORT,.. (etcds:// for TLS)

@@ -25,7 +25,7 @@ use althing_node::{Consensus, Retention};
 use clap::Args;
 use serde_json::{Map, json};
 
-use self::layers::Layers;
+use self::layers::{Layers, Source};
 pub(crate) use self::security::SecuritySettings;
 use self::table::{FlagValues, SETTINGS};
 pub(crate) use self::tokens::AuthTokenSetting;
@@ -80,6 +80,8 @@ pub(crate) struct Settings {
     pub(crate) advertise_client: Address,
     /// The peer address of each initial member, by name. Empty if the node joins.
     pub(crate) initial_cluster: BTreeMap<String, Address>,
+    /// Whether `initial_cluster` was given, instead of defaulting to this node.
+    pub(crate) is_cluster_listed: bool,
     /// Peer addresses of the cluster to join. Empty if the node is an initial member.
     pub(crate) join: Vec<Address>,
     /// The address that peers use to reach a joining or single node.
@@ -150,6 +152,7 @@ impl Settings {
             initial_cluster: layers
                 .parse_optional("initial-cluster", parse_cluster)?
                 .unwrap_or_else(alone),
+            is_cluster_listed: layers.origin("initial-cluster") != Source::Default,
             join,
             advertise_peer,
             cluster_token: layers.parse("cluster-token", parse_name)?,

@@ -25,7 +25,8 @@ The revision advances by --bump-revision and older history is compacted. Clients
 old cluster then get a compaction error instead of mistaking new revisions for known ones.
 
 Examples:
-  althing snapshot restore backup.snapshot --name n1 --data /var/lib/althing/data
+  althing snapshot restore backup.snapshot --name n1 --data /var/lib/althing/data \\
+    --initial-cluster n1=10.0.0.1:2380,n2=10.0.0.2:2380,n3=10.0.0.3:2380
   althing snapshot restore backup.snapshot --config /etc/althing/althing.toml")]
 pub(crate) struct RestoreArguments {
     /// Snapshot file of Althing or etcd
@@ -63,6 +64,7 @@ pub(crate) fn create_data_folder(
     revision_bump: u32,
     format: Format,
 ) -> Result<(), Failure> {
+    check_member_count(&settings, handover.etcd_member_count(), backup.members)?;
     let quota = settings.quota;
     let node = serve::node_settings(settings, Default::default());
     let summary = backup::restore(&node, backup, revision_bump);
@@ -73,4 +75,28 @@ pub(crate) fn create_data_folder(
         warn(&format!("the keys need {memory}; the node rejects writes with a quota of {quota}"));
     }
     show(&node.data, &summary, format)
+}
+
+/// Guards against members that each become a cluster. A smaller copy in another folder is common,
+/// so only the replacement of an etcd member is refused.
+fn check_member_count(settings: &Settings, replaced: usize, source: usize) -> Result<(), Failure> {
+    let new = settings.initial_cluster.len();
+    let is_alone_by_default = new == 1 && !settings.is_cluster_listed;
+    if replaced > 1 && is_alone_by_default {
+        let folder = settings.data.display();
+        return Err(Failure::usage("--initial-cluster is missing")
+            .cause(format!(
+                "{folder} belongs to one of {replaced} members, and would become a cluster of one"
+            ))
+            .hint(
+                "list all members as NAME=HOST:PORT,.., or only this one to shrink the cluster",
+            ));
+    }
+    if (source > 1 && is_alone_by_default) || (1..replaced).contains(&new) {
+        warn(
+            "the old cluster had more members; nodes form one cluster only if each gets all of \
+             them in --initial-cluster here",
+        );
+    }
+    Ok(())
 }

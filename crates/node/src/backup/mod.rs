@@ -54,6 +54,8 @@ pub struct Backup {
     pub bytes: u64,
     /// The keys whose lease was missing in etcd's database. They never expire.
     pub detached: Vec<Key>,
+    /// The number of members that the source names, which can include former ones, or zero.
+    pub members: usize,
 }
 
 impl Backup {
@@ -78,22 +80,27 @@ impl Backup {
         open_etcd_file: fn(File) -> Result<Database, althing_etcd_file::Error>,
     ) -> Result<Self, ReadOrRestoreError> {
         if path.is_dir() {
-            let imported = Database::open_folder(path)?.load()?;
-            return Ok(Self::of_etcd(imported, path.join("member/snap/db").metadata()?.len()));
+            let database = Database::open_folder(path)?;
+            return Self::load_etcd(&database, path.join("member/snap/db").metadata()?.len());
         }
         let (mut file, mut start) = (File::open(path)?, Vec::new());
         (&mut file).take(32).read_to_end(&mut start)?;
         if has_bolt_header(&start) {
             let bytes = file.metadata()?.len();
-            return Ok(Self::of_etcd(open_etcd_file(file)?.load()?, bytes));
+            return Self::load_etcd(&open_etcd_file(file)?, bytes);
         }
         let (keyspace, bytes) = native::BackupReader::read(start.chain(file))?;
-        Ok(Self { keyspace, format: BackupFormat::Althing, bytes, detached: Vec::new() })
+        let members = keyspace.members().len();
+        Ok(Self { keyspace, format: BackupFormat::Althing, bytes, detached: Vec::new(), members })
+    }
+
+    fn load_etcd(database: &Database, bytes: u64) -> Result<Self, ReadOrRestoreError> {
+        Ok(Self { members: database.member_count()?, ..Self::of_etcd(database.load()?, bytes) })
     }
 
     /// Wraps a state that came from `bytes` bytes of etcd's data.
     pub fn of_etcd(Imported { keyspace, detached }: Imported, bytes: u64) -> Self {
-        Self { keyspace, format: BackupFormat::Etcd, bytes, detached }
+        Self { keyspace, format: BackupFormat::Etcd, bytes, detached, members: 0 }
     }
 
     /// Counts and hashes the contents.
