@@ -300,6 +300,63 @@ fn tls_follows_the_scheme_and_etcds_restrictions() {
 }
 
 #[test]
+fn a_config_file_means_the_same_to_etcd_and_althing() {
+    const TEST: &str = "a_config_file_means_the_same_to_etcd_and_althing";
+    let (Some(etcd), Some(curl)) = (etcd_3_5(TEST, "etcd"), tool(TEST, "curl", "curl")) else {
+        return;
+    };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let pki = folder.path().display();
+    for kind in ["authority", "node n1", "client app"] {
+        run(althing(), &format!("certificate {kind} --folder {pki}")).expect(kind);
+    }
+    let mut ours = althing();
+    ours.arg("etcd");
+    for mut program in [Command::new(etcd), ours] {
+        let member = Member::new("n1", folder.path());
+        let (client, peer) = (member.endpoint(), member.peer_address());
+        let yaml = format!(
+            "name: first\nname: repeated\n<<: [{{name: merged}}, {{name: last}}]\n\
+             Data-Dir: {}\nquota-backend-bytes: 8.589934592e+09\n\
+             listen-client-urls: &url https://{client}\nadvertise-client-urls: *url\n\
+             listen-peer-urls: &peer http://{peer}\ninitial-advertise-peer-urls: *peer\n\
+             x-tls: &tls\n  trusted-ca-file: {pki}/ca.crt\n  client-cert-auth: yes\n  key-file: x\n\
+             client-transport-security:\n  <<: *tls\n  cert-file: {pki}/n1.crt\n  \
+             key-file: {pki}/n1.key\n",
+            member.data.display(),
+        );
+        let file = member.data.with_extension("yml");
+        fs::write(&file, yaml).expect("writable");
+        program.arg("--config-file").arg(file);
+        let mut server = member.node(program);
+        server.start();
+        let get = |login: &str, path: &str| {
+            let options = format!("-fsS --noproxy * --cacert {pki}/ca.crt {login}");
+            run(Command::new(&curl), &format!("{options} https://{client}{path}"))
+        };
+        let login = format!("--cert {pki}/app.crt --key {pki}/app.key");
+        wait_until("a client with a certificate is served", || get(&login, "/health").is_ok());
+        get("", "/health").expect_err("a client needs a certificate");
+        assert!(server.log().contains("merged") && member.data.exists(), "{}", server.log());
+    }
+}
+
+#[test]
+fn a_misspelled_security_variable_stops_serve() {
+    let check = |variable: &str| {
+        let mut command = althing();
+        command.env(format!("ALTHING_{variable}"), "file");
+        run(command, "serve --check")
+    };
+    for variable in ["CLIENT_CA_FILE", "CLINET_CA", "ROOT_PASSWORD", "TLSCERT"] {
+        assert!(check(variable).expect_err(variable).contains("security setting"));
+    }
+    for variable in ["CACERT", "CERT", "KEY", "PASSWORD", "TOKEN", "URL", "PEER_PORT"] {
+        check(variable).expect(variable);
+    }
+}
+
+#[test]
 fn every_flag_of_real_etcd_is_known_and_the_version_has_its_form() {
     const TEST: &str = "every_flag_of_real_etcd_is_known";
     let flags = |help: &str| -> Vec<String> {

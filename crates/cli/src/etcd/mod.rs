@@ -10,11 +10,13 @@ mod data_folder;
 mod handover;
 #[cfg(test)]
 mod page;
+mod security;
 mod table;
 #[cfg(test)]
 mod tests;
 mod url;
 mod values;
+mod yaml;
 
 use std::ffi::OsString;
 use std::path::Path;

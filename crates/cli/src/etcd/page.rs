@@ -11,6 +11,10 @@ it is started under the name `etcd`, for example through a symbolic link.
   `--config-file` overrides both.
 - A mapped flag means what it means in etcd. An ignored flag is named in one log line, together with
   unknown variables and config keys. A refused flag stops the start with exit code 2.
+- A setting without effect also stops the start if it concerns security. That is an unknown key in
+  a TLS section, or a misspelled, misplaced or overridden form of a security setting that is unset.
+- The config file is read as by etcd, with anchors and merge keys. A repeated key or `<<` overrides
+  the lines above it.
 - A node with data takes its name and cluster from the data folder, and ignores `--initial-cluster`,
   `--initial-cluster-state` and `--initial-cluster-token`. It does not start if it was imported or
   restored as a cluster of one and still is one, but `--initial-cluster` lists several members.

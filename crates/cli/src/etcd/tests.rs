@@ -67,6 +67,63 @@ fn a_config_file_overrides_everything_else() {
     }
 }
 
+fn server_from_file(yaml: &str, flags: &str) -> Result<Server, Failure> {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&file, yaml).expect("the file is writable");
+    server(flags, &[("ETCD_CONFIG_FILE", file.path().to_str().expect("UTF-8"))])
+}
+
+#[test]
+fn numbers_in_a_config_file_are_those_of_yaml_1_1() {
+    for (text, bytes) in [("8.589934592e+09", 8 << 30), ("1_000", 1000), ("010", 8), ("0x10", 16)] {
+        let server = server_from_file(&format!("quota-backend-bytes: {text}"), "").expect(text);
+        assert_eq!(server.node.quota_bytes, bytes);
+    }
+    server_from_file("quota-backend-bytes: 1.5", "").expect_err("it has a fraction");
+}
+
+#[test]
+fn aliases_cannot_exhaust_the_memory() {
+    let level = |it: usize| format!("a{}: &a{0} [*a{it}, *a{it}, *a{it}]\n", it + 1);
+    let multiplied = format!("a0: &a0 x\n{}", (0..40).map(level).collect::<String>());
+    for yaml in [&multiplied, "a: &a [*a]", &"[".repeat(200)] {
+        server_from_file(yaml, "").expect_err("it has no bound");
+    }
+}
+
+#[test]
+fn a_security_setting_without_effect_stops_the_start() {
+    for (yaml, flags, named) in [
+        ("client-transport-security: {client-cert-auht: true}", "", "client-cert-auht"),
+        ("peer-transport-security: {anything: 1}", "", "anything"),
+        ("client-transport-security: {'<<': {client-cert-auth: true}}", "", "<<"),
+        ("client-transport-securty: &unused {trusted-ca-file: ca}", "", "securty"),
+        ("ClientTLSInfo: {CRLFile: list}", "", "CRLFile"),
+        ("client-transport-security:\nclient-cert-auth: true", "", "client-cert-auth (config"),
+        ("tls_min_version: TLS1.3", "", "tls-min-version"),
+        ("name: a\n---\nclient-transport-security: {client-cert-auth: true}", "", "---"),
+        ("name: a", "--client-cert-auth", "--client-cert-auth"),
+    ] {
+        let failure = format!("{:?}", server_from_file(yaml, flags).expect_err(yaml));
+        assert!(failure.contains(named), "{failure}");
+    }
+    for yaml in [
+        "x-tls: &tls {trusted-ca-file: ca}\npeer-transport-security: {<<: *tls, ca-file: }",
+        "ca-file: &ca ca\npeer-transport-security: {trusted-ca-file: *ca}",
+        "client-cert-auth: false\nunknown: {a: b}",
+        "# Nothing",
+    ] {
+        server_from_file(yaml, "").expect(yaml);
+    }
+    for name in ["CLIENT_CERT_AUHT", "CLIENT_TRUSTED_CA_FILE", "CA_FILE", "PEER_CERT_ALLOWED_CNS"] {
+        server("", &[(&format!("ETCD_{name}"), "true")]).expect_err(name);
+    }
+    for name in ["CLIENT_PORT", "PEER_SERVICE_HOST", "SSL_DIR", "VERSION", "ROOT_PASSWORD"] {
+        server("", &[(&format!("ETCD_{name}"), "1")]).expect(name);
+    }
+    server("--trusted-ca-file ca", &[("ETCD_CA_FILE", "ca")]).expect("the setting is in force");
+}
+
 #[test]
 fn settings_that_cannot_be_honoured_are_refused() {
     let tls = "--listen-client-urls=https://a:1 --cert-file=c --key-file=k --client-cert-auth";

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
-use super::config_file;
 use super::table::{self, Effect, Flag, Harmless};
+use super::{config_file, security};
 use crate::failure::Failure;
 use crate::input;
 
@@ -24,7 +24,14 @@ pub(super) enum Request {
 pub(super) struct Values {
     given: BTreeMap<&'static str, Value>,
     /// Variables and config keys that are unknown, and settings that another source overrides.
-    pub(super) unused: Vec<String>,
+    unused: Vec<Unused>,
+}
+
+#[derive(Debug)]
+struct Unused {
+    origin: String,
+    /// The security flags that it may have been meant to turn on.
+    intended: Vec<&'static str>,
 }
 
 #[derive(Debug)]
@@ -48,16 +55,21 @@ impl Values {
         for (variable, text) in environment {
             let variable = variable.to_string_lossy().into_owned();
             let Some(name) = variable.strip_prefix("ETCD_") else { continue };
-            let flag = table::find(&name.to_lowercase().replace('_', "-"));
-            match flag.filter(|flag| !values.given.contains_key(flag.key)) {
+            let name = name.to_lowercase().replace('_', "-");
+            match table::find(&name) {
                 _ if text.is_empty() => {}
+                // A flag overrides its variable on purpose.
+                Some(flag) if values.given.contains_key(flag.key) => {
+                    values.set_unused(&name, "", variable);
+                }
                 Some(flag) => values.set(flag, &unicode(text, &variable)?, variable),
-                None => values.unused.push(variable),
+                None => values.set_unused(&name, &text.to_string_lossy(), variable),
             }
         }
         if let Some(file) = values.given.remove("config-file").filter(|it| !it.text.is_empty()) {
-            let overridden = std::mem::take(&mut values.given).into_values();
-            values.unused.extend(overridden.map(|value| value.origin));
+            for Value { flag, text, origin } in std::mem::take(&mut values.given).into_values() {
+                values.set_unused(flag.key, &text, origin);
+            }
             config_file::read(Path::new(&file.text), &mut values)?;
         }
         Ok(Request::Serve(values))
@@ -102,6 +114,12 @@ impl Values {
         self.given.insert(flag.key, Value { flag, text, origin });
     }
 
+    /// Records a setting that has no effect.
+    pub(super) fn set_unused(&mut self, name: &str, text: &str, origin: String) {
+        let intended = if is_off(text) { Vec::new() } else { security::meant_by(name) };
+        self.unused.push(Unused { origin, intended });
+    }
+
     /// Returns the value of a flag. An empty value counts as unset.
     pub(super) fn text(&self, key: &str) -> Option<&str> {
         debug_assert!(table::find(key).is_some_and(|flag| flag.row.effect == Effect::Mapped));
@@ -121,7 +139,8 @@ impl Values {
         self.text(key).map(parse).transpose().map_err(|cause| self.given[key].invalid(&cause))
     }
 
-    /// Returns the origins of all settings that have no effect. Fails for a refused setting.
+    /// Returns the origins of all settings that have no effect. Fails for a refused setting, and
+    /// for one that looks like a security setting which is not in force.
     pub(super) fn check(&self, has_data: bool) -> Result<Vec<String>, Failure> {
         let mut ignored = Vec::new();
         for value in self.given.values() {
@@ -147,7 +166,19 @@ impl Values {
             }
             ignored.push(origin.clone());
         }
-        ignored.extend(self.unused.iter().cloned());
+        let is_missing = |key: &&&str| self.given.get(**key).is_none_or(|it| is_off(&it.text));
+        for Unused { origin, intended } in &self.unused {
+            if let Some(key) = intended.iter().find(is_missing) {
+                return Err(Failure::usage(format!("{origin} has no effect"))
+                    .cause(format!("it looks like the security setting {key}, which is not set"))
+                    .hint(
+                        "correct or remove it. A config file replaces all flags and variables, \
+                         and has TLS settings below client-transport-security and \
+                         peer-transport-security",
+                    ));
+            }
+            ignored.push(origin.clone());
+        }
         Ok(ignored)
     }
 }
@@ -158,6 +189,11 @@ impl Value {
         let cause = if self.text.contains('@') { "a value cannot contain a login" } else { cause };
         Failure::usage(format!("invalid value of {}", self.origin)).cause(cause).hint(HINT)
     }
+}
+
+/// Returns whether a value asks for no restriction.
+fn is_off(text: &str) -> bool {
+    ["", "*", "simple"].contains(&text) || parse_boolean(text) == Ok(false)
 }
 
 /// Accepts the same words as Go's `strconv.ParseBool`.

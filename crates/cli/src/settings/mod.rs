@@ -27,6 +27,7 @@ use serde_json::{Map, json};
 
 use self::layers::{Layers, Source};
 pub(crate) use self::security::SecuritySettings;
+pub(crate) use self::suggest::resembles;
 use self::table::{FlagValues, SETTINGS};
 pub(crate) use self::tokens::AuthTokenSetting;
 use crate::client::Address;
@@ -122,6 +123,7 @@ pub(crate) fn resolve(
     format: Format,
 ) -> Result<Option<Settings>, Failure> {
     let layers = Layers::read(arguments, |variable| std::env::var(variable).ok())?;
+    security::reject_misspelled_variables(&layers, std::env::vars_os())?;
     let settings = Settings::new(&layers)?;
     settings.warn_about_missing_units();
     if arguments.check {

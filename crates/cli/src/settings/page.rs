@@ -6,6 +6,8 @@ use crate::pages::{self, UPDATE_COMMAND, row, split_default};
 const INTRODUCTION: &str = "\
 Flags override environment variables, which override the config file, which overrides the defaults.
 `althing serve --check` prints the effective settings and their sources without starting the node.
+An unknown flag or key stops the start. So does an unknown `ALTHING_` variable that looks like a
+security setting which is not set.
 
 `--config FILE` or `ALTHING_CONFIG` names the config file;
 [ops/althing.toml](../../ops/althing.toml) is an example.

@@ -1,11 +1,14 @@
 //! TLS and authentication settings, and the rules for listening beyond loopback.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use althing_node::TlsFiles;
 use zeroize::Zeroizing;
 
-use super::layers::Layers;
+use super::layers::{Layers, Source};
+use super::resembles;
+use super::table::SETTINGS;
 use crate::client::Address;
 use crate::credentials::read_password_file;
 use crate::failure::Failure;
@@ -157,6 +160,44 @@ impl SecuritySettings {
         }
         Ok(())
     }
+}
+
+/// Fails for an unknown `ALTHING_` variable that looks like a security setting which is not set.
+/// Other unknown variables may belong to other commands.
+pub(super) fn reject_misspelled_variables(
+    layers: &Layers,
+    environment: impl Iterator<Item = (OsString, OsString)>,
+) -> Result<(), Failure> {
+    const KEYS: [&str; 10] = [
+        "tls-cert",
+        "tls-key",
+        "client-ca",
+        "crl",
+        "peer-ca",
+        "peer-cert",
+        "peer-key",
+        "root-password-file",
+        "auth-token",
+        "audit-log",
+    ];
+    for (variable, _) in environment.filter(|(_, value)| !value.is_empty()) {
+        let variable = variable.to_string_lossy();
+        let Some(name) = variable.strip_prefix("ALTHING_") else { continue };
+        if SETTINGS.iter().any(|setting| setting.env_variable_name() == variable) {
+            continue;
+        }
+        let is_meant = |key: &str| resembles(name, key) || resembles(&format!("{name}_FILE"), key);
+        let is_missing = |key: &str| KEYS.contains(&key) && layers.origin(key) == Source::Default;
+        if let Some(meant) = SETTINGS.iter().find(|it| is_missing(it.key) && is_meant(it.key)) {
+            return Err(Failure::usage(format!("there is no setting {variable}"))
+                .cause(format!(
+                    "it looks like the security setting {}, which is not set",
+                    meant.key
+                ))
+                .hint(format!("write {}, or remove it", meant.env_variable_name())));
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn parse_file_path(text: &str) -> Result<PathBuf, String> {

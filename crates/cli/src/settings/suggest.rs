@@ -8,6 +8,23 @@ pub(super) fn suggest(word: &str, known: &[&'static str]) -> Option<&'static str
     (distance * 2 <= near.len().max(word.len())).then_some(near)
 }
 
+/// Returns whether `name` is probably meant as `known`: it has a typo, other separators, or more
+/// words. This is stricter than [`suggest`], because a match is an error.
+pub(crate) fn resembles(name: &str, known: &str) -> bool {
+    let name = name.to_lowercase();
+    let words: Vec<_> = name.split(['-', '_', '.', ' ']).collect();
+    let (letters, known_letters) = (words.concat(), known.replace('-', ""));
+    let sorted = |text: &str| {
+        let mut bytes = text.as_bytes().to_vec();
+        bytes.sort_unstable();
+        bytes
+    };
+    let distance = distance(&letters, &known_letters);
+    distance <= known_letters.len() / 5
+        || (distance == 2 && sorted(&letters) == sorted(&known_letters))
+        || known.split('-').all(|word| words.contains(&word))
+}
+
 /// Returns the Levenshtein distance between two words.
 fn distance(one: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().collect();
