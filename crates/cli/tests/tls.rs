@@ -401,3 +401,20 @@ fn a_ca_is_never_replaced_and_keys_are_private() {
     assert_eq!(code(&run(&["client", "../app"])), Some(2));
     assert_eq!(code(&run(&["node", "n1", "--hosts", "not a host"])), Some(2));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_embedded_member_demands_client_certificates() {
+    let (certificates, address) = (Certificates::new(), format!("127.0.0.1:{}", free_port()));
+    let [data, certificate, key, ca] =
+        ["data", "node.crt", "node.key", "ca.crt"].map(|name| certificates.text(name));
+    let tls = format!("cert={certificate}&key={key}&client_ca={ca}");
+    let url = format!("althing://embedded?data={data}&clients={address}&{tls}");
+    let member = ::althing::Althing::connect(&url).await.expect("it starts");
+    member.kv().put("key", "value").await.expect("its own process is served");
+    let get = ["kv", "get", "key", "-o", "raw"];
+    assert_eq!(certificates.run(&address, &get).stdout, b"value");
+    for options in [&[][..], &["--cacert", &ca]] {
+        let output = to(&address, &get).args(options).output().expect("the binary starts");
+        assert!(!output.status.success(), "{output:?}");
+    }
+}

@@ -13,12 +13,16 @@
 //! - `clients`: the address on which to serve etcd's API, such as `127.0.0.1:2379`. The default is
 //!   a random loopback port.
 //! - `consensus`: `raft` or `paxos`, identical in all processes.
-//! - `cert`, `key`, `ca`: the files for TLS between members. Without them all members must be on
-//!   this machine, unless `insecure=true` declares the network trusted.
+//! - `cert`, `key`: this member's certificate and private key.
+//! - `ca`: turns on TLS between members, who need a certificate from this CA.
+//! - `client_ca`: turns on TLS at `clients`, where callers need a certificate from this CA. This
+//!   process then uses a random loopback port without TLS.
+//! - `insecure=true`: declares the network trusted. Without it, `members` beyond loopback need
+//!   `ca`, and `clients` beyond loopback needs `client_ca`.
 
 use std::error::Error as _;
 use std::io;
-use std::net::{IpAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -26,7 +30,10 @@ use std::time::Duration;
 use althing_engine_api::engine::Engine;
 use althing_engine_api::{EngineUrl, Host};
 use althing_engine_api::{Error, ErrorKind, clock};
-use althing_node::{Listeners, MemberAddress, Node, NodeError, OpenError, Settings, TlsFiles};
+use althing_node::{
+    AdditionalListeners, Listeners, MemberAddress, MissingProtection, Node, NodeError, OpenError,
+    Protection, Settings, TlsFiles,
+};
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -39,6 +46,8 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(60);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The polling interval while waiting for a quorum, a port or the data folder.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A free port on loopback.
+const ANY_PORT: &str = "127.0.0.1:0";
 
 /// Starts the node that a URL describes, and connects to the cluster through it.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
@@ -47,9 +56,9 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
         let hint = "for a remote cluster use `etcd://HOST:PORT`";
         return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
     }
-    let mut member = start(url).await?;
+    let (mut member, address) = start(url).await?;
     member.wait_for_quorum().await?;
-    let host: Host = member.node().client_address().to_string().parse()?;
+    let host: Host = address.to_string().parse()?;
     etcd::open_embedded(&mut EngineUrl::new("etcd", vec![host]), member).await
 }
 
@@ -121,9 +130,9 @@ impl Drop for EmbeddedNode {
     }
 }
 
-/// Starts the node. Retries while a node that this process has just closed still holds the data
-/// folder or the ports.
-async fn start(url: &mut EngineUrl) -> Result<EmbeddedNode, Error> {
+/// Starts the node, and returns it with a client address without TLS. Retries while a node that
+/// this process has just closed still holds the data folder or the ports.
+async fn start(url: &mut EngineUrl) -> Result<(EmbeddedNode, SocketAddr), Error> {
     let start = clock::now();
     let may_wait = || clock::since(start) < STOP_TIMEOUT;
     loop {
@@ -140,10 +149,16 @@ async fn start(url: &mut EngineUrl) -> Result<EmbeddedNode, Error> {
             configured => configured?,
         };
         options.finish()?;
+        let mut more = AdditionalListeners::default();
+        if settings.client_tls.is_some() {
+            more.plain_client.push(listen(ANY_PORT)?);
+        }
+        let own = more.plain_client.first().unwrap_or(&listeners.client);
+        let address = own.local_addr().map_err(listen_error)?;
         // Recovery does blocking I/O, and takes long with a large log.
-        let starting = tokio::task::spawn_blocking(|| Node::start(settings, listeners));
-        match starting.await.expect("`Node::start` does not panic") {
-            Ok(node) => return Ok(EmbeddedNode::new(node)),
+        let starting = tokio::task::spawn_blocking(|| Node::start_with(settings, listeners, more));
+        match starting.await.expect("`Node::start_with` does not panic") {
+            Ok(node) => return Ok((EmbeddedNode::new(node), address)),
             Err(NodeError::Open(OpenError::InUse { process, .. }))
                 if process == Some(std::process::id()) && may_wait() =>
             {
@@ -166,11 +181,24 @@ fn configure_and_bind(url: &mut EngineUrl) -> Result<(Settings, Listeners), Erro
         )
         .with_hint(hint));
     };
-    let client = listen(url.take("clients").as_deref().unwrap_or("127.0.0.1:0"))?;
-    let (members, name, peer) = match url.take("members") {
+    let clients = url.take("clients").unwrap_or_else(|| ANY_PORT.to_owned());
+    let members = url.take("members").map(|members| {
+        let members = members.split(',').filter(|member| !member.trim().is_empty());
+        members.map(parse_member).collect::<Result<Vec<_>, _>>()
+    });
+    let members = members.transpose()?;
+    let [peer_tls, client_tls] = tls_files_from_url(url)?;
+    if !url.take_parsed("insecure")?.unwrap_or(false) {
+        let protection = Protection {
+            has_client_tls: client_tls.is_some(),
+            authenticates_clients: client_tls.is_some(),
+            has_peer_tls: peer_tls.is_some(),
+        };
+        reject_exposure(protection, &clients, members.as_deref().unwrap_or_default())?;
+    }
+    let client = listen(&clients)?;
+    let (members, name, peer) = match members {
         Some(members) => {
-            let members = members.split(',').filter(|member| !member.trim().is_empty());
-            let members = members.map(parse_member).collect::<Result<Vec<_>, _>>()?;
             let name = url.take("name").unwrap_or_default();
             let Some(own) = members.iter().find(|member| member.name == name) else {
                 return Err(invalid(format!(
@@ -181,42 +209,53 @@ fn configure_and_bind(url: &mut EngineUrl) -> Result<(Settings, Listeners), Erro
             (members, name, peer)
         }
         None => {
-            let peer = listen("127.0.0.1:0")?;
+            let peer = listen(ANY_PORT)?;
             let address = peer.local_addr().map_err(listen_error)?.to_string();
             let name = url.take("name").unwrap_or_else(|| "n1".to_owned());
             (vec![MemberAddress { name: name.clone(), peer: address }], name, peer)
         }
     };
-    let tls = tls_files_from_url(url)?;
-    let is_trusted = url.take_parsed("insecure")?.unwrap_or(false);
-    if let Some(remote) = members.iter().find(|member| !is_loopback(&member.peer))
-        && tls.is_none()
-        && !is_trusted
-    {
-        let message = format!("the connection to the member at {} would not use TLS", remote.peer);
-        let hint = "set `cert`, `key` and `ca`, or trust the network with `insecure=true`";
-        return Err(Error::new(ErrorKind::Unsafe, message).with_hint(hint));
-    }
-    let mut settings = Settings::new(name, data, members);
-    settings.peer_tls = tls;
+    let scheme = if client_tls.is_some() { "https" } else { "http" };
+    let mut settings = Settings { peer_tls, client_tls, ..Settings::new(name, data, members) };
     if let Some(consensus) = url.take_parsed("consensus")? {
         settings.consensus = consensus;
     }
     let address = client.local_addr().map_err(listen_error)?;
-    settings.advertise_client = vec![format!("http://{address}")];
+    settings.advertise_client = vec![format!("{scheme}://{address}")];
     Ok((settings, Listeners { client, peer }))
 }
 
-fn tls_files_from_url(url: &mut EngineUrl) -> Result<Option<TlsFiles>, Error> {
-    match ["cert", "key", "ca"].map(|option| url.take(option)) {
-        [None, None, None] => Ok(None),
-        [Some(certificate), Some(key), Some(authorities)] => Ok(Some(TlsFiles {
-            certificate: certificate.into(),
-            key: key.into(),
-            authorities: Some(authorities.into()),
-            revoked: None,
+fn reject_exposure(
+    protection: Protection,
+    clients: &str,
+    members: &[MemberAddress],
+) -> Result<(), Error> {
+    let peers: Vec<_> = members.iter().map(|member| &member.peer).collect();
+    protection.check(&[clients], &peers).map_err(|exposure| {
+        let ca = if exposure.missing == MissingProtection::PeerTls { "ca" } else { "client_ca" };
+        let hint =
+            format!("set `cert`, `key` and `{ca}`, or trust the network with `insecure=true`");
+        Error::new(ErrorKind::Unsafe, format!("{exposure}: {}", exposure.missing)).with_hint(hint)
+    })
+}
+
+/// Returns the files for peers and for clients.
+fn tls_files_from_url(url: &mut EngineUrl) -> Result<[Option<TlsFiles>; 2], Error> {
+    let authorities = ["ca", "client_ca"].map(|option| url.take(option));
+    match (url.take("cert"), url.take("key"), authorities.iter().any(Option::is_some)) {
+        (None, None, false) => Ok([None, None]),
+        (Some(certificate), Some(key), true) => Ok(authorities.map(|authorities| {
+            Some(TlsFiles {
+                certificate: (&certificate).into(),
+                key: (&key).into(),
+                authorities: Some(authorities?.into()),
+                revoked: None,
+            })
         })),
-        _ => Err(Error::new(ErrorKind::Input, "`cert`, `key` and `ca` must be set together")),
+        _ => {
+            let message = "`cert` and `key` must be set together with `ca` or `client_ca`";
+            Err(Error::new(ErrorKind::Input, message))
+        }
     }
 }
 
@@ -244,10 +283,4 @@ fn is_address_in_use(error: &Error) -> bool {
 
 fn listen_error(error: io::Error) -> Error {
     Error::new(ErrorKind::Server, "the embedded member cannot listen").with_source(error)
-}
-
-/// Returns whether an address is `localhost` or a loopback IP address. Does not resolve names.
-fn is_loopback(address: &str) -> bool {
-    let host = address.parse::<Host>().map(|host| host.name).unwrap_or_default();
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }

@@ -77,9 +77,7 @@ impl Address {
 
     /// Returns whether the host is `localhost` or a loopback IP address.
     pub(crate) fn is_loopback(&self) -> bool {
-        let host = self.0.rsplit_once(':').map_or("", |(host, _)| host);
-        host.eq_ignore_ascii_case("localhost")
-            || self.0.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
+        althing_node::is_loopback(&self.0)
     }
 
     /// Returns whether the host is `0.0.0.0` or `[::]`, to which other machines cannot connect.

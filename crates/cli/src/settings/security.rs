@@ -1,9 +1,9 @@
-//! TLS and authentication settings, and the rules for listening beyond loopback.
+//! TLS and authentication settings.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use althing_node::TlsFiles;
+use althing_node::{MissingProtection, Protection, TlsFiles};
 use zeroize::Zeroizing;
 
 use super::layers::{Layers, Source};
@@ -86,44 +86,28 @@ impl SecuritySettings {
         if self.is_insecure {
             return Ok(());
         }
-        let refused = |address: &Address, cause: &str, hint: &str| {
-            let message = format!("{address} can be reached from other machines");
-            Err(Failure::usage(message).cause(cause).hint(hint))
+        let protection = Protection {
+            has_client_tls: self.certificate.is_some(),
+            authenticates_clients: self.client_authorities.is_some()
+                || self.root_password.is_some(),
+            has_peer_tls: self.peer_authorities.is_some(),
         };
-        let client = clients.iter().find(|address| !address.is_loopback());
-        let peer = peers.iter().find(|address| !address.is_loopback());
-        if let Some(client) = client
-            && self.certificate.is_none()
-        {
-            return refused(
-                client,
-                "without TLS, client traffic can be read and modified in transit",
-                "set --tls-cert, --tls-key and --client-ca (see `althing certificate`), or pass \
-                 --insecure",
-            );
-        }
-        let authenticates_clients =
-            self.client_authorities.is_some() || self.root_password.is_some();
-        if let Some(client) = client
-            && !authenticates_clients
-        {
-            return refused(
-                client,
-                "clients are not authenticated",
-                "require client certificates with --client-ca FILE, enable authentication with \
-                 --root-password-file FILE, or pass --insecure",
-            );
-        }
-        if let Some(peer) = peer
-            && self.peer_authorities.is_none()
-        {
-            return refused(
-                peer,
-                "without TLS, any host that can connect can impersonate a member",
-                "set --peer-ca (see `althing certificate`), or pass --insecure",
-            );
-        }
-        Ok(())
+        protection.check(clients, peers).map_err(|exposure| {
+            let hint = match exposure.missing {
+                MissingProtection::ClientTls => {
+                    "set --tls-cert, --tls-key and --client-ca (see `althing certificate`), or \
+                     pass --insecure"
+                }
+                MissingProtection::ClientAuthentication => {
+                    "require client certificates with --client-ca FILE, enable authentication \
+                     with --root-password-file FILE, or pass --insecure"
+                }
+                MissingProtection::PeerTls => {
+                    "set --peer-ca (see `althing certificate`), or pass --insecure"
+                }
+            };
+            Failure::usage(exposure.to_string()).cause(exposure.missing).hint(hint)
+        })
     }
 
     fn check_tls_is_complete(&self) -> Result<(), Failure> {
