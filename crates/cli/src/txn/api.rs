@@ -15,6 +15,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::grpc;
+use super::hosts::AllowedHosts;
 use super::list_json;
 use super::openapi::DESCRIPTION;
 use crate::output::redact;
@@ -36,7 +37,7 @@ struct BeginBody {
 }
 
 /// Returns the router for the HTTP and gRPC APIs.
-pub(super) fn routes(coordinator: Coordinator) -> Router {
+pub(super) fn routes(coordinator: Coordinator, hosts: AllowedHosts) -> Router {
     Router::new()
         .route(
             "/openapi.json",
@@ -51,9 +52,23 @@ pub(super) fn routes(coordinator: Coordinator) -> Router {
         .fallback(async || StatusCode::NOT_FOUND)
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(middleware::map_response(errors_as_json))
+        // gRPC is exempt: it has only POST requests, for which a browser sends `Origin`.
+        .layer(middleware::from_fn_with_state(hosts, reject_unknown_hosts))
         .route_service(grpc::PATH, grpc::service(coordinator.clone()))
         .layer(middleware::from_fn(reject_browser_requests))
         .with_state(coordinator)
+}
+
+async fn reject_unknown_hosts(
+    State(hosts): State<AllowedHosts>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if hosts.admit(&request) {
+        return next.run(request).await;
+    }
+    let message = "the name in the `Host` header is not allowed; add it to --allow-host";
+    ApiError(StatusCode::FORBIDDEN, message.to_owned()).into_response()
 }
 
 /// Rejects requests other than GET that have an `Origin` header, which only browsers send.

@@ -3,6 +3,7 @@
 
 mod api;
 mod grpc;
+mod hosts;
 pub(crate) mod monitoring;
 mod openapi;
 mod orphans;

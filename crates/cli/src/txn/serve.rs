@@ -7,6 +7,7 @@ use althing::services::Coordinator;
 use clap::Args;
 use tokio::net::TcpListener;
 
+use super::hosts::HostArguments;
 use super::{api, monitoring};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
@@ -32,7 +33,7 @@ engine responds.
 
 Examples:
   althing txn serve --engine sqlite:txn.db
-  althing txn serve --engine etcd://a,b,c --listen 0.0.0.0:7070
+  althing txn serve --engine etcd://a,b,c --listen 0.0.0.0:7070 --allow-host txn.example.com
   curl -X POST localhost:7070/v1/transactions -H 'content-type: application/json' -d '{
     \"id\": \"order-17\", \"kind\": \"saga\",
     \"steps\": [ { \"do\": \"http://stock/take\", \"undo\": \"http://stock/put-back\" } ] }'")]
@@ -42,6 +43,8 @@ pub(crate) struct ServeArguments {
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7070")]
     #[arg(value_parser = input::parse_normalized::<SocketAddr>)]
     listen: SocketAddr,
+    #[command(flatten)]
+    hosts: HostArguments,
     #[command(flatten)]
     engine: EngineArguments,
 }
@@ -59,7 +62,7 @@ pub(super) async fn run(
 }
 
 async fn serve(global: &GlobalArguments, arguments: ServeArguments) -> Result<Outcome, Failure> {
-    let ServeArguments { listen, engine } = arguments;
+    let ServeArguments { listen, hosts, engine } = arguments;
     let metrics = monitoring::install_recorder()?;
     let althing = engine.connect(global).await?;
     let coordinator = Coordinator::new(&althing);
@@ -72,7 +75,8 @@ async fn serve(global: &GlobalArguments, arguments: ServeArguments) -> Result<Ou
     eprintln!("serving transactions at http://{address}/v1/transactions");
     let mut signals = Signals::listen()?;
     let monitoring = monitoring::routes(coordinator.clone(), metrics.clone());
-    let service = axum::serve(listener, api::routes(coordinator.clone()).merge(monitoring));
+    let routes = api::routes(coordinator.clone(), hosts.into());
+    let service = axum::serve(listener, routes.merge(monitoring));
     let served = tokio::select! {
         () = coordinator.run() => Ok(()),
         () = monitoring::run_upkeep(metrics) => Ok(()),

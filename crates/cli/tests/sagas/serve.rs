@@ -54,6 +54,37 @@ async fn http_services_need_no_ca_certificates() {
     service.receives("1").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_page_that_rebinds_its_name_reads_nothing() {
+    // Another test may have installed it.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let client = reqwest::Client::builder().no_proxy().build().expect("a client");
+    let status = async |server: &Server, host: &str, path: &str| {
+        let request = client.get(format!("http://127.0.0.1:{}{path}", server.port));
+        request.header("host", host).send().await.expect("a response").status()
+    };
+    let server = Server::start(&[("ALTHING_ALLOW_HOST", "a.example, Txn.example:80")]);
+    for host in ["page.example:7070", "localhost.page.example", "127.0.0.1.example", "b.a.example"]
+    {
+        for path in ["/v1/transactions", "/v1/transactions/a"] {
+            assert_eq!(status(&server, host, path).await, 403, "{host}");
+        }
+        assert_eq!(status(&server, host, "/metrics").await, 200, "{host}");
+    }
+    for host in
+        ["localhost:1", "[::1]:1", "192.0.2.1", "txn", "a.b.svc.cluster.local", "txn.example."]
+    {
+        assert_eq!(status(&server, host, "/v1/transactions").await, 200, "{host}");
+    }
+    let channel = tonic::transport::Endpoint::try_from(format!("http://127.0.0.1:{}", server.port));
+    let channel = channel.expect("a URL").origin("http://other.example".parse().expect("a URL"));
+    let mut grpc = protocol::transactions_client::TransactionsClient::new(channel.connect_lazy());
+    grpc.list(()).await.expect("gRPC works under any name");
+
+    let open = Server::start(&[("ALTHING_ALLOW_HOST", "*")]);
+    assert_eq!(status(&open, "page.example", "/v1/transactions").await, 200);
+}
+
 #[allow(warnings, reason = "generated code")]
 mod protocol {
     tonic::include_proto!("althing.transactions.v1");
