@@ -36,6 +36,7 @@ struct Settings {
     lease: Seconds,
     attempts: u32,
     backoff: (Seconds, Seconds),
+    isolate: bool,
 }
 
 /// `althing.Message`.
@@ -164,7 +165,8 @@ impl Queue {
 impl Settings {
     fn apply(self, builder: ConsumerBuilder) -> ConsumerBuilder {
         let (first, longest) = self.backoff;
-        builder.lease(self.lease.0).attempts(self.attempts).backoff(first.0, longest.0)
+        let builder = builder.lease(self.lease.0).attempts(self.attempts).isolate(self.isolate);
+        builder.backoff(first.0, longest.0)
     }
 }
 

@@ -1,5 +1,8 @@
 """The conformance cases of message queues."""
 
+import subprocess
+import sys
+from pathlib import Path
 from queue import Empty
 
 import pytest
@@ -43,6 +46,27 @@ def test_a_poison_message_ends_among_the_dead_and_is_replayed(client: Client, na
     with pytest.raises(althing.InvalidInput, match="already"):
         delivery.done()
     assert queue.purge(dead=True) == 1
+
+
+def test_after_a_crash_on_their_last_attempt_messages_come_one_at_a_time(tmp_path: Path) -> None:
+    url = f"sqlite:{tmp_path}/queues.db"
+    crash = """
+import althing, os, sys
+queue = althing.connect(sys.argv[1]).queue("mail", attempts=2, lease=1)
+held = [queue.get(), queue.get()]
+os._exit(0)
+"""
+    with althing.connect(url) as client:
+        queue = client.queue("mail", attempts=2)
+        queue.put_all(["a", "b"])
+        for _ in range(2):
+            subprocess.run([sys.executable, "-c", crash, url], check=True, timeout=TIMEOUT)
+        for _ in range(2):
+            with queue.get(TIMEOUT) as delivery:
+                assert delivery.attempt == 3
+                with pytest.raises(Empty):
+                    queue.get(0.3)
+        assert queue.counts().done == 2
 
 
 def test_each_group_gets_every_message_in_the_order_of_its_key(

@@ -85,6 +85,10 @@ impl Source {
             if !messages.is_empty() {
                 group_seen = start;
             }
+            if *isolates && messages.iter().any(|it| it.attempt > attempts_max) {
+                let name = &inventory.name;
+                tracing::warn!("a message of {name} was in a crash; its last attempt runs alone");
+            }
             let (term, attempts) = (Term::new(start, lease), (attempts_max, *isolates));
             inventory.update(|state| state.end_claim(messages, limit, term, attempts));
             let is_final = error.as_ref().is_some_and(|it| !failures.may_retry(it));

@@ -40,6 +40,7 @@ class Consuming(NamedTuple):
     lease: Duration
     attempts: int
     backoff: tuple[Duration, Duration]
+    isolate: bool
 
 
 class Session:

@@ -113,6 +113,7 @@ class Client(ClientBase):
         lease: Duration = 30,
         attempts: int = 5,
         backoff: tuple[Duration, Duration] = (1, 300),
+        isolate: bool = True,
     ) -> Queue:
         """Returns one group of the message queue with this name.
 
@@ -122,8 +123,10 @@ class Client(ClientBase):
             lease: How long a crashed consumer keeps its messages.
             attempts: The number of attempts after which a message is dead.
             backoff: The delay before the second attempt, and the limit up to which it doubles.
+            isolate: After a crash on its last attempt, a message gets one more, and `get` returns
+                no other meanwhile. Turn it off if one thread waits without limit to fill a batch.
         """
-        return Queue(self._session, name, group, Consuming(lease, attempts, backoff))
+        return Queue(self._session, name, group, Consuming(lease, attempts, backoff, isolate))
 
     def jobs(self, name: str, *, slots: int | None = None, lease: Duration = 15) -> Jobs:
         """Returns an executor whose calls run on all workers of this name.

@@ -99,9 +99,10 @@ class Client(ClientBase):
         lease: Duration = 30,
         attempts: int = 5,
         backoff: tuple[Duration, Duration] = (1, 300),
+        isolate: bool = True,
     ) -> Queue:
         """Returns one group of the message queue with this name."""
-        return Queue(self._session, name, group, Consuming(lease, attempts, backoff))
+        return Queue(self._session, name, group, Consuming(lease, attempts, backoff, isolate))
 
     def jobs(self, name: str, *, slots: int | None = None, lease: Duration = 15) -> Jobs:
         """Returns an executor for `loop.run_in_executor` and `async with`."""
