@@ -107,7 +107,8 @@ impl Reader {
             Some(record) => Some(self.store.status_of(record).await?),
             None => None,
         };
-        let has_stopped = status.as_ref().map_or(self.id.is_some(), |it| it.phase.has_stopped());
+        let is_deleted = status.is_none() && self.id.is_some();
+        let has_stopped = is_deleted || status.as_ref().is_some_and(|it| it.phase.has_stopped());
         self.finished = status.filter(|it| it.phase == Phase::Finished);
         if let Some(record) = record.filter(|_| self.id.is_none()) {
             let new =

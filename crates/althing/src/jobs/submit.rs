@@ -2,8 +2,8 @@
 //!
 //! A task's message has its index as ID. Before each batch, the record announces the number and the
 //! hash of all inputs so far. A later submission compares its own inputs with that hash before it
-//! sends anything. A queue forgets the IDs of done tasks, so a batch that may have arrived before is
-//! first compared with the number of messages that the queue has received.
+//! sends anything. A queue forgets the IDs of done tasks, so a batch that may have arrived before
+//! is first compared with the number of messages that the queue has received.
 
 use std::pin::pin;
 

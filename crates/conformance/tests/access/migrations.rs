@@ -15,7 +15,8 @@ const POSTGRES: &str = "
 const MYSQL: &str = "
   INSERT INTO runs VALUES (1) $$
   DO SLEEP(0.3) $$
-  CREATE PROCEDURE {prefix}_queue_schema_2() SQL SECURITY INVOKER CALL {prefix}_queue_schema_1() $$";
+  CREATE PROCEDURE {prefix}_queue_schema_2() SQL SECURITY INVOKER
+    CALL {prefix}_queue_schema_1() $$";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_migration_runs_once_on_postgres() {
