@@ -151,7 +151,7 @@ fn refusal_of_appending(words: &[Word]) -> Option<Refusal> {
     match words {
         [.., Word::Script(ScriptWord { script, .. })] => {
             let role = &script.places.last_key_value()?.1.role;
-            matches!(role, None | Some(Role::Program)).then_some(Refusal::NoPlaceAtEnd)
+            matches!(role, Some(Role::Comment | Role::Program)).then_some(Refusal::NoPlaceAtEnd)
         }
         [.., Word::Script(ScriptWord { script, .. }), _] => {
             let reads_name = script.text.windows(2).any(|it| matches!(it, b"$0" | b"{0"));

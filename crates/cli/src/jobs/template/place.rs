@@ -13,7 +13,7 @@ pub(super) const HOLE: u8 = 0;
 pub(super) struct Place {
     pub(super) quoting: Quoting,
     pub(super) accepts: Accepts,
-    /// `None` in a comment, and until the command around the place has been read.
+    /// `None` until the command around the place has been read.
     pub(super) role: Option<Role>,
 }
 
@@ -37,6 +37,7 @@ pub(super) enum Role {
     Argument(Range<usize>),
     /// A word of which there must be exactly one, such as an assignment or a redirection.
     Single,
+    Comment,
 }
 
 /// The values that are safe at a place. A later variant accepts fewer.

@@ -127,7 +127,9 @@ impl Reader<'_> {
         self.skip(2);
         self.arithmetic(b'(', b')');
         let is_closed = self.eat(b")");
-        if !is_closed {
+        if is_closed {
+            self.claim(&(before.0..self.at), &Role::Single);
+        } else {
             (self.at, self.is_unclear) = before;
         }
         is_closed

@@ -106,9 +106,11 @@ impl Writer<'_> {
         values: Values<'_>,
     ) -> Result<(), Failure> {
         let (Some(role), Some(row)) = (&place.role, values.rows.first()) else {
-            // The place is in a comment, unless it is refused.
-            return place.accepts.check(b"1");
+            return Err(Refusal::Unclear.into());
         };
+        if *role == Role::Comment {
+            return Ok(());
+        }
         let mut columns = piece.values(row, &values);
         columns.iter().try_for_each(|column| place.accepts.check(column))?;
         if piece.is_input() && values.rows.len() > 1 {

@@ -66,9 +66,11 @@ impl<'a> Reader<'a> {
     pub(super) fn skip_blanks(&mut self) {
         while self.eat(b" ") || self.eat(b"\t") || self.eat(b"\\\n") {}
         if self.rest().starts_with(b"#") {
+            let start = self.at;
             while !matches!(self.rest(), [] | [b'\n', ..]) {
                 self.literal(Quoting::None, &mut Vec::new());
             }
+            self.claim(&(start..self.at), &Role::Comment);
         }
     }
 
