@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 use std::io;
 use std::num::NonZero;
-use std::process::ExitStatus;
 use std::time::Duration;
 
 use althing::queue::{Consumer, Delivery};
@@ -11,10 +10,8 @@ use clap::Args;
 use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
-use rustix::process::Signal;
 use serde_json::json;
 use tokio::process::Command;
-use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
@@ -25,14 +22,12 @@ use crate::failure::{Failure, Kind};
 use crate::metrics_server::MetricsArguments;
 use crate::output::{Format, escaped_json, note, print_unless_closed, printable, warn};
 use crate::runner::{Capture, Runner};
-use crate::signals::{Signals, exit_code, is_shutdown_status};
+use crate::signals::{Signals, exit_code};
 use crate::traces::Traces;
 use crate::{Outcome, blocking, duration, serve};
 
 /// The exit code by which a handler rejects a message: `EX_DATAERR` of `sysexits.h`.
 const REJECT_CODE: i32 = 65;
-/// How much later than a handler this process may get the signal that stops both.
-const SIGNAL_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of printed messages whose completion is not confirmed yet.
 const UNCONFIRMED_MAX: usize = 1000;
 
@@ -66,7 +61,6 @@ The command gets the body on standard input, and ALTHING_QUEUE, ALTHING_MESSAGE_
 ALTHING_MESSAGE_KEY, ALTHING_HEADERS (JSON), ALTHING_ATTEMPT and ALTHING_TOKEN in its environment.
 Exit code 0 completes the message, 65 makes it dead, and any other retries it. The command is killed
 if its lease is lost. The first Ctrl-C waits for running commands, and the second gives them back.
-A command that fails after the first costs no attempt.
 
 Examples:
   althing queue run mail --lease 30s -- ./handler
@@ -101,10 +95,8 @@ pub(super) async fn receive(
     arguments: &ReceiveArguments,
 ) -> Result<Outcome, Failure> {
     let count = if arguments.follow { usize::MAX } else { arguments.count.get() };
-    serve::init_logging("warn", None, &Traces::default());
     let queue = arguments.target.open(global).await?;
-    // The limit of attempts belongs to the consumers that can fail.
-    let consumer = queue.consumer().attempts(u32::MAX).prefetch(count.min(500)).start().await?;
+    let consumer = queue.consumer().prefetch(count.min(500)).start().await?;
     let (mut signals, mut unconfirmed) = (Signals::listen()?, FuturesUnordered::new());
     let receiving = async {
         for received in 0..count {
@@ -165,8 +157,7 @@ pub(super) async fn run(
     arguments.metrics.start().await?;
     let builder = arguments.target.open(global).await?.consumer().lease(arguments.lease);
     let builder = builder.backoff(arguments.backoff, arguments.backoff.saturating_mul(300));
-    let builder = builder.attempts(arguments.attempts.get()).isolate(arguments.slots.get() > 1);
-    let consumer = builder.start().await?;
+    let consumer = builder.attempts(arguments.attempts.get()).start().await?;
     let outcome = run_handlers(&consumer, arguments, global.format()).await;
     consumer.close().await;
     traces.shutdown().await;
@@ -179,36 +170,33 @@ async fn run_handlers(
     format: Format,
 ) -> Result<Outcome, Failure> {
     let (runner, mut signals) = (Runner::new()?, Signals::listen()?);
-    let (stopped, mut running) = (watch::Sender::new(None), FuturesUnordered::new());
-    while stopped.borrow().is_none() || !running.is_empty() {
-        let has_room = stopped.borrow().is_none() && running.len() < arguments.slots.get();
+    let (mut running, mut stopped) = (FuturesUnordered::new(), None);
+    while stopped.is_none() || !running.is_empty() {
+        let has_room = stopped.is_none() && running.len() < arguments.slots.get();
         let wait = arguments.wait.filter(|_| running.is_empty());
         tokio::select! {
-            // A handler must find the signal that came with its own.
-            biased;
+            Some(handled) = running.next() => handled?,
+            delivery = next(consumer, wait), if has_room => match delivery? {
+                Some(delivery) => running.push(handle(&runner, arguments, delivery)),
+                None => return Ok(Outcome::Done),
+            },
             signal = signals.received() => {
-                if stopped.send_replace(Some(signal)).is_some() {
+                if stopped.replace(signal).is_some() {
                     break;
                 }
                 if !running.is_empty() {
                     note(format, "waiting for the running commands; interrupt again to kill them");
                 }
             }
-            Some(handled) = running.next() => handled?,
-            delivery = next(consumer, wait), if has_room => match delivery? {
-                Some(delivery) => running.push(handle(&runner, arguments, delivery, &stopped)),
-                None => return Ok(Outcome::Done),
-            },
         }
     }
-    Ok(stopped.borrow().map_or(Outcome::Done, |signal| Outcome::Exit(exit_code(signal))))
+    Ok(stopped.map_or(Outcome::Done, |signal| Outcome::Exit(exit_code(signal))))
 }
 
 async fn handle(
     runner: &Runner,
     arguments: &RunArguments,
     mut delivery: Delivery,
-    stopped: &watch::Sender<Option<Signal>>,
 ) -> Result<(), Failure> {
     delivery.release_on_drop();
     let (message, program) = (delivery.message(), &arguments.command[0]);
@@ -237,17 +225,10 @@ async fn handle(
         Some(finished) if finished.status.code() == Some(REJECT_CODE) => {
             delivery.reject(finished.reason())
         }
-        Some(finished) if is_stopped(finished.status, stopped).await => delivery.release(),
         Some(finished) => delivery.retry(finished.reason()),
     };
     if let Err(error) = settled.await {
         warn(&format!("the outcome of a message may not be stored: {}", error.message()));
     }
     Ok(())
-}
-
-/// Returns whether a failure of a handler belongs to a stop. systemd signals the handlers too.
-async fn is_stopped(status: ExitStatus, stopped: &watch::Sender<Option<Signal>>) -> bool {
-    let wait = if is_shutdown_status(status) { SIGNAL_DELAY_MAX } else { Duration::ZERO };
-    timeout(wait, stopped.subscribe().wait_for(Option::is_some)).await.is_ok()
 }

@@ -84,7 +84,8 @@ fn check_database(server: &Deployment, client: &dyn Fn() -> Command, name: &str,
     let error = String::from_utf8_lossy(&refused.stderr);
     let command = error.split('`').find_map(|it| it.strip_prefix("althing "));
     assert_eq!(code(&refused), Some(8), "{error}");
-    administer(site.prints(command.expect("a command")).as_bytes());
+    // It can be repeated, as after an interruption.
+    administer(site.prints(command.expect("a command")).repeat(2).as_bytes());
     site.prints(&send);
 }
 

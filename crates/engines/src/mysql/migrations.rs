@@ -34,10 +34,30 @@ pub(crate) fn series(part: Part) -> Series {
     Series { dialect: Dialect::MySql, part, migrations: migrations.to_vec() }
 }
 
-/// Returns the migrations after the version `after`, for the command-line client.
+/// Returns the migrations after the version `after`, for the command-line client. That client stops
+/// at an error, so each statement ignores what [`run`] ignores.
 pub(crate) fn script(series: &Series, prefix: &str, after: u32) -> String {
-    let statements = statements(series, prefix, after).into_iter().map(|it| it + "\n$$\n\n");
-    format!("DELIMITER $$\n{}DELIMITER ;\n", statements.collect::<String>())
+    const CREATE: &str = "CREATE PROCEDURE ";
+    // MySQL has this clause since 8.0.29. Each server reads only one of the comments.
+    const IF_MISSING: &str = "/*!80029 IF NOT EXISTS */ /*M!100103 IF NOT EXISTS */ ";
+    let codes = ALREADY_EXISTS_CODES.map(|code| code.to_string()).join(", ");
+    let repeatable = |statement: String| {
+        if !statement.lines().any(|line| line.starts_with("ALTER TABLE ")) {
+            return statement.replacen(CREATE, &format!("{CREATE}{IF_MISSING}"), 1) + "\n$$\n\n";
+        }
+        let name = format!("{prefix}_migration");
+        format!(
+            "DROP PROCEDURE IF EXISTS {name} $$
+CREATE PROCEDURE {name}() BEGIN DECLARE CONTINUE HANDLER FOR {codes} BEGIN END;
+{statement};
+END $$
+CALL {name}() $$
+DROP PROCEDURE {name} $$\n\n"
+        )
+    };
+    let statements: String =
+        statements(series, prefix, after).into_iter().map(repeatable).collect();
+    format!("DELIMITER $$\n{statements}DELIMITER ;\n")
 }
 
 /// Runs the missing migrations.

@@ -122,10 +122,15 @@ impl Series {
         if prefix != DEFAULT_PREFIX {
             options += &format!(" --prefix {prefix}");
         }
-        let message = format!("permission denied: the user may not {verb} the tables of {part}");
+        let message =
+            format!("permission denied: the user may not use or {verb} the tables of {part}");
+        let rights = match self.dialect {
+            Dialect::Postgres => "on its tables, and USAGE on its sequences",
+            _ => "and EXECUTE on the database",
+        };
         let hint = format!(
-            "have the schema's owner connect once, or run the script that `althing schema \
-             {database}{options}` prints"
+            "run the script that `althing schema {database}{options}` prints as the schema's \
+             owner; the user needs SELECT, INSERT, UPDATE, DELETE {rights}"
         );
         Error::new(ErrorKind::Denied, message).with_hint(hint).with_source(source)
     }
