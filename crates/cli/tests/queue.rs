@@ -31,7 +31,11 @@ fn messages_are_sent_received_and_counted() {
     assert_eq!(site.prints("queue list"), listed);
     site.prints("queue delete mail --group audit");
     assert_eq!(site.json("queue list mail")["groups"][0]["delayed"], json!(1));
-    for (line, input) in [("queue send a/b x", ""), ("queue send mail", &"x".repeat(2 << 20))] {
+    for (line, input) in [
+        ("queue send a/b x", ""),
+        ("queue send mail --lines --id=", "x"),
+        ("queue send mail", &"x".repeat(2 << 20)),
+    ] {
         assert_eq!(code(&site.feed(line, input)), Some(2), "{line}");
     }
 }

@@ -54,6 +54,8 @@ pub(crate) struct SendArguments {
 pub(super) async fn run(global: &GlobalArguments, arguments: SendArguments) -> Result<(), Failure> {
     let mut message = Message::default().delay(arguments.delay.unwrap_or_default());
     (message.id, message.key) = (arguments.id, arguments.order_key);
+    // With --lines, an empty prefix would give every batch the same IDs.
+    message.id.as_deref().map_or(Ok(()), Message::validate_id)?;
     let trace = input::non_blank_env_variable("TRACEPARENT").map(|it| ("traceparent".into(), it));
     message.headers.extend(trace.into_iter().chain(arguments.header));
     let queue = arguments.engine.connect(global).await?.queue(&arguments.queue);
