@@ -44,7 +44,7 @@ pub(super) enum Role {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Accepts {
     Anything,
-    /// A shell parses the value, so it must have no character that means something to a shell.
+    /// A shell may parse the value, so it must have no character that means something to a shell.
     Plain,
     /// A shell computes with the value. Bash runs the commands in anything else.
     Number,
@@ -83,10 +83,10 @@ impl Accepts {
         let input = || printable(value).chars().take(200).collect::<String>();
         match self {
             Self::Plain if !is_plain(value) => {
-                let message = format!("a shell would parse the input `{}` as code", input());
+                let message = format!("the input `{}` could be parsed as code there", input());
                 Err(Failure::usage(message).hint(
-                    "pass it as an argument, as in `sh -c 'tool \"$1\"' sh {}`; for ssh, quote it \
-                     in bash: `f={}; ssh HOST tool \"${f@Q}\"`",
+                    "pass it as an argument: `sh -c 'tool \"$1\"' sh {}`; in a variable: `f={}; \
+                     trap 'rm \"$f\"' EXIT`; or quoted by bash: `ssh HOST tool \"$(printf %q {})\"`",
                 ))
             }
             Self::Number if !is_number(value) => {
@@ -104,12 +104,13 @@ fn is_plain(value: &[u8]) -> bool {
     std::str::from_utf8(value).is_ok_and(|text| !text.is_empty() && text.chars().all(is_plain))
 }
 
-/// Accepts hexadecimal numbers and fractions too. A shell rejects what else starts with a digit.
+/// Accepts numbers and operators. A shell takes what starts with a digit for a number, or fails.
 fn is_number(value: &[u8]) -> bool {
-    let value = value.trim_ascii();
-    let digits = value.strip_prefix(b"-").or_else(|| value.strip_prefix(b"+")).unwrap_or(value);
-    digits.first().is_some_and(u8::is_ascii_digit)
-        && digits.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'.')
+    let is_literal = |text: &[u8]| {
+        text.first().is_none_or(u8::is_ascii_digit)
+            && text.iter().all(|byte| byte.is_ascii_alphanumeric() || b".#".contains(byte))
+    };
+    !value.trim_ascii().is_empty() && value.split(|it| b" +-*/%()<>".contains(it)).all(is_literal)
 }
 
 impl From<Refusal> for Failure {
@@ -134,7 +135,7 @@ impl From<Refusal> for Failure {
             Refusal::LiteralDocument => (
                 "a replacement string is in the delimiter of a here-document, or in a \
                  here-document that expands nothing",
-                "write <<END without quotes",
+                "write { } for literal braces, and pass the input as an argument or a variable",
             ),
             Refusal::BashSyntax => (
                 "a replacement string follows `&>`, `[[` or `$'`, which sh reads differently",

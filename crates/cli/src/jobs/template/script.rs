@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use super::place::{Accepts, Place, Refusal, Role};
 use super::shells::{self, is_among};
-use super::words::{Reader, Word};
+use super::words::{Reader, Word, variable_name};
 
 /// The words after which a command can start.
 const KEYWORDS: &str =
@@ -74,7 +74,6 @@ struct Document {
     delimiter: Vec<u8>,
     strips_tabs: bool,
     expands: bool,
-    is_code: bool,
 }
 
 #[derive(PartialEq, Eq)]
@@ -201,7 +200,7 @@ impl Reader<'_> {
             operator @ ("<<" | "<<-") => {
                 self.narrow(range.clone(), Accepts::Nothing(Refusal::LiteralDocument));
                 let (strips_tabs, expands) = (operator == "<<-", self.text[range.clone()] == text);
-                let document = Document { delimiter: text, strips_tabs, expands, is_code: false };
+                let document = Document { delimiter: text, strips_tabs, expands };
                 command.documents.push(document);
             }
             "<<<" => command.here_strings.push(range.clone()),
@@ -221,6 +220,14 @@ impl Reader<'_> {
         match &texts[..] {
             [b"case", _, ..] => list.open.push(Block::Case),
             [b"esac", ..] => drop(list.open.pop_if(|it| *it == Block::Case)),
+            [b"printf", b"%q" | b"%q ", ..] => {
+                self.escaped.push(words[0].range.start..words[words.len() - 1].range.end);
+            }
+            [b"declare" | b"local" | b"typeset", [b'-', options @ ..], names @ ..]
+                if options.contains(&b'A') =>
+            {
+                self.maps.extend(names.iter().map(|it| variable_name(it).to_vec()));
+            }
             _ => {}
         }
         for (index, (word, usage)) in words.iter().zip(shells::usages(&texts)).enumerate() {
@@ -228,7 +235,7 @@ impl Reader<'_> {
             if word.text.ends_with(b"=()") {
                 self.narrow_unclaimed(word.range.clone(), usage.accepts);
             } else {
-                self.narrow(word.range.clone(), usage.accepts);
+                self.narrow_parsed(word.range.clone(), usage.accepts);
             }
             if self.is_minimal && split_at.is_some_and(|it| it < word.range.start) {
                 self.narrow(word.range.clone(), Accepts::Nothing(Refusal::BashSyntax));
@@ -244,9 +251,9 @@ impl Reader<'_> {
         }
         let is_code = shells::runs_its_input(&texts);
         for range in here_strings.into_iter().filter(|_| is_code) {
-            self.narrow(range, Accepts::Plain);
+            self.narrow_parsed(range, Accepts::Plain);
         }
-        list.documents.extend(documents.into_iter().map(|it| Document { is_code, ..it }));
+        list.documents.extend(documents);
     }
 
     /// Reads the lines of a here-document, and its delimiter.
@@ -268,15 +275,14 @@ impl Reader<'_> {
             true => reader.expanding(None, &mut Vec::new()),
             false => reader.refuse(start..end, Refusal::LiteralDocument),
         });
-        if document.is_code {
-            self.narrow(start..end, Accepts::Plain);
-        }
+        // Its reader is often a shell or an interpreter, at once or through a pipe or a file.
+        self.narrow_unclaimed(start..end, Accepts::Plain);
         self.claim(&(start..end), &Role::Single);
     }
 }
 
 fn is_assignment(word: &[u8]) -> bool {
-    let name = word.iter().take_while(|it| it.is_ascii_alphanumeric() || **it == b'_').count();
+    let name = variable_name(word).len();
     match &word[name..] {
         [b'=', ..] | [b'+', b'=', ..] => name > 0,
         [b'[', rest @ ..] => name > 0 && rest.contains(&b'='),

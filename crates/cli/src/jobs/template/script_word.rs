@@ -44,7 +44,12 @@ impl ScriptWord {
         values: Values<'_>,
         environment: &mut Vec<(String, OsString)>,
     ) -> Result<Vec<u8>, Failure> {
-        let mut writer = Writer { word: self, text: Vec::new(), variables: Vec::new() };
+        let mut writer = Writer {
+            word: self,
+            earlier: environment.len(),
+            text: Vec::new(),
+            variables: Vec::new(),
+        };
         writer.write(0..self.script.text.len(), values)?;
         let mut script = Vec::new();
         for (name, value) in writer.variables {
@@ -64,6 +69,8 @@ impl ScriptWord {
 /// Writes a script with a variable for each value.
 struct Writer<'a> {
     word: &'a ScriptWord,
+    /// The number of variables that other scripts of the command have.
+    earlier: usize,
     text: Vec<u8>,
     variables: Vec<(String, Vec<u8>)>,
 }
@@ -121,7 +128,7 @@ impl Writer<'_> {
             columns = vec![columns.join(&b' ')];
         }
         for (index, value) in columns.into_iter().enumerate() {
-            let name = format!("ALTHING_VALUE_{}", self.variables.len() + 1);
+            let name = format!("ALTHING_VALUE_{}", self.earlier + self.variables.len() + 1);
             self.text.extend((index > 0).then_some(b' '));
             self.text.extend(place.quoting.reference(&name).bytes());
             self.variables.push((name, value));

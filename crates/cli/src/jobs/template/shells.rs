@@ -9,12 +9,8 @@ const SHELLS: &str = "sh ash dash bash rbash ksh mksh oksh yash zsh";
 const WRAPPERS: &str = "chroot chrt conda doas docker env find flock ionice kubectl nice nohup \
                         podman setsid srun sshpass stdbuf sudo taskset time timeout xargs";
 
-/// Programs that pass the value of an option to some shell: their names, and the option's.
-const CODE_OPTIONS: [(&str, &str); 3] = [
-    ("$SHELL $BASH csh fish flock runuser script sg su tcsh", "-c -ec -ic -lc -qc --command"),
-    ("env", "-S --split-string"),
-    ("sbatch", "--wrap"),
-];
+/// Programs that pass the value of `-c` or `--command` to some shell.
+const CALLERS: &str = "$SHELL $BASH csh fish flock runuser script su tcsh";
 
 /// The options of `ssh` that take a value.
 const SSH_VALUE_OPTIONS: &[u8] = b"BbcDEeFIiJLlmOoPpQRSWw";
@@ -37,6 +33,9 @@ pub(super) fn usages(words: &[&[u8]]) -> Vec<Usage> {
     let mut usages = vec![DATA; words.len()];
     let is_wrapped = words.first().is_some_and(|first| is_among(program(first), WRAPPERS));
     for (at, word) in words.iter().enumerate() {
+        if usages[at] != DATA {
+            continue;
+        }
         let (name, rest) = (program(word), &words[at + 1..]);
         let after = &mut usages[at + 1..];
         // Any program can start a shell. The other names are too common to count everywhere.
@@ -46,17 +45,13 @@ pub(super) fn usages(words: &[&[u8]]) -> Vec<Usage> {
             continue;
         } else if let Some(index) = code_option_index(name, rest) {
             after[index] = code(rest[index]);
-        } else if name == b"ssh" {
-            let start = ssh_command_index(rest);
+        } else if let Some(start) = joined_code_index(name, rest) {
             mark_joined(&rest[start..], &mut after[start..]);
-        } else if name == b"watch" || at == 0 && is_among(name, "eval alias trap") {
+        } else if at == 0 && is_among(name, "eval alias trap") {
             mark_joined(rest, after);
-        } else if at == 0 && is_among(name, "let declare local typeset read unset") {
+        } else if at == 0 {
             mark_variables(name, rest, after);
-        } else {
-            continue;
         }
-        break;
     }
     usages
 }
@@ -71,6 +66,7 @@ pub(super) fn runs_its_input(words: &[&[u8]]) -> bool {
         let (operand, flags) = shell_options(rest);
         is_among(name, SHELLS) && (operand == rest.len() || flags.contains(&b's'))
             || name == b"ssh" && ssh_command_index(rest) == rest.len()
+            || name == b"su" && code_option_index(name, rest).is_none()
     })
 }
 
@@ -120,19 +116,41 @@ fn shell_options(arguments: &[&[u8]]) -> (usize, Vec<u8>) {
     (index.min(arguments.len()), flags)
 }
 
+/// Returns the index of the one argument that the program `name` passes to a shell.
 fn code_option_index(name: &[u8], arguments: &[&[u8]]) -> Option<usize> {
-    let (_, options) = CODE_OPTIONS.iter().find(|(programs, _)| is_among(name, programs))?;
     // Later options are those of the wrapped program.
     let own = match name {
-        b"env" => arguments.iter().take_while(|it| it.starts_with(b"-")).count(),
         b"flock" => arguments.iter().take_while(|it| is_flock_option(it)).count() + 2,
         _ => arguments.len(),
     };
-    arguments.iter().take(own).enumerate().find_map(|(index, argument)| {
+    let index = arguments.iter().take(own).enumerate().find_map(|(index, argument)| {
         let mut parts = argument.splitn(2, |byte| *byte == b'=');
-        parts.next().filter(|option| is_among(option, options))?;
-        Some(index + usize::from(parts.next().is_none())).filter(|it| *it < arguments.len())
-    })
+        let is_code = match parts.next()? {
+            b"--wrap" => name == b"sbatch",
+            [b'-', b'-', long @ ..] => long == b"command",
+            short => matches!(short, [b'-', .., b'c']),
+        };
+        is_code.then(|| index + usize::from(parts.next().is_none()))
+    })?;
+    // An expansion can name a shell. Its script has spaces, unlike most names of files.
+    let has_space = arguments.get(index)?.iter().any(u8::is_ascii_whitespace);
+    let is_wrap = arguments[..=index].iter().any(|it| it.starts_with(b"--wrap"));
+    (is_among(name, CALLERS) || name == b"sbatch" && is_wrap || name.contains(&b'$') && has_space)
+        .then_some(index)
+}
+
+/// Returns the index from which the program `name` passes all its arguments to a shell.
+fn joined_code_index(name: &[u8], arguments: &[&[u8]]) -> Option<usize> {
+    match name {
+        b"ssh" => Some(ssh_command_index(arguments)),
+        b"watch" => Some(0),
+        b"sg" => Some(arguments.len().min(1)),
+        b"env" => {
+            let mut options = arguments.iter().take_while(|it| it.starts_with(b"-"));
+            options.position(|it| it.starts_with(b"-S") || it.starts_with(b"--split-string"))
+        }
+        _ => None,
+    }
 }
 
 fn is_flock_option(word: &[u8]) -> bool {
@@ -176,11 +194,18 @@ fn mark_variables(builtin: &[u8], words: &[&[u8]], usages: &mut [Usage]) {
     let has_option = |letters: &[u8]| {
         words.iter().any(|it| it.starts_with(b"-") && it.iter().any(|it| letters.contains(it)))
     };
-    for (word, usage) in words.iter().zip(usages) {
-        let mut name = word.iter().take_while(|byte| **byte != b'=');
-        if builtin == b"let" || builtin != b"read" && has_option(b"i") {
+    let declares = is_among(builtin, "declare local typeset");
+    for (index, (word, usage)) in words.iter().zip(usages).enumerate() {
+        let option = index.checked_sub(1).map(|it| words[it]).filter(|it| it.starts_with(b"-"));
+        let is_name = match builtin {
+            b"printf" | b"test" | b"[" => option == Some(b"-v"),
+            b"read" => !option.is_some_and(|it| matches!(it, [.., b'p' | b'd' | b'i'])),
+            _ => declares || builtin == b"unset",
+        };
+        let has_hole = word.iter().take_while(|byte| **byte != b'=').any(|byte| *byte == HOLE);
+        if builtin == b"let" || declares && has_option(b"i") {
             usage.accepts = Accepts::Number;
-        } else if name.any(|byte| *byte == HOLE) || word.contains(&b'=') && has_option(b"aAn") {
+        } else if is_name && has_hole || declares && has_option(b"aAn") {
             usage.accepts = Accepts::Plain;
         }
     }

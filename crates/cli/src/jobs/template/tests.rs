@@ -69,7 +69,7 @@ exec env -i PATH=/usr/bin:/bin "$@"
 "#;
 
 /// Scripts, and what they print with `@` as the input. `P` prints each argument in brackets.
-const SCRIPTS: [(&str, &str); 27] = [
+const SCRIPTS: [(&str, &str); 23] = [
     ("P {}", "[@]"),
     ("P out/{}.tmp", "[out/@.tmp]"),
     (r#"P "a {} b" 'c {} d'"#, "[a @ b][c @ d]"),
@@ -85,11 +85,7 @@ const SCRIPTS: [(&str, &str); 27] = [
     (r#"for x in {}; do P "$x"; done"#, "[@]"),
     (r#"P "$(case a in (b) ;; a) P {};; esac) {}""#, "[[@] @]"),
     ("case {} in {}) P same;; *) P other;; esac", "[same]"),
-    ("cat <<END\n\"{}\" it's {} $(P {})\nEND\nP {}", "\"@\" it's @ [@]\n[@]"),
-    ("cat <<-END | cat; P {}\n\t{}\n\tEND\n", "@\n[@]"),
     ("cat <<'END'\ndon't \"\nEND\nP {}", "don't \"\n[@]"),
-    ("P \"$(cat <<END\n{}.\nEND\n)\"", "[@.]"),
-    ("cat <<END\n${unset:-{}}\nEND", "@\n"),
     (r#"P ${unset:-{}} "${unset:-{}}" "${unset:-"a {}"}""#, "[@][@][a @]"),
     (r#"x={}.z; P "${x#{}}" "${x%'.z'}""#, "[.z][@]"),
     ("P $((1 << 2)) $(($(P {} | wc -c) > 0)) {}", "[4][1][@]"),
@@ -99,7 +95,18 @@ const SCRIPTS: [(&str, &str); 27] = [
     (r#"if [ x{} != x ]; then P {}; fi; ! eval 'false' && P {}"#, "[@][@]"),
 ];
 
-const BASH_SCRIPTS: [(&str, &str); 6] = [
+/// Like [`SCRIPTS`], for plain inputs only.
+const DOCUMENTS: [(&str, &str); 4] = [
+    ("cat <<END\n\"{}\" it's {} $(P {})\nEND\nP {}", "\"@\" it's @ [@]\n[@]"),
+    ("cat <<-END | cat; P {}\n\t{}\n\tEND\n", "@\n[@]"),
+    ("P \"$(cat <<END\n{}.\nEND\n)\"", "[@.]"),
+    ("cat <<END\n${unset:-{}}\nEND", "@\n"),
+];
+
+const BASH_SCRIPTS: [(&str, &str); 9] = [
+    (r#"bash -c "P $(printf %q {})""#, "[@]"),
+    (r#"declare -A m; m[k{}]={}; P "${m[k{}]}""#, "[@]"),
+    ("read -r -p {} x <<< a; P $x", "[a]"),
     (r"P $'\t{}\n' $'it\'s' {}", "[\t@\n][it's][@]"),
     (r#"a=({} "x{}"); declare -a b=({}); P "${a[@]}" "${b[@]}""#, "[@][x@][@]"),
     ("cat <(P {}) - <<< {}", "[@]@\n"),
@@ -109,7 +116,15 @@ const BASH_SCRIPTS: [(&str, &str); 6] = [
 ];
 
 /// Scripts of bash that parse or compute with their input. Each prints `[7]` for 7.
-const EVALUATING: [&str; 20] = [
+const EVALUATING: [&str; 28] = [
+    "P $((16#{}))",
+    "printf -v x[{}] 7; P ${x[7]}",
+    "cat <<END | sh\nP {}\nEND",
+    ". /dev/stdin <<END\nP {}\nEND",
+    r#"S=sh; "${S:-sh}" -c "P {}""#,
+    r#"$(command -v sh) -ec "P {}""#,
+    "env -S 'sh -c' 'P {}'",
+    r#"sh -c '"$@"' _ sh -c 'P {}'"#,
     "P $(({}))",
     r#"P "$((10#{} + 0))""#,
     "P $[{}]",
@@ -213,6 +228,12 @@ fn hostile_inputs_arrive_as_data_in_every_form_or_are_refused() {
             assert!(is_same, "{command:?} with {:?} prints {printed:?}", shown(&input));
         }
     }
+    for (shell, (script, expected)) in
+        ["dash", "bash"].iter().flat_map(|s| DOCUMENTS.map(|it| (s, it)))
+    {
+        assert_eq!(folder.text(&[shell, "-c", script], &[&["a/b"]]), expected.replace('@', "a/b"));
+        assert_eq!(folder.prints(&[shell, "-c", script], &[bytes(&["a b"])]), None);
+    }
     for script in EVALUATING {
         assert_eq!(folder.text(&["bash", "-c", script], &[&["7"]]), "[7]", "{script}");
         for form in starts() {
@@ -278,6 +299,7 @@ fn only_the_words_that_a_shell_parses_restrict_an_input() {
         "bash align.sh -c {}",
         "nice sh align.sh -src {}",
         "grep ssh -c {}",
+        "sbatch -c x{} job.sh {}",
         "env X=1 tool -S {}",
         "flock lock grep -c x{} {}",
         "ssh -i {} host uptime",
@@ -292,6 +314,8 @@ fn only_the_words_that_a_shell_parses_restrict_an_input() {
         "grep bash -c {}",
         "sudo su -c ./{} app",
         "sbatch --wrap=./{}",
+        "script -qec ./{} /dev/null",
+        "sg root ./{}",
     ] {
         assert!(accepts(line).is_err(), "{line}");
         let command: Vec<_> = line.split(' ').collect();
@@ -335,7 +359,11 @@ fn columns_and_batches_become_words() {
     assert_eq!(expand(&["c", "{2/}", "{-2}", "{3}"], &[&["a", "x/b"]]), ["c", "b", "a", ""]);
     assert_eq!(expand(&["c", "-f{}", "{#}"], &[&["a"], &["b"]]), ["c", "-fa", "-fb", "7"]);
     let folder = Folder::new();
+    let exec = |script| ["-exec", "sh", "-c", script, ";"];
+    let two = [&["find", ".", "-maxdepth", "0"][..], &exec("P {/}"), &exec("P {//}")].concat();
+    assert_eq!(folder.text(&two, &[&["a/b"]]), "[b][a]");
     assert_eq!(folder.text(&["printf [%s]"], &[&["a b"], &["c"]]), "[a b][c]");
     assert_eq!(folder.text(&["P {} out/{} '{}'"], &[&["a", "b"]]), "[a][b][out/a b][a b]");
     assert_eq!(folder.text(&["echo $(({} * {#})) {}>&1"], &[&["2"]]), "14 2\n");
+    assert_eq!(folder.text(&["echo $(({1} {2} 0x{3}))"], &[&["(1+2)", "*", "f"]]), "45\n");
 }

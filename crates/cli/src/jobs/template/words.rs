@@ -20,6 +20,10 @@ pub(super) struct Reader<'a> {
     /// Whether something is not closed, or is read differently by different shells.
     pub(super) is_unclear: bool,
     pub(super) reads_arguments: bool,
+    /// The commands that quote their arguments for a shell.
+    pub(super) escaped: Vec<Range<usize>>,
+    /// The names of the associative arrays, whose subscripts are data.
+    pub(super) maps: Vec<Vec<u8>>,
     depth: usize,
 }
 
@@ -37,7 +41,8 @@ impl<'a> Reader<'a> {
         let holes = (0..text.len()).filter(|at| text[*at] == HOLE);
         let places = holes.map(|at| (at, unread.clone())).collect();
         let (is_unclear, reads_arguments) = (false, false);
-        Self { text, at: 0, places, is_minimal, is_unclear, reads_arguments, depth: 0 }
+        let (escaped, maps, depth) = (Vec::new(), Vec::new(), 0);
+        Self { text, at: 0, places, is_minimal, is_unclear, reads_arguments, escaped, maps, depth }
     }
 
     /// Reads up to a blank or an operator. The word is empty if one of them comes first.
@@ -86,7 +91,12 @@ impl<'a> Reader<'a> {
     pub(super) fn arithmetic(&mut self, open: u8, close: u8) {
         let start = self.at;
         self.bracketed(open, close);
-        self.narrow_unclaimed(start..self.at, Accepts::Number);
+        let unclaimed = self.places.range_mut(start..self.at).filter(|(_, it)| it.role.is_none());
+        for (at, place) in unclaimed {
+            let has_base = matches!(self.text[..*at], [.., b'#'] | [.., b'0', b'x']);
+            let accepts = if has_base { Accepts::Plain } else { Accepts::Number };
+            place.accepts = place.accepts.max(accepts);
+        }
     }
 
     /// Restricts the subscript of an assignment such as `a[{}]=x`, which bash evaluates.
@@ -94,7 +104,7 @@ impl<'a> Reader<'a> {
         let source = &self.text[word.range.clone()];
         let first = source.iter().find(|it| matches!(it, b'[' | b'='));
         let end = source.windows(2).position(|it| matches!(it, b"]=" | b"]+"));
-        if let (Some(b'['), Some(end)) = (first, end) {
+        if let (Some(b'['), Some(end), false) = (first, end, self.is_map(source)) {
             self.narrow(word.range.start..word.range.start + end, Accepts::Plain);
         }
     }
@@ -109,6 +119,14 @@ impl<'a> Reader<'a> {
 
     pub(super) fn narrow(&mut self, range: Range<usize>, accepts: Accepts) {
         self.places.range_mut(range).for_each(|(_, it)| it.accepts = it.accepts.max(accepts));
+    }
+
+    /// Like [`Self::narrow`], but not for the places that a command in `range` quotes.
+    pub(super) fn narrow_parsed(&mut self, range: Range<usize>, accepts: Accepts) {
+        let is_escaped =
+            |at| self.escaped.iter().any(|it| it.start > range.start && it.contains(at));
+        let parsed = self.places.range_mut(range.clone()).filter(|(at, _)| !is_escaped(*at));
+        parsed.for_each(|(_, it)| it.accepts = it.accepts.max(accepts));
     }
 
     /// Like [`Self::narrow`], but not for the places of the commands that are nested in `range`.
@@ -224,6 +242,10 @@ impl<'a> Reader<'a> {
         }
     }
 
+    fn is_map(&self, start: &[u8]) -> bool {
+        self.maps.iter().any(|name| name == variable_name(start))
+    }
+
     fn bracketed(&mut self, open: u8, close: u8) {
         let mut depth = 1;
         while let Some(next) = self.rest().first().filter(|_| depth > 0) {
@@ -249,12 +271,13 @@ impl<'a> Reader<'a> {
     /// Reads the inside of `${ }`, around which `outer` is open.
     fn parameter(&mut self, outer: Quoting) {
         self.reads_arguments |= matches!(self.rest(), [b'1' | b'@' | b'*', ..]);
+        let subscript = if self.is_map(self.rest()) { Accepts::Anything } else { Accepts::Plain };
         let is_name = |it: &&u8| it.is_ascii_alphanumeric() || b"_#!@*".contains(it);
         self.skip(self.rest().iter().take_while(is_name).count());
         let start = self.at;
         if self.eat(b"[") {
             self.bracketed(b'[', b']');
-            self.narrow_unclaimed(start..self.at, Accepts::Plain);
+            self.narrow_unclaimed(start..self.at, subscript);
         }
         if matches!(self.rest(), [b':', next, ..] if !b"-=?+".contains(next)) {
             return self.arithmetic(b'{', b'}');
@@ -297,4 +320,9 @@ impl<'a> Reader<'a> {
         }
         self.is_unclear |= !self.eat(b"`");
     }
+}
+
+/// Returns the name of a variable with which `text` starts, which can be empty.
+pub(super) fn variable_name(text: &[u8]) -> &[u8] {
+    &text[..text.iter().take_while(|it| it.is_ascii_alphanumeric() || **it == b'_').count()]
 }
