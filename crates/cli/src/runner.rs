@@ -8,19 +8,28 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::blocking;
 use crate::failure::{Failure, Kind};
 use crate::process_group::Watchdog;
+use crate::signals::{Signals, is_shutdown_status};
 
 /// Maximum wait for the output of a command that has exited. A background process can keep it open.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long after the failure of a command this process may notice a signal that both have got: for
+/// any failure, and if that signal has ended the command.
+const SIGNAL_DELAY_MAX: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 
 /// Starts each command in a process group of its own. One watchdog kills the groups after a crash.
 /// It learns of a group right after the start, so a crash in between leaves that command running.
 #[derive(Debug)]
-pub(crate) struct Runner(Watchdog);
+pub(crate) struct Runner {
+    watchdog: Watchdog,
+    /// Whether this process has got a signal to shut down.
+    is_stopping: watch::Receiver<bool>,
+}
 
 /// What happens to an output stream of a command.
 #[derive(Clone, Copy, Debug)]
@@ -50,9 +59,25 @@ pub(crate) struct Captured {
 }
 
 impl Runner {
+    /// The caller must be listening to [`Signals`] already, because they no longer end the process.
     pub(crate) fn new() -> Result<Self, Failure> {
         let failed = |error| Failure::new(Kind::Other, "cannot start a process").cause(error);
-        Watchdog::start().map(Self).map_err(failed)
+        let (mut signals, (sender, is_stopping)) = (Signals::listen()?, watch::channel(false));
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = signals.received() => drop(sender.send(true)),
+                () = sender.closed() => {}
+            }
+        });
+        Ok(Self { watchdog: Watchdog::start().map_err(failed)?, is_stopping })
+    }
+
+    /// Returns whether a command has failed because this process is being stopped. systemd signals
+    /// the commands too.
+    pub(crate) async fn is_part_of_stop(&self, status: ExitStatus) -> bool {
+        let delay =
+            if is_shutdown_status(status) { SIGNAL_DELAY_MAX.1 } else { SIGNAL_DELAY_MAX.0 };
+        timeout(delay, self.is_stopping.clone().wait_for(|it| *it)).await.is_ok()
     }
 
     /// Runs `command` with `input` on its standard input. Cancelling kills its process group.
@@ -70,9 +95,12 @@ impl Runner {
         let mut child =
             command.stdout(stdio(stdout)).stderr(stdio(stderr)).process_group(0).spawn()?;
         let id = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
-        let mut group =
-            Group { id: id.expect("a new child has an ID"), watchdog: &self.0, is_running: true };
-        self.0.watch(group.id)?;
+        let mut group = Group {
+            id: id.expect("a new child has an ID"),
+            watchdog: &self.watchdog,
+            is_running: true,
+        };
+        self.watchdog.watch(group.id)?;
         let (stdin, pipes) = (child.stdin.take(), (child.stdout.take(), child.stderr.take()));
         let feed = async {
             // A command may exit without reading its input.

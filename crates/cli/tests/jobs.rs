@@ -136,6 +136,15 @@ fn a_worker_runs_only_what_it_allows_and_stops_its_commands() {
     assert_eq!(String::from_utf8_lossy(&worker.stderr).matches("skipping the job").count(), 2);
     assert!(site.path("made").exists() && !site.path("forbidden").exists());
 
+    // systemd signals the commands together with the worker.
+    site.run_script(
+        "run stopped --detach",
+        "(sleep 0.05; kill $PPID) >&- 2>&- & kill $$ # {}",
+        "x",
+    );
+    assert_eq!(code(&site.feed("work --only stopped", "")), Some(143));
+    assert_eq!(site.prints("jobs failed stopped"), "");
+
     site.run_script(
         "run long --detach --lease 1h",
         "echo $ALTHING_ATTEMPT $$ >> {}; exec sleep 60",

@@ -188,6 +188,11 @@ impl Executor {
                 return Err(Failed::with_output(reason, Output { exit_code: Some(127), ..output }));
             }
         };
+        if !finished.status.success() && self.machine.runner.is_part_of_stop(finished.status).await
+        {
+            // The stop cancels this call, which hands the task back.
+            std::future::pending::<()>().await;
+        }
         let failure = match finished.stdout.total {
             size if size > STDOUT_BYTES_MAX as u64 => Some(format!(
                 "the output has {size} bytes, the limit is 700 KiB; write it to a file"

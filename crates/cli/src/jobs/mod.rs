@@ -146,7 +146,11 @@ async fn list(althing: &Althing, format: Format) -> Result<(), Failure> {
     const COLUMNS: [&str; 7] = ["name", "phase", "done", "failed", "running", "open", "cancelled"];
     let mut jobs = Vec::new();
     for (name, _) in althing.list_jobs().await? {
-        jobs.extend(althing.jobs::<(), ()>(&name).status().await?.as_ref().map(status_json));
+        let Some(status) = althing.jobs::<(), ()>(&name).status().await? else { continue };
+        if let missing @ 1.. = status.missing() {
+            warn(&format!("`{name}` has no result for {missing} inputs: they were purged or lost"));
+        }
+        jobs.push(status_json(&status));
     }
     let cell = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let rows = jobs.iter().map(|job| COLUMNS.map(|column| cell(&job[column])));

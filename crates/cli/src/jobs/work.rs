@@ -86,15 +86,17 @@ pub(crate) async fn work(
         return Err(Failure::usage("a worker needs at least one slot"));
     }
     serve::init_logging("warn", None, &Traces::default());
+    let althing = arguments.engine.connect(global).await?;
+    let mut signals = Signals::listen()?;
     let worker = Worker {
-        althing: arguments.engine.connect(global).await?,
+        althing,
         arguments,
         machine: Machine::new(arguments.machine.name())?,
         slots: arguments.machine.slots().into(),
         is_stopping: watch::Sender::new(false),
         format: global.format(),
     };
-    let (mut signals, mut running) = (Signals::listen()?, FuturesUnordered::new());
+    let mut running = FuturesUnordered::new();
     // The revision of each job when it was last started, or `None` while it runs.
     let mut seen: BTreeMap<String, Option<u64>> = BTreeMap::new();
     let (mut idle_since, mut listing) = (Instant::now(), Box::pin(worker.list(Duration::ZERO)));

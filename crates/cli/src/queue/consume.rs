@@ -61,6 +61,7 @@ The command gets the body on standard input, and ALTHING_QUEUE, ALTHING_MESSAGE_
 ALTHING_MESSAGE_KEY, ALTHING_HEADERS (JSON), ALTHING_ATTEMPT and ALTHING_TOKEN in its environment.
 Exit code 0 completes the message, 65 makes it dead, and any other retries it. The command is killed
 if its lease is lost. The first Ctrl-C waits for running commands, and the second gives them back.
+A command that fails after the first costs no attempt.
 
 Examples:
   althing queue run mail --lease 30s -- ./handler
@@ -95,8 +96,10 @@ pub(super) async fn receive(
     arguments: &ReceiveArguments,
 ) -> Result<Outcome, Failure> {
     let count = if arguments.follow { usize::MAX } else { arguments.count.get() };
+    serve::init_logging("warn", None, &Traces::default());
     let queue = arguments.target.open(global).await?;
-    let consumer = queue.consumer().prefetch(count.min(500)).start().await?;
+    // The limit of attempts belongs to the consumers that can fail.
+    let consumer = queue.consumer().attempts(u32::MAX).prefetch(count.min(500)).start().await?;
     let (mut signals, mut unconfirmed) = (Signals::listen()?, FuturesUnordered::new());
     let receiving = async {
         for received in 0..count {
@@ -157,7 +160,8 @@ pub(super) async fn run(
     arguments.metrics.start().await?;
     let builder = arguments.target.open(global).await?.consumer().lease(arguments.lease);
     let builder = builder.backoff(arguments.backoff, arguments.backoff.saturating_mul(300));
-    let consumer = builder.attempts(arguments.attempts.get()).start().await?;
+    let builder = builder.attempts(arguments.attempts.get()).isolate(arguments.slots.get() > 1);
+    let consumer = builder.start().await?;
     let outcome = run_handlers(&consumer, arguments, global.format()).await;
     consumer.close().await;
     traces.shutdown().await;
@@ -169,17 +173,14 @@ async fn run_handlers(
     arguments: &RunArguments,
     format: Format,
 ) -> Result<Outcome, Failure> {
-    let (runner, mut signals) = (Runner::new()?, Signals::listen()?);
+    let (mut signals, runner) = (Signals::listen()?, Runner::new()?);
     let (mut running, mut stopped) = (FuturesUnordered::new(), None);
     while stopped.is_none() || !running.is_empty() {
         let has_room = stopped.is_none() && running.len() < arguments.slots.get();
         let wait = arguments.wait.filter(|_| running.is_empty());
         tokio::select! {
-            Some(handled) = running.next() => handled?,
-            delivery = next(consumer, wait), if has_room => match delivery? {
-                Some(delivery) => running.push(handle(&runner, arguments, delivery)),
-                None => return Ok(Outcome::Done),
-            },
+            // No message starts after a signal.
+            biased;
             signal = signals.received() => {
                 if stopped.replace(signal).is_some() {
                     break;
@@ -188,6 +189,11 @@ async fn run_handlers(
                     note(format, "waiting for the running commands; interrupt again to kill them");
                 }
             }
+            Some(handled) = running.next() => handled?,
+            delivery = next(consumer, wait), if has_room => match delivery? {
+                Some(delivery) => running.push(handle(&runner, arguments, delivery)),
+                None => return Ok(Outcome::Done),
+            },
         }
     }
     Ok(stopped.map_or(Outcome::Done, |signal| Outcome::Exit(exit_code(signal))))
@@ -225,6 +231,7 @@ async fn handle(
         Some(finished) if finished.status.code() == Some(REJECT_CODE) => {
             delivery.reject(finished.reason())
         }
+        Some(finished) if runner.is_part_of_stop(finished.status).await => delivery.release(),
         Some(finished) => delivery.retry(finished.reason()),
     };
     if let Err(error) = settled.await {
