@@ -1,4 +1,4 @@
-//! Installs etcd 3.5, Kubernetes, NATS 2.10 and RabbitMQ 4 for the tests, in cargo's target folder.
+//! Installs etcd 3.5, Kubernetes, NATS and RabbitMQ 4 for the tests, in cargo's target folder.
 //!
 //! They are not installed on the system, where the tests expect Debian's older etcd.
 //! `crates/testbed/src/tools.rs` finds them.
@@ -29,6 +29,8 @@ const NATS_PACKAGES: [(&str, &str); 1] = [(
 /// Packages from conda-forge.
 const KUBERNETES_PACKAGES: [&str; 2] = ["kubernetes-server=1.34", "kubernetes-client=1.34"];
 const RABBITMQ_PACKAGES: [&str; 1] = ["rabbitmq-server=4.2"];
+/// A current NATS replicates its deliveries, unlike 2.10. Debian and conda-forge have none.
+const NATS_MODULE: &str = "github.com/nats-io/nats-server/v2@v2.15.1";
 
 /// Part of the skip reason of tests that need these programs. It is allowed even with `--no-skip`,
 /// because no code change can fix an unreachable registry.
@@ -47,6 +49,10 @@ pub(crate) fn install(root: &Path) -> Result<()> {
         if std::env::var_os(variable).is_none() {
             install_once(&folder.join(name), packages, |it| install_from_conda(it, packages))?;
         }
+    }
+    if std::env::var_os("ALTHING_NATS_CURRENT").is_none() {
+        let install = |folder: &Path| install_with_go(folder, NATS_MODULE);
+        install_once(&folder.join("nats-current"), &[NATS_MODULE], install)?;
     }
     Ok(())
 }
@@ -138,6 +144,13 @@ fn install_from_conda(folder: &Path, packages: &[&str]) -> Result<(), String> {
     create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]);
     create.arg("--prefix").arg(folder).args(packages);
     if succeeds_quietly(&mut create) { Ok(()) } else { Err("micromamba failed".to_owned()) }
+}
+
+fn install_with_go(folder: &Path, module: &str) -> Result<(), String> {
+    let mut install = Command::new(find_in_path("go").ok_or("go is not in PATH")?);
+    let programs = std::path::absolute(folder.join("bin")).map_err(|error| error.to_string())?;
+    install.args(["install", module]).env("GOBIN", programs).env("CGO_ENABLED", "0");
+    if succeeds_quietly(&mut install) { Ok(()) } else { Err("go install failed".to_owned()) }
 }
 
 #[cfg(test)]

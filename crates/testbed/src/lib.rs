@@ -4,7 +4,8 @@
 //! - [`Node`] runs a server with a log file, and can kill, pause and restart it.
 //! - [`Process`] is any child process that must not outlive its test.
 //! - [`tool`] and [`skip`] report a test that cannot run on this machine.
-//! - [`etcd_3_5`], [`kubernetes`], [`nats`] and [`rabbitmq`] find what `cargo xtask test` installs.
+//! - [`etcd_3_5`], [`kubernetes`], [`nats`], [`nats_current`] and [`rabbitmq`] find what
+//!   `cargo xtask test` installs.
 
 mod disk;
 mod member;
@@ -20,7 +21,9 @@ pub use member::{Member, althing_command};
 pub use node::Node;
 pub use port::free_port;
 pub use process::Process;
-pub use tools::{etcd_3_5, kubernetes, lab_page, nats, rabbitmq, skip, test_binary_name, tool};
+pub use tools::{
+    etcd_3_5, kubernetes, lab_page, nats, nats_current, rabbitmq, skip, test_binary_name, tool,
+};
 
 /// Maximum wait for an event that a test expects. It is long enough for a slow, busy machine.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);

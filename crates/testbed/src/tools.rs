@@ -59,6 +59,16 @@ pub fn nats(test: &str) -> Option<PathBuf> {
     installed(test, "nats-server", "ALTHING_NATS", "nats/usr/sbin", source)
 }
 
+/// Finds a current `nats-server`, in the folder named by `ALTHING_NATS_CURRENT` or where `cargo
+/// xtask test` installs it. If it is missing, reports `test` as skipped.
+///
+/// # Panics
+/// Panics if the variable names a folder without the program.
+pub fn nats_current(test: &str) -> Option<PathBuf> {
+    let source = "NATS 2.15 with Go 1.26 or later";
+    installed(test, "nats-server", "ALTHING_NATS_CURRENT", "nats-current/bin", source)
+}
+
 /// Finds the page that `cargo xtask lab` builds. If it is missing, reports `test` as skipped.
 pub fn lab_page(test: &str) -> Option<PathBuf> {
     let found = in_target_folder("lab/lab.html");

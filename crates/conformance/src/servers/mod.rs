@@ -17,11 +17,11 @@ pub use cluster::althing;
 pub use etcd::etcd;
 pub use kafka::{kafka_mock, kafka_tansu};
 pub use mysql::{mysql, mysql_on, mysql_with};
-pub use nats::nats;
+pub use nats::{nats, nats_cluster, nats_current_cluster};
 pub use postgres::{
     pgbouncer, postgres, postgres_advisory, postgres_on, postgres_standby, postgres_with,
 };
-pub use rabbitmq::rabbitmq;
+pub use rabbitmq::{RabbitMqCluster, rabbitmq};
 pub use redis::{redis, redis_with, redis_with_tls};
 pub use sqlite::sqlite;
 pub use zookeeper::{zookeeper, zookeeper_with};

@@ -1,11 +1,16 @@
-//! Starts NATS 2.10 with JetStream from the package of Debian 13.
+//! Starts NATS with JetStream: 2.10 from the package of Debian 13, or a current version.
 
+use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
+use tokio::time::sleep;
+
+use crate::runner::runtime;
 use crate::servers::suite_name;
-use crate::{Deployment, Node, free_port};
+use crate::{Deployment, Node, TEST_TIMEOUT, connect, free_port};
 
-/// Starts one server. Returns `None` if NATS is not installed.
+/// Starts one server of NATS 2.10. Returns `None` if NATS is not installed.
 pub fn nats() -> Option<Deployment> {
     let mut command = Command::new(althing_testbed::nats(&suite_name())?);
     let (folder, port) = (tempfile::tempdir().expect("a temporary folder"), free_port());
@@ -14,4 +19,51 @@ pub fn nats() -> Option<Deployment> {
     let node = Node::new(folder.path(), "nats", format!("127.0.0.1:{port}"), command);
     let url = |addresses: &[String]| format!("nats://{}?accept=fsync", addresses[0]);
     Some(Deployment::start(folder, vec![node], url))
+}
+
+/// Starts three servers of NATS 2.10, and waits until they can store three replicas. Returns `None`
+/// if NATS is not installed.
+pub fn nats_cluster() -> Option<Deployment> {
+    Some(cluster(&althing_testbed::nats(&suite_name())?))
+}
+
+/// Like [`nats_cluster`], with a current version.
+pub fn nats_current_cluster() -> Option<Deployment> {
+    Some(cluster(&althing_testbed::nats_current(&suite_name())?))
+}
+
+fn cluster(program: &Path) -> Deployment {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let routes = [(); 3].map(|()| format!("nats://127.0.0.1:{}", free_port()));
+    let nodes = routes.iter().enumerate().map(|(index, route)| {
+        let (name, port, mut command) = (format!("n{index}"), free_port(), Command::new(program));
+        command.args(["--addr", "127.0.0.1", "--port", &port.to_string(), "--jetstream"]);
+        command.args(["--server_name", &name, "--cluster_name", "test", "--cluster", route]);
+        command.args(["--routes", &routes.join(",")]);
+        command.arg("--store_dir").arg(folder.path().join(&name));
+        Node::new(folder.path(), &name, format!("127.0.0.1:{port}"), command)
+    });
+    let nodes = nodes.collect();
+    let url = |it: &[String]| format!("nats://{}?accept=fsync&replicas=3", it.join(","));
+    let mut deployment = Deployment::start(folder, nodes, url);
+    // The first leader of NATS 2.10 can miss a server that starts with it, for over a minute.
+    for _ in 0..5 {
+        match runtime().block_on(create_queue(&deployment.url())) {
+            Ok(()) => return deployment,
+            Err(error) => eprintln!("restarting the NATS cluster: {error}"),
+        }
+        deployment.nodes().iter_mut().for_each(Node::kill);
+        deployment.nodes().iter_mut().for_each(Node::start);
+    }
+    panic!("the NATS cluster does not start");
+}
+
+async fn create_queue(url: &str) -> Result<(), althing::Error> {
+    let (queue, start) = (connect(url).await.queue("ready"), Instant::now());
+    loop {
+        match queue.create().await {
+            Err(_) if start.elapsed() < TEST_TIMEOUT / 2 => sleep(Duration::from_millis(200)).await,
+            result => return result,
+        }
+    }
 }

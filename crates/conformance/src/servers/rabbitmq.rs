@@ -1,7 +1,8 @@
 //! Starts RabbitMQ 4 from conda-forge's package.
 
 use std::fs;
-use std::path::Path;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
 use std::process::Command;
 
 use althing_testbed::Process;
@@ -14,46 +15,110 @@ const SETTINGS: &str = "-rabbit consumer_timeout 1000 -rabbit channel_tick_inter
 
 /// Starts one node. Returns `None` if RabbitMQ is not installed.
 pub fn rabbitmq() -> Option<Deployment> {
-    let program = althing_testbed::rabbitmq(&suite_name(), "rabbitmq-server")?;
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let (path, port) = (folder.path(), free_port());
-    let settings = format!("listeners.tcp.1 = 127.0.0.1:{port}\n");
-    fs::write(path.join("rabbitmq.conf"), settings).expect("a file");
-    fs::write(path.join("plugins"), "[].").expect("a file");
-    // The broker would start Erlang's port mapper as a daemon, which outlives it.
-    let mapper_port = free_port().to_string();
-    let mut mapper = Command::new(althing_testbed::rabbitmq(&suite_name(), "epmd")?);
-    let mapper = Process::spawn(mapper.args(["-address", "127.0.0.1", "-port", &mapper_port]));
-    let mut command = command(&program, path);
-    command.env("ERL_EPMD_ADDRESS", "127.0.0.1").env("ERL_EPMD_PORT", mapper_port);
-    let node = Node::new(path, "rabbitmq", format!("127.0.0.1:{port}"), command);
-    Some(
-        Deployment::start(folder, vec![node], |it| format!("amqp://{}", it[0])).with_helper(mapper),
-    )
+    start(1).map(|(deployment, _)| deployment)
 }
 
-fn command(program: &Path, folder: &Path) -> Command {
-    let inherited = std::env::var_os("PATH").unwrap_or_default();
-    let erlang = program.parent().map(Path::to_owned);
-    let path = erlang.into_iter().chain(std::env::split_paths(&inherited));
-    let arguments = format!("-noinput +sbwt none +sbwtdcpu none +sbwtdio none {SETTINGS}");
-    let mut command = Command::new(program);
-    command
-        .env("PATH", std::env::join_paths(path).expect("valid folders"))
-        .env("HOME", folder)
-        // The script then replaces itself with the broker, so that a signal reaches the broker.
-        .env("RABBITMQ_ALLOW_INPUT", "1")
-        .env("RABBITMQ_NODENAME", "rabbit@localhost")
-        .env("RABBITMQ_DIST_PORT", free_port().to_string())
-        .env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", arguments)
-        // This also reaches the short-lived node that the broker starts.
-        .env("ERL_AFLAGS", "-kernel inet_dist_use_interface {127,0,0,1}")
-        .env("ERL_CRASH_DUMP_SECONDS", "0")
-        .env("RABBITMQ_LOGS", "-")
-        .env("RABBITMQ_CONF_ENV_FILE", folder.join("none"))
-        .env("RABBITMQ_CONFIG_FILE", folder.join("rabbitmq.conf"))
-        .env("RABBITMQ_ENABLED_PLUGINS_FILE", folder.join("plugins"))
-        .env("RABBITMQ_MNESIA_BASE", folder.join("data"))
-        .env("RABBITMQ_LOG_BASE", folder.join("log"));
-    command
+/// Three nodes, of which a test can cut one off.
+#[derive(Debug)]
+pub struct RabbitMqCluster {
+    /// The nodes. Its URL names the first.
+    pub deployment: Deployment,
+    erlang: Erlang,
+}
+
+impl RabbitMqCluster {
+    /// Starts the nodes, and does not wait until they are ready. Returns `None` if RabbitMQ is not
+    /// installed.
+    pub fn start() -> Option<Self> {
+        start(3).map(|(deployment, erlang)| Self { deployment, erlang })
+    }
+
+    /// Disconnects the node with this `index` from the others, for `seconds`. Its clients still
+    /// reach it.
+    pub fn cut_off(&self, index: usize, seconds: u32) {
+        // With another cookie, the nodes refuse each other.
+        let script = format!(
+            "Peers = nodes(), Cookie = erlang:get_cookie(),
+             [begin erlang:set_cookie(N, cut), erlang:disconnect_node(N) end || N <- Peers],
+             spawn(fun() -> timer:sleep({seconds} * 1000),
+                 [begin erlang:set_cookie(N, Cookie), net_adm:ping(N) end || N <- Peers] end),
+             2 = length(Peers)."
+        );
+        let mut command = self.erlang.command("rabbitmqctl");
+        let output = command.args(["--node", &node_name(index), "eval", &script]).output();
+        let output = output.expect("rabbitmqctl starts");
+        assert!(output.status.success(), "{output:?}");
+    }
+}
+
+/// What the nodes of one cluster and their tools share.
+#[derive(Debug)]
+struct Erlang {
+    programs: PathBuf,
+    home: PathBuf,
+    mapper_port: String,
+}
+
+fn start(count: usize) -> Option<(Deployment, Erlang)> {
+    let program = althing_testbed::rabbitmq(&suite_name(), "rabbitmq-server")?;
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (home, mapper_port) = (folder.path().to_owned(), free_port().to_string());
+    fs::write(home.join("plugins"), "[].").expect("a file");
+    // Nodes that start together would each write a cookie of their own.
+    let cookie = home.join(".erlang.cookie");
+    fs::write(&cookie, format!("{:032x}", rand::random::<u128>())).expect("a file");
+    fs::set_permissions(cookie, fs::Permissions::from_mode(0o400)).expect("its own file");
+    // The broker would start Erlang's port mapper as a daemon, which outlives it.
+    let mut mapper = Command::new(althing_testbed::rabbitmq(&suite_name(), "epmd")?);
+    let mapper = Process::spawn(mapper.args(["-address", "127.0.0.1", "-port", &mapper_port]));
+    let erlang = Erlang { programs: program.parent()?.to_owned(), home, mapper_port };
+    let nodes = (0..count).map(|index| erlang.node(index, count)).collect();
+    let deployment = Deployment::start(folder, nodes, |it| format!("amqp://{}", it[0]));
+    Some((deployment.with_helper(mapper), erlang))
+}
+
+impl Erlang {
+    fn node(&self, index: usize, count: usize) -> Node {
+        let (name, address) = (format!("rabbitmq{index}"), format!("127.0.0.1:{}", free_port()));
+        let mut settings = vec![format!("listeners.tcp.1 = {address}\n")];
+        settings.extend((0..count).filter(|_| count > 1).map(|peer| {
+            format!("cluster_formation.classic_config.nodes.{peer} = {}\n", node_name(peer))
+        }));
+        let file = self.home.join(format!("{name}.conf"));
+        fs::write(&file, settings.concat()).expect("a file");
+        let arguments = format!("-noinput +sbwt none +sbwtdcpu none +sbwtdio none {SETTINGS}");
+        let mut command = self.command("rabbitmq-server");
+        command
+            // The script then replaces itself with the broker, so that a signal reaches the broker.
+            .env("RABBITMQ_ALLOW_INPUT", "1")
+            .env("RABBITMQ_NODENAME", node_name(index))
+            .env("RABBITMQ_DIST_PORT", free_port().to_string())
+            .env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", arguments)
+            .env("RABBITMQ_LOGS", "-")
+            .env("RABBITMQ_CONFIG_FILE", file)
+            .env("RABBITMQ_MNESIA_BASE", self.home.join(&name).join("data"))
+            .env("RABBITMQ_LOG_BASE", self.home.join(&name).join("log"));
+        Node::new(&self.home, &name, address, command)
+    }
+
+    fn command(&self, program: &str) -> Command {
+        let inherited = std::env::var_os("PATH").unwrap_or_default();
+        let path = [self.programs.clone()].into_iter().chain(std::env::split_paths(&inherited));
+        let mut command = Command::new(self.programs.join(program));
+        command
+            .env("PATH", std::env::join_paths(path).expect("valid folders"))
+            .env("HOME", &self.home)
+            .env("ERL_EPMD_ADDRESS", "127.0.0.1")
+            .env("ERL_EPMD_PORT", &self.mapper_port)
+            // This also reaches the short-lived node that the broker starts.
+            .env("ERL_AFLAGS", "-kernel inet_dist_use_interface {127,0,0,1}")
+            .env("ERL_CRASH_DUMP_SECONDS", "0")
+            .env("RABBITMQ_CONF_ENV_FILE", self.home.join("none"))
+            .env("RABBITMQ_ENABLED_PLUGINS_FILE", self.home.join("plugins"));
+        command
+    }
+}
+
+fn node_name(index: usize) -> String {
+    format!("rabbit{index}@localhost")
 }
