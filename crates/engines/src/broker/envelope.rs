@@ -1,6 +1,6 @@
 //! A message with its delivery state, as a body and text headers that every broker can carry.
 //!
-//! A message with only a body has no header, so other clients can send and read it.
+//! A message needs no header, so other clients can send and read it.
 
 use althing_engine_api::queue::{Message, Record, State};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};

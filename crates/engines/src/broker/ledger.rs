@@ -105,6 +105,8 @@ struct Cache {
     /// The record as this client stored it last, with its version.
     last: Option<(u64, State)>,
     bodies: BTreeMap<u64, Envelope>,
+    /// The version and the position of the record when this client saw it last.
+    seen: (u64, u64),
     trimmed_at: Option<Duration>,
 }
 
@@ -113,11 +115,33 @@ impl<L: Log> Ledger<L> {
         Self { log, name: name.clone(), cache: Mutex::default() }
     }
 
-    /// Creates the group at the end of the log, unless it exists.
-    pub(crate) async fn create(&self) -> Result<(), Error> {
+    /// Creates the record, unless it exists. A new group starts at the end of the log. One that
+    /// `is_established` has lost its record, and rather repeats messages than skips any.
+    pub(crate) async fn create(&self, is_established: bool) -> Result<(), Error> {
         for attempt in 0..TRIES {
             let (version, None) = self.load(attempt).await? else { return Ok(()) };
-            let state = State { next: self.log.range().await?.end, ..State::default() };
+            let Range { start, end } = self.log.range().await?;
+            let state =
+                State { next: if is_established { start } else { end }, ..State::default() };
+            if self.log.store(version, state.encode()).await?.is_some() {
+                return Ok(());
+            }
+        }
+        Err(contended())
+    }
+
+    pub(crate) async fn exists(&self) -> Result<bool, Error> {
+        Ok(self.load(0).await?.1.is_some())
+    }
+
+    /// Prepares the group for a new log, whose numbers start again at `first`. The group would
+    /// otherwise skip as many new messages as it has read.
+    pub(crate) async fn rewind(&self, first: u64) -> Result<(), Error> {
+        for attempt in 0..TRIES {
+            let (version, Some(State { token, .. })) = self.load(attempt).await? else {
+                return Ok(());
+            };
+            let state = State { next: first, token, ..State::default() };
             if self.log.store(version, state.encode()).await?.is_some() {
                 return Ok(());
             }
@@ -170,9 +194,12 @@ impl<L: Log> Ledger<L> {
         let mut cache = self.cache.lock().await;
         for attempt in 0..TRIES {
             let ((version, state), range) = tokio::try_join!(self.load(attempt), self.log.range())?;
-            let Some(before) = state else { return Ok(Vec::new()) };
+            let Some(before) = state else {
+                *cache = Cache::default();
+                return Ok(Vec::new());
+            };
             let mut state = before.clone();
-            cache.evict(&state);
+            cache.evict(version, &state);
             self.admit(&mut state, range, limit, &mut cache).await?;
             let (claimed, dead) = self.lease(&mut state, limit, settings, &mut cache).await?;
             if state == before || self.commit(version, state, &mut cache).await? {
@@ -263,6 +290,7 @@ impl<L: Log> Ledger<L> {
     async fn commit(&self, version: u64, state: State, cache: &mut Cache) -> Result<bool, Error> {
         cache.last = None;
         cache.last = self.log.store(version, state.encode()).await?.map(|it| (it, state));
+        cache.seen = cache.last.as_ref().map_or(cache.seen, |(version, it)| (*version, it.next));
         Ok(cache.last.is_some())
     }
 
@@ -384,7 +412,12 @@ impl<L: Log> Ledger<L> {
 
 impl Cache {
     /// Keeps the oldest bodies that the group still needs.
-    fn evict(&mut self, state: &State) {
+    fn evict(&mut self, version: u64, state: &State) {
+        // After the broker has lost its data, the same numbers name other messages.
+        if version < self.seen.0 || state.next < self.seen.1 {
+            self.bodies.clear();
+        }
+        self.seen = (version, state.next);
         let mut bytes = 0;
         self.bodies.retain(|number, envelope| {
             let found = state.window.0.binary_search_by_key(number, |entry| entry.number);

@@ -12,11 +12,33 @@ pub(crate) use window::{Entry, Window};
 
 use std::time::{Duration, SystemTime};
 
+use althing_engine_api::Error;
+
 /// Maximum wait for a broker's response.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why no broker stores results.
 pub(crate) const NO_RESULTS: &str = "a broker does not keep finished messages";
+
+/// Returns whether `look` finds a group. A node that starts or stops can miss one for a moment, so
+/// a miss counts only if it repeats a second later.
+pub(crate) async fn look_twice<F>(look: impl Fn() -> F) -> Result<bool, Error>
+where
+    F: Future<Output = Result<bool, Error>>,
+{
+    if look().await? {
+        return Ok(true);
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    look().await
+}
+
+/// Returns the error for a group that existed at the start of a call, and then lacked a part.
+#[cfg(any(feature = "kafka", feature = "nats"))]
+pub(crate) fn vanished(name: &althing_engine_api::queue::GroupName) -> Error {
+    let message = format!("the group {name} was deleted or unavailable during the request");
+    Error::new(althing_engine_api::ErrorKind::Unreachable, message).with_hint("try again")
+}
 
 /// Returns the wall-clock time in milliseconds. Brokers do not tell their time, so due times
 /// depend on the clocks of the clients.

@@ -111,10 +111,19 @@ impl Group {
         }
     }
 
+    /// Creates all topics except that of the messages.
     pub(super) async fn create_topics(&self) -> Result<(), Error> {
-        let (messages, dead) = (self.messages.create(None), self.dead.create(None));
         let (groups, state) = (self.groups.create(), self.state.create());
-        tokio::try_join!(messages, dead, groups, state, self.removed.create()).map(drop)
+        tokio::try_join!(self.dead.create(None), groups, state, self.removed.create()).map(drop)
+    }
+
+    /// Returns whether the topics of the new and the dead messages exist.
+    pub(super) async fn has_topics(&self) -> Result<bool, Error> {
+        Ok(self.messages.exists().await? && self.dead.exists().await?)
+    }
+
+    pub(super) async fn is_listed(&self) -> Result<bool, Error> {
+        Ok(parse_groups(&self.groups.load().await?.1).contains(&self.name))
     }
 
     /// Adds the group to the queue's register, or removes it.

@@ -60,6 +60,22 @@ impl Kafka {
     fn ledger(&self, name: &GroupName) -> Ledger<Group> {
         Ledger::new(Group::new(&self.cluster, name), name)
     }
+
+    /// Creates the topic of the messages if it is missing.
+    async fn create_log(&self, group: &Group) -> Result<(), Error> {
+        let names = parse_groups(&group.groups.load().await?.1);
+        if !names.is_empty() && !broker::look_twice(|| group.messages.exists()).await? {
+            for name in &names {
+                self.ledger(name).rewind(0).await?;
+            }
+        }
+        group.messages.create(None).await
+    }
+}
+
+async fn is_complete(ledger: &Ledger<Group>) -> Result<bool, Error> {
+    let group = &ledger.log;
+    Ok(group.is_listed().await? && ledger.exists().await? && group.has_topics().await?)
 }
 
 #[async_trait]
@@ -70,11 +86,12 @@ impl MessageQueues for Kafka {
 
     async fn create_group(&self, name: &GroupName) -> Result<(), Error> {
         let ledger = self.ledger(name);
-        if parse_groups(&ledger.log.groups.load().await?.1).contains(name) {
+        if is_complete(&ledger).await? {
             return Ok(());
         }
+        self.create_log(&ledger.log).await?;
         ledger.log.create_topics().await?;
-        ledger.create().await?;
+        ledger.create(ledger.log.is_listed().await?).await?;
         ledger.log.set_listed(true).await
     }
 
@@ -103,7 +120,14 @@ impl MessageQueues for Kafka {
             self.create_group(&name).await?;
         }
         for wave in waves(messages) {
-            group.messages.append(&wave.iter().map(Envelope::new).collect::<Vec<_>>()).await?;
+            let copies: Vec<_> = wave.iter().map(Envelope::new).collect();
+            if let Err(error) = group.messages.append(&copies).await {
+                if !matches!(group.messages.exists().await, Ok(false)) {
+                    return Err(error);
+                }
+                self.create_log(&group).await?;
+                group.messages.append(&copies).await?;
+            }
         }
         Ok(0)
     }
@@ -119,10 +143,18 @@ impl MessageQueues for Kafka {
     }
 
     async fn counts(&self, name: &GroupName) -> Result<Option<Counts>, Error> {
+        if !self.has_group(name).await? {
+            return Ok(None);
+        }
         let ledger = self.ledger(name);
-        let Some(counts) = ledger.counts().await? else { return Ok(None) };
+        let counts = ledger.counts().await?.ok_or_else(|| broker::vanished(name))?;
         let dead = ledger.log.dead().await?.count();
         Ok(Some(Counts { sent: counts.unfinished() + dead, dead, ..counts }))
+    }
+
+    async fn has_group(&self, name: &GroupName) -> Result<bool, Error> {
+        let ledger = self.ledger(name);
+        broker::look_twice(|| is_complete(&ledger)).await
     }
 
     async fn list(

@@ -160,24 +160,32 @@ impl Topic {
         .await
     }
 
+    pub(super) async fn exists(self: &Arc<Self>) -> Result<bool, Error> {
+        let topic = self.clone();
+        blocking(move || topic.is_in_metadata()).await
+    }
+
     /// Returns the offsets of the records, or `None` if the topic does not exist.
     pub(super) async fn range(self: &Arc<Self>) -> Result<Option<Range<u64>>, Error> {
         let topic = self.clone();
         blocking(move || {
-            let client = topic.client.producer.client();
-            if !topic.exists.load(Ordering::Relaxed) {
-                let metadata = client.fetch_metadata(Some(&topic.name), TIMEOUT).map_err(failed)?;
-                match metadata.topics().first().and_then(|it| it.error()).map(Code::from) {
-                    Some(Code::UnknownTopicOrPartition | Code::UnknownTopic) => return Ok(None),
-                    Some(code) => return Err(failed(KafkaError::Global(code))),
-                    None => {}
-                }
+            if !topic.exists.load(Ordering::Relaxed) && !topic.is_in_metadata()? {
+                return Ok(None);
             }
-            let offsets = client.fetch_watermarks(&topic.name, 0, TIMEOUT);
+            let offsets = topic.client.producer.client().fetch_watermarks(&topic.name, 0, TIMEOUT);
             topic.exists.store(offsets.is_ok(), Ordering::Relaxed);
             offsets.map(|(first, end)| Some(first.max(0) as u64..end.max(0) as u64)).map_err(failed)
         })
         .await
+    }
+
+    fn is_in_metadata(&self) -> Result<bool, Error> {
+        let metadata = self.client.producer.client().fetch_metadata(Some(&self.name), TIMEOUT);
+        match metadata.map_err(failed)?.topics().first().and_then(|it| it.error()).map(Code::from) {
+            Some(Code::UnknownTopicOrPartition | Code::UnknownTopic) => Ok(false),
+            Some(code) => Err(failed(KafkaError::Global(code))),
+            None => Ok(true),
+        }
     }
 
     /// Waits until all in-sync replicas have the records. Returns the offset of the last.

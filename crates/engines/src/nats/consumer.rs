@@ -21,7 +21,8 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::keyed::KeyedLog;
-use super::link::{Link, Pulled};
+use super::link::Link;
+use super::pull::{Pulled, pull};
 use super::streams::{self, AGAIN, DEAD, Group, WAIT};
 use crate::broker::ledger::Ledger;
 use crate::broker::{Entry, Envelope, after, now_ms};
@@ -88,7 +89,7 @@ impl Consumer {
 
     /// Makes the waiting copies ready that are due, and sets a timer for the others.
     async fn wake(&self, link: &Link) -> Result<(), Error> {
-        let pulled = link.pull(&self.group().own_consumer(WAIT), 1000, Duration::ZERO).await?;
+        let pulled = pull(link, &self.group().own_consumer(WAIT), 1000, Duration::ZERO).await?;
         let now = now_ms();
         let (due, early): (Vec<_>, Vec<_>) =
             pulled.into_iter().partition(|it| it.envelope.due <= now);
@@ -110,7 +111,7 @@ impl Consumer {
         let is_main = consumer == self.group().main_consumer();
         let extended = if is_main { 2 * self.state().postponed } else { 0 };
         let pulled =
-            link.pull(&consumer, limit.max(extended.min(BATCH_MESSAGES_MAX)), wait).await?;
+            pull(link, &consumer, limit.max(extended.min(BATCH_MESSAGES_MAX)), wait).await?;
         let (mut claimed, mut moves, mut timers, now) =
             (Vec::new(), Vec::new(), Vec::new(), now_ms());
         if is_main {
@@ -271,6 +272,10 @@ impl Subscription for Consumer {
         let timers = replies.map(|pulled| (pulled.reply, timer(lease))).collect();
         let link = self.keyed.log.connector.link().await?;
         link.limit(link.acknowledge(timers)).await?;
+        // A leader that is cut off confirms timers, while its successor delivers the messages.
+        if !unkeyed.is_empty() {
+            link.limit(link.reach_majority(self.group().renewal_subject())).await?;
+        }
         // The server confirms a late renewal too, so only one within the lease counts.
         let renew = |receipt: &Receipt| {
             let mut state = self.state();

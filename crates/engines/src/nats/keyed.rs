@@ -9,10 +9,10 @@ use async_trait::async_trait;
 use futures_util::future::try_join_all;
 use serde_json::json;
 
-use super::link::{Connector, Link, number};
+use super::link::{Connector, Link, Stored, number};
 use super::streams::{self, DEAD, Group};
-use crate::broker::Envelope;
 use crate::broker::ledger::{Log, State};
+use crate::broker::{Envelope, hash};
 
 /// Maximum number of messages that are requested at a time. The server disconnects a client for
 /// which more than 64 MiB are waiting.
@@ -25,6 +25,11 @@ pub(super) struct KeyedLog {
 }
 
 impl KeyedLog {
+    pub(super) async fn exists(&self) -> Result<bool, Error> {
+        let link = self.connector.link().await?;
+        Ok(!link.limit(streams::state(&link, &self.group.stream("keyed"))).await?.is_null())
+    }
+
     async fn record(&self, link: &Link, subject: &str) -> Result<(u64, Vec<u8>), Error> {
         let stored =
             link.get(&self.group.stream("state"), json!({ "last_by_subj": subject })).await?;
@@ -55,9 +60,7 @@ impl Log for KeyedLog {
 
     async fn store(&self, version: u64, bytes: Vec<u8>) -> Result<Option<u64>, Error> {
         let link = self.connector.link().await?;
-        let condition = ("Nats-Expected-Last-Subject-Sequence".to_owned(), version.to_string());
-        let stored = link.request(self.group.state_subject(), vec![condition], bytes);
-        Ok(link.limit(stored).await?.map(|response| number(&response["seq"])))
+        link.limit(link.swap(self.group.state_subject(), version, bytes)).await
     }
 
     async fn range(&self) -> Result<Range<u64>, Error> {
@@ -70,13 +73,16 @@ impl Log for KeyedLog {
         let (link, stream) = (self.connector.link().await?, self.group.stream("keyed"));
         let gets = numbers.iter().take(READ_MAX).map(|it| link.get(&stream, json!({ "seq": it })));
         let stored = link.limit(try_join_all(gets)).await?;
-        Ok(stored.into_iter().map(|stored| stored.map(|it| it.envelope)).collect())
+        // The serial tells the message from that with its number in a deleted stream.
+        let open = |it: Stored| Envelope { serial: hash(&it.origin), ..it.envelope };
+        Ok(stored.into_iter().map(|stored| stored.map(open)).collect())
     }
 
     async fn bury(&self, dead: Vec<(u64, Envelope)>) -> Result<(), Error> {
         let link = self.connector.link().await?;
         let copies = dead.into_iter().map(|(sequence, envelope)| {
-            link.publish(self.group.own_subject(DEAD), Some(format!("keyed/{sequence}")), envelope)
+            let id = format!("keyed/{sequence}/{}", envelope.serial);
+            link.publish(self.group.own_subject(DEAD), Some(id), Envelope { serial: 0, ..envelope })
         });
         link.limit(try_join_all(copies)).await.map(drop)
     }

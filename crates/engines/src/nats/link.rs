@@ -1,21 +1,20 @@
 //! Connections to NATS, and the requests of the JetStream API.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing_engine_api::queue::BATCH_BYTES_MAX;
-use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use althing_engine_api::{EngineUrl, Error, ErrorKind, clock};
 use async_nats::{
-    Client, ConnectErrorKind, ConnectOptions, Event, HeaderMap, HeaderName, HeaderValue, Message,
-    Request, RequestErrorKind, StatusCode,
+    Client, ConnectErrorKind, ConnectOptions, Event, HeaderMap, HeaderName, HeaderValue, Request,
+    RequestErrorKind,
 };
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use futures_util::StreamExt as _;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::sync::{Mutex, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::broker::{Envelope, TIMEOUT};
 use crate::pem;
@@ -25,6 +24,12 @@ use crate::runtime_probe::RuntimeProbe;
 const NOT_FOUND: [u64; 4] = [10014, 10037, 10043, 10059];
 /// The codes for a consumer or stream that exists, and for a failed compare-and-swap.
 const CONFLICT: [u64; 5] = [10013, 10058, 10071, 10148, 10164];
+/// The codes for a server, an account or a stream that is full.
+const FULL: [u64; 4] = [10002, 10023, 10047, 10077];
+/// The code for a message whose ID belongs to one that the cluster has not stored yet.
+const ID_IN_PROCESS: u64 = 10158;
+/// Maximum number of queues for which a connection remembers a consumer.
+const KNOWN_QUEUES_MAX: usize = 10_000;
 
 /// Replaces a broken connection. The client library would resend its buffer on the next one,
 /// long after the requests have failed.
@@ -109,7 +114,7 @@ impl Connector {
             let message = format!("cannot connect to NATS at {}", self.servers.join(","));
             Error::new(kind, message).with_source(error)
         })?;
-        Ok(Link { client, broken, runtime: RuntimeProbe::current() })
+        Ok(Link { client, broken, runtime: RuntimeProbe::current(), consumers: Mutex::default() })
     }
 }
 
@@ -124,6 +129,8 @@ pub(super) struct Link {
     pub(super) client: Client,
     broken: watch::Sender<bool>,
     runtime: RuntimeProbe,
+    /// A consumer of each stream that this connection has sent to.
+    consumers: Mutex<HashMap<String, String>>,
 }
 
 /// A message in a stream.
@@ -134,35 +141,46 @@ pub(super) struct Stored {
     pub(super) envelope: Envelope,
 }
 
-/// A message that a JetStream consumer has delivered.
-#[derive(Clone, Debug)]
-pub(super) struct Pulled {
-    /// The subject for acknowledgements.
-    pub(super) reply: String,
-    /// Identifies the message, also in a stream that is created again.
-    pub(super) origin: String,
-    pub(super) is_redelivered: bool,
-    pub(super) envelope: Envelope,
-}
-
 impl Link {
     /// Calls the JetStream API. Returns `None` if the object is missing, or exists already.
     pub(super) async fn api(&self, call: String, body: Value) -> Result<Option<Value>, Error> {
         let body = if body.is_null() { Vec::new() } else { body.to_string().into() };
-        self.request(format!("$JS.API.{call}"), Vec::new(), body).await
+        interpret(self.request(format!("$JS.API.{call}"), &[], body).await?)
     }
 
-    /// Stores a message. Returns the acknowledgement, or `None` if a compare-and-swap fails.
-    pub(super) async fn request(
+    /// Stores `body` if the last message on `subject` has the sequence number `version`, and
+    /// returns the new one.
+    pub(super) async fn swap(
         &self,
         subject: String,
-        headers: Vec<(String, String)>,
+        version: u64,
         body: Vec<u8>,
-    ) -> Result<Option<Value>, Error> {
+    ) -> Result<Option<u64>, Error> {
+        let condition = ("Nats-Expected-Last-Subject-Sequence".to_owned(), version.to_string());
+        let response = interpret(self.request(subject, &[condition], body).await?)?;
+        response.map(|it| sequence(&it).ok_or_else(no_response)).transpose()
+    }
+
+    /// Succeeds if this server reaches the majority of a stream's replicas, which it shows by
+    /// storing an empty message on `subject`. A full stream passes, so that it can be drained.
+    pub(super) async fn reach_majority(&self, subject: String) -> Result<(), Error> {
+        let response = self.request(subject, &[], Vec::new()).await?;
+        if FULL.contains(&number(&response["error"]["err_code"])) {
+            return Ok(());
+        }
+        interpret(response)?.as_ref().and_then(sequence).map(drop).ok_or_else(no_response)
+    }
+
+    async fn request(
+        &self,
+        subject: String,
+        headers: &[(String, String)],
+        body: Vec<u8>,
+    ) -> Result<Value, Error> {
         let mut request = Request::new().payload(body.into());
         if !headers.is_empty() {
             let mut map = HeaderMap::new();
-            for (name, value) in &headers {
+            for (name, value) in headers {
                 // A header that another client sent may be invalid.
                 if let (Ok(name), Ok(value)) =
                     (name.parse::<HeaderName>(), value.parse::<HeaderValue>())
@@ -183,17 +201,9 @@ impl Link {
                     _ => no_response().with_source(error),
                 }
             })?;
-        let response: Value = serde_json::from_slice(&response.payload).map_err(|error| {
+        serde_json::from_slice(&response.payload).map_err(|error| {
             Error::new(ErrorKind::Server, "the response is not from JetStream").with_source(error)
-        })?;
-        match response["error"]["err_code"].as_u64() {
-            _ if response["error"].is_null() => Ok(Some(response)),
-            Some(code) if NOT_FOUND.contains(&code) || CONFLICT.contains(&code) => Ok(None),
-            _ => {
-                let cause = response["error"]["description"].as_str().unwrap_or_default();
-                Err(Error::new(ErrorKind::Server, format!("NATS rejects the request: {cause}")))
-            }
-        }
+        })
     }
 
     /// Stores a copy, unless the stream knows its `id`. Returns whether it is new.
@@ -207,8 +217,26 @@ impl Link {
         let own = || Some(headers.iter().find(|(name, _)| name == "althing-id")?.1.clone());
         let id = id.or_else(own);
         headers.extend(id.map(|id| ("Nats-Msg-Id".to_owned(), id)));
-        let stored = self.request(subject, headers, envelope.message.body).await?;
-        Ok(stored.ok_or_else(no_response)?["duplicate"] != true)
+        let (start, mut pause) = (clock::now(), Duration::from_millis(5));
+        while clock::since(start) < TIMEOUT / 2 {
+            let response = self.request(subject.clone(), &headers, envelope.message.body.clone());
+            let response = response.await?;
+            // A cluster notes an ID before it stores the message, which can still fail. Meanwhile,
+            // NATS 2.10 calls a repetition a duplicate, but has no sequence number for it.
+            if response["error"]["err_code"] != ID_IN_PROCESS {
+                let response = interpret(response)?.ok_or_else(no_response)?;
+                if sequence(&response).is_some() {
+                    return Ok(response["duplicate"] != true);
+                }
+            }
+            sleep(pause).await;
+            pause = (2 * pause).min(Duration::from_secs(1));
+        }
+        Err(Error::new(ErrorKind::Unknown, "NATS knows the message's ID, but has not stored it")
+            .with_hint(
+                "check the stream's limits and replicas; NATS 2.10 refuses the ID of a rejected \
+                 message for an hour, or until the stream has another leader",
+            ))
     }
 
     /// Reads the message of `stream` that `selector` names.
@@ -226,32 +254,38 @@ impl Link {
         Ok(Some(Stored { sequence, origin: format!("{stream}/{sequence}/{time}"), envelope }))
     }
 
-    /// Receives up to `limit` messages, and waits up to `wait` for the first.
-    pub(super) async fn pull(
-        &self,
-        consumer: &str,
-        limit: usize,
-        wait: Duration,
-    ) -> Result<Vec<Pulled>, Error> {
-        let inbox = self.client.new_inbox();
-        let mut messages = self.client.subscribe(inbox.clone()).await.map_err(|_| no_response())?;
-        let (subject, expires) = (format!("$JS.API.CONSUMER.MSG.NEXT.{consumer}"), wait.as_nanos());
-        let request = json!({
-            "batch": limit, "max_bytes": BATCH_BYTES_MAX, "no_wait": true, "expires": expires as u64
-        });
-        let sent = self.client.publish_with_reply(subject, inbox, request.to_string().into());
-        sent.await.map_err(|_| no_response())?;
-        let mut pulled = Vec::new();
-        while pulled.len() < limit {
-            // The server forgets a request when its consumer changes the leader, and says nothing.
-            let Ok(message) = timeout(wait + TIMEOUT / 4, messages.next()).await else { break };
-            let message = message.ok_or_else(no_response)?;
-            if message.status.is_some_and(|status| status != StatusCode::OK) {
-                break;
-            }
-            pulled.extend(Pulled::new(message));
+    /// Returns whether `stream` has a consumer, and waits until that receives new messages.
+    pub(super) async fn has_consumer(&self, stream: &str) -> Result<bool, Error> {
+        let known = self.consumers.lock().await.get(stream).cloned();
+        if let Some(consumer) = known
+            && self.is_running(&consumer).await
+        {
+            return Ok(true);
         }
-        Ok(pulled)
+        // The caller's time limit ends this loop.
+        loop {
+            self.consumers.lock().await.remove(stream);
+            let names = self.api(format!("CONSUMER.NAMES.{stream}"), Value::Null).await?;
+            let Some(name) = names.as_ref().and_then(|it| it["consumers"][0].as_str()) else {
+                return Ok(false);
+            };
+            let consumer = format!("{stream}.{name}");
+            if self.is_running(&consumer).await {
+                let mut consumers = self.consumers.lock().await;
+                if consumers.len() < KNOWN_QUEUES_MAX {
+                    consumers.insert(stream.to_owned(), consumer);
+                }
+                return Ok(true);
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Returns whether `consumer` has a leader. A cluster lists and describes a new consumer
+    /// earlier, while that still misses new messages. Only a leader rejects a malformed pull.
+    pub(super) async fn is_running(&self, consumer: &str) -> bool {
+        let answer = self.client.request(super::pull::subject(consumer), "{".into());
+        matches!(timeout(Duration::from_secs(1), answer).await, Ok(Ok(_)))
     }
 
     /// Sends acknowledgements, each a subject and its body. Returns when the server has them.
@@ -287,19 +321,21 @@ impl Link {
     }
 }
 
-impl Pulled {
-    fn new(message: Message) -> Option<Self> {
-        let reply = message.reply?.to_string();
-        // Newer servers put a domain and an account before the stream.
-        let fields: Vec<&str> = reply.split('.').collect();
-        let fields = fields.get(if fields.len() > 9 { 4 } else { 2 }..)?;
-        let [stream, _, deliveries, sequence, _, time, ..] = fields else { return None };
-        let (origin, is_redelivered) = (format!("{stream}/{sequence}/{time}"), *deliveries != "1");
-        let headers = message.headers.iter().flat_map(HeaderMap::iter);
-        let headers = headers.filter_map(|(name, it)| Some((name.as_ref(), it.last()?.as_str())));
-        let envelope = Envelope::parse(message.payload.into(), headers);
-        Some(Self { reply, origin, is_redelivered, envelope })
+/// Returns `None` if an object is missing or exists already, or if a compare-and-swap has failed.
+fn interpret(response: Value) -> Result<Option<Value>, Error> {
+    match response["error"]["err_code"].as_u64() {
+        _ if response["error"].is_null() => Ok(Some(response)),
+        Some(code) if NOT_FOUND.contains(&code) || CONFLICT.contains(&code) => Ok(None),
+        _ => {
+            let cause = response["error"]["description"].as_str().unwrap_or_default();
+            Err(Error::new(ErrorKind::Server, format!("NATS rejects the request: {cause}")))
+        }
     }
+}
+
+/// Returns where a stream has stored a message. Nothing else in a response shows that it has.
+fn sequence(acknowledgement: &Value) -> Option<u64> {
+    acknowledgement["seq"].as_u64().filter(|sequence| *sequence > 0)
 }
 
 /// Returns the start of an acknowledgement's subject, which names the stream and the consumer.
@@ -312,7 +348,7 @@ pub(super) fn number(value: &Value) -> u64 {
     value.as_u64().unwrap_or(0)
 }
 
-fn no_response() -> Error {
+pub(super) fn no_response() -> Error {
     Error::new(ErrorKind::Unknown, "NATS does not respond")
         .with_hint("check the server, and the user's rights on `althing.>` and `$JS.>`")
 }

@@ -3,6 +3,7 @@
 mod consumer;
 mod keyed;
 mod link;
+mod pull;
 mod streams;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use serde_json::{Value, json};
 use self::consumer::{Consumer, POLL_INTERVAL};
 use self::keyed::KeyedLog;
 use self::link::{Connector, Link, Stored, number};
+use self::pull::pull;
 use self::streams::{AGAIN, DEAD, Group, LEASE_MIN, WAIT};
 use crate::broker::ledger::{Ledger, waves};
 use crate::broker::{self, Envelope};
@@ -80,6 +82,41 @@ impl Nats {
     fn ledger(&self, name: &GroupName) -> Ledger<KeyedLog> {
         Ledger::new(KeyedLog { connector: self.connector.clone(), group: Group::new(name) }, name)
     }
+
+    /// Returns whether the group has all its parts. An operator can delete each by itself.
+    async fn is_complete(&self, name: &GroupName) -> Result<bool, Error> {
+        let (link, ledger) = (self.connector.link().await?, self.ledger(name));
+        let consumers = ledger.log.group.consumers();
+        let infos = try_join_all(consumers.iter().map(|it| streams::consumer_info(&link, it)));
+        Ok(!link.limit(infos).await?.contains(&None)
+            && ledger.log.exists().await?
+            && ledger.exists().await?)
+    }
+
+    /// Creates the stream of the messages with a key if it is missing.
+    async fn create_log(&self, link: &Link, name: &GroupName) -> Result<(), Error> {
+        let log = self.ledger(name).log;
+        if log.exists().await? {
+            return Ok(());
+        }
+        let names = link.limit(log.group.recorded_groups(link)).await?;
+        if !names.is_empty() && !broker::look_twice(|| log.exists()).await? {
+            for name in &names {
+                self.ledger(name).rewind(1).await?;
+            }
+        }
+        link.limit(log.group.create_log(link, self.replicas)).await
+    }
+
+    async fn complete(&self, link: &Link, name: &GroupName) -> Result<(), Error> {
+        let (ledger, group) = (self.ledger(name), Group::new(name));
+        let consumer = group.main_consumer();
+        let is_established = link.limit(streams::consumer_info(link, &consumer)).await?.is_some();
+        self.create_log(link, name).await?;
+        link.limit(group.create_streams(link, self.replicas)).await?;
+        ledger.create(is_established).await?;
+        link.limit(streams::create_consumer(link, &consumer, None)).await
+    }
 }
 
 #[async_trait]
@@ -90,13 +127,17 @@ impl MessageQueues for Nats {
 
     async fn create_group(&self, name: &GroupName) -> Result<(), Error> {
         let (link, group) = (self.connector.link().await?, Group::new(name));
-        let consumer = group.main_consumer();
-        if link.limit(streams::consumer_info(&link, &consumer)).await?.is_some() {
-            return Ok(());
+        if !self.is_complete(name).await? {
+            self.complete(&link, name).await?;
         }
-        link.limit(group.create_streams(&link, self.replicas)).await?;
-        self.ledger(name).create().await?;
-        link.limit(streams::create_consumer(&link, &consumer, None)).await
+        // The group gets only the messages that are sent after its consumer has started.
+        let started = async {
+            while !link.is_running(&group.main_consumer()).await {
+                tokio::time::sleep(POLL_INTERVAL / 2).await;
+            }
+            Ok(())
+        };
+        link.limit(started).await
     }
 
     async fn delete_group(&self, name: &GroupName) -> Result<(), Error> {
@@ -127,9 +168,11 @@ impl MessageQueues for Nats {
         let name = GroupName::new(queue, GroupName::DEFAULT)?;
         let (link, group) = (self.connector.link().await?, Group::new(&name));
         // A stream without a consumer acknowledges a message and drops it.
-        let state = link.limit(streams::state(&link, &group.stream("queue"))).await?;
-        if number(&state["consumer_count"]) == 0 {
+        if !link.limit(link.has_consumer(&group.stream("queue"))).await? {
             self.create_group(&name).await?;
+        }
+        if messages.iter().any(|message| message.key.is_some()) {
+            self.create_log(&link, &name).await?;
         }
         let mut duplicates = 0;
         for wave in waves(messages) {
@@ -153,19 +196,26 @@ impl MessageQueues for Nats {
     }
 
     async fn counts(&self, name: &GroupName) -> Result<Option<Counts>, Error> {
+        if !self.has_group(name).await? {
+            return Ok(None);
+        }
         let (link, group) = (self.connector.link().await?, Group::new(name));
-        let Some(mut counts) = self.ledger(name).counts().await? else { return Ok(None) };
+        let mut counts = self.ledger(name).counts().await?.ok_or_else(|| broker::vanished(name))?;
         // A message that moves meanwhile is rather counted twice than not at all.
         let [waited, _] = link.limit(group.count_copies(&link)).await?;
         for consumer in [group.main_consumer(), group.own_consumer(AGAIN)] {
             let info = link.limit(streams::consumer_info(&link, &consumer)).await?;
-            let Some(info) = info else { return Ok(None) };
+            let info = info.ok_or_else(|| broker::vanished(name))?;
             counts.ready += number(&info["num_pending"]);
             counts.leased += number(&info["num_ack_pending"]);
         }
         let [waiting, dead] = link.limit(group.count_copies(&link)).await?;
         counts.delayed += waited.max(waiting);
         Ok(Some(Counts { sent: counts.unfinished() + dead, dead, ..counts }))
+    }
+
+    async fn has_group(&self, name: &GroupName) -> Result<bool, Error> {
+        broker::look_twice(|| self.is_complete(name)).await
     }
 
     async fn list(
@@ -240,7 +290,7 @@ async fn drain(link: &Link, consumer: &str) -> Result<u64, Error> {
     let (total, mut count) = (number(&info["num_pending"]) + number(&info["num_ack_pending"]), 0);
     while count < total {
         let limit = BATCH_MESSAGES_MAX.min((total - count) as usize);
-        let pulled = link.limit(link.pull(consumer, limit, Duration::ZERO)).await?;
+        let pulled = link.limit(pull(link, consumer, limit, Duration::ZERO)).await?;
         if pulled.is_empty() {
             break;
         }

@@ -57,6 +57,11 @@ impl Group {
         format!("{}.{}", self.subject("state"), self.group)
     }
 
+    /// Returns the subject of an empty record that belongs to no group.
+    pub(super) fn renewal_subject(&self) -> String {
+        format!("{}.+renewal", self.subject("state"))
+    }
+
     pub(super) fn own_stream(&self) -> String {
         format!("{}+{}", self.stream("group"), self.group)
     }
@@ -74,22 +79,36 @@ impl Group {
         format!("{}.{part}", self.own_stream())
     }
 
-    /// Creates everything except the record and the main consumer.
+    /// Returns all consumers of the group.
+    pub(super) fn consumers(&self) -> [String; 3] {
+        [self.main_consumer(), self.own_consumer(AGAIN), self.own_consumer(WAIT)]
+    }
+
+    /// Returns the groups of the queue that have a record.
+    pub(super) async fn recorded_groups(&self, link: &Link) -> Result<Vec<GroupName>, Error> {
+        let subjects = subjects(link, &self.stream("state")).await?;
+        let name = |subject: &String| {
+            let group = subject.rsplit('.').next()?;
+            Self::of_stream(&format!("{}+{group}", self.stream("group")))
+        };
+        Ok(subjects.as_object().into_iter().flat_map(|it| it.keys()).filter_map(name).collect())
+    }
+
+    /// Creates the stream of the messages with a key.
+    pub(super) async fn create_log(&self, link: &Link, replicas: u8) -> Result<(), Error> {
+        let stream = (self.stream("keyed"), self.subject("keyed"), "limits", -1);
+        create_stream(link, stream, replicas).await
+    }
+
+    /// Creates the other streams, and the consumers of the copies.
     pub(super) async fn create_streams(&self, link: &Link, replicas: u8) -> Result<(), Error> {
-        let ids = ID_WINDOW.as_nanos() as u64;
         let states = format!("{}.*", self.subject("state"));
-        for (name, subject, retention, per_subject) in [
+        for stream in [
             (self.stream("queue"), self.subject("queue"), "interest", -1),
-            (self.stream("keyed"), self.subject("keyed"), "limits", -1),
             (self.stream("state"), states, "limits", 1),
             (self.own_stream(), self.own_subject("*"), "workqueue", -1),
         ] {
-            let config = json!({
-                "name": name, "subjects": [subject], "retention": retention, "storage": "file",
-                "max_msgs_per_subject": per_subject, "discard": "new", "duplicate_window": ids,
-                "num_replicas": replicas,
-            });
-            link.api(format!("STREAM.CREATE.{name}"), config).await?;
+            create_stream(link, stream, replicas).await?;
         }
         for part in [AGAIN, WAIT] {
             create_consumer(link, &self.own_consumer(part), Some(self.own_subject(part))).await?;
@@ -109,6 +128,19 @@ impl Group {
         let purged = link.api(format!("STREAM.PURGE.{}", self.own_stream()), filter).await?;
         Ok(purged.map_or(0, |response| number(&response["purged"])))
     }
+}
+
+async fn create_stream(
+    link: &Link,
+    (name, subject, retention, per_subject): (String, String, &str, i8),
+    replicas: u8,
+) -> Result<(), Error> {
+    let config = json!({
+        "name": name, "subjects": [subject], "retention": retention, "storage": "file",
+        "max_msgs_per_subject": per_subject, "discard": "new",
+        "duplicate_window": ID_WINDOW.as_nanos() as u64, "num_replicas": replicas,
+    });
+    link.api(format!("STREAM.CREATE.{name}"), config).await.map(drop)
 }
 
 /// Returns an object with the number of messages on each subject of `stream`.
