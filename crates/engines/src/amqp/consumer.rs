@@ -2,6 +2,7 @@
 //!
 //! The broker closes a connection after two to three silent heartbeat intervals, and takes its
 //! messages back. An acknowledgement is valid only on its channel, so a late one has no effect.
+//! A queue also takes the messages back when it loses the node, so a renewal needs its leader.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

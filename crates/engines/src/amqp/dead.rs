@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use super::intake::Intake;
 use super::link::Link;
-use super::topology::{self, DEAD, Group};
+use super::topology::{DEAD, Group};
 use crate::broker::Envelope;
 
 /// Returns the first dead messages whose cursor exceeds `after`.
@@ -95,9 +95,9 @@ impl<'a> Scan<'a> {
 
     async fn next(&mut self) -> Result<Option<(u64, Envelope)>, Error> {
         while self.remaining > 0 {
-            if let Some(delivery) = self.intake.next()? {
+            if let Some((tag, envelope, _)) = self.intake.next()? {
                 self.remaining -= 1;
-                return Ok(Some((delivery.delivery_tag, topology::open(delivery).0)));
+                return Ok(Some((tag, envelope)));
             }
             let arrival = async {
                 self.arrived.notified().await;

@@ -3,17 +3,24 @@
 //! The broker sends the oldest messages to one active consumer. They stay unacknowledged, and thus
 //! in their place, until they are done or dead. The broker's own count would charge a crash to all
 //! of them, so the consumer stores the attempts in the state queue for its successor.
+//!
+//! The broker does not wait until a consumer on a lost node has stopped. So the successor lets the
+//! messages that were leased wait for one lease of that consumer.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use althing_engine_api::Error;
-use althing_engine_api::queue::{Claimed, Counts, LEASE_EXPIRED_REASON, Outcome, Receipt};
+use althing_engine_api::queue::{
+    Claimed, ConsumerSettings, Counts, LEASE_EXPIRED_REASON, Outcome, Receipt,
+};
 use lapin::BasicProperties;
 
 use super::intake::Intake;
 use super::link::failed;
 use super::session::Budget;
-use super::topology::{self, Group, KEYED, STATE};
+use super::takeover::Takeovers;
+use super::topology::{Group, KEYED, STATE};
 use crate::broker::{Entry, Envelope, Window, after, now_ms};
 
 /// The number of messages that the active consumer has. It must be the same in all consumers:
@@ -25,6 +32,7 @@ pub(super) struct Keyed {
     pub(super) intake: Intake,
     group: Group,
     attempts_max: u32,
+    lease: Duration,
     /// An entry's number is the message's delivery tag.
     window: Window,
     envelopes: HashMap<u64, Envelope>,
@@ -36,19 +44,20 @@ impl Keyed {
     pub(super) async fn start(
         mut intake: Intake,
         group: Group,
-        attempts_max: u32,
+        settings: &ConsumerSettings,
     ) -> Result<Self, Error> {
         intake.consume(group.part(KEYED), WINDOW).await?;
         let (window, envelopes) = Default::default();
-        Ok(Self { intake, group, attempts_max, window, envelopes, inherited: None })
+        let ConsumerSettings { attempts_max, lease, .. } = *settings;
+        Ok(Self { intake, group, attempts_max, lease, window, envelopes, inherited: None })
     }
 
     /// Adds the arrived messages to the window. Returns the number of messages on offer.
-    pub(super) async fn collect(&mut self) -> Result<usize, Error> {
-        while let Some(delivery) = self.intake.next()? {
-            let (tag, is_redelivered) = (delivery.delivery_tag, delivery.redelivered);
-            let (envelope, redeliveries) = topology::open(delivery);
-            if !is_redelivered {
+    pub(super) async fn collect(&mut self, takeovers: &mut Takeovers) -> Result<usize, Error> {
+        while let Some((tag, envelope, identity)) = self.intake.next()? {
+            let redeliveries = identity.redeliveries;
+            takeovers.note(identity);
+            if redeliveries == 0 {
                 // Returned messages come first, so the remaining entries are obsolete.
                 self.inherited = Some(HashMap::new());
             } else if self.inherited.is_none() {
@@ -60,7 +69,7 @@ impl Keyed {
             if let Some(stored) = self.inherited.as_mut().and_then(|it| it.remove(&envelope.serial))
             {
                 (entry.attempts, entry.is_leased) = (stored.attempts, stored.is_leased);
-                entry.until = if stored.is_leased { 0 } else { stored.until };
+                entry.until = stored.until;
             }
             self.window.0.push(entry);
             self.envelopes.insert(tag, envelope);
@@ -151,8 +160,12 @@ impl Keyed {
         let stored = channel.basic_get(self.group.part(STATE), Default::default()).await;
         self.inherited = Some(HashMap::new());
         let Some(stored) = stored.map_err(failed)? else { return Ok(()) };
-        let entries = Window::decode(&stored.data)?.0.0;
-        self.inherited = Some(entries.into_iter().map(|entry| (entry.number, entry)).collect());
+        let (Window(entries), fields) = Window::decode(&stored.data)?;
+        let lease = fields.first().map_or(self.lease, |ms| Duration::from_millis(*ms));
+        let end = |until| if until == u64::MAX { after(lease) } else { until };
+        let entries =
+            entries.into_iter().map(|it| (it.number, Entry { until: end(it.until), ..it }));
+        self.inherited = Some(entries.collect());
         self.save().await?;
         channel.basic_ack(stored.delivery_tag, Default::default()).await.map_err(failed)
     }
@@ -161,8 +174,9 @@ impl Keyed {
         let tried = self.window.0.iter().filter(|entry| entry.attempts > 0);
         let tried = tried.map(|it| Entry { number: self.envelopes[&it.number].serial, ..*it });
         let inherited = self.inherited.iter().flat_map(HashMap::values).copied();
-        let state = Window(tried.chain(inherited).collect()).encode(&[]);
+        let state =
+            Window(tried.chain(inherited).collect()).encode(&[self.lease.as_millis() as u64]);
         let message = (STATE, &state[..], BasicProperties::default().with_delivery_mode(2));
-        topology::publish(&self.intake.channel, &self.group.exchange(), [message]).await.map(drop)
+        self.group.publish(&self.intake.channel, [message]).await
     }
 }

@@ -165,11 +165,18 @@ impl Drop for Socket {
 }
 
 /// Returns the reply code with which the broker closed the channel or the connection.
-pub(super) fn code(error: &lapin::Error) -> Option<u16> {
+fn code(error: &lapin::Error) -> Option<u16> {
     match error.kind() {
         lapin::ErrorKind::ProtocolError(error) => Some(error.get_id()),
         _ => None,
     }
+}
+
+/// Returns whether an exchange or a queue does not exist. The broker has the same code, with other
+/// words, for a queue that it cannot reach.
+pub(super) fn is_missing(error: &lapin::Error) -> bool {
+    let lapin::ErrorKind::ProtocolError(error) = error.kind() else { return false };
+    error.get_id() == 404 && error.get_message().as_str().starts_with("NOT_FOUND - no ")
 }
 
 /// Translates the error of a request.

@@ -7,6 +7,7 @@ mod keyed;
 mod link;
 mod session;
 mod survey;
+mod takeover;
 mod topology;
 mod unkeyed;
 
@@ -91,13 +92,61 @@ impl Shared {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns a new channel if the group exists.
-    async fn find(&self, group: &Group) -> Result<Option<Channel>, Error> {
-        let find = async {
-            let channel = self.link.channel().await?;
-            Ok(group.exists(&channel).await?.then_some(channel))
-        };
-        self.link.limit(find).await
+    /// Returns an idle channel or a new one.
+    async fn channel(&self) -> Result<Channel, Error> {
+        let idle = self.cache().idle.pop().filter(|channel| channel.status().connected());
+        match idle {
+            Some(channel) => Ok(channel),
+            None => self.link.limit(self.link.channel()).await,
+        }
+    }
+
+    fn put_back(&self, channel: Channel) {
+        let mut cache = self.cache();
+        if cache.idle.len() < SENDS_MAX {
+            cache.idle.push(channel);
+        }
+    }
+
+    async fn has(&self, group: &Group) -> Result<bool, Error> {
+        let channel = self.channel().await?;
+        let exists = self.link.limit(group.exists(&channel)).await?;
+        if exists {
+            self.put_back(channel);
+        }
+        Ok(exists)
+    }
+
+    async fn send(&self, queue: &str, mut copies: &[Envelope]) -> Result<(), Error> {
+        let mut channel = self.channel().await?;
+        let mut is_sent = false;
+        if self.cache().known_queues.remove(queue) {
+            match self.publish(&channel, queue, copies).await {
+                Ok(()) => is_sent = true,
+                // The broker closes the channel if the exchange was deleted.
+                Err(error)
+                    if error.kind() == ErrorKind::Server && !channel.status().connected() =>
+                {
+                    channel = self.channel().await?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        // The first message goes alone. A group that appears during a batch would otherwise get
+        // the end of the batch before its start is sent again.
+        if !is_sent && let Some(first) = copies.split_off(..1) {
+            let exchange = topology::queue_exchange(queue);
+            let declared = topology::declare_exchange(&channel, exchange, ExchangeKind::Fanout);
+            self.link.limit(declared).await?;
+            self.publish(&channel, queue, first).await?;
+            self.publish(&channel, queue, copies).await?;
+        }
+        self.put_back(channel);
+        let mut cache = self.cache();
+        if cache.known_queues.len() < KNOWN_QUEUES_MAX {
+            cache.known_queues.insert(queue.to_owned());
+        }
+        Ok(())
     }
 
     async fn create(&self, group: &Group) -> Result<(), Error> {
@@ -131,6 +180,12 @@ impl RabbitMq {
         }
         Ok(shared.clone())
     }
+
+    /// Returns the connection and the group, if that exists.
+    async fn find(&self, name: &GroupName) -> Result<Option<(Arc<Shared>, Group)>, Error> {
+        let (shared, group) = (self.shared().await?, Group(name.clone()));
+        Ok(broker::look_twice(|| shared.has(&group)).await?.then_some((shared, group)))
+    }
 }
 
 #[async_trait]
@@ -141,10 +196,7 @@ impl MessageQueues for RabbitMq {
 
     async fn create_group(&self, group: &GroupName) -> Result<(), Error> {
         let (shared, group) = (self.shared().await?, Group(group.clone()));
-        match shared.find(&group).await? {
-            Some(_) => Ok(()),
-            None => shared.create(&group).await,
-        }
+        if shared.has(&group).await? { Ok(()) } else { shared.create(&group).await }
     }
 
     async fn delete_group(&self, group: &GroupName) -> Result<(), Error> {
@@ -158,30 +210,8 @@ impl MessageQueues for RabbitMq {
 
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
         let _permit = self.sends.acquire().await;
-        let shared = self.shared().await?;
-        let idle = shared.cache().idle.pop().filter(|channel| channel.status().connected());
-        let channel = match idle {
-            Some(channel) => channel,
-            None => shared.link.limit(shared.link.channel()).await?,
-        };
         let copies: Vec<_> = messages.iter().map(Envelope::new).collect();
-        let mut copies = &copies[..];
-        // The first message goes alone. A group that appears during a batch would otherwise get
-        // the end of the batch before its start is sent again.
-        let is_known = shared.cache().known_queues.remove(queue);
-        if !is_known && let Some(first) = copies.split_off(..1) {
-            let exchange = topology::queue_exchange(queue);
-            let declared = topology::declare_exchange(&channel, exchange, ExchangeKind::Fanout);
-            shared.link.limit(declared).await?;
-            shared.publish(&channel, queue, first).await?;
-        }
-        shared.publish(&channel, queue, copies).await?;
-        let mut cache = shared.cache();
-        cache.idle.push(channel);
-        if cache.known_queues.len() < KNOWN_QUEUES_MAX {
-            cache.known_queues.insert(queue.to_owned());
-        }
-        Ok(0)
+        self.shared().await?.send(queue, &copies).await.map(|()| 0)
     }
 
     async fn subscribe(
@@ -194,9 +224,13 @@ impl MessageQueues for RabbitMq {
     }
 
     async fn counts(&self, group: &GroupName) -> Result<Option<Counts>, Error> {
-        let (shared, group) = (self.shared().await?, Group(group.clone()));
-        let Some(channel) = shared.find(&group).await? else { return Ok(None) };
+        let Some((shared, group)) = self.find(group).await? else { return Ok(None) };
+        let channel = shared.link.limit(shared.link.channel()).await?;
         survey::counts(&shared.link, &channel, &group).await.map(Some)
+    }
+
+    async fn has_group(&self, group: &GroupName) -> Result<bool, Error> {
+        Ok(self.find(group).await?.is_some())
     }
 
     async fn list(
@@ -209,20 +243,18 @@ impl MessageQueues for RabbitMq {
         if listing != Listing::Dead {
             self.guarantees.require(Feature::Results)?;
         }
-        let (shared, group) = (self.shared().await?, Group(group.clone()));
-        let Some(_) = shared.find(&group).await? else { return Ok(Vec::new()) };
+        let Some((shared, group)) = self.find(group).await? else { return Ok(Vec::new()) };
         dead::list(&shared.link, &group, after, limit).await
     }
 
     async fn replay(&self, group: &GroupName, id: Option<&str>) -> Result<u64, Error> {
-        let (shared, group) = (self.shared().await?, Group(group.clone()));
-        let Some(_) = shared.find(&group).await? else { return Ok(0) };
+        let Some((shared, group)) = self.find(group).await? else { return Ok(0) };
         dead::replay(&shared.link, &group, id).await
     }
 
     async fn purge(&self, group: &GroupName, what: Purge) -> Result<u64, Error> {
-        let (shared, group) = (self.shared().await?, Group(group.clone()));
-        let Some(channel) = shared.find(&group).await? else { return Ok(0) };
+        let Some((shared, group)) = self.find(group).await? else { return Ok(0) };
+        let channel = shared.link.limit(shared.link.channel()).await?;
         match what {
             Purge::Unfinished => survey::purge(&shared.link, &channel, &group).await,
             Purge::Dead => shared.link.limit(survey::purge_part(&channel, &group, DEAD)).await,

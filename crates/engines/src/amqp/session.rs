@@ -6,7 +6,7 @@ use std::time::Duration;
 use althing_engine_api::queue::{
     BATCH_BYTES_MAX, Claimed, ConsumerSettings, Counts, Message, Outcome, Receipt,
 };
-use althing_engine_api::{Error, clock};
+use althing_engine_api::{Error, ErrorKind, clock};
 use lapin::BasicProperties;
 use lapin::options::QueueDeclareOptions;
 use lapin::types::FieldTable;
@@ -16,11 +16,14 @@ use super::intake::Intake;
 use super::keyed::Keyed;
 use super::link::{Link, failed};
 use super::survey::PURGE;
-use super::topology::{Group, KEYED};
+use super::takeover::{self, Takeovers};
+use super::topology::{Group, KEYED, READY};
 use super::unkeyed::Unkeyed;
 
 /// How long a consumer that claims nothing keeps messages from the others.
-const IDLE_MAX: Duration = Duration::from_secs(1);
+pub(super) const IDLE_MAX: Duration = Duration::from_secs(1);
+/// The interval at which a renewal looks for the leader of a queue.
+const LEADER_POLL: Duration = Duration::from_millis(100);
 
 /// A handle consists of the number of a session, one bit for the channel, and a delivery tag.
 const KEYED_BIT: u64 = 1 << 43;
@@ -32,10 +35,11 @@ pub(super) struct Session {
     group: Group,
     /// The upper bits of its handles.
     prefix: u64,
-    attempts_max: u32,
+    settings: ConsumerSettings,
     unkeyed: Unkeyed,
     keyed: Keyed,
-    /// Receives the requests of [`survey`](super::survey).
+    takeovers: Takeovers,
+    /// Receives the requests of [`survey`](super::survey), and the announcements of [`takeover`].
     requests: Intake,
     signals: Signals,
     claimed_at: Duration,
@@ -69,17 +73,19 @@ impl Session {
         bound.await.map_err(failed)?;
         requests.consume(inbox, 0).await?;
 
-        let attempts_max = settings.attempts_max;
+        let channel = link.connection.create_channel().await.map_err(failed)?;
+        let takeovers = Takeovers::new(channel, settings.lease);
         let intake = Intake::open(&link, &signals.messages).await?;
-        let unkeyed = Unkeyed::new(intake, group.clone(), attempts_max);
+        let unkeyed = Unkeyed::new(intake, group.clone(), settings);
         let intake = Intake::open(&link, &signals.messages).await?;
         Ok(Self {
-            keyed: Keyed::start(intake, group.clone(), attempts_max).await?,
+            keyed: Keyed::start(intake, group.clone(), settings).await?,
             link,
             group: group.clone(),
             prefix: number.wrapping_mul(2 * KEYED_BIT),
-            attempts_max,
+            settings: settings.clone(),
             unkeyed,
+            takeovers,
             requests,
             signals: signals.clone(),
             claimed_at: clock::now(),
@@ -91,8 +97,12 @@ impl Session {
     pub(super) async fn collect(&mut self, limit: usize) -> Result<(usize, bool), Error> {
         self.claimed_at = clock::now();
         self.unkeyed.request(limit).await?;
-        let offered = self.unkeyed.collect().await? + self.keyed.collect().await?;
-        Ok((offered, self.unkeyed.has_credit()))
+        Ok((self.receive().await?, self.unkeyed.has_credit()))
+    }
+
+    async fn receive(&mut self) -> Result<usize, Error> {
+        let unkeyed = self.unkeyed.collect(&mut self.takeovers).await?;
+        Ok(unkeyed + self.keyed.collect(&mut self.takeovers).await?)
     }
 
     pub(super) async fn claim(&mut self, limit: usize) -> Result<Vec<Claimed>, Error> {
@@ -115,9 +125,25 @@ impl Session {
         }
     }
 
-    /// Succeeds if the broker has not taken any message back.
-    pub(super) async fn ping(&self) -> Result<(), Error> {
-        tokio::try_join!(self.unkeyed.intake.ping(), self.keyed.intake.ping()).map(drop)
+    /// Succeeds if the node still has the channels and reaches the majority of the cluster, and no
+    /// other consumer has taken a message over. It waits while a queue has no leader.
+    pub(super) async fn ping(&mut self) -> Result<(), Error> {
+        tokio::try_join!(self.unkeyed.intake.ping(), self.keyed.intake.ping())?;
+        // A request that finds no leader ends the connection. So this first counts the consumers,
+        // of which the node reports none without a leader.
+        for (part, intake) in [(READY, &self.unkeyed.intake), (KEYED, &self.keyed.intake)] {
+            while intake.loads().next().is_some()
+                && self.group.depth(&self.requests.channel, part).await?.1 == 0
+            {
+                intake.check()?;
+                tokio::time::sleep(LEADER_POLL).await;
+            }
+        }
+        // A leader in a minority still counts. But only a majority can add a consumer, which waits
+        // behind this session's own and gets no message.
+        let probe = self.requests.consume(self.group.part(KEYED), 1).await?;
+        self.requests.cancel(probe).await?;
+        self.answer().await
     }
 
     pub(super) async fn settle(
@@ -139,9 +165,32 @@ impl Session {
 
     /// Answers requests, and gives up the messages that this consumer does not claim.
     pub(super) async fn tend(&mut self) -> Result<(), Error> {
-        self.unkeyed.collect().await?;
-        self.keyed.collect().await?;
+        self.receive().await?;
+        self.takeovers.announce(&self.group).await?;
+        self.answer().await?;
+        if clock::since(self.claimed_at) < IDLE_MAX {
+            return Ok(());
+        }
+        if self.unkeyed.is_stale() {
+            self.unkeyed.give_back(&mut self.takeovers).await?;
+        }
+        if self.keyed.is_idle() && self.group.depth(&self.requests.channel, KEYED).await?.1 > 1 {
+            // A new consumer waits behind the others.
+            self.keyed.intake.close().await?;
+            let intake = Intake::open(&self.link, &self.signals.messages).await?;
+            self.keyed = Keyed::start(intake, self.group.clone(), &self.settings).await?;
+            self.claimed_at = clock::now();
+        }
+        Ok(())
+    }
+
+    /// Answers the requests that have arrived. Fails if one announces a message of this session.
+    async fn answer(&mut self) -> Result<(), Error> {
         while let Some(request) = self.requests.next_notice()? {
+            let held = self.unkeyed.intake.identities().chain(self.keyed.intake.identities());
+            if takeover::is_taken(&request.data, held) {
+                return Err(Error::new(ErrorKind::Unknown, "RabbitMQ has taken the messages back"));
+            }
             let Some(sender) = request.properties.reply_to().clone() else { continue };
             let mut counts = Counts::default();
             if request.data == PURGE.as_bytes() {
@@ -157,24 +206,11 @@ impl Session {
                 channel.basic_publish("".into(), sender, options, reply.as_bytes(), properties);
             sent.await.map_err(failed)?.await.map_err(failed)?;
         }
-        if clock::since(self.claimed_at) < IDLE_MAX {
-            return Ok(());
-        }
-        if self.unkeyed.is_stale(IDLE_MAX) {
-            self.unkeyed.give_back().await?;
-        }
-        if self.keyed.is_idle() && self.group.depth(&self.requests.channel, KEYED).await?.1 > 1 {
-            // A new consumer waits behind the others.
-            self.keyed.intake.close().await?;
-            let intake = Intake::open(&self.link, &self.signals.messages).await?;
-            self.keyed = Keyed::start(intake, self.group.clone(), self.attempts_max).await?;
-            self.claimed_at = clock::now();
-        }
         Ok(())
     }
 
     pub(super) async fn close(&mut self) -> Result<(), Error> {
-        self.unkeyed.give_back().await?;
+        self.unkeyed.give_back(&mut self.takeovers).await?;
         self.link.connection.close(200, "".into()).await.map_err(failed)
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::intake::Intake;
 use super::link::{Link, failed};
-use super::topology::{self, DEAD, Group, KEYED, READY, WAITS};
+use super::topology::{DEAD, Group, KEYED, READY, WAITS};
 use crate::broker::TIMEOUT;
 
 /// The request to delete all messages that are not leased.
@@ -80,8 +80,10 @@ async fn ask_once(link: &Link, group: &Group, request: &str) -> Result<(Counts, 
     if missing > 0 {
         replies.consume(REPLY_TO.into(), 0).await?;
         let properties = BasicProperties::default().with_reply_to(REPLY_TO.into());
-        let request = [("", request.as_bytes(), properties)];
-        topology::publish(&replies.channel, &group.consumers(), request).await?;
+        let (exchange, options, body) = (group.consumers(), Default::default(), request.as_bytes());
+        let sent = replies.channel.basic_publish(exchange, "".into(), options, body, properties);
+        // The inbox of a consumer on a lost node stays, and fails the confirm. The replies count.
+        drop(sent.await.map_err(failed)?);
     }
     while missing > 0 {
         if let Some(reply) = replies.next_notice()? {

@@ -17,7 +17,7 @@ use lapin::options::{BasicPublishOptions, ExchangeDeclareOptions, QueueDeclareOp
 use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{BasicProperties, Channel, Confirmation, ExchangeKind};
 
-use super::link::{Link, code, failed};
+use super::link::{Link, failed, is_missing};
 use crate::broker::{Envelope, now_ms};
 
 /// The messages without a key.
@@ -59,12 +59,23 @@ impl Group {
         self.part("consumers")
     }
 
-    /// If the group does not exist, the broker closes the channel.
+    /// Returns whether the group has all its exchanges and queues. An operator can delete each by
+    /// itself. If one is missing, the broker closes the channel.
     pub(super) async fn exists(&self, channel: &Channel) -> Result<bool, Error> {
-        let passive = ExchangeDeclareOptions { passive: true, ..Default::default() };
-        let (name, arguments) = (self.consumers(), FieldTable::default());
-        match channel.exchange_declare(name, ExchangeKind::Fanout, passive, arguments).await {
-            Err(error) if code(&error) == Some(404) => Ok(false),
+        let look = async {
+            let (kind, none) = (|| ExchangeKind::Fanout, FieldTable::default);
+            let passive = ExchangeDeclareOptions { passive: true, ..Default::default() };
+            for name in [self.consumers(), self.exchange(), queue_exchange(self.0.queue())] {
+                channel.exchange_declare(name, kind(), passive, none()).await?;
+            }
+            let passive = QueueDeclareOptions::default().passive();
+            for part in parts() {
+                channel.queue_declare(self.part(part), passive, none()).await?;
+            }
+            Ok(())
+        };
+        match look.await {
+            Err(error) if is_missing(&error) => Ok(false),
             result => result.map(|()| true).map_err(failed),
         }
     }
@@ -110,8 +121,16 @@ impl Group {
 
     /// Stores copies in this group only.
     pub(super) async fn store(&self, channel: &Channel, copies: &[Envelope]) -> Result<(), Error> {
-        let copies = copies.iter().map(route);
-        match publish(channel, &self.exchange(), copies).await? {
+        self.publish(channel, copies.iter().map(route)).await
+    }
+
+    /// Like [`publish`], to this group only. Fails if a queue is missing.
+    pub(super) async fn publish<'a>(
+        &self,
+        channel: &Channel,
+        messages: impl IntoIterator<Item = (&'static str, &'a [u8], BasicProperties)>,
+    ) -> Result<(), Error> {
+        match publish(channel, &self.exchange(), messages).await? {
             true => Ok(()),
             false => Err(Error::new(ErrorKind::Server, format!("the group {} is gone", self.0))),
         }
@@ -166,25 +185,24 @@ pub(super) fn route(envelope: &Envelope) -> (&'static str, &[u8], BasicPropertie
     let mut properties = BasicProperties::default().with_delivery_mode(2);
     let mut headers = envelope.headers();
     let remaining = if envelope.due == 0 { 0 } else { envelope.due.saturating_sub(now_ms()) };
-    let (part, serial) = if envelope.reason.is_some() {
+    let mut serial: u64 = rand::random_range(1..1 << 62);
+    let part = if envelope.reason.is_some() {
         // The serial is the cursor of the listing, so it grows with the time.
-        (DEAD, Some(now_ms() << 20 | rand::random_range(0..1 << 20)))
+        serial = now_ms() << 20 | (serial % (1 << 20));
+        DEAD
     } else if envelope.message.key.is_some() {
-        (KEYED, Some(rand::random_range(1..1 << 62)))
+        KEYED
     } else if remaining > 0 {
         let (part, stay) = WAITS.iter().rfind(|(_, stay)| *stay <= remaining).unwrap_or(&WAITS[0]);
         properties = properties.with_expiration(remaining.min(*stay).to_string().into());
-        (*part, None)
+        part
     } else {
-        (READY, None)
+        READY
     };
     headers.retain(|(name, _)| name != "althing-serial");
-    headers.extend(serial.map(|serial: u64| ("althing-serial".to_owned(), serial.to_string())));
-    if !headers.is_empty() {
-        let text = |(name, value): (String, String)| (name, AMQPValue::LongString(value.into()));
-        properties = properties.with_headers(table(headers.into_iter().map(text)));
-    }
-    (part, &envelope.message.body, properties)
+    headers.push(("althing-serial".to_owned(), serial.to_string()));
+    let text = |(name, value): (String, String)| (name, AMQPValue::LongString(value.into()));
+    (part, &envelope.message.body, properties.with_headers(table(headers.into_iter().map(text))))
 }
 
 /// Publishes in order, and waits until a majority has the messages on disk. Returns whether each
@@ -238,6 +256,6 @@ pub(super) fn open(delivery: Delivery) -> (Envelope, u32) {
         AMQPValue::LongInt(count) => u32::try_from(*count).ok(),
         _ => None,
     });
-    let count = counts.into_iter().flatten().max().filter(|_| delivery.redelivered);
-    (Envelope::parse(delivery.data, texts), count.unwrap_or(0))
+    let count = counts.into_iter().flatten().fold(1, u32::max);
+    (Envelope::parse(delivery.data, texts), if delivery.redelivered { count } else { 0 })
 }

@@ -2,32 +2,43 @@
 //!
 //! Every outcome acknowledges the message, and those that keep it publish a new copy first. So a
 //! redelivery by the broker always means a crash, and counts as an attempt.
+//!
+//! AMQP has no request for a number of messages, so each request starts an AMQP consumer with that
+//! prefetch. Two rules decide when it is cancelled:
+//!
+//! - RabbitMQ 4.2 does not take back the messages of a cancelled consumer whose node dies. So it
+//!   runs while it has a message, and gets another for each one that it acknowledges before that.
+//! - A message that is on its way during a cancellation counts as redelivered. So it is cancelled
+//!   when it has no credit, before its last acknowledgement.
+//!
+//! Only a change of its prefetch stops a consumer that has messages, for a moment.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use althing_engine_api::queue::{
-    BATCH_MESSAGES_MAX, Claimed, Counts, LEASE_EXPIRED_REASON, Outcome, Receipt,
+    BATCH_MESSAGES_MAX, Claimed, ConsumerSettings, Counts, LEASE_EXPIRED_REASON, Outcome, Receipt,
 };
 use althing_engine_api::{Error, clock};
 
-use super::intake::Intake;
-use super::session::Budget;
-use super::topology::{self, Group, READY};
+use super::intake::{ConsumerTag, Intake, Load};
+use super::session::{Budget, IDLE_MAX};
+use super::takeover::Takeovers;
+use super::topology::{Group, READY};
 use crate::broker::{Entry, Envelope, after, now_ms};
+
+/// Maximum number of AMQP consumers on the channel. Hosted brokers allow as few as ten.
+const CONSUMERS_MAX: usize = 8;
+/// How often and how long a consumer waits for messages on their way, before it is cancelled.
+const ARRIVAL_WAITS: (u32, Duration) = (100, Duration::from_millis(10));
 
 #[derive(Debug)]
 pub(super) struct Unkeyed {
     pub(super) intake: Intake,
     group: Group,
     attempts_max: u32,
-    /// The first delivery tag of the running consumer, and how many more messages it can get.
-    ///
-    /// A message that is on its way during a cancellation counts as redelivered. So the consumer
-    /// is cancelled when it has no credit, and the next claim starts another.
-    credit: Option<(u64, usize)>,
-    last_tag: u64,
-    /// How many messages of the last consumer were not due, and moved to their next wait.
+    lease: Duration,
+    /// How many messages since the last request were not due, and moved to their next wait.
     postponed: usize,
     buffer: VecDeque<(u64, Envelope)>,
     /// When the oldest message entered the buffer.
@@ -35,60 +46,48 @@ pub(super) struct Unkeyed {
     held: HashMap<u64, Envelope>,
 }
 
+/// The delivery tags of messages, and the copies that replace them.
+type Moves = (Vec<u64>, Vec<Envelope>);
+
 impl Unkeyed {
-    pub(super) fn new(intake: Intake, group: Group, attempts_max: u32) -> Self {
+    pub(super) fn new(intake: Intake, group: Group, settings: &ConsumerSettings) -> Self {
         let (buffer, held, buffered_at) = Default::default();
-        let (credit, last_tag, postponed) = (None, 0, 0);
-        Self { intake, group, attempts_max, credit, last_tag, postponed, buffer, buffered_at, held }
+        let ConsumerSettings { attempts_max, lease, .. } = *settings;
+        Self { intake, group, attempts_max, lease, postponed: 0, buffer, buffered_at, held }
     }
 
-    /// Asks the broker for messages unless some are buffered or it can still send some.
+    /// Asks the broker for as many messages as the buffer and the credit lack of `limit`.
     pub(super) async fn request(&mut self, limit: usize) -> Result<(), Error> {
-        if self.credit.is_none() && self.buffer.is_empty() {
-            // A message that is not due fills no claim, so it does not raise the caller's limit.
-            let postponed = std::mem::take(&mut self.postponed);
-            let limit = limit.max(2 * postponed).min(BATCH_MESSAGES_MAX);
-            self.intake.consume(self.group.part(READY), limit as u16).await?;
-            self.credit = Some((self.last_tag + 1, limit));
+        // A message that is not due fills no claim, so it does not raise the caller's limit.
+        let limit = limit.max(2 * self.postponed).min(BATCH_MESSAGES_MAX);
+        let credit: usize = self.intake.loads().map(|load| load.credit).sum();
+        let missing = limit.saturating_sub(self.buffer.len() + credit);
+        if missing == 0 {
+            return Ok(());
         }
-        Ok(())
+        self.postponed = 0;
+        if self.intake.loads().count() < CONSUMERS_MAX {
+            return self.intake.consume(self.group.part(READY), missing as u16).await.map(drop);
+        }
+        let full = self.intake.loads().filter(|load| load.credit == 0);
+        let Some(load) = full.min_by_key(|load| load.unacknowledged) else { return Ok(()) };
+        self.intake.cancel(load.consumer).await?;
+        let prefetch = u16::try_from(load.unacknowledged + missing).unwrap_or(u16::MAX);
+        self.intake.resume(load.consumer, self.group.part(READY), prefetch).await
     }
 
     /// Buffers the arrived messages, and moves those that are not due or have no attempt left.
     /// Returns the size of the buffer.
-    pub(super) async fn collect(&mut self) -> Result<usize, Error> {
-        let (mut moved, mut copies, now) = (Vec::new(), Vec::new(), now_ms());
-        while let Some(delivery) = self.intake.next()? {
-            self.last_tag = delivery.delivery_tag;
-            self.credit = self.credit.map(|(first, credit)| (first, credit.saturating_sub(1)));
-            let (mut envelope, crashes) = topology::open(delivery);
-            envelope.token += u64::from(crashes);
-            if envelope.due <= now {
-                envelope.attempts = envelope.attempts.saturating_add(crashes);
-            }
-            if crashes > 0 && envelope.attempts >= self.attempts_max {
-                envelope = envelope.into_dead(LEASE_EXPIRED_REASON);
-            } else if envelope.due <= now {
-                if self.buffer.is_empty() {
-                    self.buffered_at = clock::now();
-                }
-                self.buffer.push_back((self.last_tag, envelope));
-                continue;
-            }
-            self.postponed += usize::from(envelope.due > now);
-            moved.push(self.last_tag);
-            copies.push(envelope);
-        }
-        if self.credit.take_if(|(_, credit)| *credit == 0).is_some() {
-            self.intake.cancel().await?;
-        }
-        self.replace(moved, &copies).await?;
+    pub(super) async fn collect(&mut self, takeovers: &mut Takeovers) -> Result<usize, Error> {
+        let mut moves = Moves::default();
+        self.receive(takeovers, &mut moves)?;
+        self.replace(moves.0, &moves.1).await?;
         Ok(self.buffer.len())
     }
 
     /// Returns whether more messages can arrive.
-    pub(super) const fn has_credit(&self) -> bool {
-        self.credit.is_some()
+    pub(super) fn has_credit(&self) -> bool {
+        self.intake.loads().any(|load| load.credit > 0)
     }
 
     pub(super) fn claim(&mut self, budget: &mut Budget) {
@@ -123,18 +122,37 @@ impl Unkeyed {
         self.held.contains_key(&tag)
     }
 
-    /// Returns whether a message has waited for a claim for longer than `time`.
-    pub(super) fn is_stale(&self, time: Duration) -> bool {
-        !self.buffer.is_empty() && clock::since(self.buffered_at) > time
+    /// Returns whether messages have been waiting for claims for a while.
+    pub(super) fn is_stale(&self) -> bool {
+        !self.buffer.is_empty() && clock::since(self.buffered_at) > IDLE_MAX
     }
 
     /// Stops receiving, and hands the buffered messages to the other consumers.
-    pub(super) async fn give_back(&mut self) -> Result<(), Error> {
-        self.credit = None;
-        self.intake.cancel().await?;
-        self.collect().await?;
-        let (tags, copies): (_, Vec<_>) = self.buffer.drain(..).unzip();
-        self.replace(tags, &copies).await
+    pub(super) async fn give_back(&mut self, takeovers: &mut Takeovers) -> Result<(), Error> {
+        let mut moves = Moves::default();
+        for _ in 0..ARRIVAL_WAITS.0 {
+            self.receive(takeovers, &mut moves)?;
+            if !self.has_credit() {
+                break;
+            }
+            let is_empty = self.group.depth(&self.intake.channel, READY).await?.0 == 0;
+            tokio::time::sleep(ARRIVAL_WAITS.1).await;
+            if is_empty {
+                break;
+            }
+        }
+        let mut cancelled = Vec::new();
+        for Load { consumer, unacknowledged, credit } in self.intake.loads().collect::<Vec<_>>() {
+            let held = self.intake.share(consumer, self.held.keys());
+            if held < unacknowledged + credit {
+                self.intake.cancel(consumer).await?;
+                cancelled.push((consumer, held));
+            }
+        }
+        self.receive(takeovers, &mut moves)?;
+        moves.extend(self.buffer.drain(..));
+        self.replace(moves.0, &moves.1).await?;
+        self.resume(cancelled).await
     }
 
     /// Deletes the buffered messages, and returns their number.
@@ -149,11 +167,53 @@ impl Unkeyed {
         counts.leased += self.held.len() as u64;
     }
 
+    /// Adds the arrived messages to the buffer or to the `moves`.
+    fn receive(&mut self, takeovers: &mut Takeovers, moves: &mut Moves) -> Result<(), Error> {
+        let now = now_ms();
+        while let Some((tag, mut envelope, identity)) = self.intake.next()? {
+            let crashes = identity.redeliveries;
+            takeovers.note(identity);
+            envelope.token += u64::from(crashes);
+            if crashes > 0 && envelope.due <= now {
+                envelope.attempts = envelope.attempts.saturating_add(crashes);
+                // The broker does not wait until the former holder has stopped.
+                envelope.due = after(self.lease);
+            }
+            if crashes > 0 && envelope.attempts >= self.attempts_max {
+                envelope = envelope.into_dead(LEASE_EXPIRED_REASON);
+            } else if envelope.due <= now {
+                if self.buffer.is_empty() {
+                    self.buffered_at = clock::now();
+                }
+                self.buffer.push_back((tag, envelope));
+                continue;
+            }
+            self.postponed += usize::from(envelope.due > now);
+            moves.extend([(tag, envelope)]);
+        }
+        Ok(())
+    }
+
     async fn replace(&mut self, tags: Vec<u64>, copies: &[Envelope]) -> Result<(), Error> {
         self.group.store(&self.intake.channel, copies).await?;
-        if let Some((first, credit)) = &mut self.credit {
-            *credit += tags.iter().filter(|tag| **tag >= *first).count();
+        // A buffer that never runs empty shows that the prefetch exceeds the claims.
+        let (is_shrinking, mut cancelled) = (self.is_stale(), Vec::new());
+        for Load { consumer, unacknowledged, credit } in self.intake.loads().collect::<Vec<_>>() {
+            let left = unacknowledged - self.intake.share(consumer, &tags);
+            if credit == 0 && (left == 0 || is_shrinking && left < unacknowledged) {
+                self.intake.cancel(consumer).await?;
+                cancelled.push((consumer, left));
+            }
         }
-        self.intake.acknowledge(tags).await
+        self.intake.acknowledge(tags).await?;
+        self.resume(cancelled).await
+    }
+
+    /// Starts the cancelled consumers that still have messages again, without credit.
+    async fn resume(&mut self, cancelled: Vec<(ConsumerTag, usize)>) -> Result<(), Error> {
+        for (consumer, left) in cancelled.into_iter().filter(|(_, left)| *left > 0) {
+            self.intake.resume(consumer, self.group.part(READY), left as u16).await?;
+        }
+        Ok(())
     }
 }
