@@ -1,5 +1,6 @@
-//! Runs the queue suite on every engine, and the tests of the outbox.
+//! Runs the queue suite on every engine, and the tests of the brokers and the outbox.
 
+mod brokers;
 mod outbox;
 
 use std::process::ExitCode;
@@ -19,9 +20,12 @@ fn main() -> ExitCode {
         ("etcd", servers::etcd),
         ("althing", || Some(servers::althing("raft"))),
         ("nats", servers::nats),
+        ("nats_cluster", || {
+            std::env::var_os("ALTHING_SOAK").and_then(|_| servers::nats_current_cluster())
+        }),
         ("rabbitmq", servers::rabbitmq),
         ("kafka_mock", servers::kafka_mock),
         ("kafka_tansu", || std::env::var_os("ALTHING_SOAK").and_then(|_| servers::kafka_tansu())),
     ]);
-    if outbox::run() { code } else { ExitCode::FAILURE }
+    if brokers::run() & outbox::run() { code } else { ExitCode::FAILURE }
 }

@@ -1,0 +1,138 @@
+//! What is particular to the brokers: their clusters, and what an operator can delete on them.
+//!
+//! The cases call the engines directly, so that no retry of the library hides an answer.
+
+mod nats;
+mod rabbitmq;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use althing::queue::engine::{Claimed, ConsumerSettings, MessageQueues, Outcome, Subscription};
+use althing::queue::{GroupName, Message};
+use althing_conformance::servers::{self, RabbitMqCluster};
+use althing_conformance::{TEST_TIMEOUT, connect};
+use libtest_mimic::{Arguments, Trial};
+use tokio::time::{sleep, timeout};
+
+/// Makes a trial of each case, on servers of its own.
+macro_rules! trials {
+    ($($prefix:literal, $start:expr, $module:ident: $($case:ident)*;)*) => {
+        vec![$($(trial(concat!($prefix, "::", stringify!($case)), $start, $module::$case),)*)*]
+    };
+}
+
+/// Runs the selected cases. Returns whether they passed.
+pub(crate) fn run() -> bool {
+    let mut trials = trials! {
+        "nats", servers::nats, nats: a_group_that_lost_a_part_is_gone_until_it_is_used_again;
+        "nats_2_10_cluster", servers::nats_cluster, nats: a_rejected_message_is_no_duplicate;
+        "nats_current_cluster", servers::nats_current_cluster, nats:
+            replicated_deliveries_arrive_on_their_first_attempt
+            senders_that_race_to_create_a_queue_lose_nothing
+            a_renewal_needs_the_majority;
+        "rabbitmq", servers::rabbitmq, rabbitmq: one_node;
+    };
+    if std::env::var_os("ALTHING_SOAK").is_some() {
+        trials.extend(trials! {
+            "nats_2_10_cluster", servers::nats_cluster, nats:
+                replicated_deliveries_arrive_on_their_first_attempt
+                senders_that_race_to_create_a_queue_lose_nothing
+                a_renewal_needs_the_majority
+                a_group_is_never_gone_while_servers_restart;
+            "nats_current_cluster", servers::nats_current_cluster, nats:
+                a_rejected_message_is_no_duplicate
+                a_group_is_never_gone_while_servers_restart;
+            "rabbitmq_cluster", RabbitMqCluster::start, rabbitmq:
+                a_partition_gives_no_message_two_holders
+                a_short_partition_gives_no_message_two_holders
+                a_dead_node_returns_the_messages_of_its_consumers;
+        });
+    }
+    let mut arguments = Arguments::from_args();
+    arguments.test_threads.get_or_insert(2);
+    trials.retain(|trial| !arguments.is_filtered_out(trial));
+    trials.is_empty() || !libtest_mimic::run(&arguments, trials).has_failed()
+}
+
+fn trial<S: 'static>(
+    name: &str,
+    start: fn() -> Option<S>,
+    case: impl AsyncFnOnce(S) + Send + 'static,
+) -> Trial {
+    Trial::test(format!("brokers::{name}"), move || {
+        let Some(servers) = start() else { return Ok(()) };
+        let runtime = tokio::runtime::Runtime::new()?;
+        Ok(runtime.block_on(async { timeout(8 * TEST_TIMEOUT, case(servers)).await })?)
+    })
+}
+
+async fn open(url: &str) -> Arc<dyn MessageQueues> {
+    connect(url).await.engine().queues().await.expect("the queues open")
+}
+
+fn group(queue: &str) -> GroupName {
+    GroupName::new(queue, GroupName::DEFAULT).expect("a valid name")
+}
+
+async fn subscribe(
+    queues: &dyn MessageQueues,
+    queue: &str,
+    lease: Duration,
+) -> Arc<dyn Subscription> {
+    let settings =
+        ConsumerSettings { lease, attempts_max: 5, prefetch_max: 100, retention: Duration::ZERO };
+    queues.subscribe(&group(queue), &settings).await.expect("a consumer")
+}
+
+/// Claims until it has `count` messages, also after errors.
+async fn claim(consumer: &dyn Subscription, count: usize) -> Vec<Claimed> {
+    let (start, mut claimed, mut failure) = (Instant::now(), Vec::new(), None);
+    while claimed.len() < count {
+        let found = claimed.len();
+        assert!(start.elapsed() < TEST_TIMEOUT, "{found} of {count} arrived: {failure:?}");
+        match consumer.claim(count - found, Duration::from_millis(100)).await {
+            Ok(more) => claimed.extend(more),
+            Err(error) => {
+                failure = Some(error);
+                sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+    claimed
+}
+
+async fn finish(consumer: &dyn Subscription, claimed: &[Claimed]) {
+    let done = claimed.iter().map(|it| (it.receipt, Outcome::Done { result: None }));
+    let held = consumer.settle(&done.collect::<Vec<_>>()).await.expect("the outcomes are stored");
+    assert!(!held.contains(&false));
+}
+
+/// Sends a message with a key and one without, and checks that a new consumer gets both.
+async fn assert_works(queues: &dyn MessageQueues, queue: &str, body: &str) {
+    let messages = [Message::new(body), Message::new(body).key("key")];
+    queues.send(queue, &messages).await.expect("they are stored");
+    let consumer = subscribe(queues, queue, Duration::from_secs(30)).await;
+    assert!(queues.has_group(&group(queue)).await.expect("an answer"));
+    let (mut keys, start) = (Vec::new(), Instant::now());
+    while keys.len() < 2 {
+        assert!(start.elapsed() < TEST_TIMEOUT, "{queue} delivers only {keys:?}");
+        let claimed = claim(&*consumer, 1).await;
+        finish(&*consumer, &claimed).await;
+        // A repaired group can repeat what it has finished before.
+        keys.extend(
+            claimed
+                .into_iter()
+                .map(|it| it.message)
+                .filter(|it| it.body == body.as_bytes())
+                .map(|it| it.key),
+        );
+    }
+    assert_ne!(keys[0], keys[1]);
+    consumer.close().await;
+}
+
+async fn assert_gone(queues: &dyn MessageQueues, queue: &str) {
+    assert!(!queues.has_group(&group(queue)).await.expect("an answer"), "{queue} exists");
+    assert_eq!(queues.counts(&group(queue)).await.expect("an answer"), None);
+}

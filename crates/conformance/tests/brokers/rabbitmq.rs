@@ -1,0 +1,183 @@
+//! RabbitMQ with partitions, dead nodes, broken connections and deleted queues.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing::queue::Message;
+use althing::queue::engine::{Claimed, Subscription};
+use althing_conformance::servers::RabbitMqCluster;
+use althing_conformance::{Deployment, Proxy};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+use super::{assert_gone, assert_works, claim, finish, group, open, subscribe};
+
+const LEASE: Duration = Duration::from_secs(12);
+
+/// The cases share a node, because it takes long to start.
+pub(super) async fn one_node(server: Deployment) {
+    tokio::join!(
+        a_broken_connection_gives_no_message_two_holders(&server),
+        a_group_that_lost_a_part_is_gone_until_it_is_used_again(&server),
+        a_consumer_that_stops_costs_no_other_message_an_attempt(&server),
+    );
+}
+
+async fn a_broken_connection_gives_no_message_two_holders(server: &Deployment) {
+    let proxy = Proxy::open(&server.addresses()[0]).await;
+    let first = server.url_through(&[proxy.address().to_string()]);
+    let pairs = Pair::start_both(&first, &server.url()).await;
+    assert_one_holder(pairs, async { proxy.cut() }).await;
+}
+
+async fn a_group_that_lost_a_part_is_gone_until_it_is_used_again(server: &Deployment) {
+    let queues = open(&server.url()).await;
+    let connection = lapin::Connection::connect(&server.url(), Default::default()).await;
+    let connection = connection.expect("it connects");
+    let operator = connection.create_channel().await.expect("a channel");
+    let parts = ["", ":default", ":default:ready", ":default:keyed", ":default:state"];
+    for (index, part) in parts.into_iter().enumerate() {
+        let queue = format!("q{index}");
+        assert_works(&*queues, &queue, "before").await;
+        // Deleting succeeds also if the name is of the other kind.
+        let name = format!("althing:{queue}{part}");
+        operator.queue_delete(name.as_str().into(), Default::default()).await.expect("deleted");
+        operator.exchange_delete(name.into(), Default::default()).await.expect("deleted");
+        assert_gone(&*queues, &queue).await;
+        assert_works(&*queues, &queue, "after").await;
+    }
+}
+
+/// A consumer that stays open gets another message for each one that it finishes.
+async fn a_consumer_that_stops_costs_no_other_message_an_attempt(server: &Deployment) {
+    let queues = open(&server.url()).await;
+    queues.send("stops", &vec![Message::new("work"); 100]).await.expect("they are stored");
+    for round in 0..5 {
+        let consumer = subscribe(&*queues, "stops", LEASE).await;
+        let mut claimed = claim(&*consumer, 3).await;
+        // More claims than a channel has consumers.
+        for _ in 0..12 {
+            claimed.extend(claim(&*consumer, 1).await);
+        }
+        finish(&*consumer, &claimed[..1]).await;
+        if round == 0 {
+            // It hands on what it does not claim.
+            sleep(Duration::from_secs(2)).await;
+        }
+        finish(&*consumer, &claimed[1..]).await;
+        consumer.close().await;
+        assert!(claimed.iter().all(|it| it.attempt == 1));
+    }
+    let consumer = subscribe(&*queues, "stops", LEASE).await;
+    assert!(claim(&*consumer, 25).await.iter().all(|it| it.attempt == 1));
+}
+
+pub(super) async fn a_partition_gives_no_message_two_holders(cluster: RabbitMqCluster) {
+    partition(cluster, 600).await;
+}
+
+/// The renewals succeed again afterwards, although the queue has given the messages away.
+pub(super) async fn a_short_partition_gives_no_message_two_holders(cluster: RabbitMqCluster) {
+    partition(cluster, 1).await;
+}
+
+async fn partition(cluster: RabbitMqCluster, seconds: u32) {
+    let urls = node_urls(&cluster).await;
+    let pairs = Pair::start_both(&urls[2], &urls[0]).await;
+    let (cluster, minority) = (Arc::new(cluster), open(&urls[2]).await);
+    let cut = async {
+        let cluster = cluster.clone();
+        tokio::task::spawn_blocking(move || cluster.cut_off(2, seconds)).await.expect("it is cut");
+        assert!(minority.has_group(&group("keyed")).await.unwrap_or(true));
+    };
+    assert_one_holder(pairs, cut).await;
+}
+
+pub(super) async fn a_dead_node_returns_the_messages_of_its_consumers(
+    mut cluster: RabbitMqCluster,
+) {
+    let urls = node_urls(&cluster).await;
+    let queues = open(&urls[0]).await;
+    queues.send("q", &vec![Message::new("work"); 20]).await.expect("they are stored");
+    let doomed = subscribe(&*open(&urls[2]).await, "q", LEASE).await;
+    // It holds the rest of a batch, and more single messages than a channel has consumers.
+    let batch = claim(&*doomed, 3).await;
+    for _ in 0..12 {
+        claim(&*doomed, 1).await;
+    }
+    finish(&*doomed, &batch[..1]).await;
+    sleep(Duration::from_secs(4)).await;
+    cluster.deployment.nodes()[2].kill();
+    let survivor = subscribe(&*queues, "q", LEASE).await;
+    claim(&*survivor, 19).await;
+    let counts = queues.counts(&group("q")).await.expect("the counts");
+    assert_eq!(counts.map(|it| it.leased), Some(19));
+}
+
+/// Returns the URL of each node, when all accept connections.
+async fn node_urls(cluster: &RabbitMqCluster) -> Vec<String> {
+    let addresses = cluster.deployment.addresses();
+    for address in &addresses {
+        // Three nodes on a busy machine can take longer than `connect` waits.
+        while tokio::net::TcpStream::connect(address).await.is_err() {
+            sleep(Duration::from_millis(200)).await;
+        }
+    }
+    addresses.chunks(1).map(|address| cluster.deployment.url_through(address)).collect()
+}
+
+/// A consumer that holds a message, and one that waits for it.
+struct Pair {
+    first: Arc<dyn Subscription>,
+    held: Claimed,
+    second: Arc<dyn Subscription>,
+}
+
+impl Pair {
+    /// Returns a pair for a message with a key, and one for a message without. The queues have
+    /// their leaders on the node of the `second` URL.
+    async fn start_both(first: &str, second: &str) -> Vec<Self> {
+        let (near, far) = (open(second).await, open(first).await);
+        let mut pairs = Vec::new();
+        for (queue, message) in
+            [("keyed", Message::new("a").key("k")), ("plain", Message::new("a"))]
+        {
+            near.send(queue, &[message]).await.expect("it is stored");
+            let first = subscribe(&*far, queue, LEASE).await;
+            let held = claim(&*first, 1).await.remove(0);
+            let second = subscribe(&*near, queue, LEASE).await;
+            assert!(second.claim(1, Duration::ZERO).await.expect("it connects").is_empty());
+            pairs.push(Self { first, held, second });
+        }
+        pairs
+    }
+
+    /// Renews as the library does, and returns when the holder stops.
+    async fn hold(&self) {
+        let mut deadline = Instant::now() + LEASE * 7 / 10;
+        loop {
+            let (start, receipts) = (Instant::now(), [self.held.receipt]);
+            match timeout_at(deadline, self.first.renew(&receipts)).await {
+                Ok(Ok(held)) if held[0] => deadline = start + LEASE * 7 / 10,
+                Ok(Err(_)) if start < deadline => {}
+                _ => return,
+            }
+            sleep_until(deadline.min(start + LEASE / 4)).await;
+        }
+    }
+}
+
+/// Checks that the first consumers stop before the second ones get the messages.
+async fn assert_one_holder(pairs: Vec<Pair>, fault: impl Future<Output = ()>) {
+    let checks = pairs.iter().map(async |pair| {
+        let key = &pair.held.message.key;
+        let mut claiming = pin!(claim(&*pair.second, 1));
+        let taken = tokio::select! {
+            () = pair.hold() => claiming.await,
+            _ = &mut claiming => panic!("two holders of the message with the key {key:?}"),
+        };
+        assert!(taken[0].attempt == 2 && taken[0].receipt.token > pair.held.receipt.token);
+    });
+    tokio::join!(join_all(checks), fault);
+}
