@@ -1,5 +1,6 @@
 //! The lease of one message, as far as this process can be sure of it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -13,17 +14,22 @@ use crate::term::Term;
 pub(super) struct Hold {
     /// `None` once the engine has reported the loss.
     term: Mutex<Option<Term>>,
+    /// Whether a renewal came too late. The holder may have stopped, so the loss is final.
+    has_lapsed: AtomicBool,
     ended: Notify,
 }
 
 impl Hold {
     pub(super) fn new(term: Term) -> Self {
-        Self { term: Mutex::new(Some(term)), ended: Notify::new() }
+        Self { term: Mutex::new(Some(term)), has_lapsed: false.into(), ended: Notify::new() }
     }
 
     /// Applies the engine's answer to a renewal: the new term, or `None` for a loss.
     pub(super) fn renew(&self, term: Option<Term>) {
-        *self.term() = term;
+        let mut current = self.term();
+        let is_late = current.is_none_or(|it| clock::now() >= it.stop_at());
+        self.has_lapsed.fetch_or(is_late, Ordering::Relaxed);
+        *current = term;
         if term.is_none() {
             self.ended.notify_waiters();
         }
@@ -56,7 +62,8 @@ impl Hold {
     }
 
     fn stop_at(&self) -> Duration {
-        self.term().map_or(Duration::ZERO, |term| term.stop_at())
+        let term = self.term().filter(|_| !self.has_lapsed.load(Ordering::Relaxed));
+        term.map_or(Duration::ZERO, |term| term.stop_at())
     }
 
     fn term(&self) -> MutexGuard<'_, Option<Term>> {
@@ -77,5 +84,7 @@ mod tests {
         let hold = Hold::new(Term::new(now - lease * 3 / 4, lease));
         assert!(hold.ends_at() > now && !hold.is_valid());
         assert_eq!(hold.lost().now_or_never(), Some(()));
+        hold.renew(Some(Term::new(now, lease)));
+        assert!(!hold.is_valid(), "a late renewal does not undo the loss");
     }
 }
