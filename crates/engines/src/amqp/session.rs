@@ -109,10 +109,10 @@ impl Session {
         let mut budget = Budget { prefix: self.prefix, limit, bytes: 0, claimed: Vec::new() };
         self.prefers_keyed = !self.prefers_keyed;
         if !self.prefers_keyed {
-            self.unkeyed.claim(&mut budget);
+            self.unkeyed.claim(&mut budget, &mut self.takeovers).await?;
         }
         self.keyed.claim(&mut budget).await?;
-        self.unkeyed.claim(&mut budget);
+        self.unkeyed.claim(&mut budget, &mut self.takeovers).await?;
         Ok(budget.claimed)
     }
 
@@ -168,11 +168,12 @@ impl Session {
         self.receive().await?;
         self.takeovers.announce(&self.group).await?;
         self.answer().await?;
-        if clock::since(self.claimed_at) < IDLE_MAX {
-            return Ok(());
-        }
-        if self.unkeyed.is_stale() {
+        let is_idle = clock::since(self.claimed_at) >= IDLE_MAX;
+        if is_idle && self.unkeyed.is_stale() || self.unkeyed.endangers_message() {
             self.unkeyed.give_back(&mut self.takeovers).await?;
+        }
+        if !is_idle {
+            return Ok(());
         }
         if self.keyed.is_idle() && self.group.depth(&self.requests.channel, KEYED).await?.1 > 1 {
             // A new consumer waits behind the others.

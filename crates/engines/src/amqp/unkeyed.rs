@@ -31,6 +31,8 @@ use crate::broker::{Entry, Envelope, after, now_ms};
 const CONSUMERS_MAX: usize = 8;
 /// How often and how long a consumer waits for messages on their way, before it is cancelled.
 const ARRIVAL_WAITS: (u32, Duration) = (100, Duration::from_millis(10));
+/// How long a prefetched message on its last attempt waits for a claim.
+const LAST_ATTEMPT_WAIT: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(super) struct Unkeyed {
@@ -90,7 +92,14 @@ impl Unkeyed {
         self.intake.loads().any(|load| load.credit > 0)
     }
 
-    pub(super) fn claim(&mut self, budget: &mut Budget) {
+    /// A crash costs every unacknowledged message an attempt, also the prefetched ones. So if a
+    /// last attempt is claimed or left over, the rest goes back first.
+    pub(super) async fn claim(
+        &mut self,
+        budget: &mut Budget,
+        takeovers: &mut Takeovers,
+    ) -> Result<(), Error> {
+        let has_last_attempt = self.buffers_last_attempt();
         while let Some((tag, mut envelope)) =
             self.buffer.pop_front_if(|(_, envelope)| budget.admits(&envelope.message))
         {
@@ -101,6 +110,7 @@ impl Unkeyed {
             budget.push(Claimed { message, attempt: entry.attempts, receipt });
             self.held.insert(tag, envelope);
         }
+        if has_last_attempt { self.give_back(takeovers).await } else { Ok(()) }
     }
 
     pub(super) async fn settle(&mut self, outcomes: &[(u64, &Outcome)]) -> Result<(), Error> {
@@ -125,6 +135,11 @@ impl Unkeyed {
     /// Returns whether messages have been waiting for claims for a while.
     pub(super) fn is_stale(&self) -> bool {
         !self.buffer.is_empty() && clock::since(self.buffered_at) > IDLE_MAX
+    }
+
+    /// Returns whether a message on its last attempt waits, and no claim is about to take it.
+    pub(super) fn endangers_message(&self) -> bool {
+        clock::since(self.buffered_at) > LAST_ATTEMPT_WAIT && self.buffers_last_attempt()
     }
 
     /// Stops receiving, and hands the buffered messages to the other consumers.
@@ -165,6 +180,12 @@ impl Unkeyed {
     pub(super) fn count(&self, counts: &mut Counts) {
         counts.ready += self.buffer.len() as u64;
         counts.leased += self.held.len() as u64;
+    }
+
+    /// A first attempt does not count, or a consumer with a single one could prefetch nothing.
+    fn buffers_last_attempt(&self) -> bool {
+        let earlier_min = self.attempts_max.saturating_sub(1).max(1);
+        self.buffer.iter().any(|(_, envelope)| envelope.attempts >= earlier_min)
     }
 
     /// Adds the arrived messages to the buffer or to the `moves`.
