@@ -1,7 +1,7 @@
 """A function whose call does not run its body is refused wherever Althing calls one."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Generator, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
 from typing import Any
@@ -29,6 +29,11 @@ class Handler:
         pass
 
 
+class Later:
+    def __await__(self) -> Generator[Any, None, str]:
+        return coroutine().__await__()
+
+
 def hidden(function: Any) -> Any:
     return wraps(function)(lambda *args: function(*args))
 
@@ -49,7 +54,10 @@ def test_the_blocking_api_refuses_it_at_once(althing_client: Client, function: A
 @pytest.mark.parametrize(
     "function", [*map(hidden, [coroutine, generator, async_generator]), contextmanager(generator)]
 )
-def test_a_wrapper_does_not_hide_it(althing_client: Client, function: Any) -> None:
+def test_a_wrapper_does_not_hide_it(
+    althing_client: Client, function: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(globals(), "wrapper", function)
     calls: list[Any] = [althing_client.election("free").run, althing_client.election("free").lead]
     for call in calls:
         with pytest.raises(InvalidInput, match="does not run it"):
@@ -83,3 +91,33 @@ def test_aio_awaits_a_coroutine_and_refuses_a_generator(althing_url: str) -> Non
             await guard.release()
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("kind", ["task", "awaitable", "coroutine", "generator"])
+def test_a_leader_cannot_return_its_work(althing_client: Client, kind: str) -> None:
+    started: list[bool] = []
+
+    async def work() -> None:
+        started.append(True)
+
+    def defer(*_: object) -> Any:
+        if kind == "task":
+            return asyncio.create_task(work())
+        return {"awaitable": Later, "coroutine": work, "generator": generator}[kind]()
+
+    async def forget_await(*_: object) -> Any:
+        return defer()
+
+    async def main() -> None:
+        blocking, election = althing_client.election("free"), (await aio.connect()).election("free")
+        calls: list[Any] = [blocking.run, blocking.lead]
+        for call in calls:
+            with pytest.raises(InvalidInput):
+                call(defer)
+        calls = [election.run, election.lead]
+        for call in calls:
+            with pytest.raises(InvalidInput):
+                await call(forget_await)
+
+    asyncio.run(main())
+    assert not started

@@ -1,5 +1,6 @@
 """Refuses the functions whose call returns before their body has run."""
 
+import asyncio
 import inspect
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncContextDecorator, ContextDecorator
@@ -42,6 +43,22 @@ def finished(result: T) -> T:
     if (inspect.isgenerator(body) or inspect.isasyncgen(body)) and body.__name__ != "<genexpr>":
         raise InvalidInput(f"`{body.__qualname__}` is {_GENERATOR}")
     return result
+
+
+def completed(result: T) -> T:
+    """Returns the result of a leader's function, unless it is work that would run afterwards."""
+    if asyncio.isfuture(result) and result.done():
+        return result
+    if not inspect.isawaitable(result):
+        return finished(result)
+    if inspect.iscoroutine(result):
+        result.close()
+    elif asyncio.isfuture(result):
+        result.cancel()
+    raise InvalidInput(
+        f"the function has returned an awaitable `{type(result).__name__}`, so its call does not "
+        "run it as the leader (await it in an `async def`, with an election of `althing.aio`)"
+    )
 
 
 def awaitable(result: Awaitable[T]) -> Awaitable[T]:

@@ -5,7 +5,7 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 from . import _althing
 from ._base import Claim, Session, Waits, iterate, payload_or_name
-from ._callables import finished, require_plain
+from ._callables import completed, require_plain
 from ._locks import Guard
 from .errors import Lost
 from .records import Duration, Member
@@ -49,12 +49,12 @@ class Election(_Membership):
         """Campaigns, calls `function` once, and resigns.
 
         Raises:
-            InvalidInput: The function is an `async def` or a generator.
+            InvalidInput: The function is an `async def` or a generator, or returns an awaitable.
             Lost: The leadership was lost while the function ran.
         """
         require_plain(function)
         with self.campaign():
-            return finished(function(*args, **kwargs))
+            return completed(function(*args, **kwargs))
 
     def lead(
         self, function: Callable[Concatenate[Guard, P], T], /, *args: P.args, **kwargs: P.kwargs
@@ -70,7 +70,7 @@ class Election(_Membership):
             try:
                 with guard:
                     try:
-                        return finished(function(guard, *args, **kwargs))
+                        return completed(function(guard, *args, **kwargs))
                     except Lost:
                         was_held = guard.held
                         raise

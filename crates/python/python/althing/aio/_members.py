@@ -5,7 +5,7 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 from .. import _althing
 from .._base import Claim, Session, Waits, payload_or_name
-from .._callables import awaitable, refuse_generator
+from .._callables import awaitable, completed, refuse_generator
 from ..errors import Lost
 from ..records import Duration, Member
 from . import _loop
@@ -48,7 +48,7 @@ class Election(_Membership):
         """Campaigns, calls `function` once, and resigns."""
         refuse_generator(function)
         async with await self.campaign():
-            return await awaitable(function(*args, **kwargs))
+            return completed(await awaitable(function(*args, **kwargs)))
 
     async def lead(
         self,
@@ -64,7 +64,7 @@ class Election(_Membership):
             try:
                 async with guard:
                     try:
-                        return await awaitable(function(guard, *args, **kwargs))
+                        return completed(await awaitable(function(guard, *args, **kwargs)))
                     except Lost:
                         was_held = guard.held
                         raise
