@@ -2,7 +2,9 @@
 
 import os
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import wraps
 from pathlib import Path
 
 
@@ -25,6 +27,13 @@ def touch_later(marker: str) -> None:
     time.sleep(0.3)
     with ThreadPoolExecutor() as threads:
         threads.submit(Path(marker).touch)
+
+
+def times(factor: int, function: Callable[[int], int]) -> Callable[[int], int]:
+    return wraps(function)(lambda number: factor * function(number))
+
+
+double, triple = times(2, power), times(3, power)
 
 
 class Shop:

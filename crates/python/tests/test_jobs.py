@@ -5,6 +5,7 @@ import json
 import signal
 import subprocess
 import sys
+from collections.abc import Callable
 from concurrent.futures import CancelledError, as_completed
 from pathlib import Path
 
@@ -12,7 +13,7 @@ import pytest
 
 import althing
 from althing import Client, _althing, aio
-from functions import Outlet, Shop, hang_once, power, process_id
+from functions import Outlet, Shop, double, hang_once, power, process_id, times, triple
 from support import TIMEOUT, across_processes, eventually, in_thread, line, running, script
 
 WORKER = """
@@ -98,9 +99,38 @@ def test_a_method_runs_only_on_its_own_class(althing_client: Client) -> None:
         althing_client.jobs("methods").work(Shop().purge)
 
 
+tenfold = times(10, power)
+
+
+@pytest.mark.parametrize("served", [power, double, tenfold])
+def test_a_wrapper_does_not_pass_for_what_it_wraps(
+    althing_client: Client, served: Callable[[int], int]
+) -> None:
+    in_thread(althing_client.jobs("wrappers", slots=1).work, served)
+    for function in (power, double, triple, tenfold):
+        with althing_client.jobs("wrappers", slots=0) as pool:
+            future = pool.submit(function, 5)
+        if function is served:
+            assert future.result() == function(5)
+        else:
+            assert "the worker lacks" in str(future.exception())
+
+
+def test_a_wrapper_needs_a_name_in_a_module(althing_client: Client) -> None:
+    with althing_client.jobs("wrappers") as pool:
+        with pytest.raises(althing.InvalidInput, match="assign it to a name"):
+            pool.submit(times(4, power), 5)
+        futures = [pool.submit(it, 5) for it in (power, double, triple)]
+        assert pool.submit(str.upper, "a").result(TIMEOUT) == "A"
+    assert [it.result() for it in futures] == [25, 50, 75]
+
+
 PROGRAM = """
 import althing, sys
-def run(): return "{result}"
+RESULT = "{result}"
+result = "{file}"
+def helper(): return RESULT
+def run(): result = helper(); return result
 def main(role):
     jobs = althing.connect("sqlite:jobs.db").jobs("nightly", slots=int(role == "work"))
     if role == "work":
@@ -133,7 +163,7 @@ def test_a_worker_runs_no_function_of_another_module(
 
     (tmp_path / "shop").mkdir()
     for file, result in [("billing", "billed"), ("duplicate", "billed"), ("cleanup", "deleted")]:
-        (tmp_path / f"shop/{file}.py").write_text(PROGRAM.format(result=result))
+        (tmp_path / f"shop/{file}.py").write_text(PROGRAM.format(file=file, result=result))
     with running(command(worker, "work"), cwd=tmp_path):
         submit = command(submitter, "submit")
         ran = subprocess.run(submit, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT)
