@@ -14,6 +14,7 @@ use crate::call::{Call, Operation, Output};
 use crate::claim::Guard;
 use crate::convert::{Seconds, raise};
 use crate::process::{Local, Process, lock};
+use crate::queue::Consumers;
 
 /// A value that each process creates for itself.
 pub(crate) struct PerProcess<T>(Mutex<Option<Local<Arc<T>>>>);
@@ -46,6 +47,7 @@ pub(crate) struct Connection {
     url: Arc<str>,
     is_closed: AtomicBool,
     link: PerProcess<Link>,
+    pub(crate) consumers: PerProcess<Consumers>,
 }
 
 #[derive(Default)]
@@ -61,7 +63,8 @@ impl Connection {
         if url.parse::<EngineUrl>().is_ok_and(|url| url.scheme() == "sqlite") {
             prepare_sqlite().map_err(raise)?;
         }
-        Ok(Self { url: url.into(), is_closed: AtomicBool::new(false), link: PerProcess::new() })
+        let (link, consumers) = (PerProcess::new(), PerProcess::new());
+        Ok(Self { url: url.into(), is_closed: AtomicBool::new(false), link, consumers })
     }
 
     /// Connects, and returns the engine's description.

@@ -34,7 +34,7 @@ pub(crate) fn raise(error: Error) -> PyErr {
 }
 
 /// A duration that Python gives as a number of seconds or as a `timedelta`.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Seconds(pub(crate) Duration);
 
 impl FromPyObject<'_, '_> for Seconds {

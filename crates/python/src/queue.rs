@@ -1,7 +1,8 @@
 //! Message queues.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use althing::queue::{self, Consumer, ConsumerBuilder, Counts, GroupName, Message, Settled, State};
@@ -10,16 +11,19 @@ use futures_util::{FutureExt as _, TryStreamExt as _};
 use pyo3::prelude::*;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use crate::call::{Call, Operation, Output};
 use crate::connection::{Connection, PerProcess};
 use crate::convert::{Fields, Record, Seconds, raise};
-use crate::process::Process;
+use crate::process::{Process, lock};
 use crate::shared::Shared;
 use crate::stream::Stream;
 
 /// The shortest wait for a message, which leaves time to ask the engine.
 const WAIT_MIN: Duration = Duration::from_millis(100);
+/// Maximum wait for the engine to take a message back. After that, its lease expires.
+const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One group of a queue. Its consumer starts with the first receive in each process.
 #[pyclass(frozen, module = "althing._althing")]
@@ -27,11 +31,40 @@ pub(crate) struct Queue {
     connection: Py<Connection>,
     name: GroupName,
     settings: Settings,
-    consumer: PerProcess<OnceCell<Shared<Consumer>>>,
+    receiver: PerProcess<Receiver>,
+}
+
+/// The receives of one `Queue` until it is closed.
+#[derive(Default)]
+struct Receiver {
+    closed: CancellationToken,
+    share: OnceLock<Arc<Share>>,
+}
+
+/// A consumer. Running calls hold only the inner `Arc`, so the outer one counts the receivers.
+#[derive(Default)]
+struct Share(Arc<OnceCell<Shared<Consumer>>>);
+
+/// The consumers of a connection. Equal queues share one, because a consumer can protect only its
+/// own messages from each other's crashes.
+#[derive(Default)]
+pub(crate) struct Consumers(Mutex<Vec<(GroupName, Settings, Weak<Share>)>>);
+
+impl Consumers {
+    fn share(&self, name: &GroupName, settings: Settings) -> Arc<Share> {
+        let mut consumers = lock(&self.0);
+        consumers.retain(|(.., share)| share.strong_count() > 0);
+        let equal = consumers.iter().find(|it| it.0 == *name && it.1 == settings);
+        equal.and_then(|(.., share)| share.upgrade()).unwrap_or_else(|| {
+            let share = Arc::default();
+            consumers.push((name.clone(), settings, Arc::downgrade(&share)));
+            share
+        })
+    }
 }
 
 /// `althing._base.Consuming`.
-#[derive(Clone, Copy, FromPyObject)]
+#[derive(Clone, Copy, PartialEq, Eq, FromPyObject)]
 struct Settings {
     lease: Seconds,
     attempts: u32,
@@ -59,7 +92,7 @@ impl Queue {
         settings: Fields<Settings>,
     ) -> PyResult<Self> {
         let name = GroupName::new(name, group).map_err(raise)?;
-        Ok(Self { connection, name, settings: settings.0, consumer: PerProcess::new() })
+        Ok(Self { connection, name, settings: settings.0, receiver: PerProcess::new() })
     }
 
     /// Returns the number of stored messages.
@@ -76,9 +109,12 @@ impl Queue {
 
     /// Returns `None` after the wait.
     fn receive(&self, py: Python<'_>, wait: Option<Seconds>) -> PyResult<Call> {
-        let ((process, consumer), settings) = (self.consumer.get(py)?, self.settings);
-        let group = self.group();
-        self.connection.get().cancellable(py, async move |althing| {
+        let ((process, receiver), settings) = (self.receiver.get(py)?, self.settings);
+        let (_, consumers) = self.connection.get().consumers.get(py)?;
+        let consumer =
+            receiver.share.get_or_init(|| consumers.share(&self.name, settings)).0.clone();
+        let (group, closed) = (self.group(), receiver.closed.clone());
+        let receive = async move |althing: Althing| {
             let start = async || {
                 let started = settings.apply(group(&althing).consumer()).start().await?;
                 Ok::<_, Error>(Shared::new(process, started))
@@ -89,15 +125,21 @@ impl Queue {
                 None => Some(receiving.await),
                 Some(Seconds(limit)) => timeout(limit.max(WAIT_MIN), receiving).await.ok(),
             };
-            let closed = || Err(Error::new(ErrorKind::Aborted, "the queue is closed"));
-            let received = received.map(|it| it.unwrap_or_else(closed)).transpose()?;
+            let received = received.map(|it| it.unwrap_or_else(closed_error)).transpose()?;
             Ok(received.map(|delivery| Delivery::new(process, delivery)))
+        };
+        self.connection.get().cancellable(py, async move |althing| {
+            closed.run_until_cancelled(receive(althing)).await.unwrap_or_else(closed_error)
         })
     }
 
-    /// Stops the consumer, and gives back the messages that it has claimed ahead.
+    /// Ends the receives of this object. The last receiver stops the consumer, and gives back the
+    /// messages that it has claimed ahead.
     fn close(&self, py: Python<'_>) -> PyResult<Call> {
-        let started = self.consumer.take().and_then(|it| it.get()?.handle().ok());
+        let receiver = self.receiver.take().inspect(|it| it.closed.cancel());
+        let last =
+            receiver.and_then(|it| Arc::into_inner(Arc::into_inner(it)?.share.into_inner()?));
+        let started = last.and_then(|it| it.0.get()?.handle().ok());
         let consumer = started.map(|consumer| consumer.take());
         Ok(Call::finishing(Process::current(py)?, async move {
             let Some(consumer) = consumer else { return Ok(()) };
@@ -170,6 +212,10 @@ impl Settings {
     }
 }
 
+fn closed_error<T>() -> Result<T, Error> {
+    Err(Error::new(ErrorKind::Aborted, "the queue is closed"))
+}
+
 type MessageRecord = Record<(Vec<u8>, Option<String>, Option<String>, BTreeMap<String, String>)>;
 
 fn message(message: Message) -> MessageRecord {
@@ -184,6 +230,7 @@ pub(crate) struct Delivery {
     #[pyo3(get)]
     token: u64,
     delivery: Shared<queue::Delivery>,
+    is_given_back: AtomicBool,
 }
 
 #[pymethods]
@@ -202,6 +249,30 @@ impl Delivery {
     #[getter]
     fn is_open(&self) -> bool {
         matches!(self.delivery.peek(|_| ()), Ok(Some(())))
+    }
+
+    #[getter]
+    fn is_given_back(&self) -> bool {
+        self.is_given_back.load(Ordering::Relaxed)
+    }
+
+    /// Takes an open delivery from its holder, and then gives the message back. Only a `failure`
+    /// counts as an attempt. The call has no error, and a later outcome fails as lost.
+    fn give_back(&self, failure: Option<String>) -> PyResult<Option<Call>> {
+        if !self.is_open() {
+            return Ok(None);
+        }
+        let delivery = self.delivery.handle().map_err(raise)?.take();
+        self.is_given_back.store(true, Ordering::Relaxed);
+        Ok(Some(Call::finishing(self.delivery.process(), async move {
+            let Some(delivery) = delivery.await else { return Ok(()) };
+            let settled = match failure {
+                Some(reason) => delivery.retry(reason),
+                None => delivery.release(),
+            };
+            let _ = timeout(GIVE_BACK_TIMEOUT, settled).await;
+            Ok(())
+        })))
     }
 
     fn done(&self) -> PyResult<Call> {
@@ -230,7 +301,8 @@ impl Delivery {
         delivery.release_on_drop();
         let (message, attempt) = (delivery.message().clone(), delivery.attempt());
         let token = delivery.token().number();
-        Self { message, attempt, token, delivery: Shared::new(process, delivery) }
+        let delivery = Shared::new(process, delivery);
+        Self { message, attempt, token, delivery, is_given_back: AtomicBool::new(false) }
     }
 
     fn settle(
@@ -238,7 +310,13 @@ impl Delivery {
         outcome: impl FnOnce(queue::Delivery) -> Settled + Send + 'static,
     ) -> PyResult<Call> {
         let delivery = self.delivery.handle().map_err(raise)?.take();
+        let is_given_back = self.is_given_back();
         Ok(Call::finishing(self.delivery.process(), async move {
+            if is_given_back {
+                let message = "the message was given back, because the client was closed";
+                let hint = "end the delivery before closing the client";
+                return Err(Error::new(ErrorKind::Lost, message).with_hint(hint));
+            }
             let settled = || Error::new(ErrorKind::Input, "the message has an outcome already");
             outcome(delivery.await.ok_or_else(settled)?).await
         }))

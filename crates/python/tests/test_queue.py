@@ -1,5 +1,7 @@
 """The conformance cases of message queues."""
 
+import asyncio
+import gc
 import subprocess
 import sys
 from pathlib import Path
@@ -8,8 +10,8 @@ from queue import Empty
 import pytest
 
 import althing
-from althing import Client, Counts, Message
-from support import TIMEOUT, eventually, in_thread
+from althing import Client, Counts, Message, aio
+from support import TIMEOUT, eventually, in_thread, script
 
 
 def test_a_message_arrives_unchanged_and_once_for_its_id(client: Client, name: str) -> None:
@@ -64,9 +66,116 @@ os._exit(0)
         for _ in range(2):
             with queue.get(TIMEOUT) as delivery:
                 assert delivery.attempt == 3
-                with pytest.raises(Empty):
-                    queue.get(0.3)
+                for same in (queue, client.queue("mail", attempts=2)):
+                    with pytest.raises(Empty):
+                        same.get(0.3)
         assert queue.counts().done == 2
+
+
+def test_closing_a_queue_ends_only_its_own_waits(client: Client, name: str) -> None:
+    closed, kept = client.queue(name), client.queue(name)
+    waits = [in_thread(it.get) for it in (closed, kept)]
+    with pytest.raises(Empty):
+        client.queue(name).get(0.3)
+
+    def has_ended() -> bool:
+        closed.close()
+        return waits[0].done()
+
+    eventually(has_ended)
+    assert isinstance(waits[0].exception(), althing.Aborted)
+    kept.put("first")
+    waits[1].result(TIMEOUT).done()
+    kept.put("second")
+    closed.get(TIMEOUT).done()
+
+
+def test_closing_the_client_gives_its_deliveries_back(
+    client: Client, other: Client, name: str
+) -> None:
+    queue = client.queue(name, attempts=1, lease=600)
+    queue.put_all(["a", "b"])
+    first, second = queue.get(), queue.get()
+    queue.close()
+    with pytest.raises(althing.Lost, match="client was closed"), first:  # noqa: PT012
+        client.close()
+        assert (first.held, second.held) == (False, False)
+    with pytest.raises(althing.Lost, match="client was closed"):
+        second.done()
+    assert other.queue(name).counts().ready == 2
+    with other.queue(name, attempts=1).get(TIMEOUT) as delivery:
+        assert delivery.attempt == 1
+
+
+def test_a_cancelled_task_gives_its_delivery_back(althing_url: str) -> None:
+    async def consume(queue: aio.Queue, received: asyncio.Event) -> None:
+        async for _delivery in queue:
+            received.set()
+            await asyncio.Event().wait()
+
+    async def main() -> None:
+        async with await aio.connect() as client:
+            queue, received = client.queue("mail", attempts=1), asyncio.Event()
+            await queue.put("only")
+            task = asyncio.create_task(consume(queue, received))
+            await received.wait()
+            task.cancel()
+            await asyncio.wait([task])
+            del task
+            await asyncio.sleep(0)
+            gc.collect()
+            await (await queue.get(TIMEOUT / 4)).done()
+
+    asyncio.run(main())
+
+
+ENDING = """
+    import signal, threading
+    def stop():
+        {stop}
+    def consume(client):
+        for delivery in client.queue(name, attempts=1, lease=600):
+            stop()
+            delivery.done()
+    def plain():
+        consume(althing.connect(url))
+    def closing():
+        with althing.connect(url) as client:
+            consume(client)
+    def daemon():
+        def work():
+            with althing.connect(url).queue(name, attempts=1, lease=600).get():
+                started.set()
+                threading.Event().wait()
+        started = threading.Event()
+        threading.Thread(target=work, daemon=True).start()
+        started.wait()
+        stop()
+    def loop():
+        async def main():
+            async for delivery in (await aio.connect(url)).queue(name, attempts=1, lease=600):
+                stop()
+                await asyncio.Event().wait()
+        asyncio.run(main())
+    {program}()
+    """
+
+
+@pytest.mark.parametrize("program", ["plain", "closing", "daemon", "loop"])
+@pytest.mark.parametrize("stop", ["sys.exit()", "signal.raise_signal(signal.SIGINT)", "1 / 0"])
+def test_only_an_exception_that_ends_the_program_counts_as_an_attempt(
+    program: str, stop: str, redis_url: str, name: str
+) -> None:
+    with althing.connect(redis_url) as client:
+        queue = client.queue(name)
+        queue.put("only")
+        with script(ENDING.format(program=program, stop=stop), redis_url, name) as process:
+            _, errors = process.communicate(timeout=TIMEOUT)
+        # The exception has not passed through the block of the other thread.
+        is_poison = stop == "1 / 0" and program != "daemon"
+        reasons = ["ZeroDivisionError: division by zero"] if is_poison else []
+        assert [it.reason for it in queue.dead()] == reasons, errors
+        assert queue.counts().ready == int(not is_poison), errors
 
 
 def test_each_group_gets_every_message_in_the_order_of_its_key(

@@ -1,11 +1,13 @@
 """What the blocking API and the asyncio API share: everything that does not wait."""
 
+import asyncio
 import atexit
 import json
 import logging
 import math
 import os
 import socket
+import sys
 import threading
 import time
 import warnings
@@ -15,7 +17,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from . import _althing
-from .errors import InvalidInput, Lost, NotHeld
+from .errors import Aborted, InvalidInput, Lost, NotHeld
 from .records import Duration, Message
 
 T = TypeVar("T")
@@ -51,12 +53,25 @@ class Session:
         if not url:
             raise InvalidInput("no engine is named (pass a URL, or set ALTHING_ENGINE)")
         self.connection = _althing.Connection(url)
-        self.queues: weakref.WeakSet[QueueBase] = weakref.WeakSet()
+        self.is_closed = False
+        # Other threads change these two, and a weak set has no atomic copy.
+        self.queues: set[_althing.Queue] = set()
+        self.deliveries: dict[_althing.Delivery, int | None] = {}
+        """Maps each delivery to the `_runner` whose `with` block has it."""
         _sessions.add(self)
 
-    def start_closing(self) -> list[_althing.Call[object]]:
-        """Gives back the messages that were claimed ahead, and releases everything."""
-        return [queue._native.close() for queue in list(self.queues)] + [self.connection.close()]
+    def start_closing(self, error: BaseException | None) -> list[_althing.Call[object]]:
+        """Releases everything, and gives back all messages.
+
+        If the caller fails with `error`, that is an attempt of each message that can be the cause.
+        """
+        self.is_closed = True
+        calls = [queue.close() for queue in self.queues.copy()]
+        failure = describe(error) if isinstance(error, Exception) else None
+        for delivery, runner in self.deliveries.copy().items():
+            if call := delivery.give_back(failure if runner in (None, _runner()) else None):
+                calls.append(call)
+        return [*calls, self.connection.close()]
 
     def __del__(self) -> None:
         if hasattr(self, "connection"):
@@ -94,7 +109,7 @@ def _release_everything() -> None:
     for session, guards in lasting.items():
         session.connection.abandon(guards)
     for session in list(_sessions):
-        session.start_closing()
+        session.start_closing(getattr(sys, "last_value", None))
     _althing.flush().wait()
 
 
@@ -267,10 +282,11 @@ class QueueBase:
         self.group = group
         self._session = session
         self._native = _althing.Queue(session.connection, name, group, settings)
-        session.queues.add(self)
+        session.queues.add(self._native)
 
     def __del__(self) -> None:
         if hasattr(self, "_native"):
+            self._session.queues.discard(self._native)
             self._native.close()
 
     def _start_put(
@@ -301,6 +317,11 @@ class DeliveryBase:
         """The number of this attempt, from 1. The engine counts it, so crashes count too."""
         self.token = native.token
         """The fencing token. It exceeds that of every earlier delivery of this message."""
+        queue._session.deliveries[native] = None
+        # The client can close between the message's arrival and this point.
+        if queue._session.is_closed:
+            native.give_back(None)
+            raise Aborted("the client is closed (connect again)")
 
     @property
     def held(self) -> bool:
@@ -316,8 +337,14 @@ class DeliveryBase:
         """Returns the body, decoded as JSON."""
         return json.loads(self.body)
 
+    def _is_receiver_cancelled(self) -> bool:
+        return False
+
+    def _enter(self) -> None:
+        self._queue._session.deliveries[self._native] = _runner()
+
     def _start_exit(self, error: BaseException | None) -> _althing.Call[object] | None:
-        if not self._native.is_open:
+        if not (self._native.is_open or self._native.is_given_back):
             return None
         if error is None:
             return self._native.done()
@@ -327,7 +354,15 @@ class DeliveryBase:
         return self._native.retry(describe(error), None)
 
     def __del__(self) -> None:
-        if self._native.is_open:
+        self._queue._session.deliveries.pop(self._native, None)
+        if not self._native.is_open:
+            return
+        # `sys.exit` drops the variables of functions after the program's last line, but before the
+        # hooks of `atexit`.
+        is_main = threading.get_ident() == threading.main_thread().ident
+        if (is_main and not sys._getframe().f_back) or self._is_receiver_cancelled():
+            self._native.give_back(None)
+        else:
             self._native.retry("the delivery was dropped without an outcome", None)
             name, hint = self._queue.name, "keep the delivery in a `with` block"
             log.warning("a message of `%s` is retried, as it got no outcome (%s)", name, hint)
@@ -366,6 +401,14 @@ def unless_failing(error: BaseException | None) -> AbstractContextManager[None]:
 def describe(error: BaseException) -> str:
     """Returns the class and the message of an exception."""
     return f"{type(error).__name__}: {error}"
+
+
+def _runner() -> int:
+    """Identifies the calling task or thread, without keeping it alive."""
+    try:
+        return id(asyncio.current_task())
+    except RuntimeError:
+        return threading.get_ident()
 
 
 def _body(value: Any) -> bytes:

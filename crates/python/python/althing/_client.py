@@ -1,5 +1,6 @@
 """The connection from which everything else is created."""
 
+import sys
 from collections.abc import Callable
 from functools import wraps
 from typing import Concatenate, ParamSpec, Self, TypeVar
@@ -123,8 +124,9 @@ class Client(ClientBase):
             lease: How long a crashed consumer keeps its messages.
             attempts: The number of attempts after which a message is dead.
             backoff: The delay before the second attempt, and the limit up to which it doubles.
-            isolate: After a crash on its last attempt, a message gets one more, and `get` returns
-                no other meanwhile. Turn it off if one thread waits without limit to fill a batch.
+            isolate: After a crash on its last attempt, a message gets one more. Meanwhile, this
+                client's queues with the same arguments return no other. Turn it off if one thread
+                waits without limit to fill a batch.
         """
         return Queue(self._session, name, group, Consuming(lease, attempts, backoff, isolate))
 
@@ -140,8 +142,11 @@ class Client(ClientBase):
         return Jobs(self._session, name, slots, lease)
 
     def close(self) -> None:
-        """Releases everything, and makes waiting and later calls raise `Aborted`."""
-        for call in self._session.start_closing():
+        """Releases everything, and makes waiting and later calls raise `Aborted`.
+
+        Open deliveries are given back. That counts as an attempt only during an exception.
+        """
+        for call in self._session.start_closing(sys.exception()):
             call.wait()
 
     def __enter__(self) -> Self:

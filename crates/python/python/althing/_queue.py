@@ -13,7 +13,7 @@ class Delivery(DeliveryBase):
     """A leased message. The lease renews itself until the delivery has an outcome.
 
     The end of a `with` block completes the message, and an exception in the block retries it. An
-    outcome raises `Lost` if another consumer has taken the message over.
+    outcome raises `Lost` if another consumer has taken the message over, or the client is closed.
     """
 
     def done(self) -> None:
@@ -33,6 +33,7 @@ class Delivery(DeliveryBase):
         self._native.release().wait()
 
     def __enter__(self) -> Self:
+        self._enter()
         return self
 
     def __exit__(
@@ -101,7 +102,10 @@ class Queue(QueueBase):
         self._native.delete().wait()
 
     def close(self) -> None:
-        """Gives back the messages that were claimed ahead. A waiting `get` raises `Aborted`."""
+        """Makes this object's waiting `get` calls raise `Aborted`.
+
+        The last of the client's equal queues gives back the messages that were claimed ahead.
+        """
         self._native.close().wait()
 
     def __iter__(self) -> Iterator[Delivery]:

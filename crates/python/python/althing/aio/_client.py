@@ -1,5 +1,6 @@
 """The connection from which everything else is created."""
 
+import sys
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
@@ -110,7 +111,7 @@ class Client(ClientBase):
 
     async def close(self) -> None:
         """Releases everything, and makes waiting and later calls raise `Aborted`."""
-        for call in self._session.start_closing():
+        for call in self._session.start_closing(sys.exception()):
             await _loop.wait(call)
 
     async def __aenter__(self) -> Self:

@@ -61,6 +61,35 @@ async def wait(call: _althing.Call[T]) -> T:
         call.cancel()
 
 
+class Fate:
+    """Whether a task has ended by a cancellation. It is known beyond the task's life."""
+
+    def __init__(self, task: asyncio.Task[object]) -> None:
+        self._task = weakref.ref(task)
+        self._was_cancelled = False
+        task.add_done_callback(self._end)
+
+    def is_cancelled(self) -> bool:
+        """Returns the answer, also in the task's callbacks that run before this object's."""
+        task = self._task()
+        return task.cancelled() if task else self._was_cancelled
+
+    def _end(self, task: asyncio.Task[object]) -> None:
+        self._was_cancelled = task.cancelled()
+
+
+_fates: weakref.WeakKeyDictionary[asyncio.Task[object], Fate] = weakref.WeakKeyDictionary()
+
+
+def own_fate() -> Fate:
+    """Returns the fate of the calling task."""
+    task = asyncio.current_task()
+    assert task is not None
+    if task not in _fates:
+        _fates[task] = Fate(task)
+    return _fates[task]
+
+
 async def iterate(stream: _althing.Stream[T], _session: Session) -> AsyncIterator[T]:
     """Yields the items of a stream, and keeps its session open meanwhile."""
     while items := await wait(stream.next()):

@@ -5,6 +5,7 @@ from queue import Empty
 from types import TracebackType
 from typing import Any, Self
 
+from .. import _althing
 from .._base import DeliveryBase, QueueBase, unless_failing
 from ..records import Counts, DeadMessage, Duration
 from . import _loop
@@ -14,8 +15,15 @@ class Delivery(DeliveryBase):
     """A leased message. The lease renews itself until the delivery has an outcome.
 
     The end of a `with` block completes the message, and an exception in the block retries it. An
-    outcome raises `Lost` if another consumer has taken the message over.
+    outcome raises `Lost` if another consumer has taken the message over, or the client is closed.
     """
+
+    def __init__(self, native: _althing.Delivery, queue: QueueBase) -> None:
+        super().__init__(native, queue)
+        self._receiver = _loop.own_fate()
+
+    def _is_receiver_cancelled(self) -> bool:
+        return self._receiver.is_cancelled()
 
     async def done(self) -> None:
         """Completes the message."""
@@ -34,6 +42,7 @@ class Delivery(DeliveryBase):
         await _loop.wait(self._native.release())
 
     async def __aenter__(self) -> Self:
+        self._enter()
         return self
 
     async def __aexit__(
@@ -96,7 +105,10 @@ class Queue(QueueBase):
         await _loop.wait(self._native.delete())
 
     async def close(self) -> None:
-        """Gives back the messages that were claimed ahead. A waiting `get` raises `Aborted`."""
+        """Makes this object's waiting `get` calls raise `Aborted`.
+
+        The last of the client's equal queues gives back the messages that were claimed ahead.
+        """
         await _loop.wait(self._native.close())
 
     def __aiter__(self) -> Self:
