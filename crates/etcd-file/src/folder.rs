@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use crate::log::{Effect, Log, numbered_files};
+use crate::log::{Effect, Item, Log, LoggedChange, numbered_files};
 use crate::{Database, Error};
 
 impl Database {
@@ -44,13 +44,22 @@ impl Database {
         })?)
     }
 
+    /// Returns the changes in the log of `folder` that this database, its own, may lack.
+    ///
+    /// # Errors
+    /// The database or the log is unreadable.
+    pub fn later_changes(&self, folder: &Path) -> Result<Vec<LoggedChange>, Error> {
+        let Some(log) = Log::open(folder)? else { return Ok(Vec::new()) };
+        Ok(changes_after(self.applied_index()?, &log)?.iter().filter_map(Item::change).collect())
+    }
+
     /// Returns the index of the first change that the database does not show. etcd 3.4 applies
     /// some changes without recording their index, so the index alone would refuse good folders.
-    fn first_missing_change(&self, changes: &[(u64, Effect)]) -> Result<Option<u64>, Error> {
+    fn first_missing_change(&self, changes: &[Item]) -> Result<Option<u64>, Error> {
         let leases: BTreeSet<i64> = self.leases()?.iter().map(|lease| lease.id).collect();
         let (compacted, is_auth_enabled) = (self.compacted_revision()?, self.is_auth_enabled()?);
         let (mut revoked_later, mut first) = (BTreeSet::new(), None);
-        for (index, effect) in changes.iter().rev() {
+        for Item { index, effect, .. } in changes.iter().rev() {
             let is_shown = match *effect {
                 Effect::Nothing | Effect::Snapshot => true,
                 Effect::GrantLease(id) => leases.contains(&id) || revoked_later.contains(&id),
@@ -71,16 +80,16 @@ impl Database {
 }
 
 /// Returns the entries after `applied` that change the store, by index.
-fn changes_after(applied: u64, log: &Log) -> io::Result<Vec<(u64, Effect)>> {
-    let mut changes: Vec<(u64, Effect)> = Vec::new();
+fn changes_after(applied: u64, log: &Log) -> io::Result<Vec<Item>> {
+    let mut changes: Vec<Item> = Vec::new();
     log.visit_from(applied, |item| {
         if item.effect == Effect::Snapshot {
             return;
         }
         // An entry replaces the earlier ones from its index on.
-        changes.truncate(changes.partition_point(|(index, _)| *index < item.index));
+        changes.truncate(changes.partition_point(|earlier| earlier.index < item.index));
         if item.index > applied && item.effect != Effect::Nothing {
-            changes.push((item.index, item.effect));
+            changes.push(item);
         }
     })?;
     Ok(changes)

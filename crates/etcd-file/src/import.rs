@@ -105,23 +105,6 @@ impl Database {
         Ok(count)
     }
 
-    /// Returns the revision of the last put, or zero. Unlike a delete, a put proves a client's
-    /// activity, because leases also expire without one.
-    ///
-    /// # Errors
-    /// See [`Self::load`].
-    pub fn last_put_revision(&self) -> Result<i64, Error> {
-        let mut last = 0;
-        self.for_each(schema::KEYS, |key, _| {
-            let (revision, _, is_delete) = parse_revision_key(key).ok_or(INVALID_RECORD)?;
-            if !is_delete {
-                last = revision;
-            }
-            Ok(())
-        })?;
-        Ok(last)
-    }
-
     pub(crate) fn compacted_revision(&self) -> Result<Option<i64>, Error> {
         let mut compacted = None;
         // A restarted etcd completes a scheduled compaction, so it counts too.

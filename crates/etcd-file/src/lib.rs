@@ -26,6 +26,7 @@ use althing_keyspace::{AuthState, InvalidHistory};
 pub use bolt::has_bolt_header;
 pub use export::Export;
 pub use import::Database;
+pub use log::LoggedChange;
 pub use position::Position;
 pub use schema::stored_write;
 

@@ -24,6 +24,47 @@ pub(crate) struct Item {
     /// The checksum of the whole log up to this item.
     pub(crate) checksum: u32,
     pub(crate) effect: Effect,
+    /// The encoded request of an entry.
+    pub(crate) request: Bytes,
+}
+
+/// A change in etcd's log. etcd logs a request before it knows whether it succeeds.
+#[derive(Clone, Debug, PartialEq)]
+pub enum LoggedChange {
+    /// A put.
+    Put(pb::PutRequest),
+    /// A delete.
+    Delete(pb::DeleteRangeRequest),
+    /// A transaction.
+    Txn(pb::TxnRequest),
+    /// A new lease.
+    GrantLease(pb::LeaseGrantRequest),
+    /// The revocation or expiry of the lease with this ID.
+    RevokeLease(i64),
+    /// Authentication is turned on or off.
+    SetAuthEnabled(bool),
+    /// A change to users or roles, or an unknown request.
+    Other,
+}
+
+impl Item {
+    /// Decodes the change. A compaction is none, because it keeps the current keys.
+    pub(crate) fn change(&self) -> Option<LoggedChange> {
+        Some(match self.effect {
+            Effect::Nothing | Effect::Snapshot | Effect::Compact(_) => return None,
+            Effect::RevokeLease(id) => LoggedChange::RevokeLease(id),
+            Effect::SetAuthEnabled(is_enabled) => LoggedChange::SetAuthEnabled(is_enabled),
+            Effect::GrantLease(_) | Effect::Write => {
+                match Request::decode(self.request.clone()).ok().and_then(|it| it.call) {
+                    Some(Call::Put(request)) => LoggedChange::Put(request),
+                    Some(Call::Delete(request)) => LoggedChange::Delete(request),
+                    Some(Call::Txn(request)) => LoggedChange::Txn(request),
+                    Some(Call::GrantLease(request)) => LoggedChange::GrantLease(request),
+                    _ => LoggedChange::Other,
+                }
+            }
+        })
+    }
 }
 
 /// What an item does to the keys, leases, users and roles.
@@ -86,12 +127,14 @@ fn visit_segment(path: &Path, visitor: &mut impl FnMut(Item)) -> io::Result<()> 
     let mut segment = BufReader::new(File::open(path)?);
     while let Some(Record { kind, checksum, data }) = next_record(&mut segment)? {
         let item = match kind {
-            ENTRY_RECORD => Entry::decode(data).map(|entry| (entry.index, entry.effect())),
-            SNAPSHOT_RECORD => Snapshot::decode(data).map(|it| (it.index, Effect::Snapshot)),
+            ENTRY_RECORD => Entry::decode(data).map(|it| (it.index, it.effect(), it.data)),
+            SNAPSHOT_RECORD => {
+                Snapshot::decode(data).map(|it| (it.index, Effect::Snapshot, Bytes::new()))
+            }
             _ => continue,
         };
-        if let Ok((index, effect)) = item {
-            visitor(Item { index, checksum, effect });
+        if let Ok((index, effect, request)) = item {
+            visitor(Item { index, checksum, effect, request });
         }
     }
     Ok(())
@@ -160,8 +203,8 @@ impl Entry {
             Some(Call::RevokeLease(request)) => Effect::RevokeLease(request.id),
             Some(Call::EnableAuth(_)) => Effect::SetAuthEnabled(true),
             Some(Call::DisableAuth(_)) => Effect::SetAuthEnabled(false),
+            Some(Call::Put(_) | Call::Delete(_) | Call::Txn(_)) | None => Effect::Write,
             Some(_) => Effect::Nothing,
-            None => Effect::Write,
         }
     }
 }
@@ -178,16 +221,21 @@ struct Envelope {
 struct Request {
     #[prost(
         oneof = "Call",
-        tags = "3, 7, 8, 9, 10, 11, 1000, 1011, 1012, 1013, 1102, 1106, 1107, 1202, \
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 1000, 1011, 1012, 1013, 1102, 1106, 1107, 1202, \
                 1300, 1301, 1302"
     )]
     call: Option<Call>,
 }
 
-/// The calls that are not an [`Effect::Write`]. After the first five, they only read, or change
-/// what an import does not keep.
+/// The known calls. After the first eight, they only read, or change what an import does not keep.
 #[derive(prost::Oneof)]
 enum Call {
+    #[prost(message, tag = "4")]
+    Put(pb::PutRequest),
+    #[prost(message, tag = "5")]
+    Delete(pb::DeleteRangeRequest),
+    #[prost(message, tag = "6")]
+    Txn(pb::TxnRequest),
     #[prost(message, tag = "7")]
     Compact(pb::CompactionRequest),
     #[prost(message, tag = "8")]

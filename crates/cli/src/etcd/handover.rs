@@ -6,10 +6,11 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use althing_etcd_file::{Database, Error, Position};
+use althing_node::backup::{Backup, MissingChange};
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Kind};
-use crate::output::warn;
+use crate::output::{printable, warn};
 
 const FILE: &str = "etcd-position.json";
 
@@ -40,25 +41,41 @@ impl Handover {
         Ok(Self { data: data.to_owned(), position })
     }
 
-    /// Fails if etcd has put keys in this folder after `revision`, at which the source ends.
-    pub(crate) fn reject_older_source(&self, revision: i64) -> Result<(), Failure> {
-        if !holds_etcd_data(&self.data) {
+    /// Fails if `backup`, which came from `source`, lacks a change that etcd has in this folder.
+    pub(crate) fn reject_older_source(
+        &self,
+        source: &Path,
+        backup: &Backup,
+    ) -> Result<(), Failure> {
+        let real = |path: &Path| path.canonicalize().ok();
+        if !holds_etcd_data(&self.data) || real(source) == real(&self.data) {
             return Ok(());
         }
-        match Database::open_folder_unchecked(&self.data).and_then(|it| it.last_put_revision()) {
-            Ok(last) if last > revision => {
-                let folder = self.data.display();
-                Err(Failure::new(Kind::Other, "the source is older than etcd's data")
-                    .cause(format!("it ends at revision {revision}, and {folder} has {last}"))
-                    .hint(
-                        "stop etcd's clients and save a new snapshot; to drop the later writes, \
-                         move `member` out of the folder",
-                    ))
+        let cause = match backup.missing_change_of(&self.data) {
+            Ok(None) => return Ok(()),
+            Err(Error::NotADataFolder) if self.position == Position::default() => return Ok(()),
+            Err(error) => return Err(unreadable(&self.data, &error)),
+            Ok(Some(MissingChange::Key(key))) => {
+                format!("they differ at the key `{}`", printable(key.as_bytes()))
             }
-            Err(error @ (Error::InUse | Error::Read(_))) => Err(unreadable(&self.data, &error)),
-            // A damaged database is a reason to import a snapshot.
-            _ => Ok(()),
-        }
+            Ok(Some(MissingChange::Auth)) => {
+                "they differ in users, roles, or whether authentication is enabled".to_owned()
+            }
+            Ok(Some(MissingChange::OnlyInLog)) => {
+                "etcd's log ends with a change to users or roles that cannot be compared".to_owned()
+            }
+            Ok(Some(MissingChange::Compacted(revision))) => format!(
+                "they cannot be compared: the folder ends at revision {revision}, which the source \
+                 has compacted"
+            ),
+        };
+        let folder = self.data.display();
+        let message =
+            format!("the source may be older than etcd's data in {folder}, or of another cluster");
+        Err(Failure::new(Kind::Other, message).cause(cause).hint(
+            "stop etcd's clients and save a new snapshot; to drop the later writes, or if this \
+             member was behind the others, move `member` out of the folder",
+        ))
     }
 
     /// Returns the size of the cluster of which etcd was a member here, or zero if it is unknown.

@@ -78,11 +78,12 @@ pub(crate) async fn run(
         }
         None => {
             let _progress = Progress::spin("reading the source");
-            let backup = snapshot::read(source, arguments.hash_check)?;
-            handover.reject_older_source(backup.keyspace.revision())?;
-            backup
+            snapshot::read(source, arguments.hash_check)?
         }
     };
+    let progress = Progress::spin("comparing with the data folder");
+    handover.reject_older_source(source, &backup)?;
+    drop(progress);
     snapshot::create_data_folder(settings, handover, source, backup, 0, format)
         .map(|()| Outcome::Done)
 }

@@ -3,6 +3,7 @@
 //! A backup is in Althing's format or in etcd's. Both are a multiple of 512 bytes followed by its
 //! SHA-256, which etcd's tools check when they save a snapshot.
 
+mod etcd_folder;
 mod native;
 mod restore;
 
@@ -15,6 +16,7 @@ use althing_keyspace::{Imported, Key, Keyspace, RestoreError, Snapshot};
 use althing_storage::OpenError;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
+pub use self::etcd_folder::MissingChange;
 pub use self::restore::restore;
 use crate::settings::SettingsError;
 

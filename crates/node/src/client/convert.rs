@@ -18,7 +18,7 @@ use tonic::Status;
 
 /// An error from converting a protobuf request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ConvertError {
+pub(crate) enum ConvertError {
     /// The error has a matching keyspace rejection.
     Rejected(Rejection),
     /// A comparison has an unknown result or target. etcd treats such a comparison as true, which
@@ -63,7 +63,7 @@ pub(super) fn range(message: pb::RangeRequest) -> Result<Range, ConvertError> {
     })
 }
 
-pub(super) fn put(message: pb::PutRequest) -> Put {
+pub(crate) fn put(message: pb::PutRequest) -> Put {
     Put {
         key: message.key.as_ref().into(),
         value: message.value.into(),
@@ -74,7 +74,7 @@ pub(super) fn put(message: pb::PutRequest) -> Put {
     }
 }
 
-pub(super) fn delete_range(message: pb::DeleteRangeRequest) -> DeleteRange {
+pub(crate) fn delete_range(message: pb::DeleteRangeRequest) -> DeleteRange {
     DeleteRange {
         key: message.key.as_ref().into(),
         range_end: message.range_end.as_ref().into(),
@@ -86,7 +86,7 @@ pub(super) fn delete_range(message: pb::DeleteRangeRequest) -> DeleteRange {
 ///
 /// # Errors
 /// Fails on an empty operation, an unknown comparison or an unknown sort option at any depth.
-pub(super) fn txn(message: pb::TxnRequest) -> Result<Txn, ConvertError> {
+pub(crate) fn txn(message: pb::TxnRequest) -> Result<Txn, ConvertError> {
     Ok(Txn {
         compare: message.compare.into_iter().map(compare).collect::<Result<_, _>>()?,
         success: message.success.into_iter().map(operation).collect::<Result<_, _>>()?,

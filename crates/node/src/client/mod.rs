@@ -13,7 +13,7 @@ mod authority;
 mod authorized;
 mod blocking;
 mod connection_service;
-mod convert;
+pub(crate) mod convert;
 mod cors;
 mod credentials;
 mod deferred_flush;
