@@ -100,6 +100,58 @@ fn a_member_that_lost_a_part_of_its_data_exits_with_11() {
     }
 }
 
+/// The last peer has no quorum, and the empty members would have one.
+#[test]
+fn members_that_lost_their_data_are_recognized_under_other_settings() {
+    for other in [["--cluster-token", "other"], ["--consensus", "paxos"]] {
+        let mut cluster = Cluster::plan(3, &[]);
+        let mut empty: Vec<_> = cluster.servers.iter().map(|it| it.arguments().to_vec()).collect();
+        for server in &mut cluster.servers {
+            server.add_arguments(&other);
+            server.start();
+        }
+        cluster.servers.iter().for_each(Server::wait_until_ready);
+        let has_all = || prints(&cluster, &["member", "list"]).matches("http://").count() == 6;
+        wait_until("all members have published their addresses", has_all);
+        cluster.servers[1..].iter_mut().for_each(Server::kill);
+        let start = |(server, arguments): (&Server, Vec<String>)| {
+            lose_data(server);
+            let mut command = support::althing();
+            command.args(arguments);
+            let mut node = server.node(command);
+            node.start();
+            node
+        };
+        let nodes: Vec<_> = cluster.servers[1..].iter().zip(empty.drain(1..)).map(start).collect();
+        for (mut node, server) in nodes.into_iter().zip(&cluster.servers[1..]) {
+            let mut status = None;
+            wait_until("it exits", || {
+                assert!(!is_initialized(&server.data), "{}", node.log());
+                status = node.process_mut().try_wait().expect("a child");
+                status.is_some()
+            });
+            assert_eq!(status.and_then(|it| it.code()), Some(11), "{}", node.log());
+        }
+    }
+}
+
+#[test]
+fn an_empty_majority_waits_while_a_listed_peer_has_data_of_another_cluster() {
+    let mut cluster = Cluster::plan(3, &[]);
+    let alone = format!("n1=127.0.0.1:{}", cluster.servers[0].peer);
+    cluster.servers[0].set("--initial-cluster", alone);
+    cluster.servers[0].start();
+    cluster.servers[0].wait_until_ready();
+    cluster.servers[1..].iter_mut().for_each(Server::start);
+    for server in &cluster.servers[1..] {
+        wait_for_log(server, "cluster ID mismatch");
+    }
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    assert!(!cluster.servers[1..].iter().any(|server| is_initialized(&server.data)));
+    cluster.servers[0].kill();
+    cluster.servers[1..].iter().for_each(Server::wait_until_ready);
+}
+
 #[test]
 fn an_empty_member_waits_until_its_peers_know_whether_it_is_new() {
     let mut cluster = Cluster::start(3, &[]);

@@ -32,7 +32,7 @@ use crate::peers::{
     NodeIdentity, OtherProtocol, PeerContext, Peers,
 };
 use crate::recovery::{RecoveredNode, StaleLeasePromise, initial_configuration, recover_identity};
-use crate::settings::{Settings, SettingsError};
+use crate::settings::{Settings, SettingsError, name_id};
 use crate::tls::{Tls, TlsError};
 use crate::{log_thread, snapshots};
 
@@ -282,6 +282,7 @@ async fn run_bootstrap_check(
     let others = settings.members.iter().filter(|member| member.name != settings.name);
     let check = BootstrapCheck {
         request: BootstrapRequest { cluster, node, protocol },
+        name_id: name_id(&settings.name),
         others: others.map(|member| member.peer.clone()).collect(),
         tls: tls.peer.clone(),
     };

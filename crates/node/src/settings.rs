@@ -267,8 +267,7 @@ impl Settings {
 
     /// Derives the member ID of the initial member called `name`.
     pub fn node_id(&self, name: &str) -> NodeId {
-        let number = fingerprint(&[&self.cluster_token, name]);
-        NodeId::new(number).unwrap_or(const { NodeId::new(u64::MAX).expect("not zero") })
+        node_id_of(&[&self.cluster_token, name])
     }
 
     /// Returns the cluster and member ID of an initial member. The hash of a restored `backup`
@@ -332,6 +331,16 @@ impl Settings {
             ..replication::Options::default()
         }
     }
+}
+
+/// Returns the ID that stands for the member called `name` in a bootstrap request, whatever the
+/// cluster token is.
+pub(crate) fn name_id(name: &str) -> NodeId {
+    node_id_of(&[name])
+}
+
+fn node_id_of(parts: &[&str]) -> NodeId {
+    NodeId::new(fingerprint(parts)).unwrap_or(const { NodeId::new(u64::MAX).expect("not zero") })
 }
 
 /// Hashes the parts and their lengths with 64-bit FNV-1a (Fowler, Noll, Vo).

@@ -7,6 +7,11 @@
 //! of the initial members, including itself, is empty. Waiting members respond to each other, so
 //! all of them can start together.
 //!
+//! A member without its data folder may compute other IDs than it had, because `althing etcd` takes
+//! the cluster token from the folder. So it asks a peer of another cluster or protocol again, in that
+//! peer's terms and by its name. Released nodes that do not know the question treat the name as an
+//! unknown member, which still tells whether they have data.
+//!
 //! # Undetected data loss
 //! - The loss of most data folders together, or of a single-node cluster: no peer remembers the
 //!   member.
@@ -20,6 +25,7 @@ use std::net;
 use std::sync::Arc;
 use std::time::Duration;
 
+use althing_core::NodeId;
 use tokio::io::split;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -38,6 +44,8 @@ use crate::listener_set::{Accepted, ListenerSet};
 /// The bootstrap check of one initial member.
 pub(crate) struct BootstrapCheck {
     pub(crate) request: BootstrapRequest,
+    /// The member's [`name_id`](crate::settings::name_id).
+    pub(crate) name_id: NodeId,
     /// The peer addresses of the other initial members, as `host:port`.
     pub(crate) others: Vec<String>,
     pub(crate) tls: Tls,
@@ -85,16 +93,23 @@ impl BootstrapCheck {
             let mut requests = JoinSet::new();
             for address in &self.others {
                 let (tls, address) = (self.tls.clone(), address.clone());
-                let request = self.request.clone();
+                let (request, name_id) = (self.request.clone(), self.name_id);
                 requests.spawn(async move {
-                    let response = request_bootstrap(&tls, &address, request).await;
-                    (address, response)
+                    let response = request_bootstrap(&tls, &address, request.clone()).await;
+                    let by_name = match &response {
+                        Ok(first) => {
+                            let request = BootstrapRequest { node: name_id, ..request };
+                            ask_by_name(&tls, &address, request, first.clone()).await
+                        }
+                        Err(_) => None,
+                    };
+                    (address, response, by_name)
                 });
             }
             let mut responses = Vec::new();
-            for (address, result) in requests.join_all().await {
+            for (address, result, by_name) in requests.join_all().await {
                 let why = self.waiting_reason(&result);
-                responses.extend(result);
+                responses.extend(result.into_iter().chain(by_name));
                 // Log each reason only once per peer.
                 if let Some(why) = why.filter(|why| logged.get(&address) != Some(why)) {
                     tracing::info!("waiting to bootstrap the cluster: {address}: {why}");
@@ -214,12 +229,38 @@ impl BootstrapCheck {
     }
 }
 
+/// Repeats a request with the cluster ID and protocol that `response` names. Returns what then
+/// speaks against a bootstrap. Nothing speaks for it, because the peer would reject this member.
+async fn ask_by_name(
+    tls: &Tls,
+    address: &str,
+    mut request: BootstrapRequest,
+    mut response: BootstrapResponse,
+) -> Option<BootstrapResponse> {
+    // A peer reports one mismatch at a time.
+    for _ in 0..2 {
+        match response {
+            BootstrapResponse::OtherCluster(cluster) => request.cluster = cluster,
+            BootstrapResponse::OtherProtocol(protocol) => request.protocol = protocol,
+            _ => return None,
+        }
+        response = match request_bootstrap(tls, address, request.clone()).await {
+            Ok(BootstrapResponse::StartedBefore) => return Some(BootstrapResponse::StartedBefore),
+            Ok(BootstrapResponse::NeverStarted | BootstrapResponse::Unknown) | Err(_) => {
+                return Some(BootstrapResponse::Unknown);
+            }
+            Ok(other) => other,
+        };
+    }
+    None
+}
+
 /// The result of the bootstrap check.
 pub(crate) type BootstrapResult = Result<(), BootstrapError>;
 
 #[cfg(test)]
 mod tests {
-    use althing_core::{ClusterId, NodeId};
+    use althing_core::ClusterId;
 
     use super::*;
 
@@ -229,7 +270,12 @@ mod tests {
             node: NodeId::new(1).expect("not zero"),
             protocol: "raft/1".to_owned(),
         };
-        BootstrapCheck { request, others: vec![String::new(); others], tls: None }
+        BootstrapCheck {
+            name_id: request.node,
+            request,
+            others: vec![String::new(); others],
+            tls: None,
+        }
     }
 
     #[test]

@@ -60,6 +60,7 @@ pub(crate) struct JoinRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BootstrapRequest {
     pub(crate) cluster: ClusterId,
+    /// The caller's member ID, or its [`name_id`](crate::settings::name_id).
     pub(crate) node: NodeId,
     /// The consensus protocol, with the version of its messages.
     pub(crate) protocol: String,

@@ -27,6 +27,7 @@ use crate::listener_set::{Accepted, ListenerSet};
 use crate::members::MembershipView;
 use crate::peer_positions::PeerPositionTracker;
 use crate::probes::Probe;
+use crate::settings::name_id;
 use crate::tls::{Stream, certificate_allows_server_auth};
 
 /// Maximum time for a new connection to complete TLS and send its handshake.
@@ -214,7 +215,10 @@ impl<M: Message> Acceptor<M> {
     /// Responds to a bootstrap request. Local state is enough to reject the member, but only a
     /// linearizable read can confirm that it has never started.
     async fn handle_bootstrap_request(&self, request: &BootstrapRequest) -> BootstrapResponse {
-        if request.cluster == self.configured_cluster_id
+        let members = self.handle.status().members;
+        let named = members.iter().find(|member| name_id(&member.name) == request.node);
+        let node = named.map_or(request.node, |member| member.id);
+        if (request.cluster == self.configured_cluster_id || named.is_some())
             && self.configured_cluster_id != self.identity.cluster
         {
             // This cluster was restored from a backup, and the caller would start without it.
@@ -226,7 +230,7 @@ impl<M: Message> Acceptor<M> {
         if request.protocol != M::PROTOCOL {
             return BootstrapResponse::OtherProtocol(M::PROTOCOL.to_owned());
         }
-        if let Some(response) = self.bootstrap_rejection(request.node) {
+        if let Some(response) = self.bootstrap_rejection(node) {
             return response;
         }
         if self.handle.has_empty_log() {
@@ -236,9 +240,7 @@ impl<M: Message> Acceptor<M> {
             return BootstrapResponse::Unknown;
         }
         match timeout(BOOTSTRAP_READ_TIMEOUT, self.handle.linearizable_barrier()).await {
-            Ok(Ok(())) => {
-                self.bootstrap_rejection(request.node).unwrap_or(BootstrapResponse::NeverStarted)
-            }
+            Ok(Ok(())) => self.bootstrap_rejection(node).unwrap_or(BootstrapResponse::NeverStarted),
             Ok(Err(_)) | Err(_) => BootstrapResponse::Unknown,
         }
     }
