@@ -266,6 +266,16 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
                 "start with --consensus {found}, or choose an empty folder with --data"
             ));
         }
+        NodeError::Open(OpenError::OtherCluster { .. } | OpenError::OtherNode { .. })
+            if !althing_node::has_initial_settings(data) =>
+        {
+            (
+                "the data folder has no initial-settings.json, and does not fit these settings",
+                "start it once with the --name, --initial-cluster and --cluster-token that created \
+                 it, or with --join if it joined. The default token of an import or a restore is \
+                 althing-cluster",
+            )
+        }
         NodeError::Open(error) => explain_open_error(error),
         NodeError::Snapshot(_) => (UNUSABLE_FOLDER, REJOIN_HINT),
         NodeError::InitialMemberCannotJoin(_) => (

@@ -287,6 +287,97 @@ fn members_that_are_imported_one_by_one_do_not_become_separate_clusters() {
     cluster.servers[0].wait_until_ready();
 }
 
+/// The import's default cluster token is not that of `althing etcd`, and only the folder has it.
+#[test]
+fn an_imported_member_that_lost_its_data_exits_with_11() {
+    let Some(tools) = Tools::of_3_5("an_imported_member_that_lost_its_data") else { return };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (member, _etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
+    let file = folder.path().join("etcd.db").display().to_string();
+    tools.script(&member.endpoint(), &["put key value", &format!("snapshot save {file}")]);
+    let mut cluster = import_and_start(&file, 3);
+    for at in [2, 1] {
+        cluster.servers[at].kill();
+        let server = &cluster.servers[at];
+        fs::remove_dir_all(&server.data).expect("the test owns it");
+        refuses_to_start(server, althing_as_etcd(server, &cluster.servers), 11, "lost its data");
+    }
+
+    cluster.servers[0].kill();
+    let server = &cluster.servers[0];
+    for (name, code) in [("origin", 11), ("initial-settings.json", 1)] {
+        let (path, aside) = (server.data.join(name), folder.path().join(name));
+        fs::rename(&path, &aside).expect("it exists");
+        refuses_to_start(server, althing_as_etcd(server, &cluster.servers), code, name);
+        fs::rename(&aside, &path).expect("it exists");
+    }
+}
+
+#[test]
+fn a_source_is_imported_beside_etcds_data_only_if_it_holds_every_change() {
+    for tools in Tools::of_each_version("a_source_is_imported_beside_etcds_data") {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let path = |name: &str| folder.path().join(name).display().to_string();
+        let (other, _other) = tools.start_etcd(Member::new("other", folder.path()));
+        tools.script(&other.endpoint(), &["put key other"; 12]);
+        tools.script(&other.endpoint(), &[&format!("snapshot save {}", path("other.db"))]);
+        tools.script(&other.endpoint(), &["compact 13"]);
+        tools.script(&other.endpoint(), &[&format!("snapshot save {}", path("compacted.db"))]);
+
+        let (member, mut etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
+        let (endpoint, database) = (member.endpoint(), member.data.join("member/snap/db"));
+        let grant =
+            support::http(member.client, "POST", "/v3/lease/grant", r#"{"ID":1,"TTL":999}"#);
+        assert_eq!(grant.expect("a response").0, 200);
+        let (before, after) = (path("before.db"), path("after.db"));
+        let save = format!("snapshot save {after}");
+        tools.script(&endpoint, &["put leased 1 --lease=1", "put key 1", "put gone 1", &save]);
+        stop(&mut etcd);
+        let check = |source: &str, is_whole: bool, case: &str| {
+            let mut import = althing();
+            let output = import.args(["import", source, "--data"]).arg(&member.data).output();
+            let (output, etcd) = (output.expect("the binary starts"), tools.etcd.display());
+            assert_eq!(output.status.success(), is_whole, "{case} on {etcd}: {output:?}");
+            assert!(is_whole || stderr(&output).contains("move `member` out"), "{output:?}");
+            for entry in fs::read_dir(&member.data).expect("it exists").flatten() {
+                if entry.file_name() != "member" {
+                    fs::remove_file(entry.path()).expect("Althing has only files there");
+                }
+            }
+        };
+        for source in
+            [path("other.db"), path("compacted.db"), format!("etcd://{}", other.endpoint())]
+        {
+            check(&source, false, &source);
+        }
+        for (changes, is_harmless) in [
+            (&["lease keep-alive --once 1", "lease revoke 1", "del none", "compact 5"][..], true),
+            (&["put key 2"], false),
+            (&["del gone"], false),
+            (&["put brief 1", "del brief"], false),
+            (&["user add root:secret", "user grant-role root root"], false),
+            (&["auth enable"], false),
+        ] {
+            let (outdated, case) = (fs::read(&database).expect("readable"), changes[0]);
+            fs::rename(&after, &before).expect("it exists");
+            etcd.start();
+            wait_for_etcd(&member);
+            tools.script(&endpoint, changes);
+            let login = if case == "auth enable" { " --user=root:secret" } else { "" };
+            tools.script(&endpoint, &[&format!("{save}{login}")]);
+            stop(&mut etcd);
+            check(&before, is_harmless, case);
+            check(&after, true, case);
+            // After a crash only the log has the changes.
+            let current = fs::read(&database).expect("readable");
+            fs::write(&database, outdated).expect("writable");
+            check(&before, is_harmless, case);
+            check(&after, !case.starts_with("user"), case);
+            fs::write(&database, current).expect("writable");
+        }
+    }
+}
+
 /// Writes every key three times, with leases, deletes, a compaction, users and roles.
 async fn fill(tools: &Tools, endpoint: &str, keys: usize) {
     let channel = connect(endpoint, None).await;

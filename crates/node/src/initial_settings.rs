@@ -21,6 +21,11 @@ pub fn has_data(folder: &Path) -> bool {
     folder.join("identity").exists()
 }
 
+/// Whether `folder` records the settings that it was created with. Older folders do not.
+pub fn has_initial_settings(folder: &Path) -> bool {
+    folder.join(FILE).exists()
+}
+
 impl Settings {
     /// Replaces `name`, `members`, `join`, `cluster_token`, `consensus` and `write_quorum` with the
     /// values that the data folder was created with. Returns `false` and changes nothing if the

@@ -61,7 +61,7 @@ pub use client_server::recommended_client_threads;
 pub use consensus::Consensus;
 pub use exposure::{Exposure, MissingProtection, Protection, is_loopback};
 pub use handle::{Applied, Handle, MemberStatus, NodeState, RequestError, Status};
-pub use initial_settings::has_data;
+pub use initial_settings::{has_data, has_initial_settings};
 pub use members::{ChangeOrTransferError, MemberChangeRejection, NewMember};
 pub use metrics::Metrics;
 pub use node::{AdditionalListeners, Listeners, Node, NodeError};

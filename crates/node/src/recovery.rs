@@ -145,7 +145,11 @@ pub(crate) fn recover_identity(
     if settings.join.is_empty() {
         // Opening the store later verifies that the folder has this identity.
         let backup = Store::restored_from(disk).map_err(NodeError::Open)?;
-        return Ok(Some(settings.identity(backup)));
+        let expected = settings.identity(backup);
+        if backup.is_none() && expected.cluster != cluster && are_settings_recorded(settings) {
+            return Err(NodeError::Open(Store::restored_from_is_missing()));
+        }
+        return Ok(Some(expected));
     }
     // An initial member must not start with `join`: its initial configuration may exist only in its
     // settings.
@@ -153,6 +157,12 @@ pub(crate) fn recover_identity(
         true => Err(NodeError::InitialMemberCannotJoin(node)),
         false => Ok(Some(NodeIdentity { cluster, node })),
     }
+}
+
+/// Returns whether the data folder records that it was created with these settings.
+fn are_settings_recorded(settings: &Settings) -> bool {
+    let mut recorded = settings.clone();
+    recorded.load_initial().unwrap_or(false) && recorded.cluster_id() == settings.cluster_id()
 }
 
 /// Returns the initial configuration from the settings. It is empty for a node that joins.

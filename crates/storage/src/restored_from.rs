@@ -16,6 +16,11 @@ impl Store {
         atomic_file::read_number(disk, FILE)
     }
 
+    /// Returns the error for a folder that was restored from a backup, but has lost its id.
+    pub fn restored_from_is_missing() -> OpenError {
+        OpenError::Damaged { file: FILE.to_owned(), offset: 0, why: "the file is missing" }
+    }
+
     /// Stores the id of the source backup durably. Call this first in a restore: without it, the
     /// folder would join the cluster that the backup came from.
     ///
