@@ -351,6 +351,9 @@ fn a_misspelled_security_variable_stops_serve() {
     for variable in ["CLIENT_CA_FILE", "CLINET_CA", "ROOT_PASSWORD", "TLSCERT"] {
         assert!(check(variable).expect_err(variable).contains("security setting"));
     }
+    let mut lower_case = althing();
+    lower_case.env("althing_client_ca", "file");
+    assert!(run(lower_case, "serve --check").expect_err("no effect").contains("client-ca"));
     for variable in ["CACERT", "CERT", "KEY", "PASSWORD", "TOKEN", "URL", "PEER_PORT"] {
         check(variable).expect(variable);
     }

@@ -125,6 +125,29 @@ fn a_security_setting_without_effect_stops_the_start() {
 }
 
 #[test]
+fn a_stray_security_variable_names_the_setting_of_its_topic() {
+    for (variable, flag) in [
+        ("ETCD_CLIENT_CERT_AUTHENTICATION", "client-cert-auth"),
+        ("ETCD_TLS_VERIFY_CLIENT", "client-cert-auth"),
+        ("ETCD_PEER_CERT_AUTH", "peer-client-cert-auth"),
+        ("ETCD_CACERT", "trusted-ca-file"),
+        ("ETCD_CA_CERT_FILE", "trusted-ca-file"),
+        ("ETCD_CERTIFICATE_AUTHORITY", "trusted-ca-file"),
+        ("etcd_trusted_ca_file", "trusted-ca-file"),
+        ("ETCD_CLIENT_CA_FILE", "trusted-ca-file"),
+        ("ETCD_PEER_CA_FILE", "peer-trusted-ca-file"),
+        ("ETCD_CRL", "client-crl-file"),
+    ] {
+        let environment = [(variable, "true")];
+        let failure = format!("{:?}", server("", &environment).expect_err(variable));
+        assert!(failure.contains(&format!("setting {flag},")), "{failure}");
+        server(&format!("--{flag}=true"), &environment).expect(variable);
+    }
+    let others = [("etcd_name", "a"), ("ETCDCTL_CACERT", "ca"), ("ETCD_CACHE_SIZE", "1")];
+    assert_eq!(server("", &others).expect("none is a security setting").node.name, "default");
+}
+
+#[test]
 fn settings_that_cannot_be_honoured_are_refused() {
     let tls = "--listen-client-urls=https://a:1 --cert-file=c --key-file=k --client-cert-auth";
     for (flags, expected) in [

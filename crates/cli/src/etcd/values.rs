@@ -54,9 +54,10 @@ impl Values {
         };
         for (variable, text) in environment {
             let variable = variable.to_string_lossy().into_owned();
-            let Some(name) = variable.strip_prefix("ETCD_") else { continue };
-            let name = name.to_lowercase().replace('_', "-");
-            match table::find(&name) {
+            let spelled = variable.to_lowercase().replace('_', "-");
+            let Some(name) = spelled.strip_prefix("etcd-").map(str::to_owned) else { continue };
+            // etcd reads no variable with a prefix in lower case.
+            match table::find(&name).filter(|_| variable.starts_with("ETCD_")) {
                 _ if text.is_empty() => {}
                 // A flag overrides its variable on purpose.
                 Some(flag) if values.given.contains_key(flag.key) => {

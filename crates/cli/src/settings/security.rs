@@ -166,7 +166,8 @@ pub(super) fn reject_misspelled_variables(
     ];
     for (variable, _) in environment.filter(|(_, value)| !value.is_empty()) {
         let variable = variable.to_string_lossy();
-        let Some(name) = variable.strip_prefix("ALTHING_") else { continue };
+        let upper_case = variable.to_uppercase();
+        let Some(name) = upper_case.strip_prefix("ALTHING_") else { continue };
         if SETTINGS.iter().any(|setting| setting.env_variable_name() == variable) {
             continue;
         }
