@@ -120,7 +120,11 @@ async fn invalid_and_unsafe_urls_are_rejected() {
         ("althing://embedded?data=x&members=a", ErrorKind::Input, "name=host:port"),
         ("althing://embedded?data=x&cert=x", ErrorKind::Input, "`ca`"),
         ("althing://embedded?data=x&clients=192.0.2.1:0", ErrorKind::Unsafe, "client traffic"),
-        ("althing://embedded?data=x&clients=[::]:0&cert=x&key=x&ca=x", ErrorKind::Unsafe, "TLS"),
+        (
+            "althing://embedded?data=x&clients=[::]:0&cert=x&key=x&ca=x",
+            ErrorKind::Unsafe,
+            "only `client_ca` turns on TLS",
+        ),
         (
             "althing://embedded?data=x&members=a=127.0.0.1:0,b=10.0.0.1:1&name=a",
             ErrorKind::Unsafe,

@@ -232,10 +232,15 @@ fn reject_exposure(
 ) -> Result<(), Error> {
     let peers: Vec<_> = members.iter().map(|member| &member.peer).collect();
     protection.check(&[clients], &peers).map_err(|exposure| {
-        let ca = if exposure.missing == MissingProtection::PeerTls { "ca" } else { "client_ca" };
+        let (ca, port) = match exposure.missing {
+            MissingProtection::PeerTls => ("ca", "between `members`"),
+            _ => ("client_ca", "at `clients`"),
+        };
+        let message =
+            format!("{exposure}, and only `{ca}` turns on TLS {port}: {}", exposure.missing);
         let hint =
-            format!("set `cert`, `key` and `{ca}`, or trust the network with `insecure=true`");
-        Error::new(ErrorKind::Unsafe, format!("{exposure}: {}", exposure.missing)).with_hint(hint)
+            format!("set `{ca}` with `cert` and `key`, or trust the network with `insecure=true`");
+        Error::new(ErrorKind::Unsafe, message).with_hint(hint)
     })
 }
 
