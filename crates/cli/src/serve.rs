@@ -266,17 +266,7 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
                 "start with --consensus {found}, or choose an empty folder with --data"
             ));
         }
-        NodeError::Open(OpenError::OtherCluster { .. } | OpenError::OtherNode { .. })
-            if !althing_node::has_initial_settings(data) =>
-        {
-            (
-                "the data folder has no initial-settings.json, and does not fit these settings",
-                "start it once with the --name, --initial-cluster and --cluster-token that created \
-                 it, or with --join if it joined. The default token of an import or a restore is \
-                 althing-cluster",
-            )
-        }
-        NodeError::Open(error) => explain_open_error(error),
+        NodeError::Open(error) => explain_open_error(data, error),
         NodeError::Snapshot(_) => (UNUSABLE_FOLDER, REJOIN_HINT),
         NodeError::InitialMemberCannotJoin(_) => (
             "an initial member cannot be started with --join",
@@ -347,8 +337,18 @@ const REJOIN_HINT: &str = "run `althing member remove` and `althing member add`,
 /// Returns the message and hint for a data folder that cannot be opened. An empty folder would
 /// bootstrap a different cluster at the same address, so it is suggested only together with
 /// `--join`.
-fn explain_open_error(error: &OpenError) -> (&'static str, &'static str) {
+fn explain_open_error(data: &Path, error: &OpenError) -> (&'static str, &'static str) {
     match error {
+        OpenError::OtherCluster { .. } | OpenError::OtherNode { .. }
+            if !althing_node::has_initial_settings(data) =>
+        {
+            (
+                "the data folder has no initial-settings.json, and does not fit these settings",
+                "start it once with the --name, --initial-cluster and --cluster-token that created \
+                 it, or with --join if it joined. The default token of an import or a restore is \
+                 althing-cluster",
+            )
+        }
         OpenError::OtherCluster { .. } | OpenError::OtherNode { .. } => (
             "the data folder belongs to another member",
             "start it with its original --name, --initial-cluster, --cluster-token and \

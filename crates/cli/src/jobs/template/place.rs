@@ -86,7 +86,8 @@ impl Accepts {
                 let message = format!("the input `{}` could be parsed as code there", input());
                 Err(Failure::usage(message).hint(
                     "pass it as an argument: `sh -c 'tool \"$1\"' sh {}`; in a variable: `f={}; \
-                     trap 'rm \"$f\"' EXIT`; or quoted by bash: `ssh HOST tool \"$(printf %q {})\"`",
+                     trap 'rm \"$f\"' EXIT`; or quoted by bash: \
+                     `ssh HOST tool \"$(printf %q {})\"`",
                 ))
             }
             Self::Number if !is_number(value) => {
