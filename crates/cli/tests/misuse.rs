@@ -208,7 +208,7 @@ fn log_corruption_stops_the_node_and_names_the_offset() {
 
     let output = server.run_until_exit();
     let stderr = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{stderr}");
+    assert_eq!(output.status.code(), Some(11), "{stderr}");
     let name = segment.file_name().expect("it has one").to_string_lossy().into_owned();
     assert!(stderr.contains(&name), "the file is not named: {stderr}");
     assert!(stderr.contains("at byte 12288"), "the offset is not named: {stderr}");
