@@ -19,7 +19,7 @@ from ._base import Claim, Session, iterate, log
 from ._functions import Function, Functions
 from ._locks import Lock
 from ._worker import Worker, failure
-from .errors import Aborted, Busy, Error, InvalidInput, Lost
+from .errors import Busy, Error, InvalidInput, Lost
 from .records import Duration
 
 P = ParamSpec("P")
@@ -124,6 +124,7 @@ class _Run:
         self._futures: dict[int, Future[Any]] = {}
         self._count = 0
         self._error: BaseException | None = None
+        self._failing = threading.RLock()
         self._results = self._job.results()
         self._worker = Worker(self._job, jobs._functions, jobs._slots, self.fail)
         self._guard.on_lost(lambda: self.fail(Lost(f"the lock of `{jobs.name}` was lost")))
@@ -169,10 +170,12 @@ class _Run:
 
     def fail(self, error: BaseException) -> None:
         """Ends the job, and gives every call without a result the first error."""
-        if not self._error and isinstance(error, Aborted) and (count := len(self._futures)):
-            hint = "shut the executor down first"
-            log.warning("closing the client drops %d calls of `%s` (%s)", count, self._name, hint)
-        self._error = self._error or error
+        # Several threads notice a closed client at once, each with another error.
+        with self._failing:
+            if not self._error and self._session.is_closed and (count := len(self._futures)):
+                message = "closing the client drops %d calls of `%s` (shut the executor down first)"
+                log.warning(message, count, self._name)
+            self._error = self._error or error
         self._storing.cancel()
         self._results.close()
         for index in list(self._futures):
