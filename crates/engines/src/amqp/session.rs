@@ -140,7 +140,7 @@ impl Session {
             }
         }
         // A leader in a minority still counts. But only a majority can add a consumer, which waits
-        // behind this session's own and gets no message.
+        // behind the running one and gets no message.
         let probe = self.requests.consume(self.group.part(KEYED), 1).await?;
         self.requests.cancel(probe).await?;
         self.answer().await
@@ -185,7 +185,7 @@ impl Session {
         Ok(())
     }
 
-    /// Answers the requests that have arrived. Fails if one announces a message of this session.
+    /// Answers the requests that have arrived. Fails if one announces a held message.
     async fn answer(&mut self) -> Result<(), Error> {
         while let Some(request) = self.requests.next_notice()? {
             let held = self.unkeyed.intake.identities().chain(self.keyed.intake.identities());
