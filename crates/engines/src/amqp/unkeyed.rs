@@ -3,6 +3,10 @@
 //! Every outcome acknowledges the message, and those that keep it publish a new copy first. So a
 //! redelivery by the broker always means a crash, and counts as an attempt.
 //!
+//! The broker does not wait until the former holder has stopped, so a redelivered message waits for
+//! one lease. It waits here, unacknowledged. A copy would make two messages of it whenever the
+//! acknowledgement is lost, which is likely while the cluster takes messages back.
+//!
 //! AMQP has no request for a number of messages, so each request starts an AMQP consumer with that
 //! prefetch. Two rules decide when it is cancelled:
 //!
@@ -29,6 +33,8 @@ use crate::broker::{Entry, Envelope, after, now_ms};
 
 /// Maximum number of AMQP consumers on the channel. Hosted brokers allow as few as ten.
 const CONSUMERS_MAX: usize = 8;
+/// Maximum number of redelivered messages that wait in a consumer. Further ones wait as copies.
+const TAKEN_MAX: usize = 10 * BATCH_MESSAGES_MAX;
 /// How often and how long a consumer waits for messages on their way, before it is cancelled.
 const ARRIVAL_WAITS: (u32, Duration) = (100, Duration::from_millis(10));
 /// How long a prefetched message on its last attempt waits for a claim.
@@ -45,6 +51,8 @@ pub(super) struct Unkeyed {
     buffer: VecDeque<(u64, Envelope)>,
     /// When the oldest message entered the buffer.
     buffered_at: Duration,
+    /// The redelivered messages whose former holders may still work, oldest first.
+    taken: VecDeque<(u64, Envelope)>,
     held: HashMap<u64, Envelope>,
 }
 
@@ -53,9 +61,9 @@ type Moves = (Vec<u64>, Vec<Envelope>);
 
 impl Unkeyed {
     pub(super) fn new(intake: Intake, group: Group, settings: &ConsumerSettings) -> Self {
-        let (buffer, held, buffered_at) = Default::default();
+        let (buffer, taken, held, buffered_at) = Default::default();
         let ConsumerSettings { attempts_max, lease, .. } = *settings;
-        Self { intake, group, attempts_max, lease, postponed: 0, buffer, buffered_at, held }
+        Self { intake, group, attempts_max, lease, postponed: 0, buffer, buffered_at, taken, held }
     }
 
     /// Asks the broker for as many messages as the buffer and the credit lack of `limit`.
@@ -142,7 +150,7 @@ impl Unkeyed {
         clock::since(self.buffered_at) > LAST_ATTEMPT_WAIT && self.buffers_last_attempt()
     }
 
-    /// Stops receiving, and hands the buffered messages to the other consumers.
+    /// Stops receiving, and hands the messages that are not held to the other consumers.
     pub(super) async fn give_back(&mut self, takeovers: &mut Takeovers) -> Result<(), Error> {
         let mut moves = Moves::default();
         for _ in 0..ARRIVAL_WAITS.0 {
@@ -165,54 +173,71 @@ impl Unkeyed {
             }
         }
         self.receive(takeovers, &mut moves)?;
-        moves.extend(self.buffer.drain(..));
+        moves.extend(self.buffer.drain(..).chain(self.taken.drain(..)));
         self.replace(moves.0, &moves.1).await?;
         self.resume(cancelled).await
     }
 
-    /// Deletes the buffered messages, and returns their number.
+    /// Deletes the messages that are not held, and returns their number.
     pub(super) async fn purge(&mut self) -> Result<u64, Error> {
-        let tags: Vec<u64> = self.buffer.drain(..).map(|(tag, _)| tag).collect();
+        let unheld = self.buffer.drain(..).chain(self.taken.drain(..));
+        let tags: Vec<u64> = unheld.map(|(tag, _)| tag).collect();
         let count = tags.len() as u64;
         self.replace(tags, &[]).await.map(|()| count)
     }
 
     pub(super) fn count(&self, counts: &mut Counts) {
         counts.ready += self.buffer.len() as u64;
+        counts.delayed += self.taken.len() as u64;
         counts.leased += self.held.len() as u64;
     }
 
-    /// A first attempt does not count, or a consumer with a single one could prefetch nothing.
     fn buffers_last_attempt(&self) -> bool {
-        let earlier_min = self.attempts_max.saturating_sub(1).max(1);
-        self.buffer.iter().any(|(_, envelope)| envelope.attempts >= earlier_min)
+        self.buffer.iter().any(|(_, envelope)| self.is_last_attempt(envelope))
     }
 
-    /// Adds the arrived messages to the buffer or to the `moves`.
+    /// A first attempt does not count, or a consumer with a single one could prefetch nothing.
+    fn is_last_attempt(&self, envelope: &Envelope) -> bool {
+        envelope.attempts >= self.attempts_max.saturating_sub(1).max(1)
+    }
+
+    /// Adds the arrived messages to the buffer, to the taken ones or to the `moves`.
     fn receive(&mut self, takeovers: &mut Takeovers, moves: &mut Moves) -> Result<(), Error> {
         let now = now_ms();
+        while let Some((tag, envelope)) = self.taken.pop_front_if(|(_, it)| it.due <= now) {
+            self.offer(tag, envelope);
+        }
         while let Some((tag, mut envelope, identity)) = self.intake.next()? {
             let crashes = identity.redeliveries;
             takeovers.note(identity);
             envelope.token += u64::from(crashes);
-            if crashes > 0 && envelope.due <= now {
+            let is_taken = crashes > 0 && envelope.due <= now;
+            if is_taken {
                 envelope.attempts = envelope.attempts.saturating_add(crashes);
-                // The broker does not wait until the former holder has stopped.
                 envelope.due = after(self.lease);
             }
-            if crashes > 0 && envelope.attempts >= self.attempts_max {
-                envelope = envelope.into_dead(LEASE_EXPIRED_REASON);
-            } else if envelope.due <= now {
-                if self.buffer.is_empty() {
-                    self.buffered_at = clock::now();
-                }
-                self.buffer.push_back((tag, envelope));
-                continue;
-            }
             self.postponed += usize::from(envelope.due > now);
-            moves.extend([(tag, envelope)]);
+            // A last attempt does not wait here, where a neighbour's crash would end it. If the
+            // original comes back beside its copy, it has no attempt left.
+            let can_stay = !self.is_last_attempt(&envelope) && self.taken.len() < TAKEN_MAX;
+            if crashes > 0 && envelope.attempts >= self.attempts_max {
+                moves.extend([(tag, envelope.into_dead(LEASE_EXPIRED_REASON))]);
+            } else if envelope.due <= now {
+                self.offer(tag, envelope);
+            } else if is_taken && can_stay {
+                self.taken.push_back((tag, envelope));
+            } else {
+                moves.extend([(tag, envelope)]);
+            }
         }
         Ok(())
+    }
+
+    fn offer(&mut self, tag: u64, envelope: Envelope) {
+        if self.buffer.is_empty() {
+            self.buffered_at = clock::now();
+        }
+        self.buffer.push_back((tag, envelope));
     }
 
     async fn replace(&mut self, tags: Vec<u64>, copies: &[Envelope]) -> Result<(), Error> {
