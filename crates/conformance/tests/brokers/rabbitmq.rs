@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing::queue::Message;
 use althing::queue::engine::{Claimed, Subscription};
+use althing::queue::{GroupName, Message};
 use althing_conformance::servers::RabbitMqCluster;
 use althing_conformance::{Deployment, Proxy};
 use futures_util::future::join_all;
@@ -22,6 +22,10 @@ pub(super) async fn one_node(server: Deployment) {
         a_group_that_lost_a_part_is_gone_until_it_is_used_again(&server),
         a_consumer_that_stops_costs_no_other_message_an_attempt(&server),
     );
+    tokio::join!(
+        an_interrupted_takeover_leaves_one_message(&server),
+        an_idle_group_outlives_the_exchange_of_its_queue(&server),
+    );
 }
 
 async fn a_broken_connection_gives_no_message_two_holders(server: &Deployment) {
@@ -31,11 +35,64 @@ async fn a_broken_connection_gives_no_message_two_holders(server: &Deployment) {
     assert_one_holder(pairs, async { proxy.cut() }).await;
 }
 
-async fn a_group_that_lost_a_part_is_gone_until_it_is_used_again(server: &Deployment) {
+/// The connection that gets a message back from the broker breaks after each number of frames.
+async fn an_interrupted_takeover_leaves_one_message(server: &Deployment) {
     let queues = open(&server.url()).await;
+    let rounds = (3..8).map(async |frames| {
+        let queue = format!("taken{frames}");
+        let connect = async || {
+            let proxy = Proxy::open(&server.addresses()[0]).await;
+            let url = server.url_through(&[proxy.address().to_string()]);
+            (subscribe(&*open(&url).await, &queue, LEASE).await, proxy)
+        };
+        queues.send(&queue, &[Message::new("a")]).await.expect("it is stored");
+        let (first, first_proxy) = connect().await;
+        claim(&*first, 1).await;
+        let (second, second_proxy) = connect().await;
+        assert!(second.claim(1, Duration::ZERO).await.expect("it connects").is_empty());
+        second_proxy.cut_after(frames);
+        first_proxy.cut();
+        second_proxy.wait_until_cut().await;
+        let third = subscribe(&*queues, &queue, LEASE).await;
+        finish(&*third, &claim(&*third, 1).await).await;
+        let counts = queues.counts(&group(&queue)).await.expect("the counts");
+        assert_eq!(counts.map(|it| it.unfinished()), Some(0), "cut after {frames} frames");
+    });
+    join_all(rounds).await;
+}
+
+/// A sender or another group creates the exchange again, and knows nothing of the idle group.
+async fn an_idle_group_outlives_the_exchange_of_its_queue(server: &Deployment) {
+    let (queues, (_connection, operator)) = (open(&server.url()).await, operate(server).await);
+    let groups = ["idle", "busy"].map(|name| GroupName::new("fans", name).expect("a valid name"));
+    for name in &groups {
+        queues.create_group(name).await.expect("a new group");
+    }
+    for (round, exchange) in (1..).zip(["althing:fans", "althing:fans", "althing:fans::groups"]) {
+        operator.exchange_delete(exchange.into(), Default::default()).await.expect("deleted");
+        if round == 2 {
+            queues.create_group(&groups[1]).await.expect("it is complete again");
+        }
+        queues.send("fans", &[Message::new("a")]).await.expect("it is stored");
+        for name in &groups {
+            let counts = queues.counts(name).await.expect("the counts");
+            assert_eq!(counts.map(|it| it.ready), Some(round), "{name} without {exchange}");
+            if round == 2 {
+                queues.create_group(name).await.expect("it has both bindings again");
+            }
+        }
+    }
+}
+
+async fn operate(server: &Deployment) -> (lapin::Connection, lapin::Channel) {
     let connection = lapin::Connection::connect(&server.url(), Default::default()).await;
     let connection = connection.expect("it connects");
-    let operator = connection.create_channel().await.expect("a channel");
+    let channel = connection.create_channel().await.expect("a channel");
+    (connection, channel)
+}
+
+async fn a_group_that_lost_a_part_is_gone_until_it_is_used_again(server: &Deployment) {
+    let (queues, (_connection, operator)) = (open(&server.url()).await, operate(server).await);
     let parts = ["", ":default", ":default:ready", ":default:keyed", ":default:state"];
     for (index, part) in parts.into_iter().enumerate() {
         let queue = format!("q{index}");

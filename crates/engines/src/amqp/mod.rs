@@ -22,7 +22,7 @@ use althing_engine_api::queue::{
 };
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use async_trait::async_trait;
-use lapin::{Channel, ExchangeKind};
+use lapin::Channel;
 use tokio::sync::{Mutex, Semaphore};
 
 use self::consumer::Consumer;
@@ -135,9 +135,10 @@ impl Shared {
         // The first message goes alone. A group that appears during a batch would otherwise get
         // the end of the batch before its start is sent again.
         if !is_sent && let Some(first) = copies.split_off(..1) {
-            let exchange = topology::queue_exchange(queue);
-            let declared = topology::declare_exchange(&channel, exchange, ExchangeKind::Fanout);
-            self.link.limit(declared).await?;
+            if !self.link.limit(topology::has_queue(&channel, queue)).await? {
+                channel = self.channel().await?;
+                self.link.limit(topology::create_queue(&channel, queue)).await?;
+            }
             self.publish(&channel, queue, first).await?;
             self.publish(&channel, queue, copies).await?;
         }
@@ -196,7 +197,11 @@ impl MessageQueues for RabbitMq {
 
     async fn create_group(&self, group: &GroupName) -> Result<(), Error> {
         let (shared, group) = (self.shared().await?, Group(group.clone()));
-        if shared.has(&group).await? { Ok(()) } else { shared.create(&group).await }
+        if !shared.has(&group).await? {
+            return shared.create(&group).await;
+        }
+        let channel = shared.channel().await?;
+        shared.link.limit(group.connect(&channel)).await.map(|()| shared.put_back(channel))
     }
 
     async fn delete_group(&self, group: &GroupName) -> Result<(), Error> {

@@ -1,9 +1,14 @@
 //! The exchanges and queues of a group, and publishing to them.
 //!
 //! ```text
-//! althing:QUEUE --> althing:QUEUE:GROUP --> :ready <-- :wait-0 .. :wait-3 (by expiry)
-//!   (fanout)           (by routing key)     :keyed, :state, :dead
+//! althing:QUEUE -----------> althing:QUEUE:GROUP --> :ready <-- :wait-0 .. :wait-3 (by expiry)
+//!   | (fanout)                ^ (by routing key)     :keyed, :state, :dead
+//!   '-> althing:QUEUE::groups-'
 //! ```
+//!
+//! Bindings end with their exchange, and AMQP cannot list the groups to bind them again. So each
+//! group is reached in two ways, and outlives the deletion of either exchange. The broker stores a
+//! message once in each queue, however many ways lead there.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -45,6 +50,23 @@ pub(super) fn queue_exchange(queue: &str) -> ShortString {
     format!("althing:{queue}").into()
 }
 
+fn groups_exchange(queue: &str) -> ShortString {
+    format!("althing:{queue}::groups").into()
+}
+
+/// Creates the exchanges that the groups of `queue` share.
+pub(super) async fn create_queue(channel: &Channel, queue: &str) -> Result<(), Error> {
+    for name in [groups_exchange(queue), queue_exchange(queue)] {
+        declare_exchange(channel, name, ExchangeKind::Fanout).await?;
+    }
+    bind(channel, queue_exchange(queue), groups_exchange(queue)).await
+}
+
+/// Returns whether `queue` has its exchange. If not, the broker closes the channel.
+pub(super) async fn has_queue(channel: &Channel, queue: &str) -> Result<bool, Error> {
+    is_found(look_at_exchange(channel, queue_exchange(queue)).await)
+}
+
 impl Group {
     pub(super) fn exchange(&self) -> ShortString {
         format!("althing:{}:{}", self.0.queue(), self.0.group()).into()
@@ -63,35 +85,34 @@ impl Group {
     /// itself. If one is missing, the broker closes the channel.
     pub(super) async fn exists(&self, channel: &Channel) -> Result<bool, Error> {
         let look = async {
-            let (kind, none) = (|| ExchangeKind::Fanout, FieldTable::default);
-            let passive = ExchangeDeclareOptions { passive: true, ..Default::default() };
             for name in [self.consumers(), self.exchange(), queue_exchange(self.0.queue())] {
-                channel.exchange_declare(name, kind(), passive, none()).await?;
+                look_at_exchange(channel, name).await?;
             }
             let passive = QueueDeclareOptions::default().passive();
             for part in parts() {
-                channel.queue_declare(self.part(part), passive, none()).await?;
+                channel.queue_declare(self.part(part), passive, FieldTable::default()).await?;
             }
             Ok(())
         };
-        match look.await {
-            Err(error) if is_missing(&error) => Ok(false),
-            result => result.map(|()| true).map_err(failed),
-        }
+        is_found(look.await)
     }
 
     /// Completes the group. One binding connects all its queues, so it misses no part of a batch.
     pub(super) async fn create(&self, channel: &Channel, link: &Link) -> Result<(), Error> {
-        let (source, none) = (queue_exchange(self.0.queue()), FieldTable::default);
-        link.limit(declare_exchange(channel, source.clone(), ExchangeKind::Fanout)).await?;
         link.limit(declare_exchange(channel, self.exchange(), ExchangeKind::Direct)).await?;
         for part in parts() {
             link.limit(self.create_part(channel, part)).await?;
         }
-        let options = Default::default();
-        let bound = channel.exchange_bind(self.exchange(), source, "".into(), options, none());
-        link.limit(async { bound.await.map_err(failed) }).await?;
+        link.limit(self.connect(channel)).await?;
         link.limit(declare_exchange(channel, self.consumers(), ExchangeKind::Fanout)).await
+    }
+
+    /// Binds the group to its queue. No request shows whether it is bound.
+    pub(super) async fn connect(&self, channel: &Channel) -> Result<(), Error> {
+        let queue = self.0.queue();
+        create_queue(channel, queue).await?;
+        bind(channel, queue_exchange(queue), self.exchange()).await?;
+        bind(channel, groups_exchange(queue), self.exchange()).await
     }
 
     async fn create_part(&self, channel: &Channel, part: &str) -> Result<(), Error> {
@@ -171,7 +192,24 @@ fn table(fields: impl IntoIterator<Item = (impl Into<ShortString>, AMQPValue)>) 
     fields.collect::<BTreeMap<_, _>>().into()
 }
 
-pub(super) async fn declare_exchange(
+async fn look_at_exchange(channel: &Channel, name: ShortString) -> lapin::Result<()> {
+    let passive = ExchangeDeclareOptions { passive: true, ..Default::default() };
+    channel.exchange_declare(name, ExchangeKind::Fanout, passive, FieldTable::default()).await
+}
+
+fn is_found(look: lapin::Result<()>) -> Result<bool, Error> {
+    match look {
+        Err(error) if is_missing(&error) => Ok(false),
+        result => result.map(|()| true).map_err(failed),
+    }
+}
+
+async fn bind(channel: &Channel, from: ShortString, to: ShortString) -> Result<(), Error> {
+    let (options, none) = Default::default();
+    channel.exchange_bind(to, from, "".into(), options, none).await.map_err(failed)
+}
+
+async fn declare_exchange(
     channel: &Channel,
     name: ShortString,
     kind: ExchangeKind,
