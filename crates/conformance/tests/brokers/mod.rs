@@ -25,7 +25,9 @@ macro_rules! trials {
 /// Runs the selected cases. Returns whether they passed.
 pub(crate) fn run() -> bool {
     let mut trials = trials! {
-        "nats", servers::nats, nats: a_group_that_lost_a_part_is_gone_until_it_is_used_again;
+        "nats", servers::nats, nats:
+            a_group_that_lost_a_part_is_gone_until_it_is_used_again
+            a_limit_that_drops_messages_stops_the_sender;
         "nats_2_10_cluster", servers::nats_cluster, nats: a_rejected_message_is_no_duplicate;
         "nats_current_cluster", servers::nats_current_cluster, nats:
             replicated_deliveries_arrive_on_their_first_attempt
@@ -41,6 +43,7 @@ pub(crate) fn run() -> bool {
                 a_renewal_needs_the_majority
                 a_group_is_never_gone_while_servers_restart;
             "nats_current_cluster", servers::nats_current_cluster, nats:
+                a_limit_that_drops_messages_stops_the_sender
                 a_rejected_message_is_no_duplicate
                 a_group_is_never_gone_while_servers_restart;
             "rabbitmq_cluster", RabbitMqCluster::start, rabbitmq:

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use althing::queue::Message;
+use althing::queue::engine::Outcome;
 use althing_conformance::{Deployment, Node, TEST_TIMEOUT};
 use futures_util::future::join_all;
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use super::{assert_gone, assert_works, claim, finish, group, open, subscribe};
@@ -32,9 +33,7 @@ pub(super) async fn replicated_deliveries_arrive_on_their_first_attempt(servers:
 pub(super) async fn a_rejected_message_is_no_duplicate(servers: Deployment) {
     let queues = open(&servers.url()).await;
     queues.create_group(&group("q")).await.expect("a new group");
-    let mut config = api(&servers, "STREAM.INFO.althing-queue+q", "").await["config"].take();
-    config["max_msgs"] = 1.into();
-    api(&servers, "STREAM.UPDATE.althing-queue+q", &config.to_string()).await;
+    configure(&servers, "althing-queue+q", json!({ "max_msgs": 1 })).await;
     // Each replica applies the limit by itself.
     let (start, mut number) = (Instant::now(), 0);
     let message = |number: u32| [Message::new("row").id(number.to_string())];
@@ -44,6 +43,43 @@ pub(super) async fn a_rejected_message_is_no_duplicate(servers: Deployment) {
     }
     queues.send("q", &message(number)).await.expect_err("the stream is still full");
     assert_eq!(queues.send("q", &message(0)).await.expect("it is known"), 1);
+}
+
+pub(super) async fn a_limit_that_drops_messages_stops_the_sender(servers: Deployment) {
+    let drops = [
+        (json!({ "max_msgs_per_subject": 3 }), "--discard-per-subject"),
+        (json!({ "max_msgs": 3, "discard": "old" }), "--discard new"),
+        (json!({ "max_bytes": 3000, "discard": "old" }), "--discard new"),
+    ];
+    let rejects = json!({
+        "max_msgs_per_subject": 3, "discard": "new", "discard_new_per_subject": true,
+    });
+    for (index, (limit, remedy)) in drops.into_iter().enumerate() {
+        let queue = format!("q{index}");
+        let messages = [Message::new("a"), Message::new("a").key("k"), Message::new("b")];
+        open(&servers.url()).await.send(&queue, &messages[2..]).await.expect("it is stored");
+        for (kind, message) in ["queue+Q", "keyed+Q", "group+Q+default"].into_iter().zip(messages) {
+            let stream = format!("althing-{}", kind.replace('Q', &queue));
+            let store = async || {
+                let queues = open(&servers.url()).await;
+                if !kind.starts_with("group") {
+                    return queues.send(&queue, std::slice::from_ref(&message)).await.map(drop);
+                }
+                let consumer = subscribe(&*queues, &queue, 2 * TEST_TIMEOUT).await;
+                let mut claimed = claim(&*consumer, 1).await;
+                while claimed[0].message.key.is_some() {
+                    claimed = claim(&*consumer, 1).await;
+                }
+                consumer.settle(&[(claimed[0].receipt, Outcome::Release)]).await.map(drop)
+            };
+            configure(&servers, &stream, limit.clone()).await;
+            let error = store().await.expect_err("the stream would drop a message");
+            let hint = error.next_step().unwrap_or_default();
+            assert!(hint.contains(&stream) && hint.contains(remedy), "{error}: {hint}");
+            configure(&servers, &stream, rejects.clone()).await;
+            store().await.expect("the stream rejects what it has no room for");
+        }
+    }
 }
 
 pub(super) async fn senders_that_race_to_create_a_queue_lose_nothing(servers: Deployment) {
@@ -127,6 +163,15 @@ pub(super) async fn a_group_is_never_gone_while_servers_restart(mut servers: Dep
         }
     };
     tokio::select! { () = restart => {} () = ask => {} }
+}
+
+/// Changes some settings of a stream.
+async fn configure(servers: &Deployment, stream: &str, settings: Value) {
+    let mut config = api(servers, &format!("STREAM.INFO.{stream}"), "").await["config"].take();
+    for (name, value) in settings.as_object().expect("an object") {
+        config[name] = value.clone();
+    }
+    api(servers, &format!("STREAM.UPDATE.{stream}"), &config.to_string()).await;
 }
 
 /// Calls the JetStream API as an operator does, and expects success.

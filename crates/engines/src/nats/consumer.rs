@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::keyed::KeyedLog;
+use super::limits;
 use super::link::Link;
 use super::pull::{Pulled, pull};
 use super::streams::{self, AGAIN, DEAD, Group, WAIT};
@@ -152,6 +153,9 @@ impl Consumer {
         moves: Vec<Pulled>,
         mut acks: Vec<(String, String)>,
     ) -> Result<Vec<bool>, Error> {
+        if !moves.is_empty() {
+            limits::check(link, self.group().own_stream()).await?;
+        }
         let (now, mut copies) = (now_ms(), Vec::new());
         for Pulled { reply, origin, envelope, .. } in moves {
             let part = match envelope.reason {

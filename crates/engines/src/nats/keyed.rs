@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use futures_util::future::try_join_all;
 use serde_json::json;
 
+use super::limits;
 use super::link::{Connector, Link, Stored, number};
 use super::streams::{self, DEAD, Group};
 use crate::broker::ledger::{Log, State};
@@ -80,6 +81,9 @@ impl Log for KeyedLog {
 
     async fn bury(&self, dead: Vec<(u64, Envelope)>) -> Result<(), Error> {
         let link = self.connector.link().await?;
+        if !dead.is_empty() {
+            link.limit(limits::check(&link, self.group.own_stream())).await?;
+        }
         let copies = dead.into_iter().map(|(sequence, envelope)| {
             let id = format!("keyed/{sequence}/{}", envelope.serial);
             link.publish(self.group.own_subject(DEAD), Some(id), Envelope { serial: 0, ..envelope })

@@ -16,6 +16,7 @@ use serde_json::Value;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
+use super::limits::Checked;
 use crate::broker::{Envelope, TIMEOUT};
 use crate::pem;
 use crate::runtime_probe::RuntimeProbe;
@@ -114,7 +115,8 @@ impl Connector {
             let message = format!("cannot connect to NATS at {}", self.servers.join(","));
             Error::new(kind, message).with_source(error)
         })?;
-        Ok(Link { client, broken, runtime: RuntimeProbe::current(), consumers: Mutex::default() })
+        let (consumers, checked) = Default::default();
+        Ok(Link { client, broken, runtime: RuntimeProbe::current(), consumers, checked })
     }
 }
 
@@ -131,6 +133,7 @@ pub(super) struct Link {
     runtime: RuntimeProbe,
     /// A consumer of each stream that this connection has sent to.
     consumers: Mutex<HashMap<String, String>>,
+    pub(super) checked: Checked,
 }
 
 /// A message in a stream.

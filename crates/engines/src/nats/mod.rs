@@ -2,6 +2,7 @@
 
 mod consumer;
 mod keyed;
+mod limits;
 mod link;
 mod pull;
 mod streams;
@@ -173,6 +174,10 @@ impl MessageQueues for Nats {
         }
         if messages.iter().any(|message| message.key.is_some()) {
             self.create_log(&link, &name).await?;
+            link.limit(limits::check(&link, group.stream("keyed"))).await?;
+        }
+        if messages.iter().any(|message| message.key.is_none()) {
+            link.limit(limits::check(&link, group.stream("queue"))).await?;
         }
         let mut duplicates = 0;
         for wave in waves(messages) {
@@ -255,10 +260,11 @@ impl MessageQueues for Nats {
             }
             let mut copy = dead.envelope.into_replayed();
             copy.group = copy.message.key.as_ref().map(|_| name.group().to_owned());
-            let subject = copy
-                .group
-                .as_ref()
-                .map_or_else(|| group.own_subject(AGAIN), |_| group.subject("keyed"));
+            let (target, subject) = match copy.group {
+                Some(_) => (group.stream("keyed"), group.subject("keyed")),
+                None => (stream.clone(), group.own_subject(AGAIN)),
+            };
+            link.limit(limits::check(&link, target)).await?;
             count += u64::from(link.limit(link.publish(subject, Some(dead.origin), copy)).await?);
             let selector = json!({ "seq": after, "no_erase": true });
             link.limit(link.api(format!("STREAM.MSG.DELETE.{stream}"), selector)).await?;

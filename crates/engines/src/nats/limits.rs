@@ -1,0 +1,52 @@
+//! Refuses a stream whose limits drop messages.
+//!
+//! Althing creates its streams without limits, and an operator can add some. At most of them, the
+//! server acknowledges a new message and deletes the oldest, finished or not.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use althing_engine_api::{Error, ErrorKind, clock};
+use serde_json::Value;
+use tokio::sync::Mutex;
+
+use super::link::{Link, number};
+
+/// How long a connection relies on the settings that it has read.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The streams that have recently passed on one connection, each with the time of its check.
+#[derive(Default)]
+pub(super) struct Checked(Mutex<HashMap<String, Duration>>);
+
+/// Fails if `stream` would make room for a new message by deleting an older one.
+pub(super) async fn check(link: &Link, stream: String) -> Result<(), Error> {
+    let is_recent = |time: &Duration| clock::since(*time) < CHECK_INTERVAL;
+    if link.checked.0.lock().await.get(&stream).is_some_and(is_recent) {
+        return Ok(());
+    }
+    let start = clock::now();
+    let info = link.api(format!("STREAM.INFO.{stream}"), Value::Null).await?.unwrap_or_default();
+    if let Some((limit, remedy)) = dropping_limit(&info["config"]) {
+        let message = format!("NATS would drop messages at the `{limit}` of the stream {stream}");
+        let hint = format!("remove that limit, or run `nats stream edit {stream} {remedy}`");
+        return Err(Error::new(ErrorKind::Server, message).with_hint(hint));
+    }
+    let mut checked = link.checked.0.lock().await;
+    checked.retain(|_, time| is_recent(time));
+    checked.insert(stream, start);
+    Ok(())
+}
+
+/// Returns a limit that drops messages, and the options of `nats` that make it reject them.
+fn dropping_limit(config: &Value) -> Option<(&'static str, &'static str)> {
+    let drops_oldest = config["discard"] != "new";
+    let drops_oldest_of_subject = config["discard_new_per_subject"] != true;
+    let limits = [
+        ("max_msgs_per_subject", drops_oldest_of_subject, "--discard new --discard-per-subject"),
+        ("max_msgs", drops_oldest, "--discard new"),
+        ("max_bytes", drops_oldest, "--discard new"),
+    ];
+    let found = limits.into_iter().find(|(limit, drops, _)| *drops && number(&config[limit]) > 0);
+    found.map(|(limit, _, remedy)| (limit, remedy))
+}
