@@ -7,12 +7,11 @@ use althing::{Althing, EngineUrl, Error, ErrorKind, Guard};
 use clap::Args;
 use tokio::time::timeout;
 
-use crate::arguments::GlobalArguments;
-use crate::client::{Client, Effect, PERMISSION_DENIED};
+use crate::client::{Client, Effect, PERMISSION_DENIED, fetch_status};
 use crate::failure::{Failure, Kind, root_cause};
-use crate::lease::id;
+use crate::global::GlobalArguments;
+use crate::lease_id;
 use crate::output::{Format, warn};
-use crate::status::fetch_status;
 
 /// The `--engine` option.
 #[derive(Args, Clone, Debug, Default)]
@@ -37,8 +36,8 @@ impl EngineArguments {
 
     /// Formats the guard's lease ID. On the cluster it uses the format of `althing lease`.
     pub(crate) fn format_lease_id(&self, guard: &Guard) -> String {
-        let id = id::parse(guard.lease()).ok().filter(|_| self.engine.is_none());
-        id.map_or_else(|| guard.lease().to_owned(), id::show)
+        let id = lease_id::parse(guard.lease()).ok().filter(|_| self.engine.is_none());
+        id.map_or_else(|| guard.lease().to_owned(), lease_id::show)
     }
 
     /// Connects to the engine with one attempt.

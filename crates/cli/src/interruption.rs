@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
-use crate::Outcome;
 use crate::failure::Failure;
+use crate::outcome::Outcome;
 use crate::output::warn;
 use crate::signals::{Signals, exit_code};
 
@@ -25,7 +25,7 @@ impl Interruption {
         let (sender, started) = mpsc::sync_channel(1);
         std::thread::spawn(move || {
             // The receiver waits for the one message, so sending cannot fail.
-            let failed = crate::block_on(async {
+            let failed = crate::runtime::block_on(async {
                 let (signals, this) = (Signals::listen()?, Arc::new(Self::default()));
                 let _ = sender.send(Ok(this.clone()));
                 std::process::exit(this.wait_for_forced_exit(signals).await.into())

@@ -1,83 +1,54 @@
 //! The `althing` command: parses the arguments, runs a command and sets the exit code.
 //!
-//! Each command is a module that takes its arguments and returns an [`Outcome`] or a
-//! [`failure::Failure`]. Results go to standard output and everything else to standard error. Store
-//! logic belongs in `althing-node`, not here.
+//! [`command_line`] names the [`commands`], and these use the other modules. No module uses one
+//! above it, which `cargo xtask tidy` checks.
 
-mod alarm;
-mod arguments;
-mod certificate;
 mod client;
 mod command_line;
-mod compact;
+mod commands;
 mod credentials;
-mod dev;
 mod duration;
-mod elect;
 mod engine;
-mod etcd;
 mod failure;
-mod health;
-mod help;
-mod import;
+mod global;
 mod input;
 mod interruption;
-mod jobs;
-mod kv;
-mod lab;
-mod lease;
-mod lock;
-mod locks;
-mod member;
+mod lab_page;
+mod lease_id;
+mod logging;
 mod metrics_server;
-mod outbox;
+mod outcome;
 mod output;
 #[cfg(test)]
 mod pages;
 mod process_group;
-mod queue;
-mod ring;
 mod runner;
-mod schema;
-mod serve;
+mod runtime;
+mod server;
 mod settings;
 mod signals;
-mod sim;
-mod snapshot;
-mod status;
-mod systemd;
 mod traces;
 mod transport;
-mod txn;
-mod usage;
-mod users;
-mod watch;
 mod with_lock;
 
 use std::path::Path;
 use std::process::ExitCode;
 
-use tokio::runtime::Builder;
-
-use crate::arguments::{Arguments, Command, GlobalArguments};
+use crate::command_line::{Arguments, Command, root_command, usage};
+use crate::commands::{
+    alarm, certificate, compact, dev, elect, etcd, health, import, jobs, kv, lab, lease, lock,
+    locks, member, outbox, queue, ring, schema, serve, sim, snapshot, status, txn, users, watch,
+};
 use crate::failure::{Failure, Kind};
+use crate::global::GlobalArguments;
+use crate::outcome::Outcome;
 use crate::output::{Format, print, print_json, print_line};
+use crate::runtime::{block_on, block_on_all_cores};
 
 /// A server allocates several times per request. The system allocator spends a tenth of the
 /// server's time on that, and stalls when a large keyspace is freed.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// The result of a command that has no error to print.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
-    /// Exit with 0.
-    Done,
-    /// A transaction ran its failure branch. Exit with 4.
-    CompareFailed,
-    /// Exit with this code, such as a child command's, or 128 + N after signal N.
-    Exit(u8),
-}
 
 fn main() -> ExitCode {
     if let Some(code) = with_lock::run_if_wrapper().or_else(process_group::run_if_watchdog) {
@@ -141,40 +112,11 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Version => print_version(global),
         Command::Completions { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut help::root_command(), "althing", &mut script);
+            clap_complete::generate(shell, &mut root_command(), "althing", &mut script);
             print(&script).map(|()| Outcome::Done)
         }
         Command::Manual { folder } => write_man_pages(&folder),
     }
-}
-
-/// Runs a command to completion on a single-threaded runtime.
-fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    block_on_runtime(Builder::new_current_thread(), command)
-}
-
-/// Like [`block_on`], for a command that holds messages. Their leases are renewed on other
-/// threads while one starts a process or waits for a pipe.
-fn block_on_all_cores<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    block_on_runtime(Builder::new_multi_thread(), command)
-}
-
-fn block_on_runtime<T>(
-    mut builder: Builder,
-    command: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
-    let runtime = builder.enable_all().build().map_err(|error| {
-        Failure::new(Kind::Other, "cannot start the async runtime").cause(error)
-    })?;
-    let outcome = runtime.block_on(command);
-    // Blocking tasks that are still running were abandoned and must not delay the exit.
-    runtime.shutdown_background();
-    outcome
-}
-
-/// Runs work that takes long or can block on another thread, so that signals and leases are served.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    tokio::task::spawn_blocking(work).await.expect("the work does not panic")
 }
 
 fn write_man_pages(folder: &Path) -> Result<Outcome, Failure> {
@@ -182,7 +124,7 @@ fn write_man_pages(folder: &Path) -> Result<Outcome, Failure> {
         Failure::new(Kind::Other, format!("cannot write to {}", folder.display())).cause(error)
     };
     std::fs::create_dir_all(folder).map_err(write_error)?;
-    clap_mangen::generate_to(help::root_command(), folder).map_err(write_error)?;
+    clap_mangen::generate_to(root_command(), folder).map_err(write_error)?;
     Ok(Outcome::Done)
 }
 

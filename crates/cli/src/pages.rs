@@ -1,10 +1,6 @@
-//! Generates `docs/commands.md` from the clap definitions, and checks generated pages.
+//! Writes and checks the generated pages of the manual.
 
 use std::path::Path;
-
-use clap::{Arg, Command};
-
-use crate::help::{self, CHILD_EXIT_CODE_HELP, COMMAND_GROUPS, ENVIRONMENT_HELP, EXIT_CODES};
 
 /// The command that rewrites the generated pages.
 pub(crate) const UPDATE_COMMAND: &str =
@@ -33,110 +29,10 @@ pub(crate) fn split_default(help: &str) -> (&str, &str) {
 }
 
 /// Escapes the characters that Markdown interprets outside code spans.
-fn escape_markdown(text: &str) -> String {
+pub(crate) fn escape_markdown(text: &str) -> String {
     let escape = |(index, part): (usize, &str)| match index % 2 {
         0 => part.replace('*', "\\*").replace('<', "\\<"),
         _ => part.to_owned(),
     };
     text.split('`').enumerate().map(escape).collect::<Vec<_>>().join("`")
-}
-
-fn commands_page() -> String {
-    let mut grammar = help::root_command();
-    grammar.build();
-    let mut page = format!(
-        "# Commands\n\nGenerated from the command's help by `{UPDATE_COMMAND}`.\n\n\
-         `althing COMMAND --help` also shows examples. [The command line](command-line.md) \
-         describes input\nformats, units and signals.\n\n"
-    );
-    for (heading, names) in COMMAND_GROUPS {
-        let links: Vec<_> = names.iter().map(|it| format!("[{it}](#althing-{it})")).collect();
-        page += &format!("- {heading}: {}\n", links.join(", "));
-    }
-    page += "\n## Global options\n";
-    page += &arguments_table(grammar.get_arguments().filter(|it| it.is_global_set()));
-    page += &format!("\n{ENVIRONMENT_HELP}\n\n## Exit codes\n\n| code | meaning |\n|---:|---|\n");
-    page.extend(EXIT_CODES.map(|(code, meaning)| row(&[code, meaning])));
-    page += &format!("\n{CHILD_EXIT_CODE_HELP}\n");
-    for name in COMMAND_GROUPS.iter().flat_map(|(_, names)| *names) {
-        page += &section(grammar.find_subcommand(name).expect("the command exists"), "##");
-    }
-    page
-}
-
-/// Describes a command and its subcommands under a heading that begins with `level`.
-fn section(command: &Command, level: &str) -> String {
-    let name = command.get_bin_name().expect("the grammar is built");
-    let mut text = format!("\n{level} {name}\n\n{}.", command.get_about().unwrap_or_default());
-    text.extend(command.get_all_aliases().map(|alias| format!(" Alias: `{alias}`.")));
-    text += "\n";
-    let is_listed = |it: &&Arg| !it.is_global_set() && !it.is_hide_set() && it.get_id() != "help";
-    // Only the settings of `serve` have headings. They have their own page.
-    let (settings, arguments): (Vec<&Arg>, Vec<&Arg>) =
-        command.get_arguments().filter(is_listed).partition(|it| it.get_help_heading().is_some());
-    text += &arguments_table(arguments.into_iter());
-    if !settings.is_empty() {
-        text += "\nAlso takes every [server setting](server/configuration.md).\n";
-    }
-    // The notes of `serve` are on the page of the settings.
-    if name != "althing serve" {
-        text += &help_notes(command);
-    }
-    let subcommands = command.get_subcommands().filter(|it| it.get_name() != "help");
-    text.extend(subcommands.map(|subcommand| section(subcommand, "###")));
-    text
-}
-
-/// Returns the paragraphs of the help that precede the examples. Indented ones become code blocks.
-fn help_notes(command: &Command) -> String {
-    let help = command.get_after_help().unwrap_or_default().to_string();
-    let paragraphs =
-        help.split("\n\n").take_while(|it| !it.is_empty() && !it.starts_with("Example"));
-    let format = |paragraph: &str| match paragraph.starts_with(' ') {
-        true => format!("\n```text\n{paragraph}\n```\n"),
-        false => format!("\n{}\n", escape_markdown(paragraph)),
-    };
-    paragraphs.map(format).collect()
-}
-
-fn arguments_table<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
-    let mut arguments: Vec<&Arg> = arguments.collect();
-    if arguments.is_empty() {
-        return String::new();
-    }
-    arguments.sort_by_key(|argument| !argument.is_positional());
-    let rows: String = arguments.into_iter().map(argument_row).collect();
-    format!("\n| argument | default | description |\n|---|---|---|\n{rows}")
-}
-
-fn argument_row(argument: &Arg) -> String {
-    let prefix = match argument.get_short() {
-        Some(short) => format!("-{short}, "),
-        None if argument.is_last_set() => "-- ".to_owned(),
-        None => String::new(),
-    };
-    let help = argument.get_help().unwrap_or_default().to_string();
-    let (description, default) = split_default(&help);
-    let (mut description, mut default) = (format!("{description}."), default.to_owned());
-    if argument.get_action().takes_values() {
-        let defaults = argument.get_default_values().iter().filter(|it| !it.is_empty());
-        default.extend(defaults.map(|it| format!("`{}`", it.display())));
-        let values = argument.get_possible_values();
-        if !values.is_empty() && !argument.is_hide_possible_values_set() {
-            let values: Vec<_> = values.iter().map(|it| format!("`{}`", it.get_name())).collect();
-            description += &format!(" One of {}.", values.join(", "));
-        }
-    }
-    if let Some(variable) = argument.get_env().filter(|_| !argument.is_hide_env_set()) {
-        description += &format!(" Variable: `{}`.", variable.display());
-    }
-    let aliases = argument.get_all_aliases().unwrap_or_default();
-    description.extend(aliases.iter().map(|alias| format!(" Alias: `--{alias}`.")));
-    let usage = argument.to_string().replace(['<', '>'], "");
-    row(&[&format!("`{prefix}{usage}`"), &default, &description])
-}
-
-#[test]
-fn the_commands_page_is_up_to_date() {
-    assert_up_to_date("commands.md", &commands_page());
 }

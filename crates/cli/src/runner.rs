@@ -11,9 +11,9 @@ use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::blocking;
 use crate::failure::{Failure, Kind};
 use crate::process_group::Watchdog;
+use crate::runtime::blocking;
 use crate::signals::{Signals, is_shutdown_status};
 
 /// Maximum wait for the output of a command that has exited. A background process can keep it open.

@@ -110,7 +110,7 @@ fn from_status(status: &Status, endpoint: &str, effect: Effect) -> Failure {
         let message = format!("{endpoint} did not complete the request");
         Failure::new(kind, message).cause(status_cause(status))
     };
-    if let Some((kind, hint)) = crate::member::membership_error_hint(text) {
+    if let Some((kind, hint)) = membership_error_hint(text) {
         return refused(kind).hint(hint);
     }
     match Reason::of(status) {
@@ -145,6 +145,45 @@ fn from_status(status: &Status, endpoint: &str, effect: Effect) -> Failure {
         Reason::TooManyRequests => other("the server is overloaded; try again later"),
         Reason::RequestTooLarge | Reason::Other => refused(Kind::Other),
     }
+}
+
+/// Returns the failure kind and the hint for one of etcd's membership error texts.
+fn membership_error_hint(error_text: &str) -> Option<(Kind, &'static str)> {
+    Some(match error_text {
+        "member not found" => (Kind::NotFound, "`althing member list` shows all members"),
+        "Peer URLs already exists" => (
+            Kind::Other,
+            "another member has this address: remove it first, or choose another address",
+        ),
+        "can only promote a learner member" => (Kind::Other, "the member is already a voter"),
+        "can only promote a learner member which is in sync with leader" => {
+            (Kind::Other, "wait until it has caught up: `althing status` shows its lag")
+        }
+        "unhealthy cluster" => {
+            let hint =
+                "too few voters would be reachable: `althing status` shows which nodes are up";
+            (Kind::Other, hint)
+        }
+        "re-configuration failed due to not enough started members" => {
+            (Kind::Other, "the cluster needs at least one voter: add another member first")
+        }
+        "a witness needs two other voters" => {
+            (Kind::Other, "add the second full member first, and wait until it is a voter")
+        }
+        "there is a witness already" => {
+            (Kind::Other, "a cluster has at most one witness: remove the existing one first")
+        }
+        "too many learner members in cluster" => {
+            (Kind::Other, "a cluster has at most 64 members: remove some")
+        }
+        "given member URLs are invalid" => (Kind::Usage, "give the peer address as HOST:PORT"),
+        "not leader" => (Kind::Other, "the leader has changed; try again"),
+        "bad leader transferee" => (Kind::Other, "only a voter can become the leader"),
+        "request timed out, leader transfer took too long" => {
+            (Kind::Other, "the member is behind or unreachable; `althing status` shows the leader")
+        }
+        _ => return None,
+    })
 }
 
 #[cfg(test)]

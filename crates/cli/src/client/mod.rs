@@ -3,6 +3,7 @@
 mod address;
 mod errors;
 mod probe;
+mod stubs;
 
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ pub(crate) use althing_etcd_client::RESPONSE_BYTES_MAX;
 
 pub(crate) use self::address::{Address, HTTPS};
 pub(crate) use self::errors::{PERMISSION_DENIED, status_failure};
+pub(crate) use self::stubs::{fetch_status, kv_stub, list_members};
 use crate::failure::{Failure, Kind};
 use crate::transport::{Channel, Transport};
 

@@ -3,6 +3,7 @@
 mod escape;
 mod progress;
 mod redaction;
+mod report;
 mod table;
 
 use std::io::{ErrorKind, IsTerminal as _, Write as _};
@@ -17,6 +18,7 @@ pub(crate) use self::escape::{
 };
 pub(crate) use self::progress::Progress;
 pub(crate) use self::redaction::{redact, redact_argument_and_env_secrets, redact_login};
+pub(crate) use self::report::uses_colour;
 pub(crate) use self::table::{tab_separated_row, table, table_text};
 use crate::failure::{Failure, Kind};
 

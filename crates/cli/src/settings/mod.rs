@@ -31,10 +31,9 @@ pub(crate) use self::suggest::resembles;
 use self::table::{FlagValues, SETTINGS};
 pub(crate) use self::tokens::AuthTokenSetting;
 use crate::client::Address;
-use crate::duration;
 use crate::failure::Failure;
-use crate::input;
 use crate::output::{self, Format, is_unprintable, print, print_json, warn};
+use crate::{duration, input};
 
 /// Arguments of `althing serve`. All are optional, because other sources can supply them.
 #[derive(Args, Clone, Debug, Default)]

@@ -2,8 +2,7 @@
 
 use althing_node::Retention;
 
-use crate::duration;
-use crate::input;
+use crate::{duration, input};
 
 /// Parses the setting. A number without a unit counts revisions.
 pub(super) fn parse(text: &str) -> Result<Retention, String> {

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use althing_node::client::{JwtKey, TokenSettings};
 
-use crate::duration;
 use crate::failure::{Failure, Kind};
-use crate::input;
+use crate::{duration, input};
 
 /// The type and lifetime of authentication tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]

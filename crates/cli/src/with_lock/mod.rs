@@ -17,8 +17,8 @@ use std::time::Duration;
 use althing::{Acquire, Althing, Guard};
 use tokio::time::timeout;
 
-use crate::Outcome;
 use crate::failure::{Failure, Kind};
+use crate::outcome::Outcome;
 use crate::output::Format;
 use crate::signals::{Signals, exit_code};
 use child::ChildCommand;

@@ -5,12 +5,12 @@ use std::time::Duration;
 use althing::{Acquire, Althing};
 use clap::Args;
 
-use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
-use crate::input;
+use crate::global::GlobalArguments;
+use crate::outcome::Outcome;
 use crate::output::Format;
-use crate::{Outcome, duration};
+use crate::{duration, input};
 
 /// The options for waiting.
 #[derive(Args, Clone, Copy, Debug)]

@@ -1,0 +1,199 @@
+//! The clap definition of the top-level commands.
+
+use std::path::PathBuf;
+
+use clap::{Parser, Subcommand};
+use clap_complete::Shell;
+
+use crate::commands::alarm::AlarmCommand;
+use crate::commands::certificate::CertificateCommand;
+use crate::commands::compact::CompactArguments;
+use crate::commands::dev::DevArguments;
+use crate::commands::elect::ElectArguments;
+use crate::commands::etcd::EtcdArguments;
+use crate::commands::health::HealthArguments;
+use crate::commands::import::ImportArguments;
+use crate::commands::jobs::{JobsArguments, RunArguments, WorkArguments};
+use crate::commands::kv::KvCommand;
+use crate::commands::lab::LabArguments;
+use crate::commands::lease::LeaseCommand;
+use crate::commands::lock::LockArguments;
+use crate::commands::locks::LocksArguments;
+use crate::commands::member::MemberCommand;
+use crate::commands::outbox::OutboxCommand;
+use crate::commands::queue::QueueCommand;
+use crate::commands::ring::RingCommand;
+use crate::commands::schema::SchemaArguments;
+use crate::commands::sim::SimArguments;
+use crate::commands::snapshot::SnapshotCommand;
+use crate::commands::status::StatusArguments;
+use crate::commands::txn::TxnCommand;
+use crate::commands::users::auth::AuthCommand;
+use crate::commands::users::role::RoleCommand;
+use crate::commands::users::user::UserCommand;
+use crate::commands::watch::WatchArguments;
+use crate::global::GlobalArguments;
+use crate::input;
+use crate::settings::ServeArguments;
+
+/// Distributed locks, elections and transactions, and an etcd-compatible server
+#[derive(Debug, Parser)]
+#[command(name = "althing", version, max_term_width = 100)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    pub(crate) global: GlobalArguments,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+/// The top-level commands. `help::GROUPS` sets their order in the help.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Run a local cluster for development
+    Dev(DevArguments),
+    /// Run one node of a cluster
+    Serve(Box<ServeArguments>),
+    /// Run one node with etcd's flags, variables and config file
+    Etcd(EtcdArguments),
+    /// Read and write keys
+    #[command(subcommand)]
+    Kv(KvCommand),
+    /// Print changes to keys as they happen
+    Watch(WatchArguments),
+    /// Grant, renew and revoke leases
+    #[command(subcommand)]
+    Lease(LeaseCommand),
+    /// Acquire a lock and run a command while holding it
+    Lock(LockArguments),
+    /// List locks with their holders and waiters
+    Locks(LocksArguments),
+    /// Run a command as the elected leader, or show the leader
+    Elect(ElectArguments),
+    /// Send, receive and inspect messages
+    #[command(subcommand)]
+    Queue(QueueCommand),
+    /// Relay messages that a database transaction has written
+    #[command(subcommand)]
+    Outbox(OutboxCommand),
+    /// Print the script that creates or upgrades the tables on PostgreSQL or MySQL
+    Schema(SchemaArguments),
+    /// Run a command for each input, on every machine that works along
+    Run(Box<RunArguments>),
+    /// Run the tasks of all open jobs
+    Work(WorkArguments),
+    /// List, retry and cancel jobs, and print their results
+    Jobs(JobsArguments),
+    /// Run and recover transactions across services and databases
+    #[command(subcommand)]
+    Txn(TxnCommand),
+    /// Show the role, term and lag of each node
+    Status(StatusArguments),
+    /// Manage cluster members and transfer leadership
+    #[command(subcommand)]
+    Member(MemberCommand),
+    /// Check the health of each endpoint
+    Health(HealthArguments),
+    /// List, raise and clear alarms
+    #[command(subcommand)]
+    Alarm(AlarmCommand),
+    /// Back up and restore a cluster
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
+    /// Copy etcd's data into a node's data folder
+    Import(Box<ImportArguments>),
+    /// Compact (delete) history older than a revision
+    Compact(CompactArguments),
+    /// Manage users
+    #[command(subcommand)]
+    User(UserCommand),
+    /// Manage roles and their permissions
+    #[command(subcommand)]
+    Role(RoleCommand),
+    /// Turn authentication on or off
+    #[command(subcommand)]
+    Auth(AuthCommand),
+    /// Create TLS certificates
+    #[command(subcommand)]
+    Certificate(CertificateCommand),
+    /// Look up keys and plan changes on a consistent-hash ring
+    #[command(subcommand)]
+    Ring(RingCommand),
+    /// Run randomized failure simulations of a cluster
+    Sim(SimArguments),
+    /// Run and break Raft, Paxos and 2PC in a browser
+    Lab(LabArguments),
+    /// Print the version
+    Version,
+    /// Print a shell completion script
+    #[command(after_help = "Example:\n  althing completions bash > \
+        ~/.local/share/bash-completion/completions/althing")]
+    Completions {
+        /// Target shell
+        #[arg(value_parser = input::enum_parser::<Shell>())]
+        shell: Shell,
+    },
+    /// Write a man page for each command
+    #[command(after_help = "Example:\n  althing manual ~/.local/share/man/man1")]
+    Manual {
+        /// Output folder
+        folder: PathBuf,
+    },
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn every_command_teaches_with_an_example() {
+        fn visit(command: &clap::Command) {
+            let is_leaf = command.get_subcommands().next().is_none();
+            let has_arguments = command.get_arguments().any(|argument| !argument.is_global_set());
+            if is_leaf && has_arguments {
+                let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+                assert!(help.contains("Example"), "{} has no example", command.get_name());
+            }
+            command.get_subcommands().for_each(visit);
+        }
+        visit(&Arguments::command());
+    }
+
+    fn parse(line: &str) -> Result<String, clap::Error> {
+        let arguments = Arguments::try_parse_from(format!("althing {line}").split(' '))?;
+        Ok(format!("{:?}", arguments.command))
+    }
+
+    #[test]
+    fn old_names_are_aliases_of_the_new_ones() {
+        for (old, new, parsed) in [
+            ("lock a --ttl 7s", "lock a --lease 7s", "lease: 7s"),
+            ("elect a b --ttl 7s", "elect a b --lease 7s", "lease: 7s"),
+            ("member lead n2", "member move-leader n2", "MoveLeader"),
+            ("sim --storm 7s", "sim --fault-duration 7s", "fault_duration: 7s"),
+            ("sim --operations 7", "sim --request-rate 7", "request_rate: Some(7)"),
+        ] {
+            let command = parse(new).expect(new);
+            assert!(command.contains(parsed), "{command}");
+            assert_eq!(parse(old).expect(old), command);
+        }
+    }
+
+    #[test]
+    fn lock_and_elect_take_the_same_options() {
+        for command in ["lock a", "elect a b"] {
+            let parse = |options| parse(&format!("{command} {options}"));
+            let parsed = parse("--wait 3s").expect(command);
+            assert!(parsed.contains("lease: 10s") && parsed.contains("wait: Some(3s)"), "{parsed}");
+            assert!(parse("--no-wait").expect(command).contains("no_wait: true"));
+            assert!(parse("--wait 3s --no-wait").is_err());
+            assert!(parse("--lease 3s --ttl 4s").is_err());
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The top-level help: command groups, environment variables and exit codes.
+
+use clap::{Command, CommandFactory as _};
+
+use super::Arguments;
+
+/// The top-level commands under their headings, most common first.
+pub(crate) const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
+    ("Run a server", &["dev", "serve", "etcd"]),
+    ("Keys and leases", &["kv", "watch", "lease", "compact"]),
+    ("Coordination", &["lock", "elect", "locks", "txn", "schema"]),
+    ("Messages and jobs", &["queue", "outbox", "run", "work", "jobs"]),
+    ("Cluster administration", &["status", "health", "member", "snapshot", "import", "alarm"]),
+    ("Security", &["auth", "user", "role", "certificate"]),
+    ("Tools", &["ring", "sim", "lab", "version", "completions", "manual"]),
+];
+
+/// The environment variables that replace global options.
+pub(crate) const ENVIRONMENT_HELP: &str = "\
+ALTHING_ENDPOINTS, ALTHING_USER, ALTHING_PASSWORD, ALTHING_CACERT, ALTHING_CERT and ALTHING_KEY
+apply if the option is not given; each falls back to the ETCDCTL_ variable of the same name.
+ALTHING_OUTPUT and ALTHING_TIMEOUT set --output and --timeout. An https:// endpoint uses TLS, and
+trusts the system's CAs unless --cacert is given.";
+
+/// Every exit code and its meaning.
+pub(crate) const EXIT_CODES: [(&str, &str); 14] = [
+    ("0", "success"),
+    ("1", "other error"),
+    ("2", "invalid command line, setting or input"),
+    ("3", "not found"),
+    ("4", "a comparison in a transaction failed"),
+    ("5", "server unreachable"),
+    ("6", "timeout or lost connection; a write may have happened"),
+    ("7", "no leader"),
+    ("8", "authentication failed or permission denied"),
+    ("9", "lock or leadership lost"),
+    ("10", "lock or leadership not acquired in time, or transaction ID in use"),
+    ("11", "this node was removed from its cluster, or its data is lost or outdated"),
+    ("126, 127", "the command of lock or elect cannot be run, or does not exist"),
+    ("128 + N", "ended by signal N"),
+];
+
+/// The exception to [`EXIT_CODES`].
+pub(crate) const CHILD_EXIT_CODE_HELP: &str =
+    "Otherwise, lock and elect exit with the exit code of their command.";
+
+/// Returns the command-line definition with the top-level help attached.
+///
+/// clap cannot group subcommands, so the list is written into the help template.
+pub(crate) fn root_command() -> Command {
+    let grammar = Arguments::command();
+    let (header, literal) = (grammar.get_styles().get_header(), grammar.get_styles().get_literal());
+    let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
+    for (heading, names) in COMMAND_GROUPS {
+        template += &format!("\n{header}{heading}:{header:#}\n");
+        for command in names.iter().filter_map(|name| grammar.find_subcommand(name)) {
+            let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
+            template += &format!("  {literal}{name:<12}{literal:#} {about}\n");
+        }
+    }
+    template += &format!("\n{header}Global options:{header:#}\n{{options}}{{after-help}}");
+
+    let environment = ENVIRONMENT_HELP.replace('\n', "\n  ");
+    let codes = EXIT_CODES.map(|(code, meaning)| format!("  {code:<9} {meaning}\n")).concat();
+    let after_help = format!(
+        "{header}Environment:{header:#}\n  {environment}\n\n\
+         {header}Exit codes:{header:#}\n{codes}  {CHILD_EXIT_CODE_HELP}"
+    );
+    grammar.help_template(template).after_help(after_help)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_command_is_in_exactly_one_group() {
+        let grammar = Arguments::command();
+        let mut defined: Vec<_> = grammar.get_subcommands().map(Command::get_name).collect();
+        let mut grouped = COMMAND_GROUPS.map(|(_, names)| names).concat();
+        defined.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, defined);
+    }
+
+    #[test]
+    fn the_top_level_help_has_groups_options_and_exit_codes() {
+        let help = root_command().render_help().to_string();
+        for expected in ["Run a server:\n  dev ", "--endpoints", "--version", "permission denied"] {
+            assert!(help.contains(expected), "{expected}: {help}");
+        }
+    }
+
+    #[test]
+    fn each_global_option_takes_one_line_of_a_subcommands_help() {
+        let count = root_command().get_arguments().filter(|it| it.is_global_set()).count();
+        let help = root_command().try_get_matches_from(["althing", "kv", "get", "--help"]);
+        let help = help.expect_err("clap returns the help as an error").to_string();
+        let (_, section) = help.split_once("Global options:\n").expect("the heading exists");
+        assert_eq!(section.lines().take_while(|line| !line.is_empty()).count(), count, "{help}");
+    }
+}

@@ -1,0 +1,78 @@
+//! `althing compact`: deletes old key history.
+
+use althing_etcd_api::etcdserverpb::{CompactionRequest, RangeRequest};
+use clap::Args;
+use serde_json::json;
+
+use crate::client::{Client, Effect, kv_stub};
+use crate::failure::Failure;
+use crate::global::GlobalArguments;
+use crate::input::NormalizingParser;
+use crate::outcome::Outcome;
+use crate::output::{Format, print_json, print_line};
+
+/// Arguments of `althing compact`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+After compaction, reads and watches of older revisions fail. Current values are not affected.
+Servers compact automatically according to --retention, so this is mainly for `--retention all`.
+
+Examples:
+  althing compact 1200
+  althing compact --keep 10000      keep the last 10,000 revisions")]
+pub(crate) struct CompactArguments {
+    /// Delete history older than this revision
+    #[arg(
+        required_unless_present = "keep",
+        conflicts_with = "keep",
+        value_parser = NormalizingParser(clap::value_parser!(i64).range(1..))
+    )]
+    revision: Option<i64>,
+    /// Keep only this number of recent revisions
+    #[arg(
+        long,
+        value_name = "COUNT",
+        value_parser = NormalizingParser(clap::value_parser!(i64).range(0..))
+    )]
+    keep: Option<i64>,
+}
+
+/// Compacts the history and prints the compaction revision.
+pub(crate) async fn run(
+    global: &GlobalArguments,
+    arguments: CompactArguments,
+) -> Result<Outcome, Failure> {
+    let client = global.client()?;
+    let revision = match (arguments.revision, arguments.keep) {
+        (Some(revision), _) => revision,
+        (None, keep) => current_revision(&client).await?.saturating_sub(keep.unwrap_or(0)),
+    };
+    // There is nothing to compact if the store has fewer revisions than `--keep`.
+    if revision > 0 {
+        let request = CompactionRequest { revision, physical: false };
+        let compacted = client
+            .call(Effect::Write, |channel| async move { kv_stub(channel).compact(request).await });
+        match compacted.await {
+            // An earlier compaction already reached this revision, which satisfies `--keep`.
+            Err(failure) if arguments.keep.is_some() && failure.message.contains("compacted") => {}
+            compacted => _ = compacted?,
+        }
+    }
+    match global.format() {
+        Format::Json => print_json(json!({ "compacted_revision": revision.max(0) }))?,
+        Format::Raw => print_line(revision.max(0))?,
+        Format::Table => print_line(format!("compacted up to revision {}", revision.max(0)))?,
+    }
+    Ok(Outcome::Done)
+}
+
+/// Returns the store's current revision.
+async fn current_revision(client: &Client) -> Result<i64, Failure> {
+    let request = RangeRequest { key: b"\0".to_vec().into(), limit: 1, ..RangeRequest::default() };
+    let send = |channel| {
+        let request = request.clone();
+        async move { kv_stub(channel).range(request).await }
+    };
+    let response = client.call(Effect::Read, send).await?;
+    Ok(response.header.map_or(0, |header| header.revision))
+}

@@ -1,0 +1,244 @@
+//! Converts etcd's settings to those of a node, in etcd's units and with its defaults.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use althing_node::client::TokenSettings;
+use althing_node::{Retention, Settings, TlsFiles, TlsPolicy};
+
+use super::cluster::{self, PEER_URL_DEFAULT};
+use super::url::Url;
+use super::values::Values;
+use crate::client::Address;
+use crate::failure::Failure;
+use crate::input;
+use crate::server::ListenAddresses;
+use crate::settings::{AuthTokenSetting, tokens};
+
+/// Everything that is needed to run a node.
+#[derive(Debug)]
+pub(super) struct Server {
+    pub(super) node: Settings,
+    pub(super) addresses: ListenAddresses,
+    pub(super) log_level: &'static str,
+    /// Lines for the log.
+    pub(super) warnings: Vec<String>,
+}
+
+/// Validates and converts the settings. Reads the data folder, but does not change it.
+pub(super) fn server(values: &Values) -> Result<Server, Failure> {
+    let name = values.text("name").unwrap_or("default");
+    let data = values.text("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
+    let mut node = Settings::new(name, data, Vec::new());
+    node.client_threads = althing_node::recommended_client_threads();
+    let mut warnings = Vec::new();
+    let ignored = values.check(althing_node::has_data(&node.data))?;
+    if !ignored.is_empty() {
+        warnings.push(format!("these settings have no effect: {}", ignored.join(", ")));
+    }
+    if let Some(protocol) = input::non_blank_env_variable("ALTHING_CONSENSUS") {
+        let invalid = |cause| Failure::usage("invalid value of ALTHING_CONSENSUS").cause(cause);
+        node.consensus = input::normalize(&protocol).parse().map_err(invalid)?;
+    }
+    let addresses = configure_network(values, &mut node, &mut warnings)?;
+    configure_store(values, &mut node)?;
+    node.tls_policy = tls_policy(values)?;
+    node.tokens = token_settings(values)?;
+    let origins = values.parse("cors", |text| text.parse().map_err(|error| format!("{error}")))?;
+    node.allowed_origins = origins.unwrap_or_default();
+    cluster::configure(values, &mut node)?;
+    if node.name != name {
+        warnings.push(format!("the member keeps the name `{}` from its data folder", node.name));
+    }
+    node.validate()
+        .map_err(|error| Failure::usage("the settings are inconsistent").cause(error))?;
+    let log_level = values.parse("log-level", parse_log_level)?.unwrap_or("info");
+    let log_level = if values.is_true("debug") { "debug" } else { log_level };
+    Ok(Server { node, addresses, log_level, warnings })
+}
+
+/// Sets the TLS files and the advertised client URLs. As in etcd, the scheme of a URL decides
+/// whether it uses TLS.
+fn configure_network(
+    values: &Values,
+    node: &mut Settings,
+    warnings: &mut Vec<String>,
+) -> Result<ListenAddresses, Failure> {
+    let urls = |key, default| {
+        let default = || Url::parse_list(default).unwrap_or_default();
+        values.parse(key, Url::parse_list).map(|urls| urls.unwrap_or_else(default))
+    };
+    let mut clients = urls("listen-client-urls", "http://localhost:2379")?;
+    let advertised = values.parse("advertise-client-urls", Url::parse_list)?;
+    node.advertise_client =
+        advertised.as_ref().unwrap_or(&clients).iter().map(Url::to_string).collect();
+    clients.extend(urls("listen-client-http-urls", "")?);
+    let peers = urls("listen-peer-urls", PEER_URL_DEFAULT)?;
+    let metrics = urls("listen-metrics-urls", "")?;
+    if metrics.iter().any(|url| url.is_tls) {
+        return Err(Failure::usage("--listen-metrics-urls does not support https")
+            .hint("use http, or read /metrics from an https client URL"));
+    }
+    let is_peer_tls = peers[0].is_tls;
+    if peers.iter().any(|url| url.is_tls != is_peer_tls) {
+        return Err(Failure::usage("--listen-peer-urls mixes http and https")
+            .cause("all members or none must use TLS between peers"));
+    }
+    let is_client_tls = clients.iter().any(|url| url.is_tls);
+    if is_client_tls {
+        let files = ["cert-file", "key-file", "trusted-ca-file", "client-crl-file"];
+        node.client_tls = Some(tls_files(values, files, values.is_true("client-cert-auth"))?);
+    }
+    if is_peer_tls {
+        let files = ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-crl-file"];
+        node.peer_tls = Some(tls_files(values, files, true)?);
+    }
+    let exposed = clients.iter().chain(&peers).filter(|it| !it.is_tls && !it.address.is_loopback());
+    warnings.extend(exposed.map(|url| format!("other machines can reach {url} without TLS")));
+    Ok(ListenAddresses {
+        client: listen_addresses(&clients, is_client_tls),
+        plain_client: if is_client_tls { listen_addresses(&clients, false) } else { Vec::new() },
+        peer: listen_addresses(&peers, is_peer_tls),
+        metrics: listen_addresses(&metrics, false),
+    })
+}
+
+/// Returns the distinct addresses of the URLs with one scheme.
+fn listen_addresses(urls: &[Url], is_tls: bool) -> Vec<Address> {
+    let mut addresses = Vec::new();
+    for address in urls.iter().filter(|url| url.is_tls == is_tls).map(Url::listen_address) {
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
+    }
+    addresses
+}
+
+fn tls_files(
+    values: &Values,
+    [certificate, key, authorities, revoked]: [&str; 4],
+    needs_authorities: bool,
+) -> Result<TlsFiles, Failure> {
+    let optional = |flag: &str| values.text(flag).map(PathBuf::from);
+    let required = |flag: &str| {
+        optional(flag).ok_or_else(|| {
+            Failure::usage(format!("--{flag} is missing for an https URL"))
+                .cause("Althing neither generates certificates at startup nor trusts system CAs")
+                .hint("`althing certificate` creates the files")
+        })
+    };
+    Ok(TlsFiles {
+        certificate: required(certificate)?,
+        key: required(key)?,
+        authorities: match needs_authorities || optional(revoked).is_some() {
+            true => Some(required(authorities)?),
+            false => optional(authorities),
+        },
+        revoked: optional(revoked),
+    })
+}
+
+fn tls_policy(values: &Values) -> Result<TlsPolicy, Failure> {
+    let is_tls13 = |text: &str| match text {
+        "TLS1.2" => Ok(false),
+        "TLS1.3" => Ok(true),
+        _ => Err("expected TLS1.2 or TLS1.3".to_owned()),
+    };
+    // Go has older names for the ChaCha20 suites, without the hash.
+    let iana_name = |name: &str| match name.ends_with("POLY1305") {
+        true => format!("{name}_SHA256"),
+        false => name.to_owned(),
+    };
+    let suites = input::split_list(values.text("cipher-suites").unwrap_or_default());
+    Ok(TlsPolicy {
+        disables_tls12: values.parse("tls-min-version", is_tls13)? == Some(true),
+        disables_tls13: values.parse("tls-max-version", is_tls13)? == Some(false),
+        tls12_cipher_suites: suites.map(iana_name).collect(),
+        ignores_common_names: !values.is_true("client-cert-auth"),
+    })
+}
+
+fn configure_store(values: &Values, node: &mut Settings) -> Result<(), Failure> {
+    let milliseconds = |text: &str| match parse_integer(text)? {
+        count @ 1..=50_000 => Ok(Duration::from_millis(count.unsigned_abs())),
+        _ => Err("expected 1 to 50000 milliseconds".to_owned()),
+    };
+    if let Some(time) = values.parse("heartbeat-interval", milliseconds)? {
+        node.heartbeat_interval = time;
+    }
+    if let Some(time) = values.parse("election-timeout", milliseconds)? {
+        node.election_timeout = time;
+    }
+    match values.parse("quota-backend-bytes", parse_integer)? {
+        None | Some(0) => {}
+        Some(..0) => node.quota_bytes = i64::MAX.unsigned_abs(),
+        Some(bytes) => node.quota_bytes = bytes.unsigned_abs(),
+    }
+    if let Some(time) = values.parse("corrupt-check-time", parse_interval)?.flatten() {
+        node.corrupt_check_time = time;
+    }
+    if let Some(time) = values.parse("watch-progress-notify-interval", parse_interval)?.flatten() {
+        node.limits.watch_progress_interval = time;
+    }
+    let counts_revisions = values.parse("auto-compaction-mode", |text| match text {
+        "periodic" => Ok(false),
+        "revision" => Ok(true),
+        _ => Err("expected `periodic` or `revision`".to_owned()),
+    })?;
+    let retention = |text: &str| parse_retention(text, counts_revisions.unwrap_or(false));
+    node.retention =
+        values.parse("auto-compaction-retention", retention)?.unwrap_or(Retention::All);
+    Ok(())
+}
+
+fn token_settings(values: &Values) -> Result<TokenSettings, Failure> {
+    let parse = |text: &str| {
+        // The public key derives from the private one.
+        let parts = input::split_list(text).filter(|part| !part.starts_with("pub-key="));
+        tokens::parse(&parts.collect::<Vec<_>>().join(","))
+    };
+    let seconds = values.parse("auth-token-ttl", parse_integer)?.filter(|seconds| *seconds > 0);
+    let ttl = Duration::from_secs(seconds.map_or(300, i64::unsigned_abs).min(u32::MAX.into()));
+    match values.parse("auth-token", parse)? {
+        Some(jwt @ AuthTokenSetting::Jwt { .. }) => jwt.load_settings(),
+        _ => AuthTokenSetting::Simple { ttl }.load_settings(),
+    }
+}
+
+fn parse_retention(text: &str, counts_revisions: bool) -> Result<Retention, String> {
+    let time = match parse_integer(text) {
+        Ok(0) => None,
+        Ok(count @ 1..) if counts_revisions => return Ok(Retention::Revisions(count)),
+        Ok(hours @ 1..) => parse_interval(&format!("{hours}h"))?,
+        // etcd takes a duration as that many nanoseconds of revisions.
+        _ if counts_revisions => {
+            let time = parse_interval(text)?.map(|time| i64::try_from(time.as_nanos()));
+            return Ok(time.and_then(Result::ok).map_or(Retention::All, Retention::Revisions));
+        }
+        _ => parse_interval(text)?,
+    };
+    Ok(time.map_or(Retention::All, Retention::Time))
+}
+
+/// Parses a Go duration. Zero is `None`, and other values are raised to etcd's shortest interval.
+fn parse_interval(text: &str) -> Result<Option<Duration>, String> {
+    const MIN: Duration = Duration::from_millis(100);
+    const MAX: Duration = Duration::from_nanos(i64::MAX.unsigned_abs());
+    let time = humantime::parse_duration(text).ok().filter(|time| *time <= MAX);
+    let time = time.ok_or("expected a duration such as 5s or 1h30m")?;
+    Ok((!time.is_zero()).then(|| time.max(MIN)))
+}
+
+fn parse_integer(text: &str) -> Result<i64, String> {
+    input::normalize(text).parse().map_err(|_| "expected an integer without a unit".to_owned())
+}
+
+fn parse_log_level(text: &str) -> Result<&'static str, String> {
+    match &*input::normalize(text) {
+        "debug" => Ok("debug"),
+        "info" => Ok("info"),
+        "warn" => Ok("warn"),
+        "error" | "dpanic" | "panic" | "fatal" => Ok("error"),
+        _ => Err("expected debug, info, warn, error, panic or fatal".to_owned()),
+    }
+}

@@ -1,0 +1,188 @@
+//! `althing run`, `althing work` and `althing jobs`: jobs whose tasks are commands.
+
+mod command;
+mod inputs;
+mod run;
+mod show;
+mod template;
+mod work;
+
+use althing::Althing;
+use althing::jobs::{Results, Status};
+use clap::{Args, Subcommand};
+use futures_util::TryStreamExt as _;
+use serde_json::{Value, json};
+
+use self::command::{CommandJob, Description, Input, Output};
+pub(crate) use self::run::{RunArguments, run};
+use self::show::{counts_text, input_text, print_result, result_json, status_json};
+pub(crate) use self::work::{WorkArguments, work};
+use crate::engine::EngineArguments;
+use crate::failure::{Failure, Kind};
+use crate::global::GlobalArguments;
+use crate::outcome::Outcome;
+use crate::output::{
+    self, Format, escaped_json, note, print, print_json, print_unless_closed, warn,
+};
+
+/// Arguments of `althing jobs`.
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct JobsArguments {
+    #[command(subcommand)]
+    command: Option<JobsCommand>,
+    #[command(flatten)]
+    engine: EngineArguments,
+}
+
+#[derive(Debug, Subcommand)]
+enum JobsCommand {
+    /// List the jobs with their counts; this is the default
+    #[command(after_help = "Example:\n  althing jobs list -o json | jq '.jobs[].open'")]
+    List(EngineArguments),
+    /// List the failed tasks: number, input, machine, attempts and reason
+    #[command(after_help = "Example:\n  althing jobs failed thumbs")]
+    Failed(Target),
+    /// Run the failed tasks again, and continue a halted job
+    #[command(after_help = "Example:\n  althing jobs retry thumbs --dry-run")]
+    Retry {
+        #[command(flatten)]
+        target: Target,
+        /// Only list the tasks that would run again
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Print the results in the order of the inputs
+    #[command(after_help = "Example:\n  althing jobs results thumbs -o json | jq .stdout")]
+    Results {
+        #[command(flatten)]
+        target: Target,
+        /// Wait for the results that are still missing; exit with 1 unless all succeed
+        #[arg(long)]
+        follow: bool,
+    },
+    /// Stop a job everywhere and delete its open tasks; its results stay
+    #[command(after_help = "Example:\n  althing jobs cancel thumbs")]
+    Cancel(Target),
+    /// Delete a job with its results
+    #[command(after_help = "Example:\n  althing jobs delete thumbs")]
+    Delete(Target),
+}
+
+#[derive(Args, Debug)]
+struct Target {
+    /// Name of the job
+    name: String,
+    #[command(flatten)]
+    engine: EngineArguments,
+}
+
+impl Target {
+    async fn open(&self, global: &GlobalArguments) -> Result<(CommandJob, Status), Failure> {
+        let job = self.engine.connect(global).await?.jobs(&self.name);
+        require(&job, &self.name).await.map(|status| (job, status))
+    }
+
+    /// Like [`Self::open`], for a job whose results this command can read.
+    async fn open_commands(&self, global: &GlobalArguments) -> Result<CommandJob, Failure> {
+        let (job, status) = self.open(global).await?;
+        let other = || Failure::usage(format!("the tasks of `{}` are not commands", self.name));
+        Description::of(&status).map(|_| job).ok_or_else(other)
+    }
+}
+
+/// Runs `althing jobs`.
+pub(crate) async fn manage(
+    global: &GlobalArguments,
+    arguments: JobsArguments,
+) -> Result<Outcome, Failure> {
+    let format = global.format();
+    match arguments.command.unwrap_or(JobsCommand::List(arguments.engine)) {
+        JobsCommand::List(engine) => list(&engine.connect(global).await?, format).await?,
+        JobsCommand::Failed(target) | JobsCommand::Retry { target, dry_run: true } => {
+            list_failed(target.open_commands(global).await?.failed(), format).await?;
+        }
+        JobsCommand::Retry { target, dry_run: false } => {
+            let count = target.open(global).await?.0.retry().await?;
+            note(format, &format!("{count} tasks are open again; `althing work` runs them"));
+            if format == Format::Json {
+                print_json(json!({ "retried": count }))?;
+            }
+        }
+        JobsCommand::Results { target, follow } => {
+            let job = target.open_commands(global).await?;
+            let before = require(&job, &target.name).await?;
+            let mut results = if follow { job.results_in_order() } else { job.results_so_far() };
+            let mut printed = 0;
+            while let Some(task) = results.try_next().await? {
+                printed += 1;
+                if !print_result(&task, format)? {
+                    return Ok(Outcome::Done);
+                }
+            }
+            if let expired @ 1.. = (before.done + before.failed).saturating_sub(printed) {
+                warn(&format!("{expired} results are older than --keep and no longer stored"));
+            }
+            let status = require(&job, &target.name).await?;
+            if !status.has_succeeded() {
+                note(format, &format!("`{}`: {}", target.name, counts_text(&status)));
+                return Ok(Outcome::Exit(follow.into()));
+            }
+        }
+        JobsCommand::Cancel(target) => target.open(global).await?.0.cancel().await?,
+        JobsCommand::Delete(target) => target.open(global).await?.0.delete().await?,
+    }
+    Ok(Outcome::Done)
+}
+
+async fn require(job: &CommandJob, name: &str) -> Result<Status, Failure> {
+    job.status().await?.ok_or_else(|| {
+        Failure::new(Kind::NotFound, format!("there is no job `{name}`"))
+            .hint("`althing jobs` lists them")
+    })
+}
+
+async fn list(althing: &Althing, format: Format) -> Result<(), Failure> {
+    const COLUMNS: [&str; 7] = ["name", "phase", "done", "failed", "running", "open", "cancelled"];
+    let mut jobs = Vec::new();
+    for (name, _) in althing.list_jobs().await? {
+        let Some(status) = althing.jobs::<(), ()>(&name).status().await? else { continue };
+        if let missing @ 1.. = status.missing() {
+            warn(&format!("`{name}` has no result for {missing} inputs: they were purged or lost"));
+        }
+        jobs.push(status_json(&status));
+    }
+    let cell = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let rows = jobs.iter().map(|job| COLUMNS.map(|column| cell(&job[column])));
+    match format {
+        Format::Json => print_json(json!({ "jobs": jobs })),
+        Format::Raw => {
+            print(rows.map(|row| output::tab_separated_row(&row)).collect::<String>().as_bytes())
+        }
+        Format::Table => {
+            let mut table = output::table(&COLUMNS);
+            table.add_rows(rows);
+            (2..COLUMNS.len()).for_each(|column| table.align_right(column));
+            print(output::table_text(&table).as_bytes())
+        }
+    }
+}
+
+async fn list_failed(mut tasks: Results<Input, Output>, format: Format) -> Result<(), Failure> {
+    while let Some(task) = tasks.try_next().await? {
+        let line = match format {
+            Format::Json => escaped_json(result_json(&task)) + "\n",
+            Format::Raw | Format::Table => output::tab_separated_row(&[
+                (task.index + 1).to_string(),
+                input_text(&task.input),
+                task.output.map_or_else(|| "-".to_owned(), |output| output.machine),
+                task.attempts.to_string(),
+                task.failure.unwrap_or_default(),
+            ]),
+        };
+        if !print_unless_closed(line.as_bytes())? {
+            break;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! `althing lock`: acquires a lock and runs a command while holding it.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use althing::Guard;
+use clap::Args;
+use serde_json::json;
+
+use crate::duration;
+use crate::engine::EngineArguments;
+use crate::failure::Failure;
+use crate::global::GlobalArguments;
+use crate::outcome::Outcome;
+use crate::output::{Format, escaped_json, print_line, printable};
+use crate::signals::Signals;
+use crate::with_lock::{AcquireOutcome, HeldLock, WaitArguments};
+
+/// Arguments of `althing lock`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Exits with the command's exit code, or 128 + N if signal N ended it. Without a command, prints the
+fencing token and holds the lock until Ctrl-C. On the cluster, locks are compatible with etcd's
+client library and lock service.
+
+The lease is renewed while the command runs. If the lock is lost, or a renewal is not confirmed in
+time, the command receives SIGTERM and is killed before another process can acquire the lock. The
+exit code is then 9.
+
+Signals are forwarded to the command. If althing is killed, the command is killed too, as are its
+children unless it runs on a terminal. If althing is suspended, the command keeps running.
+
+The command's environment has ALTHING_LOCK_NAME, _TOKEN, _LEASE and, on engines with keys, _KEY.
+The fencing token increases with each holder. No lock can stop a write that is already in flight,
+so the protected system should reject tokens lower than the highest it has seen.
+
+A lock prevents concurrent runs, not repeated ones. To run a job once a day, record the day.
+
+Examples:
+  althing lock jobs/nightly -- ./backup.sh
+  althing lock jobs/nightly --no-wait -- sh -c 'echo my token is $ALTHING_LOCK_TOKEN'
+  althing lock jobs/nightly --lease 30s --wait 5m -- ./backup.sh
+  althing lock jobs/nightly --engine redis://localhost -- ./backup.sh
+  althing lock --no-wait -E 0 -- -name-with-a-dash -- ./backup.sh
+  althing lock jobs/nightly -o json
+  althing lock jobs/nightly -- sh -c '[ \"$(althing kv get jobs/day)\" = \"$1\" ] ||
+    { ./backup.sh && althing kv put jobs/day \"$1\"; }' sh \"$(date +%F)\"")]
+pub(crate) struct LockArguments {
+    /// Lock name
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: String,
+    /// Lease duration: how long a crashed holder keeps the lock
+    #[arg(long, alias = "ttl", value_name = "TIME", default_value = "10s")]
+    #[arg(value_parser = duration::parse)]
+    lease: Duration,
+    #[command(flatten)]
+    wait: WaitArguments,
+    #[command(flatten)]
+    engine: EngineArguments,
+    /// Command to run while holding the lock
+    #[arg(last = true, value_name = "COMMAND")]
+    pub(crate) command: Vec<OsString>,
+}
+
+/// Acquires the lock and holds it until the command exits or a signal arrives.
+pub(crate) async fn run(
+    global: &GlobalArguments,
+    arguments: LockArguments,
+) -> Result<Outcome, Failure> {
+    let mut wait = arguments.wait;
+    let althing = wait.connect(global, &arguments.engine).await?;
+    // Until here there is nothing to release, so signals keep their default action.
+    let mut signals = Signals::listen_to_all()?;
+    let request = althing.lock(&arguments.name).acquire().lease(arguments.lease);
+    let held = match HeldLock::acquire(althing, wait.apply_wait_limit(request), &mut signals).await
+    {
+        Ok(AcquireOutcome::Held(held)) => held,
+        Ok(AcquireOutcome::Interrupted(code)) => return Ok(Outcome::Exit(code)),
+        Err(failure) => return wait.apply_conflict_exit_code(failure, global.format()),
+    };
+    let lease = arguments.engine.format_lease_id(held.guard());
+    if arguments.command.is_empty() {
+        let line = format_holder(held.guard(), &lease, &arguments.name, global.format());
+        return held.hold_until_signal(print_line(line), &mut signals).await;
+    }
+    let mut variables = held.env_variables("ALTHING_LOCK", lease);
+    variables.push(("ALTHING_LOCK_NAME".to_owned(), arguments.name.into()));
+    held.run(&arguments.command, &variables, &mut signals).await
+}
+
+fn format_holder(guard: &Guard, lease: &str, name: &str, format: Format) -> String {
+    let (token, key) = (guard.token(), guard.key());
+    match format {
+        Format::Json => escaped_json(
+            json!({ "name": name, "key": key, "token": token.number(), "lease": lease }),
+        ),
+        Format::Table => {
+            format!("locked {}  token {token}; Ctrl-C unlocks it", printable(name.as_bytes()))
+        }
+        Format::Raw => format!("{}\t{token}", key.as_deref().unwrap_or(name)),
+    }
+}

@@ -1,0 +1,188 @@
+//! `althing locks`: lists resources with their holders and waiters.
+
+use std::io::{self, Write as _};
+use std::time::Duration;
+
+use althing::engine::{Kind, Resource};
+use althing::{Althing, ErrorKind, Member};
+use clap::Args;
+use serde_json::{Value, json};
+
+use crate::engine::EngineArguments;
+use crate::failure::{self, Failure};
+use crate::global::GlobalArguments;
+use crate::input;
+use crate::outcome::Outcome;
+use crate::output::{self, Format, json_bytes, print, print_json, printable, printable_truncated};
+
+/// Arguments of `althing locks`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Lists locks, read-write locks, semaphores, elections, groups and barriers with their wait queues.
+The state of a member is `holds` or `waits`. It is `there` in a group, and `in line` in a semaphore
+because only its clients know the number of permits.
+
+If the engine or your permissions do not allow listing, PREFIX is looked up as an exact name.
+
+Examples:
+  althing locks --engine redis://localhost
+  althing locks jobs/ --kind lock
+  althing locks -o json | jq '.lines[].places[] | select(.state == \"waits\")'")]
+pub(crate) struct LocksArguments {
+    /// List only names with this prefix
+    #[arg(default_value = "")]
+    prefix: String,
+    /// List only this kind: lock, rwlock, semaphore, election, group or barrier
+    #[arg(long, value_parser = parse_kind)]
+    kind: Option<Kind>,
+    #[command(flatten)]
+    engine: EngineArguments,
+}
+
+/// Prints the wait queues that match the filters.
+pub(crate) async fn run(
+    global: &GlobalArguments,
+    arguments: LocksArguments,
+) -> Result<Outcome, Failure> {
+    let althing = arguments.engine.connect(global).await?;
+    let listing = match althing.list_resources().await {
+        Ok(resources) => {
+            let is_wanted = |resource: &Resource| {
+                resource.name().starts_with(&arguments.prefix)
+                    && arguments.is_wanted(resource.kind())
+            };
+            let mut listing = Vec::new();
+            for resource in resources.into_iter().filter(is_wanted) {
+                let members = members_with_state(&althing, &resource).await?;
+                listing.push((resource, members));
+            }
+            listing
+        }
+        // Listing is denied or unsupported, but looking up one exact name may work.
+        Err(error)
+            if !arguments.prefix.is_empty()
+                && matches!(error.kind(), ErrorKind::Denied | ErrorKind::Unsupported) =>
+        {
+            let listing = look_up_exact_name(&althing, &arguments).await?.ok_or(error)?;
+            if global.format() == Format::Table {
+                let name = printable(arguments.prefix.as_bytes());
+                // A closed standard error must not stop the command.
+                let _ = writeln!(io::stderr(), "cannot list all names; showing only `{name}`");
+            }
+            listing
+        }
+        Err(error) => return Err(error.into()),
+    };
+    // A queue may have become empty since it was listed.
+    let listing: Vec<_> = listing.into_iter().filter(|(_, members)| !members.is_empty()).collect();
+    match global.format() {
+        Format::Json => print_json(as_json(&listing)),
+        Format::Table => print(as_table(&listing).as_bytes()),
+        Format::Raw => print(as_raw(&listing).as_bytes()),
+    }?;
+    Ok(Outcome::Done)
+}
+
+impl LocksArguments {
+    fn is_wanted(&self, kind: Kind) -> bool {
+        self.kind.is_none_or(|wanted| wanted == kind)
+    }
+}
+
+type Listing = Vec<(Resource, Vec<(Member, MemberState)>)>;
+
+/// Looks up the prefix as an exact name, for each selected kind. Skips kinds that are denied,
+/// because permissions can differ by kind. Returns `None` if the lookup is inconclusive.
+async fn look_up_exact_name(
+    althing: &Althing,
+    arguments: &LocksArguments,
+) -> Result<Option<Listing>, Failure> {
+    let mut seen: Option<Listing> = None;
+    for kind in Kind::ALL.into_iter().filter(|kind| arguments.is_wanted(*kind)) {
+        let resource = Resource::new(kind, &arguments.prefix)?;
+        match members_with_state(althing, &resource).await {
+            Ok(members) => seen.get_or_insert_default().push((resource, members)),
+            Err(failure) if failure.kind == failure::Kind::Denied => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    // An argument that ends in `/` is meant as a prefix, so finding nothing proves nothing.
+    let is_name = !arguments.prefix.ends_with('/');
+    Ok(seen.filter(|seen| is_name || seen.iter().any(|(_, members)| !members.is_empty())))
+}
+
+/// A member's state in its wait queue: `holds`, `waits`, `there` or `in line`.
+type MemberState = &'static str;
+
+async fn members_with_state(
+    althing: &Althing,
+    resource: &Resource,
+) -> Result<Vec<(Member, MemberState)>, Failure> {
+    let members = althing.list_members(resource.kind(), resource.name()).await?;
+    let readers = members.iter().take_while(|member| member.is_shared).count();
+    let state = |position: usize| match resource.kind() {
+        Kind::Lock | Kind::Election if position == 0 => "holds",
+        Kind::ReadWriteLock if position < readers.max(1) => "holds",
+        Kind::Lock | Kind::Election | Kind::ReadWriteLock | Kind::Barrier => "waits",
+        Kind::Group => "there",
+        Kind::Semaphore => "in line",
+    };
+    let states: Vec<MemberState> = (0..members.len()).map(state).collect();
+    Ok(members.into_iter().zip(states).collect())
+}
+
+fn as_json(resources: &[(Resource, Vec<(Member, MemberState)>)]) -> Value {
+    let member = |(member, state): &(Member, MemberState)| {
+        json!({
+            "token": member.token.number(),
+            "state": state,
+            "owner": json_bytes(&member.payload),
+            "seconds": member.age.map(|age| age.as_secs()),
+        })
+    };
+    let resource = |(resource, members): &(Resource, Vec<(Member, MemberState)>)| {
+        let members: Vec<Value> = members.iter().map(member).collect();
+        json!({ "kind": resource.kind().word(), "name": resource.name(), "places": members })
+    };
+    json!({ "lines": resources.iter().map(resource).collect::<Vec<_>>() })
+}
+
+fn as_table(resources: &[(Resource, Vec<(Member, MemberState)>)]) -> String {
+    const OWNER_COLUMNS_MAX: usize = 40;
+    let mut table = output::table(&["kind", "name", "state", "owner", "age", "token"]);
+    for (resource, members) in resources {
+        for (member, state) in members {
+            let age = member.age.map_or_else(|| "-".to_owned(), format_age);
+            let owner = printable_truncated(&member.payload, OWNER_COLUMNS_MAX);
+            let (kind, token) = (resource.kind().word(), member.token.to_string());
+            table.add_row([kind, resource.name(), state, &owner, &age, &token]);
+        }
+    }
+    output::table_text(&table)
+}
+
+fn as_raw(resources: &[(Resource, Vec<(Member, MemberState)>)]) -> String {
+    let mut text = String::new();
+    for (resource, members) in resources {
+        for (member, state) in members {
+            let (kind, name) = (resource.kind().word(), resource.name());
+            let owner = printable(&member.payload);
+            text.push_str(&format!("{kind}\t{name}\t{state}\t{}\t{owner}\n", member.token));
+        }
+    }
+    text
+}
+
+/// Formats an age in its largest unit, rounded down: `41s`, `7m`, `3h`, `12d`.
+fn format_age(age: Duration) -> String {
+    match age.as_secs() {
+        seconds @ 0..60 => format!("{seconds}s"),
+        seconds @ 60..3600 => format!("{}m", seconds / 60),
+        seconds @ 3600..86_400 => format!("{}h", seconds / 3600),
+        seconds => format!("{}d", seconds / 86_400),
+    }
+}
+
+fn parse_kind(word: &str) -> Result<Kind, String> {
+    input::parse_normalized(word).map_err(|error: althing::Error| error.message().to_owned())
+}

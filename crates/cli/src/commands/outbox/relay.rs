@@ -1,0 +1,69 @@
+//! `althing outbox relay`: moves messages from an outbox to their queues.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use super::Source;
+use crate::duration;
+use crate::engine::EngineArguments;
+use crate::failure::Failure;
+use crate::global::GlobalArguments;
+use crate::logging::init_logging;
+use crate::metrics_server::MetricsArguments;
+use crate::output::note;
+use crate::signals::Signals;
+use crate::traces::Traces;
+
+/// Maximum time for leaving the group of relays at shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Arguments of `althing outbox relay`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Each message is sent at least once, and the messages of a key stay in order. Several relays share
+the work. After its start, a relay retries every error.
+
+Examples:
+  althing outbox relay --from postgres://shop@db/shop --to amqp://broker
+  psql shop -c \"INSERT INTO althing_outbox (queue, body) VALUES ('mail', 'Welcome!')\"")]
+pub(crate) struct RelayArguments {
+    #[command(flatten)]
+    source: Source,
+    /// The engine that has the queues, as for `althing queue --engine`
+    #[arg(long, value_name = "URL", env = "ALTHING_OUTBOX_TO", hide_env_values = true)]
+    to: String,
+    /// How long the keys of a crashed relay wait for another
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration::parse)]
+    lease: Duration,
+    #[command(flatten)]
+    metrics: MetricsArguments,
+}
+
+/// Relays until a shutdown signal arrives.
+pub(super) async fn run(
+    global: &GlobalArguments,
+    arguments: &RelayArguments,
+) -> Result<(), Failure> {
+    let traces = Traces::start()?;
+    init_logging("info", None, &traces);
+    let outcome = relay(global, arguments).await;
+    traces.shutdown().await;
+    outcome
+}
+
+async fn relay(global: &GlobalArguments, arguments: &RelayArguments) -> Result<(), Failure> {
+    let outbox = arguments.source.open().await?;
+    let destination = EngineArguments::from_url(&arguments.to).connect(global).await?;
+    let relay = outbox.relay(&destination).await?.lease(arguments.lease);
+    let mut signals = Signals::listen()?;
+    arguments.metrics.start().await?;
+    note(global.format(), &format!("relaying to {}", destination.guarantees().engine));
+    tokio::select! {
+        never = relay.run() => match never {},
+        _ = signals.received() => {}
+    }
+    // The other relays then take over without waiting for the lease to expire.
+    let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, relay.close()).await;
+    Ok(())
+}

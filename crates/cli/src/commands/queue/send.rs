@@ -1,0 +1,113 @@
+//! `althing queue send`: sends an argument, standard input, or each of its lines.
+
+use std::ffi::OsString;
+use std::io::Read as _;
+use std::time::Duration;
+
+use althing::Queue;
+use althing::queue::Message;
+use clap::Args;
+use serde_json::json;
+
+use crate::duration;
+use crate::engine::EngineArguments;
+use crate::failure::Failure;
+use crate::global::GlobalArguments;
+use crate::input::{self, Separator};
+use crate::output::{Format, Progress, print_json, print_line};
+
+/// Arguments of `althing queue send`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+The message is durable when the command exits with 0. With --lines, --id is a prefix for the number
+of each message, so the same input can be sent again after an error. Empty lines are skipped.
+TRACEPARENT in the environment becomes the header `traceparent`.
+
+Examples:
+  althing queue send mail '{\"to\": \"ops\"}' --id order-7 --delay 5m
+  althing queue send mail --lines < messages.jsonl")]
+pub(crate) struct SendArguments {
+    /// Name of the queue
+    queue: String,
+    /// Body of the message [default: standard input]
+    #[arg(conflicts_with = "lines")]
+    body: Option<OsString>,
+    /// Send each line of standard input
+    #[arg(long)]
+    lines: bool,
+    /// Drop the message if the queue already has one with this ID
+    #[arg(long)]
+    id: Option<String>,
+    /// Deliver it after the earlier messages with this key
+    #[arg(long, value_name = "KEY")]
+    order_key: Option<String>,
+    /// Deliver it after this time, e.g. 90s or 2h
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    delay: Option<Duration>,
+    /// Add a header; can be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_header)]
+    header: Vec<(String, String)>,
+    #[command(flatten)]
+    engine: EngineArguments,
+}
+
+pub(super) async fn run(global: &GlobalArguments, arguments: SendArguments) -> Result<(), Failure> {
+    let mut message = Message::default().delay(arguments.delay.unwrap_or_default());
+    (message.id, message.key) = (arguments.id, arguments.order_key);
+    // With --lines, an empty prefix would give every batch the same IDs.
+    message.id.as_deref().map_or(Ok(()), Message::validate_id)?;
+    let trace = input::non_blank_env_variable("TRACEPARENT").map(|it| ("traceparent".into(), it));
+    message.headers.extend(trace.into_iter().chain(arguments.header));
+    let queue = arguments.engine.connect(global).await?.queue(&arguments.queue);
+    let (stored, duplicates) = if arguments.lines {
+        send_lines(&queue, &message).await?
+    } else {
+        message.body = match arguments.body.filter(|body| body != "-") {
+            Some(body) => body.into_encoded_bytes(),
+            None => read_body(queue.guarantees().await?.message_bytes_max)?,
+        };
+        queue.send(message).await.map(|sent| (sent.stored, sent.duplicates))?
+    };
+    match global.format() {
+        Format::Json => print_json(json!({ "sent": stored, "duplicates": duplicates })),
+        Format::Table if duplicates > 0 => print_line(format!("{stored} sent, {duplicates} known")),
+        Format::Table => print_line(format!("{stored} sent")),
+        Format::Raw => print_line(stored),
+    }
+}
+
+/// Returns the number of stored messages and of duplicates.
+async fn send_lines(queue: &Queue, template: &Message) -> Result<(u64, u64), Failure> {
+    let (mut stored, mut duplicates) = (0, 0);
+    let (mut batches, progress) = (input::stdin_records(Separator::Line), Progress::spin(""));
+    while let Some(batch) = batches.recv().await {
+        let before = stored + duplicates;
+        let messages = batch?.into_iter().zip(before + 1..).map(|(body, number)| {
+            let mut message = template.clone();
+            (message.body, message.id) = (body, message.id.map(|id| format!("{id}-{number}")));
+            message
+        });
+        let sent = queue.send_all(messages).await.map_err(|error| {
+            let failure = Failure::from(error);
+            Failure { message: format!("{} (after {before} messages)", failure.message), ..failure }
+        })?;
+        (stored, duplicates) = (stored + sent.stored, duplicates + sent.duplicates);
+        progress.set(format!("{stored} sent"));
+    }
+    Ok((stored, duplicates))
+}
+
+fn read_body(bytes_max: usize) -> Result<Vec<u8>, Failure> {
+    let mut body = Vec::new();
+    let read = std::io::stdin().take(bytes_max as u64 + 1).read_to_end(&mut body);
+    match read.map_err(|error| Failure::usage("cannot read standard input").cause(error))? {
+        size if size <= bytes_max => Ok(body),
+        _ => Err(Failure::usage(format!("the message exceeds the limit of {bytes_max} bytes"))
+            .hint("use --lines to send each line, or send a path instead of the content")),
+    }
+}
+
+fn parse_header(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once(['=', ':']).ok_or("expected NAME=VALUE")?;
+    Ok((name.trim().to_owned(), value.trim().to_owned()))
+}

@@ -1,0 +1,47 @@
+//! `althing serve`: runs one node until a shutdown signal or a fatal error.
+
+use std::fs::{File, OpenOptions};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+use crate::failure::{Failure, Kind};
+use crate::lab_page;
+use crate::logging::init_logging;
+use crate::outcome::Outcome;
+use crate::server::{ListenAddresses, bind_all, node_settings, reject_unimported_data, serve};
+use crate::settings::Settings;
+use crate::traces::Traces;
+
+/// Sets up logging and tracing, then runs the node.
+pub(crate) async fn run(settings: Settings) -> Result<Outcome, Failure> {
+    let addresses = ListenAddresses {
+        client: settings.listen_client.clone(),
+        plain_client: Vec::new(),
+        peer: settings.listen_peer.clone(),
+        metrics: settings.listen_metrics.clone(),
+    };
+    for listener in bind_all(&settings.listen_lab, "--listen-lab")? {
+        lab_page::serve(lab_page::page()?, listener)?;
+    }
+    let audit_log = settings.audit_log.clone();
+    let tokens = settings.tokens.load_settings()?;
+    let root_password = settings.security.read_root_password()?;
+    let node = althing_node::Settings { root_password, ..node_settings(settings, tokens) };
+    reject_unimported_data(&node)?;
+    let audit = audit_log.as_deref().map(open_audit_log).transpose()?;
+    let traces = Traces::start()?;
+    init_logging("info", audit, &traces);
+    let outcome = serve(node, &addresses).await;
+    traces.shutdown().await;
+    outcome
+}
+
+/// Opens the audit log for appending. A new file gets mode 0600, because it contains user names.
+fn open_audit_log(path: &Path) -> Result<File, Failure> {
+    let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path);
+    file.map_err(|error| {
+        Failure::new(Kind::Other, format!("cannot write the audit log {}", path.display()))
+            .cause(error)
+            .hint("choose another file with --audit-log")
+    })
+}

@@ -1,0 +1,101 @@
+//! `althing snapshot restore`: creates a node's data folder from a backup.
+
+use std::path::{Path, PathBuf};
+
+use althing_node::backup::{self, Backup};
+use clap::Args;
+
+use super::{HashCheck, backup_failure, read, show};
+use crate::failure::Failure;
+use crate::global::GlobalArguments;
+use crate::outcome::Outcome;
+use crate::output::{Format, format_size, warn};
+use crate::server::Handover;
+use crate::settings::{self, ServeArguments, Settings};
+use crate::{input, server};
+
+/// Arguments of `althing snapshot restore`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Run this once for each node of the new cluster, with the same file. Use the --name, --data,
+--cluster-token and --initial-cluster that `althing serve` will use, then start the nodes.
+
+The revision advances by --bump-revision and older history is compacted. Clients that watched the
+old cluster then get a compaction error instead of mistaking new revisions for known ones.
+
+Examples:
+  althing snapshot restore backup.snapshot --name n1 --data /var/lib/althing/data \\
+    --initial-cluster n1=10.0.0.1:2380,n2=10.0.0.2:2380,n3=10.0.0.3:2380
+  althing snapshot restore backup.snapshot --config /etc/althing/althing.toml")]
+pub(crate) struct RestoreArguments {
+    /// Snapshot file of Althing or etcd
+    file: PathBuf,
+    /// Amount to add to the revision; 0 keeps the revision and the history
+    #[arg(long, value_name = "COUNT", default_value = "1000000000")]
+    #[arg(value_parser = input::parse_normalized::<u32>)]
+    bump_revision: u32,
+    #[command(flatten)]
+    hash_check: HashCheck,
+    #[command(flatten)]
+    serve: ServeArguments,
+}
+
+pub(super) fn run(
+    global: &GlobalArguments,
+    arguments: &RestoreArguments,
+) -> Result<Outcome, Failure> {
+    let Some(settings) = settings::resolve(&arguments.serve, global.format())? else {
+        return Ok(Outcome::Done);
+    };
+    let (file, bump) = (&arguments.file, arguments.bump_revision);
+    let handover = Handover::begin(&settings.data)?;
+    let backup = read(file, arguments.hash_check)?;
+    create_data_folder(settings, handover, file, backup, bump, global.format())
+        .map(|()| Outcome::Done)
+}
+
+/// Writes a node's data folder from `backup`, which came from `source`, and prints a summary.
+pub(crate) fn create_data_folder(
+    settings: Settings,
+    handover: Handover,
+    source: &Path,
+    backup: Backup,
+    revision_bump: u32,
+    format: Format,
+) -> Result<(), Failure> {
+    check_member_count(&settings, handover.etcd_member_count(), backup.members)?;
+    let quota = settings.quota;
+    let node = server::node_settings(settings, Default::default());
+    let summary = backup::restore(&node, backup, revision_bump);
+    let summary = summary.map_err(|error| backup_failure(source, &error))?;
+    handover.finish()?;
+    if summary.memory > quota {
+        let (memory, quota) = (format_size(summary.memory), format_size(quota));
+        warn(&format!("the keys need {memory}; the node rejects writes with a quota of {quota}"));
+    }
+    show(&node.data, &summary, format)
+}
+
+/// Guards against members that each become a cluster. A smaller copy in another folder is common,
+/// so only the replacement of an etcd member is refused.
+fn check_member_count(settings: &Settings, replaced: usize, source: usize) -> Result<(), Failure> {
+    let new = settings.initial_cluster.len();
+    let is_alone_by_default = new == 1 && !settings.is_cluster_listed;
+    if replaced > 1 && is_alone_by_default {
+        let folder = settings.data.display();
+        return Err(Failure::usage("--initial-cluster is missing")
+            .cause(format!(
+                "{folder} belongs to one of {replaced} members, and would become a cluster of one"
+            ))
+            .hint(
+                "list all members as NAME=HOST:PORT,.., or only this one to shrink the cluster",
+            ));
+    }
+    if (source > 1 && is_alone_by_default) || (1..replaced).contains(&new) {
+        warn(
+            "the old cluster had more members; nodes form one cluster only if each gets all of \
+             them in --initial-cluster here",
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,188 @@
+//! The HTTP API of `althing txn serve`. `description.json` is its OpenAPI description.
+
+use std::time::Duration;
+
+use althing::services::Coordinator;
+use althing::{Error, ErrorKind};
+use axum::extract::{DefaultBodyLimit, Path, Request, State};
+use axum::http::{Method, StatusCode, header};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use super::hosts::AllowedHosts;
+use super::openapi::DESCRIPTION;
+use super::{grpc, list_json};
+use crate::output::redact;
+
+/// Maximum size of a request body, in bytes.
+pub(super) const BODY_BYTES_MAX: usize = 1 << 20;
+
+/// The default time after which an undecided TCC transaction is cancelled.
+pub(super) const TCC_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
+
+/// The body of `POST /v1/transactions`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BeginBody {
+    kind: String,
+    id: String,
+    steps: Option<Box<RawValue>>,
+    timeout_seconds: Option<u64>,
+}
+
+/// Returns the router for the HTTP and gRPC APIs.
+pub(super) fn routes(coordinator: Coordinator, hosts: AllowedHosts) -> Router {
+    Router::new()
+        .route(
+            "/openapi.json",
+            get(async || ([(header::CONTENT_TYPE, "application/json")], DESCRIPTION)),
+        )
+        .route("/v1/transactions", get(list).post(begin))
+        .route("/v1/transactions/{id}", get(show).delete(forget))
+        .route("/v1/transactions/{id}/reservations", post(reserve))
+        .route("/v1/transactions/{id}/confirm", post(confirm))
+        .route("/v1/transactions/{id}/cancel", post(cancel))
+        .route("/v1/retry", post(retry))
+        .fallback(async || StatusCode::NOT_FOUND)
+        .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+        .layer(middleware::map_response(errors_as_json))
+        // gRPC is exempt: it has only POST requests, for which a browser sends `Origin`.
+        .layer(middleware::from_fn_with_state(hosts, reject_unknown_hosts))
+        .route_service(grpc::PATH, grpc::service(coordinator.clone()))
+        .layer(middleware::from_fn(reject_browser_requests))
+        .with_state(coordinator)
+}
+
+async fn reject_unknown_hosts(
+    State(hosts): State<AllowedHosts>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if hosts.admit(&request) {
+        return next.run(request).await;
+    }
+    let message = "the name in the `Host` header is not allowed; add it to --allow-host";
+    ApiError(StatusCode::FORBIDDEN, message.to_owned()).into_response()
+}
+
+/// Rejects requests other than GET that have an `Origin` header, which only browsers send.
+/// Otherwise any web page could confirm or cancel transactions through its visitor's browser.
+async fn reject_browser_requests(request: Request, next: Next) -> Response {
+    if request.method() == Method::GET || !request.headers().contains_key(header::ORIGIN) {
+        return next.run(request).await;
+    }
+    let message = "browser requests are not allowed; a proxy can remove the `Origin` header";
+    ApiError(StatusCode::FORBIDDEN, message.to_owned()).into_response()
+}
+
+/// Gives the plain-text errors of the router and its extractors the documented form.
+async fn errors_as_json(response: Response) -> Response {
+    let status = response.status();
+    let is_json =
+        response.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == "application/json");
+    if is_json || !status.is_client_error() {
+        return response;
+    }
+    let text = axum::body::to_bytes(response.into_body(), BODY_BYTES_MAX).await.unwrap_or_default();
+    let message = match &*String::from_utf8_lossy(&text) {
+        "" => format!("{status}; GET /openapi.json lists the requests"),
+        text => text.to_owned(),
+    };
+    ApiError(status, message).into_response()
+}
+
+/// An error response: an HTTP status and a message.
+struct ApiError(StatusCode, String);
+
+impl From<Error> for ApiError {
+    fn from(error: Error) -> Self {
+        let status = match error.kind() {
+            ErrorKind::Input => StatusCode::BAD_REQUEST,
+            ErrorKind::Busy | ErrorKind::Aborted => StatusCode::CONFLICT,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self(status, error.to_string())
+    }
+}
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        (self.0, Json(json!({ "error": self.1 }))).into_response()
+    }
+}
+
+type ApiResult = Result<Json<Value>, ApiError>;
+
+fn not_found(id: &str) -> ApiError {
+    ApiError(StatusCode::NOT_FOUND, format!("there is no transaction {id}"))
+}
+
+async fn begin(
+    State(coordinator): State<Coordinator>,
+    Json(body): Json<Box<RawValue>>,
+) -> Result<(StatusCode, Json<Value>), ApiError> {
+    let invalid = |message: &str| ApiError(StatusCode::BAD_REQUEST, redact(message));
+    // serde would also fill the fields from an array.
+    if !body.get().starts_with('{') {
+        return Err(invalid("the body must be a JSON object"));
+    }
+    let BeginBody { kind, id, steps, timeout_seconds } =
+        serde_json::from_str(body.get()).map_err(|error| invalid(&error.to_string()))?;
+    let timeout = timeout_seconds.map(Duration::from_secs);
+    match (&*kind, steps) {
+        ("saga", Some(steps)) => {
+            coordinator.submit_json(&id, &format!(r#"{{"steps":{steps}}}"#), timeout).await?;
+        }
+        ("tcc", None) => coordinator.begin(&id, timeout.unwrap_or(TCC_TIMEOUT_DEFAULT)).await?,
+        _ => return Err(invalid("`kind` must be `saga` with `steps`, or `tcc` without them")),
+    }
+    Ok((StatusCode::CREATED, Json(json!({ "id": id }))))
+}
+
+fn json_response(text: String) -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], text).into_response()
+}
+
+async fn list(State(coordinator): State<Coordinator>) -> Result<Response, ApiError> {
+    Ok(json_response(list_json(&coordinator.list().await?)))
+}
+
+async fn show(
+    State(coordinator): State<Coordinator>,
+    Path(id): Path<String>,
+) -> Result<Response, ApiError> {
+    let found = coordinator.status(&id).await?;
+    Ok(json_response(found.ok_or_else(|| not_found(&id))?.to_json()))
+}
+
+async fn forget(State(coordinator): State<Coordinator>, Path(id): Path<String>) -> ApiResult {
+    if coordinator.forget(&id).await? { Ok(Json(json!({}))) } else { Err(not_found(&id)) }
+}
+
+async fn reserve(
+    State(coordinator): State<Coordinator>,
+    Path(id): Path<String>,
+    Json(reservation): Json<Box<RawValue>>,
+) -> ApiResult {
+    Ok(Json(json!({ "branch": coordinator.reserve_json(&id, reservation.get()).await? })))
+}
+
+async fn confirm(State(coordinator): State<Coordinator>, Path(id): Path<String>) -> ApiResult {
+    coordinator.confirm(&id).await?;
+    Ok(Json(json!({})))
+}
+
+async fn cancel(State(coordinator): State<Coordinator>, Path(id): Path<String>) -> ApiResult {
+    coordinator.cancel(&id).await?;
+    Ok(Json(json!({})))
+}
+
+async fn retry(State(coordinator): State<Coordinator>) -> ApiResult {
+    coordinator.retry();
+    Ok(Json(json!({})))
+}

@@ -1,0 +1,286 @@
+//! Lists and resolves prepared transactions, which keep their locks if their coordinator crashes.
+
+use std::time::Duration;
+
+use althing::transaction::{
+    InDoubt, InDoubtReason, MySql, Postgres, Prepared, StatementError, Transactions,
+};
+use clap::{ArgGroup, Args};
+use serde_json::json;
+
+use crate::failure::{Failure, Kind};
+use crate::global::GlobalArguments;
+use crate::input;
+use crate::outcome::Outcome;
+use crate::output::{self, Format, print, print_escaped, print_json, print_line, printable};
+
+/// The `--database` option.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Databases {
+    /// Database as NAME=postgres://USER@HOST/DB or NAME=mysql://USER@HOST/DB, with the NAME used in
+    /// decision logs. Repeat the option or separate with spaces. Put URLs with passwords in the
+    /// environment: other users can read command lines
+    #[arg(
+        long = "database",
+        value_name = "NAME=URL",
+        env = "ALTHING_DATABASES",
+        hide_env_values = true,
+        required = true
+    )]
+    databases: Vec<String>,
+}
+
+/// Arguments of `althing txn orphans`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+With --older-than, exits with 1 if any transaction is listed, for use in monitoring.
+
+Examples:
+  althing txn orphans --database bank=postgres://app@db1/bank --database shop=mysql://app@db2/shop
+  althing txn orphans --older-than 5m -o json")]
+pub(crate) struct OrphansArguments {
+    #[command(flatten)]
+    databases: Databases,
+    /// List only transactions prepared at least this long ago; MySQL reports no age, so all are
+    /// listed
+    #[arg(long, value_name = "TIME", value_parser = crate::duration::parse)]
+    older_than: Option<Duration>,
+}
+
+/// Arguments of `althing txn resolve`.
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("ending").args(["commit", "rollback"]).required(true))]
+#[command(after_help = "\
+This does not check the other participants: make sure that they have the same outcome. For
+transactions that Althing prepared, use `althing txn sweep`, which reads the decision log.
+
+Example:
+  althing txn resolve --database bank=postgres://postgres@db1/bank 'old-job-17' --rollback")]
+pub(crate) struct ResolveArguments {
+    #[command(flatten)]
+    databases: Databases,
+    /// Name of the prepared transaction, as shown by `althing txn orphans`
+    name: String,
+    /// Commit the transaction
+    #[arg(long)]
+    commit: bool,
+    /// Roll back the transaction
+    #[arg(long)]
+    rollback: bool,
+}
+
+/// Arguments of `althing txn sweep`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+The application that owns the decision log does this automatically while it runs.
+
+Example:
+  althing txn sweep --log file:/var/lib/app/decisions --database bank=postgres://db1/bank \\
+    --database shop=mysql://db2/shop")]
+pub(crate) struct SweepArguments {
+    /// Decision log: file:FOLDER, or etcd://HOST/NAME, which fences the log's current owner
+    #[arg(long, value_name = "URL")]
+    log: String,
+    #[command(flatten)]
+    databases: Databases,
+}
+
+/// A connection to PostgreSQL or MySQL.
+enum Database {
+    Postgres(Postgres),
+    MySql(MySql),
+}
+
+impl Databases {
+    async fn open(&self) -> Result<Vec<Database>, Failure> {
+        let mut databases = Vec::new();
+        for text in self.databases.iter().flat_map(|text| split_database_list(text)) {
+            let (name, url) =
+                text.split_once('=').filter(|(name, _)| !name.contains(':')).ok_or_else(|| {
+                    Failure::usage("expected a database as NAME=URL")
+                        .hint("for example bank=postgres://db1/bank")
+                })?;
+            databases.push(
+                match url.split_once(':').map(|(scheme, _)| input::normalize(scheme)).as_deref() {
+                    Some("postgres" | "postgresql") => {
+                        Database::Postgres(Postgres::connect(name, url).await?)
+                    }
+                    Some("mysql") => Database::MySql(MySql::connect(name, url).await?),
+                    _ => {
+                        return Err(Failure::usage(format!(
+                            "unsupported URL for the database {name}"
+                        ))
+                        .hint("use a URL that begins with postgres:// or mysql://"));
+                    }
+                },
+            );
+        }
+        Ok(databases)
+    }
+}
+
+/// Splits a list of `NAME=URL` at whitespace. A URL can contain commas, so they do not split it.
+fn split_database_list(text: &str) -> Vec<String> {
+    let lines = text.lines().map(input::trim).filter(|line| !input::is_comment(line));
+    let mut entries: Vec<String> = Vec::new();
+    for word in lines.flat_map(str::split_whitespace).map(|word| word.trim_end_matches(',')) {
+        match entries.last_mut() {
+            Some(last) if !last.contains(':') && (last.ends_with('=') || word.starts_with('=')) => {
+                last.push_str(word);
+            }
+            _ if word.is_empty() => {}
+            _ => entries.push(word.to_owned()),
+        }
+    }
+    entries
+}
+
+impl Database {
+    fn name(&self) -> &str {
+        match self {
+            Self::Postgres(database) => database.name(),
+            Self::MySql(database) => database.name(),
+        }
+    }
+
+    async fn prepared(&self) -> Result<Vec<Prepared>, Failure> {
+        let found = match self {
+            Self::Postgres(database) => database.prepared().await,
+            Self::MySql(database) => database.prepared().await,
+        };
+        found.map_err(|refusal| statement_failure(self.name(), &refusal))
+    }
+
+    async fn resolve(&self, name: &str, is_commit: bool) -> Result<(), StatementError> {
+        match self {
+            Self::Postgres(database) => database.resolve(name, is_commit).await,
+            Self::MySql(database) => database.resolve(name, is_commit).await,
+        }
+    }
+}
+
+fn statement_failure(database: &str, refusal: &StatementError) -> Failure {
+    let kind = if refusal.code.is_none() { Kind::Unreachable } else { Kind::Other };
+    Failure::new(kind, format!("{database} refused: {refusal}"))
+}
+
+/// Lists the prepared transactions of all databases.
+pub(super) async fn show(
+    global: &GlobalArguments,
+    arguments: OrphansArguments,
+) -> Result<Outcome, Failure> {
+    let OrphansArguments { databases, older_than } = arguments;
+    let mut found = Vec::new();
+    for database in databases.open().await? {
+        for prepared in database.prepared().await? {
+            let is_old = |least| prepared.age.is_none_or(|age| age >= least);
+            if older_than.is_none_or(is_old) {
+                found.push((database.name().to_owned(), prepared));
+            }
+        }
+    }
+    let seconds = |prepared: &Prepared| prepared.age.map(|age| age.as_secs());
+    match global.format() {
+        Format::Json => {
+            let row = |(database, prepared): &(String, Prepared)| {
+                json!({
+                    "database": database,
+                    "name": prepared.name(),
+                    "seconds": seconds(prepared),
+                    "transaction": prepared.transaction().map(|id| id.to_string()),
+                })
+            };
+            print_json(json!({ "prepared": found.iter().map(row).collect::<Vec<_>>() }))?;
+        }
+        Format::Raw => {
+            for (database, prepared) in &found {
+                print_line(format!("{database}\t{}", prepared.name()))?;
+            }
+        }
+        Format::Table => {
+            let mut table = output::table(&["database", "age", "name"]);
+            for (database, prepared) in &found {
+                let age = seconds(prepared).map_or_else(|| "-".to_owned(), |age| format!("{age}s"));
+                table.add_row([database, &age, &prepared.name()]);
+            }
+            print(output::table_text(&table).as_bytes())?;
+        }
+    }
+    Ok(if older_than.is_some() && !found.is_empty() { Outcome::Exit(1) } else { Outcome::Done })
+}
+
+/// Commits or rolls back one prepared transaction.
+pub(super) async fn resolve(
+    global: &GlobalArguments,
+    arguments: ResolveArguments,
+) -> Result<Outcome, Failure> {
+    let ResolveArguments { databases, name, commit, .. } = arguments;
+    let mut found = Vec::new();
+    for database in databases.open().await? {
+        let names: Vec<String> = database.prepared().await?.iter().map(Prepared::name).collect();
+        // A table shows the name escaped. An exact match has priority.
+        let shown = || names.iter().find(|it| printable(it.as_bytes()) == name);
+        if let Some(exact) = names.iter().find(|it| **it == name).or_else(shown) {
+            found.push((database, exact.clone()));
+        }
+    }
+    match &found[..] {
+        [] => {
+            let message = format!("there is no prepared transaction `{name}`");
+            Err(Failure::new(Kind::NotFound, message))
+        }
+        [(database, name)] => {
+            let done = database.resolve(name, commit).await;
+            done.map_err(|refusal| statement_failure(database.name(), &refusal))?;
+            let ending = if commit { "committed" } else { "rolled_back" };
+            super::print_if_json(global, &json!({ ending: name, "database": database.name() }))
+        }
+        several => {
+            let names: Vec<&str> = several.iter().map(|(database, _)| database.name()).collect();
+            Err(Failure::usage(format!("`{name}` is prepared in {}", names.join(", ")))
+                .hint("resolve it in one --database at a time"))
+        }
+    }
+}
+
+/// Resolves all prepared transactions that belong to a decision log.
+pub(super) async fn sweep(
+    global: &GlobalArguments,
+    arguments: SweepArguments,
+) -> Result<Outcome, Failure> {
+    let mut opening = Transactions::with_log(arguments.log);
+    for database in arguments.databases.open().await? {
+        opening = match database {
+            Database::Postgres(database) => opening.database(&database),
+            Database::MySql(database) => opening.database(&database),
+        };
+    }
+    let transactions = opening.open().await?;
+    let findings = transactions.sweep().await?;
+    let why = |kind: &InDoubtReason| match kind {
+        InDoubtReason::Unreachable(why) => format!("not resolved: {why}"),
+        InDoubtReason::Foreign => "belongs to another decision log or application".to_owned(),
+        InDoubtReason::Lost => "committed, but the database has lost it".to_owned(),
+        InDoubtReason::NoDatabase => "its database was not given with --database".to_owned(),
+        _ => "in doubt".to_owned(),
+    };
+    if global.format() == Format::Json {
+        let doubt = |doubt: &InDoubt| {
+            let InDoubt { database, branch, kind, .. } = doubt;
+            json!({ "database": database, "name": branch, "why": why(kind) })
+        };
+        print_json(json!({
+            "committed": findings.committed,
+            "rolled_back": findings.rolled_back,
+            "doubts": findings.doubts.iter().map(doubt).collect::<Vec<_>>(),
+        }))?;
+    } else {
+        let (committed, rolled_back) = (findings.committed, findings.rolled_back);
+        print_line(format!("{committed} committed, {rolled_back} rolled back"))?;
+        for doubt in &findings.doubts {
+            print_escaped(&format!("{}: {}: {}", doubt.database, doubt.branch, why(&doubt.kind)))?;
+        }
+    }
+    let is_lost = findings.doubts.iter().any(|doubt| doubt.kind != InDoubtReason::Foreign);
+    Ok(if is_lost { Outcome::Exit(1) } else { Outcome::Done })
+}

@@ -1,0 +1,90 @@
+//! `althing txn serve`: runs a coordinator for sagas and TCC transactions.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use althing::services::Coordinator;
+use clap::Args;
+use tokio::net::TcpListener;
+
+use super::hosts::HostArguments;
+use super::{api, monitoring};
+use crate::engine::EngineArguments;
+use crate::failure::{Failure, Kind};
+use crate::global::GlobalArguments;
+use crate::logging::init_logging;
+use crate::outcome::Outcome;
+use crate::signals::Signals;
+use crate::traces::Traces;
+use crate::{input, metrics_server};
+
+/// Maximum time for resigning as the active coordinator at shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Arguments of `althing txn serve`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+All state is stored on the engine, so several coordinators can share it. All accept requests, one
+calls the services, and another takes over if that one fails.
+
+GET /openapi.json describes the HTTP API. The same address serves the gRPC API defined in
+crates/cli/proto/transactions.proto, and /metrics, /livez and /readyz. /readyz succeeds while the
+engine responds.
+
+Examples:
+  althing txn serve --engine sqlite:txn.db
+  althing txn serve --engine etcd://a,b,c --listen 0.0.0.0:7070 --allow-host txn.example.com
+  curl -X POST localhost:7070/v1/transactions -H 'content-type: application/json' -d '{
+    \"id\": \"order-17\", \"kind\": \"saga\",
+    \"steps\": [ { \"do\": \"http://stock/take\", \"undo\": \"http://stock/put-back\" } ] }'")]
+pub(crate) struct ServeArguments {
+    /// Address to listen on. There is no authentication: any client can make the coordinator call
+    /// any URL
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7070")]
+    #[arg(value_parser = input::parse_normalized::<SocketAddr>)]
+    listen: SocketAddr,
+    #[command(flatten)]
+    hosts: HostArguments,
+    #[command(flatten)]
+    engine: EngineArguments,
+}
+
+/// Serves requests until a shutdown signal arrives.
+pub(super) async fn run(
+    global: &GlobalArguments,
+    arguments: ServeArguments,
+) -> Result<Outcome, Failure> {
+    let traces = Traces::start()?;
+    init_logging("info", None, &traces);
+    let outcome = serve(global, arguments).await;
+    traces.shutdown().await;
+    outcome
+}
+
+async fn serve(global: &GlobalArguments, arguments: ServeArguments) -> Result<Outcome, Failure> {
+    let ServeArguments { listen, hosts, engine } = arguments;
+    let metrics = metrics_server::install_recorder()?;
+    let althing = engine.connect(global).await?;
+    let coordinator = Coordinator::new(&althing);
+    let listener = TcpListener::bind(listen).await.map_err(|error| {
+        Failure::new(Kind::Other, format!("cannot listen on {listen}")).cause(error)
+    })?;
+    let address = listener.local_addr().map_err(|error| {
+        Failure::new(Kind::Other, format!("cannot listen on {listen}")).cause(error)
+    })?;
+    eprintln!("serving transactions at http://{address}/v1/transactions");
+    let mut signals = Signals::listen()?;
+    let monitoring = monitoring::routes(coordinator.clone(), metrics.clone());
+    let routes = api::routes(coordinator.clone(), hosts.into());
+    let service = axum::serve(listener, routes.merge(monitoring));
+    let served = tokio::select! {
+        () = coordinator.run() => Ok(()),
+        () = metrics_server::run_upkeep(metrics) => Ok(()),
+        served = service => served,
+        _ = signals.received() => Ok(()),
+    };
+    // Resigning lets a standby coordinator take over without waiting for the lease to expire.
+    let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, althing.close()).await;
+    served.map_err(|error| Failure::new(Kind::Other, "the HTTP server failed").cause(error))?;
+    Ok(Outcome::Done)
+}

@@ -1,0 +1,204 @@
+//! `althing watch`: prints every change in order, or runs a command for each.
+
+pub(crate) mod follow;
+mod show;
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt as _;
+
+use althing_etcd_api::etcdserverpb::WatchCreateRequest;
+use althing_etcd_api::etcdserverpb::watch_create_request::FilterType;
+use althing_etcd_api::mvccpb::Event;
+use clap::Args;
+use tokio::process::Command;
+
+use crate::commands::kv::keys::KeyArguments;
+use crate::failure::{Failure, Kind};
+use crate::global::GlobalArguments;
+use crate::input::NormalizingParser;
+use crate::outcome::Outcome;
+use crate::output::{Format, print_unless_closed};
+use crate::signals::exit_status_code;
+use follow::{ResumingWatch, WatchError, WatchUpdate};
+
+/// Arguments of `althing watch`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Prints changes as they happen, until it is stopped. If the connection breaks, reconnects to any
+endpoint and resumes at the first revision that it has not printed.
+
+Raw output is three lines per change: PUT or DELETE, the key and the value. With --prev-kv the
+previous key and value come before the new ones, as in etcdctl. JSON output is one line per change.
+
+COMMAND runs once per change, in order, with ALTHING_WATCH_TYPE, _KEY, _VALUE and _REVISION in its
+environment. A key or value that has a zero byte or exceeds 120 KiB is left out. If COMMAND fails,
+the watch fails.
+
+Examples:
+  althing watch greeting
+  althing watch --prefix config/ --prev-kv -o json
+  althing watch --prefix jobs/ --revision 42 --events 10
+  althing watch --prefix --no-delete config/ -- ./reload.sh")]
+pub(crate) struct WatchArguments {
+    #[command(flatten)]
+    keys: KeyArguments,
+    /// Start at this revision; by default only new changes are shown
+    #[arg(long, visible_alias = "rev")]
+    #[arg(value_parser = NormalizingParser(clap::value_parser!(i64).range(1..)))]
+    revision: Option<i64>,
+    /// Include the previous value of each changed key
+    #[arg(long, visible_alias = "prev")]
+    prev_kv: bool,
+    /// Ignore puts
+    #[arg(long, conflicts_with = "no_delete")]
+    no_put: bool,
+    /// Ignore deletions
+    #[arg(long)]
+    no_delete: bool,
+    /// Print the current revision periodically while no key changes
+    #[arg(long, conflicts_with = "command")]
+    progress: bool,
+    /// Exit after this number of changes
+    #[arg(
+        long,
+        value_name = "COUNT",
+        value_parser = NormalizingParser(clap::value_parser!(u64).range(1..))
+    )]
+    events: Option<u64>,
+    /// A command to run for each change
+    #[arg(last = true, value_name = "COMMAND")]
+    pub(crate) command: Vec<OsString>,
+}
+
+impl WatchArguments {
+    fn request(&self) -> Result<WatchCreateRequest, Failure> {
+        let keys = self.keys.key_range()?;
+        let filters = [(self.no_put, FilterType::Noput), (self.no_delete, FilterType::Nodelete)];
+        Ok(WatchCreateRequest {
+            key: keys.key.into(),
+            range_end: keys.range_end.into(),
+            start_revision: self.revision.unwrap_or_default(),
+            prev_kv: self.prev_kv,
+            filters: filters
+                .into_iter()
+                .filter_map(|(is_on, filter)| is_on.then_some(filter.into()))
+                .collect(),
+            ..WatchCreateRequest::default()
+        })
+    }
+}
+
+/// Watches until `--events` is reached, standard output is closed or the watch fails.
+pub(crate) async fn run(
+    global: &GlobalArguments,
+    arguments: WatchArguments,
+) -> Result<Outcome, Failure> {
+    let client = global.client()?;
+    let format = global.format();
+    let mut watch = ResumingWatch::new(&client, arguments.request()?).log_reconnects();
+    let keys = &arguments.keys;
+    let denied =
+        |end| client.describe_denial(to_failure(end), &keys.describe_access("read"), &keys.key);
+    watch.open().await.map_err(denied)?;
+    if format == Format::Table && arguments.command.is_empty() {
+        print_unless_closed(show::heading().as_bytes())?;
+    }
+    let mut left = arguments.events.unwrap_or(u64::MAX);
+    loop {
+        let is_output_open = match watch.next().await.map_err(to_failure)? {
+            WatchUpdate::Progress(revision) if arguments.progress => {
+                print_unless_closed(show::progress(revision, format).as_bytes())?
+            }
+            WatchUpdate::Progress(_) => true,
+            WatchUpdate::Events(events) => {
+                let wanted = usize::try_from(left).unwrap_or(usize::MAX).min(events.len());
+                left -= wanted as u64;
+                handle_events(&events[..wanted], &arguments.command, format).await?
+            }
+        };
+        if left == 0 || !is_output_open {
+            return Ok(Outcome::Done);
+        }
+    }
+}
+
+/// Prints the events, or runs the command for each. Returns `false` if standard output is closed.
+async fn handle_events(
+    events: &[Event],
+    command: &[OsString],
+    format: Format,
+) -> Result<bool, Failure> {
+    for event in events {
+        let is_output_open = match command {
+            [] => print_unless_closed(&show::event(event, format))?,
+            [program, arguments @ ..] => {
+                run_command(event, program, arguments).await?;
+                true
+            }
+        };
+        if !is_output_open {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+async fn run_command(
+    event: &Event,
+    program: &OsString,
+    arguments: &[OsString],
+) -> Result<(), Failure> {
+    /// Maximum size of a key or value in the environment, below Linux's limit for one variable.
+    const VARIABLE_BYTES_MAX: usize = 120 << 10;
+    let pair = event.kv.clone().unwrap_or_default();
+    let name = program.display();
+    let mut command = Command::new(program);
+    command
+        .args(arguments)
+        .env("ALTHING_WATCH_TYPE", show::type_name(event))
+        .env("ALTHING_WATCH_REVISION", pair.mod_revision.to_string());
+    for (variable, bytes) in
+        [("ALTHING_WATCH_KEY", &pair.key), ("ALTHING_WATCH_VALUE", &pair.value)]
+    {
+        if bytes.contains(&0) || bytes.len() > VARIABLE_BYTES_MAX {
+            command.env_remove(variable);
+        } else {
+            command.env(variable, OsString::from_vec(bytes.to_vec()));
+        }
+    }
+    let status = command.status().await;
+    let failed = |message: String| {
+        let revision = pair.mod_revision;
+        let hint = format!(
+            "--revision {revision} resumes with all changes of this revision; --revision {} \
+             skips them",
+            revision + 1
+        );
+        Failure::new(Kind::Other, message).hint(hint)
+    };
+    match status {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => {
+            Err(failed(format!("`{name}` exited with code {}", exit_status_code(status))))
+        }
+        Err(error) => Err(failed(format!("cannot run `{name}`")).cause(error)),
+    }
+}
+
+/// Converts the error of a watch to a message and an exit code.
+pub(crate) fn to_failure(end: WatchError) -> Failure {
+    match end {
+        WatchError::Refused(failure) => failure,
+        WatchError::Compacted { wanted, compacted } => {
+            let message = format!(
+                "revision {wanted} is no longer available: the history was compacted up to \
+                 {compacted}"
+            );
+            Failure::new(Kind::Other, message)
+                .cause("the changes in between cannot be replayed")
+                .hint(format!(
+                    "read the keys again, then watch with --revision {compacted} or later"
+                ))
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The log on standard error, and the audit log.
+
+use std::fs::File;
+use std::sync::Mutex;
+
+use althing_node::client::AUDIT_TARGET;
+use tracing::Subscriber;
+use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, Layer as _, fmt};
+
+use crate::input;
+use crate::output::uses_colour;
+use crate::traces::Traces;
+
+/// Installs the global logger, which writes to standard error. `ALTHING_LOG` sets the filter, and
+/// `level` is the default. Audit events also go to the `audit` file.
+pub(crate) fn init_logging(level: &str, audit: Option<File>, traces: &Traces) {
+    log_subscriber(level, audit, traces).init();
+}
+
+/// Builds a subscriber that enables only the events and spans that are logged or exported.
+fn log_subscriber(
+    level: &str,
+    audit: Option<File>,
+    traces: &Traces,
+) -> impl Subscriber + Send + Sync {
+    let log_filter = std::env::var("ALTHING_LOG").ok();
+    let log_filter = log_filter.map(|text| input::split_list(&text).collect::<Vec<_>>().join(","));
+    let log_filter = log_filter.and_then(|text| EnvFilter::try_new(text).ok());
+    let log_filter = log_filter.unwrap_or_else(|| EnvFilter::new(level));
+    let to_stderr = fmt::layer().with_ansi(uses_colour()).with_writer(std::io::stderr);
+    let is_audit = filter_fn(|metadata| metadata.target() == AUDIT_TARGET);
+    let to_file = audit.map(|file| {
+        let lines = fmt::layer().json().flatten_event(true).with_target(false);
+        lines.with_writer(Mutex::new(file)).with_filter(is_audit)
+    });
+    let subscriber = tracing_subscriber::registry().with(traces.layer());
+    subscriber.with(to_stderr.with_filter(log_filter)).with(to_file)
+}
+
+#[cfg(test)]
+mod tests {
+    use althing_node::client::TRACES_TARGET;
+    use tracing::subscriber::with_default;
+    use tracing::trace_span;
+
+    use super::*;
+
+    #[test]
+    fn a_request_has_no_span_without_a_trace_collector() {
+        with_default(log_subscriber("info", None, &Traces::default()), || {
+            assert!(trace_span!(target: TRACES_TARGET, "request").is_disabled());
+            assert!(!tracing::info_span!("log").is_disabled());
+        });
+    }
+}

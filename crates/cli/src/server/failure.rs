@@ -1,0 +1,130 @@
+//! Explains why a node has stopped or cannot start.
+
+use std::path::Path;
+
+use althing_node::{NodeError, OpenError};
+
+use crate::failure::{Failure, Kind};
+
+/// Converts a node's fatal error to a failure with a next step.
+pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
+    let (folder, kind) = (data.display(), exit_kind(error));
+    let (message, hint) = match error {
+        NodeError::Removed => {
+            let message = format!("this node was removed from the cluster ({folder})");
+            return Failure::new(kind, message)
+                .cause("a removed member cannot rejoin with its old data")
+                .hint(
+                    "run `althing member add`, then start the node with --join and an empty --data",
+                );
+        }
+        NodeError::Settings(_) => ("the settings are inconsistent", "althing serve --help"),
+        NodeError::Tls(_) => {
+            let message = "cannot load a TLS certificate, key or CA";
+            return Failure::new(Kind::Other, message)
+                .cause(error)
+                .hint("`althing certificate` creates valid certificates");
+        }
+        NodeError::Open(OpenError::OtherProtocol { found, .. }) => {
+            let message =
+                format!("the data folder was created with the protocol {found} ({folder})");
+            return Failure::new(Kind::Other, message).cause(error).hint(format!(
+                "start with --consensus {found}, or choose an empty folder with --data"
+            ));
+        }
+        NodeError::Open(error) => explain_open_error(data, error),
+        NodeError::Snapshot(_) => (UNUSABLE_FOLDER, REJOIN_HINT),
+        NodeError::InitialMemberCannotJoin(_) => (
+            "an initial member cannot be started with --join",
+            "start it with --initial-cluster, as before; if it was removed and added again, use \
+             an empty --data",
+        ),
+        NodeError::RestoredAlone => (
+            "--initial-cluster lists several members, but the data folder has only this one",
+            "move Althing's files out of the folder on every member, and import or restore the \
+             same snapshot on each with all members in --initial-cluster. For a cluster of one, \
+             list only this member",
+        ),
+        NodeError::Start(_) => {
+            ("the node cannot start", "check the resource limits of this process")
+        }
+        NodeError::StorageFailed(_) => (
+            "the node stopped because its storage failed; acknowledged writes are safe",
+            "free disk space or repair the disk, then restart the node",
+        ),
+        NodeError::DataLost(_) => (
+            "this member lost its data and must not bootstrap again",
+            "restore its data folder; or run `althing member remove` and `althing member add`, \
+             then start it with --join instead of --initial-cluster. If the other members were \
+             restored from a backup, restore this one from the same backup",
+        ),
+        NodeError::LogRolledBack { .. } => (
+            "this member's data is older than what it acknowledged",
+            "restore its latest data folder; or run `althing member remove` and `althing member \
+             add`, then start it with --join and an empty folder. If the cluster was restored \
+             from a backup, a node of the old cluster is running: stop that node",
+        ),
+        NodeError::StartedBefore(_) => (
+            "this node cannot join: the member at its address has already started with other data",
+            "start it with that data folder, or run `althing member remove` and add it again",
+        ),
+        NodeError::OtherProtocol(_) => (
+            "this node cannot join the cluster",
+            "start it with the cluster's --consensus and the cluster's version of althing",
+        ),
+        NodeError::Panicked => ("the node panicked", "report this bug with the log lines above"),
+    };
+    Failure::new(kind, format!("{message} ({folder})")).cause(error).hint(hint)
+}
+
+/// Tells a supervisor whether a restart can help. It cannot if the member or its data is gone.
+const fn exit_kind(error: &NodeError) -> Kind {
+    match error {
+        NodeError::Removed
+        | NodeError::LogRolledBack { .. }
+        | NodeError::DataLost(_)
+        | NodeError::StartedBefore(_)
+        | NodeError::Snapshot(_)
+        | NodeError::Open(OpenError::Damaged { .. } | OpenError::NoIdentity { .. }) => {
+            Kind::Removed
+        }
+        _ => Kind::Other,
+    }
+}
+
+const UNUSABLE_FOLDER: &str = "the data folder cannot be used";
+const REJOIN_HINT: &str = "run `althing member remove` and `althing member add`, then start the \
+                           node with --join and an empty --data; restore a single-node cluster \
+                           with `althing snapshot restore`";
+
+/// Returns the message and hint for a data folder that cannot be opened. An empty folder would
+/// bootstrap a different cluster at the same address, so it is suggested only together with
+/// `--join`.
+fn explain_open_error(data: &Path, error: &OpenError) -> (&'static str, &'static str) {
+    match error {
+        OpenError::OtherCluster { .. } | OpenError::OtherNode { .. }
+            if !althing_node::has_initial_settings(data) =>
+        {
+            (
+                "the data folder has no initial-settings.json, and does not fit these settings",
+                "start it once with the --name, --initial-cluster and --cluster-token that created \
+                 it, or with --join if it joined. The default token of an import or a restore is \
+                 althing-cluster",
+            )
+        }
+        OpenError::OtherCluster { .. } | OpenError::OtherNode { .. } => (
+            "the data folder belongs to another member",
+            "start it with its original --name, --initial-cluster, --cluster-token and \
+             --write-quorum, or with --join if it joined. If it was imported or restored without \
+             all members in --initial-cluster, repeat that on every member",
+        ),
+        OpenError::Disk(_) => (UNUSABLE_FOLDER, "free disk space or repair the disk"),
+        OpenError::InUse { .. } => {
+            (UNUSABLE_FOLDER, "stop the other process, or choose another folder with --data")
+        }
+        OpenError::NewerFormat { .. } => {
+            (UNUSABLE_FOLDER, "start it with the version that wrote it")
+        }
+        _ => (UNUSABLE_FOLDER, REJOIN_HINT),
+    }
+}
