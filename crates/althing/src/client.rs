@@ -7,9 +7,9 @@ use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
 use crate::engine::{Engine, Kind, Resource, Weakness};
-use crate::owner::{self, Owners};
+use crate::locks::owner::{self, Owners};
+use crate::locks::session_pool::SessionPool;
 use crate::queue::engine::MessageQueues;
-use crate::session_pool::SessionPool;
 use crate::{Error, ErrorKind};
 
 /// The sessions, named owners and runtime of one connection.

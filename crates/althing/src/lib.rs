@@ -2,25 +2,13 @@
 //!
 #![doc = include_str!("../README.md")]
 
-mod acquire;
-mod active_claim;
 mod althing;
 mod background;
-mod barrier;
 mod client;
-mod election;
-mod group;
-mod guard;
 mod last_error;
-mod lock;
+mod locks;
 mod observe;
-mod owner;
-mod payload_updates;
-mod reconcile;
-mod session;
-mod session_pool;
 mod shutdown;
-mod watch;
 
 #[cfg(feature = "jobs")]
 pub mod jobs;
@@ -44,20 +32,16 @@ pub mod term;
 #[doc(inline)]
 pub use althing_engine_api::{EngineUrl, Error, ErrorKind, Host, engine};
 
-pub use acquire::Acquire;
 pub use althing::Althing;
-pub use barrier::{Arrive, Barrier};
-pub use election::{Election, Observer};
 #[expect(deprecated, reason = "the former name stays available")]
 pub use engine::Place;
 pub use engine::{Kind, Member, Resource, Token};
-pub use group::Group;
-pub use guard::Guard;
 pub use kv::{Kv, KvWatch};
-pub use lock::{Lock, RwLock, Semaphore};
+pub use locks::{
+    Acquire, Arrive, Barrier, Election, Group, Guard, Lock, Loss, Observer, RwLock, Semaphore,
+    Watch,
+};
 pub use queue::Queue;
-pub use session::Loss;
-pub use watch::Watch;
 
 // Former paths. A re-export cannot be deprecated, and a type alias would break `use Change::Set`.
 #[doc(hidden)]

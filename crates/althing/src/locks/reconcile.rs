@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use super::payload_updates::PendingUpdates;
 use crate::clock;
 use crate::engine::{Claim, Engine};
-use crate::payload_updates::PendingUpdates;
 
 /// Tracks the claims of one lease whose state on the server is uncertain.
 #[derive(Clone, Debug, Default)]

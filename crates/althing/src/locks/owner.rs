@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::Mutex as AsyncMutex;
 
+use super::guard::{Guard, HeldClaim};
 use crate::engine::{Access, Resource};
-use crate::guard::{Guard, HeldClaim};
 use crate::last_error::LastError;
 use crate::{Error, ErrorKind};
 

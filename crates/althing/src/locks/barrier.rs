@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
-use crate::acquire::WaitPolicy;
+use super::acquire::WaitPolicy;
 use crate::client::Client;
 use crate::engine::{Access, Kind, Member, Resource, Token};
 use crate::last_error::LastError;

@@ -10,12 +10,12 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
-use crate::active_claim::ActiveClaim;
+use super::active_claim::ActiveClaim;
+use super::guard::Guard;
+use super::session::{LeaseSettings, Session};
 use crate::client::Client;
 use crate::engine::{Access, Claim, Resource};
-use crate::guard::Guard;
 use crate::last_error::{LastError, warn_if_persistent};
-use crate::session::{LeaseSettings, Session};
 use crate::{Error, ErrorKind, clock, observe};
 
 /// A request for a lock, permit, leadership or group membership. Await it to get a [`Guard`].

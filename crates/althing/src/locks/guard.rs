@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::active_claim::ActiveClaim;
+use super::active_claim::ActiveClaim;
+use super::session::Loss;
 use crate::engine::Token;
-use crate::session::Loss;
 use crate::{Error, clock, observe};
 
 /// A held lock, permit, leadership or group membership. It lasts until it is released, dropped or

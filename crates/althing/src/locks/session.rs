@@ -26,9 +26,9 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
+use super::payload_updates::PendingUpdates;
+use super::reconcile::Reconciler;
 use crate::engine::{Claim, ClaimId, Engine, Lease};
-use crate::payload_updates::PendingUpdates;
-use crate::reconcile::Reconciler;
 use crate::shutdown::PendingReleases;
 use crate::term::Term;
 use crate::{Error, ErrorKind, background, clock, observe};

@@ -8,7 +8,7 @@
 //! 2. **Admitted.** `was_admitted` is set once no member blocks the claim and the session is not
 //!    lost. From then on `is_removed` can be set, and is never cleared.
 //! 3. **Updating.** `update_in_flight` is set before a payload update is sent. It is cleared only
-//!    after the update has succeeded and [`PendingUpdates`](crate::payload_updates::PendingUpdates)
+//!    after the update has succeeded and [`PendingUpdates`](super::payload_updates::PendingUpdates)
 //!    has it.
 //! 4. **Leaving.** `leave_was_sent` is set before the `leave` request, and `has_left` after its
 //!    response. A cancelled release therefore makes `drop` send the request again.
@@ -24,10 +24,10 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 
+use super::session::{Loss, Session};
 use crate::client::Client;
 use crate::engine::{Claim, Kind, QueuePosition, Token};
 use crate::last_error::{LastError, warn_if_persistent};
-use crate::session::{Loss, Session};
 use crate::{Error, ErrorKind, background};
 
 /// A claim that is, or may be, in its wait queue.

@@ -7,8 +7,8 @@ use futures_util::future::{BoxFuture, FutureExt as _, Shared, join_all};
 use tokio::runtime::{self, Handle};
 use tokio::task::yield_now;
 
+use super::session::{LeaseSettings, Session};
 use crate::engine::{Claim, Engine};
-use crate::session::{LeaseSettings, Session};
 use crate::{Error, ErrorKind};
 
 /// The sessions of one client: one per lease configuration and runtime, plus retired ones.

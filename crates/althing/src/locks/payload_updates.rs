@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use super::reconcile::REQUEST_DELAY_MAX;
 use crate::clock;
 use crate::engine::{Claim, Engine};
-use crate::reconcile::REQUEST_DELAY_MAX;
 
 /// The latest payloads of claims with an earlier update of unknown outcome. That update may still
 /// arrive and overwrite the latest payload, so the latest is resent after each renewal.
