@@ -5,7 +5,7 @@ mod keys;
 mod leases;
 mod locks;
 mod primitives;
-mod queues;
+mod wait_queues;
 
 pub use faults::outlast_connections_that_hang;
 
@@ -82,7 +82,7 @@ pub(crate) const CASES: &[Case] = cases! {
         observers_see_each_leader
         a_group_tracks_its_members
         a_barrier_opens_when_all_parties_arrive;
-    queues:
+    wait_queues:
         entering_twice_creates_one_member
         a_no_wait_claim_does_not_join_the_queue
         a_waiter_with_an_expired_lease_is_not_admitted

@@ -22,8 +22,8 @@ mod keys;
 mod leases;
 mod messages;
 pub mod optimistic;
-mod queues;
 mod store;
+mod wait_queues;
 mod watches;
 
 use std::fmt;

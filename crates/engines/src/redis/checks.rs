@@ -6,8 +6,8 @@ use althing_engine_api::engine::{Durability, Guarantees, Reach, Wakes, Weakness}
 use althing_engine_api::{Error, ErrorKind};
 use redis::InfoDict;
 
-use super::queues::{LEASE_MAX, LEASE_MIN};
 use super::server::Server;
+use super::wait_queues::{LEASE_MAX, LEASE_MIN};
 
 /// The server's `INFO` output and persistence settings.
 struct ServerInfo {

@@ -5,7 +5,7 @@ use althing_engine_api::engine::{Condition, Entries, Entry, Write, Written};
 use async_trait::async_trait;
 
 use super::Redis;
-use super::queues::microseconds;
+use super::wait_queues::microseconds;
 
 #[async_trait]
 impl Entries for Redis {

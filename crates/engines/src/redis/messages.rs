@@ -16,8 +16,8 @@ use redis::{FromRedisValue, RedisWrite, Script, ToRedisArgs};
 use tokio::time::timeout;
 
 use super::pubsub::Listener;
-use super::queues::microseconds;
 use super::server::Server;
+use super::wait_queues::microseconds;
 
 static GUARANTEES: QueueGuarantees = QueueGuarantees::complete(Wakes::Told);
 

@@ -28,8 +28,8 @@ mod entries;
 mod failure;
 mod messages;
 mod pubsub;
-mod queues;
 mod server;
+mod wait_queues;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -16,7 +16,7 @@ use zookeeper_client::{Client, CreateMode, Error as ZkError, MultiWriteResult, S
 use super::ZooKeeper;
 use super::ensemble::{REQUEST_TIMEOUT, to_error, with_bounded_concurrency, with_timeout};
 use super::nodes::decode;
-use super::queues::wait_for_any;
+use super::wait_queues::wait_for_any;
 
 #[async_trait]
 impl Entries for ZooKeeper {

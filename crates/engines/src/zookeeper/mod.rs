@@ -16,7 +16,7 @@ mod ensemble;
 mod entries;
 mod leases;
 mod nodes;
-mod queues;
+mod wait_queues;
 
 use std::sync::Arc;
 use std::time::Duration;

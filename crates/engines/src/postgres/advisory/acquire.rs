@@ -10,9 +10,9 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::runtime::Handle;
 
 use super::claim::LockClaim;
-use super::queue::QueuePermit;
 use super::session::{LockMode, SessionPool};
 use super::state::{AcquireAction, Cancelled, LockResponse};
+use super::wait_queue::QueuePermit;
 use crate::sql::lease_expired_error;
 
 /// Requests the lock from the server. Returns `None` if [`LockMode::Try`] finds it taken.

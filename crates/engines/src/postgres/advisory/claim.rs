@@ -9,9 +9,9 @@ use althing_engine_api::{Error, clock};
 use futures_util::task::AtomicWaker;
 use tokio::sync::Notify;
 
-use super::queue::LocalQueue;
 use super::session::Session;
 use super::state::ClaimState;
+use super::wait_queue::LocalQueue;
 
 type State = ClaimState<Arc<Session>, Error>;
 

@@ -60,11 +60,11 @@ mod key;
 #[cfg(test)]
 mod model;
 mod poller;
-mod queue;
 mod registry;
 mod release;
 mod session;
 mod state;
+mod wait_queue;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -88,9 +88,9 @@ use crate::sql::{
 use acquire::{LockWait, request_lock};
 use claim::LockClaim;
 use key::Key;
-use queue::QueuePermit;
 use registry::{ClaimRegistry, Registration};
 use session::{LockMode, SessionPool};
+use wait_queue::QueuePermit;
 
 /// Maximum lease duration, which is the largest `idle_session_timeout`.
 const LEASE_MAX: Duration = Duration::from_millis(i32::MAX as u64);

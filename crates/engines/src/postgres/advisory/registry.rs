@@ -9,7 +9,7 @@ use althing_engine_api::engine::{Claim, ClaimId, Lease, Member, Resource, Token}
 use tokio::task::AbortHandle;
 
 use super::claim::LockClaim;
-use super::queue::LocalQueue;
+use super::wait_queue::LocalQueue;
 
 /// The result of registering a claim, which determines how it acquires the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
