@@ -164,7 +164,7 @@ impl Althing {
     /// # Errors
     /// The engine fails the request, or cannot list its locks (PostgreSQL with `mode=advisory`).
     pub async fn list_resources(&self) -> Result<Vec<Resource>, Error> {
-        self.client.engine().lines().await
+        self.client.engine().resources().await
     }
 
     /// Former name of [`Self::list_resources`].
@@ -178,7 +178,7 @@ impl Althing {
     /// # Errors
     /// The name is invalid, or the engine fails the request.
     pub async fn list_members(&self, kind: Kind, name: &str) -> Result<Vec<Member>, Error> {
-        self.client.engine().places(&Resource::new(kind, name)?).await
+        self.client.engine().members(&Resource::new(kind, name)?).await
     }
 
     /// Former name of [`Self::list_members`].

@@ -130,7 +130,7 @@ impl KvWatch {
         let engine = self.client.engine();
         loop {
             if let Some(known) = &self.known {
-                engine.altered(&self.prefix, known).await?;
+                engine.wait_changed(&self.prefix, known).await?;
             }
             let now = engine.list(&self.prefix).await?;
             let is_first = self.known.is_none();

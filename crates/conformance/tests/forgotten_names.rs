@@ -45,7 +45,7 @@ async fn waits(deployment: Deployment, count: usize) {
     assert_eq!(entered.await, count);
     let end = Instant::now() + Duration::from_secs(1);
     let mut count = 0;
-    while timeout_at(end, engine.gone(&holder.line, &[held])).await.is_ok() {
+    while timeout_at(end, engine.wait_removed(&holder.line, &[held])).await.is_ok() {
         count += 1;
     }
     assert!(count < 10, "the wait returned {count} times without a change");

@@ -135,9 +135,10 @@ impl ActiveClaim {
         mut position: QueuePosition,
     ) -> Result<QueuePosition, Error> {
         while !position.is_admitted(self.claim.access) {
+            let removed = self.session.engine().wait_removed(&self.claim.line, &position.ahead);
             let waited = tokio::select! {
                 loss = self.session.lost() => return Err(self.lost_error(loss)),
-                waited = self.session.engine().gone(&self.claim.line, &position.ahead) => waited,
+                waited = removed => waited,
             };
             if let Err(error) = waited {
                 self.sleep_before_retry(error).await?;
@@ -179,7 +180,7 @@ impl ActiveClaim {
 
     async fn read_position(&self) -> Result<Option<QueuePosition>, Error> {
         loop {
-            match self.session.engine().look(&self.claim).await {
+            match self.session.engine().position(&self.claim).await {
                 Ok(position) => return Ok(position),
                 Err(error) => self.sleep_before_retry(error).await?,
             }
@@ -190,8 +191,8 @@ impl ActiveClaim {
     pub(crate) async fn wait_for_removal(&self, token: Token) -> Loss {
         let engine = self.session.engine();
         loop {
-            let watched = engine.gone(&self.claim.line, &[token]).await;
-            if let (Ok(()), Ok(None)) = (watched, engine.look(&self.claim).await) {
+            let watched = engine.wait_removed(&self.claim.line, &[token]).await;
+            if let (Ok(()), Ok(None)) = (watched, engine.position(&self.claim).await) {
                 return Loss::Removed;
             }
             tokio::time::sleep(self.session.term().pause()).await;
@@ -232,7 +233,7 @@ impl ActiveClaim {
     pub(crate) async fn set_payload(&self, payload: &[u8]) -> Result<(), Error> {
         let mut may_arrive = self.update_in_flight.swap(true, Ordering::Relaxed);
         loop {
-            match self.session.engine().say(&self.claim, payload).await {
+            match self.session.engine().set_payload(&self.claim, payload).await {
                 Ok(true) => break,
                 Ok(false) => return Err(self.lost_error(Loss::Removed)),
                 Err(error) => {
@@ -379,7 +380,7 @@ mod tests {
         // Simulate an update whose task was cancelled before the response.
         active_claim.update_in_flight.store(true, Ordering::Relaxed);
         guard.set_payload("new").await.expect("the leadership is held");
-        let arrived = althing.engine().say(active_claim.claim(), b"old").await;
+        let arrived = althing.engine().set_payload(active_claim.claim(), b"old").await;
         assert!(arrived.expect("the memory engine responds"));
         loop {
             let leader = election

@@ -51,7 +51,7 @@ impl PendingUpdates {
         let updates = self.lock().clone();
         for mut update in updates {
             loop {
-                let result = engine.say(&update.claim, &update.payload).await;
+                let result = engine.set_payload(&update.claim, &update.payload).await;
                 match self.on_resent(&update, result.ok()) {
                     Some(newer) => update = newer,
                     None => break,

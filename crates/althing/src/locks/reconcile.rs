@@ -104,7 +104,7 @@ impl AdmittedClaims {
         let all = self.lock().clone();
         for (claim, is_removed) in all {
             if let Some(is_removed) = is_removed.upgrade()
-                && let Ok(None) = engine.look(&claim).await
+                && let Ok(None) = engine.position(&claim).await
             {
                 is_removed.store(true, Ordering::Relaxed);
             }

@@ -74,7 +74,7 @@ pub(super) async fn a_retried_enter_finds_its_queue_member(
         let (far, claim) = (far.clone(), claim.clone());
         async move { far.enter(&claim).await }
     });
-    while near.places(&resource).await.expect("a response").is_empty() {
+    while near.members(&resource).await.expect("a response").is_empty() {
         assert!(start.elapsed() < TEST_TIMEOUT, "the request never arrived");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -89,12 +89,12 @@ pub(super) async fn a_retried_enter_finds_its_queue_member(
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
-    let members = near.places(&resource).await.expect("a response");
+    let members = near.members(&resource).await.expect("a response");
     assert_eq!(members.len(), 1, "the claim entered twice");
     assert_eq!((members[0].token, &*position.ahead), (position.token, &[][..]));
     assert!(far.leave(&claim).await.expect("a response"));
     assert!(
-        near.places(&resource).await.expect("a response").is_empty(),
+        near.members(&resource).await.expect("a response").is_empty(),
         "a queue member was left behind"
     );
     far.revoke(&claim.lease).await.expect("a response");

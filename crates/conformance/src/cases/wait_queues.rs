@@ -17,7 +17,7 @@ fn claim(resource: &Resource, lease: &Lease, access: Access) -> Claim {
 /// Enters the queue. Returns the claim's token and the tokens that block it.
 async fn enter(engine: &dyn Engine, claim: &Claim) -> (Token, Vec<Token>) {
     let position = engine.enter(claim).await.expect("a response").expect("the claim is queued");
-    assert_eq!(engine.look(claim).await.expect("a response").as_ref(), Some(&position));
+    assert_eq!(engine.position(claim).await.expect("a response").as_ref(), Some(&position));
     (position.token, position.ahead)
 }
 
@@ -35,10 +35,10 @@ pub(super) async fn entering_twice_creates_one_member(context: CaseContext) {
         let claim = Claim { waits, ..claim(&resource, &lease, Access::Exclusive) };
         let first = enter(&*engine, &claim).await;
         assert_eq!(enter(&*engine, &claim).await, first);
-        assert_eq!(engine.places(&resource).await.expect("a response").len(), 1);
+        assert_eq!(engine.members(&resource).await.expect("a response").len(), 1);
         assert!(engine.leave(&claim).await.expect("a response"));
         assert!(!engine.leave(&claim).await.expect("a response"), "the claim has already left");
-        assert!(engine.places(&resource).await.expect("a response").is_empty());
+        assert!(engine.members(&resource).await.expect("a response").is_empty());
     }
     engine.revoke(&lease).await.expect("a response");
 }
@@ -50,8 +50,8 @@ pub(super) async fn a_no_wait_claim_does_not_join_the_queue(context: CaseContext
     enter(&*engine, &claim(&resource, &lease, Access::Exclusive)).await;
     let refused = Claim { waits: false, ..claim(&resource, &lease, Access::Exclusive) };
     assert_eq!(engine.enter(&refused).await.expect("a response"), None);
-    assert_eq!(engine.look(&refused).await.expect("a response"), None);
-    assert_eq!(engine.places(&resource).await.expect("a response").len(), 1);
+    assert_eq!(engine.position(&refused).await.expect("a response"), None);
+    assert_eq!(engine.members(&resource).await.expect("a response").len(), 1);
     engine.revoke(&lease).await.expect("a response");
 }
 
@@ -68,11 +68,11 @@ pub(super) async fn a_waiter_with_an_expired_lease_is_not_admitted(context: Case
     assert_eq!(ahead, expected_blockers(&context, own, token));
     engine.revoke(&waiter_lease).await.expect("a response");
     assert!(engine.leave(&holder).await.expect("a response"));
-    timeout(TEST_TIMEOUT, engine.gone(&resource, &[token]))
+    timeout(TEST_TIMEOUT, engine.wait_removed(&resource, &[token]))
         .await
         .expect("a notification")
         .expect("a response");
-    assert_eq!(engine.look(&waiter).await.expect("a response"), None);
+    assert_eq!(engine.position(&waiter).await.expect("a response"), None);
     assert!(!engine.renew(&waiter_lease).await.expect("a response"));
     let late = engine.enter(&waiter).await.expect_err("the lease was revoked");
     assert_eq!(late.kind(), ErrorKind::Lost, "{late}");
@@ -88,7 +88,7 @@ pub(super) async fn an_unrenewed_lease_expires(context: CaseContext) {
     let claim = claim(&resource, &lease, Access::Exclusive);
     enter(&**one.engine(), &claim).await;
     context.wait_for(&other, &resource, 0).await;
-    assert_eq!(one.engine().look(&claim).await.expect("a response"), None);
+    assert_eq!(one.engine().position(&claim).await.expect("a response"), None);
     assert!(!one.engine().renew(&lease).await.expect("a response"));
 }
 
@@ -120,7 +120,7 @@ pub(super) async fn blockers_are_correct_in_a_long_queue(context: CaseContext) {
     );
     let refused = Claim { waits: false, ..claim(&resource, &lease, Access::Shared) };
     assert_eq!(engine.enter(&refused).await.expect("a response"), None);
-    assert_eq!(engine.places(&resource).await.expect("a response").len(), READERS + 2);
+    assert_eq!(engine.members(&resource).await.expect("a response").len(), READERS + 2);
     engine.revoke(&lease).await.expect("a response");
-    assert!(engine.places(&resource).await.expect("a response").is_empty());
+    assert!(engine.members(&resource).await.expect("a response").is_empty());
 }

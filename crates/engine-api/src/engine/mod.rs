@@ -88,8 +88,11 @@ pub trait Engine: WaitQueues + Entries + fmt::Debug + Send + Sync + 'static {
 ///
 /// Each call is one request and one response. It fails with
 /// [`ErrorKind::Unknown`] if no response arrives in reasonable time.
-/// Only [`gone`](Self::gone) and [`changed`](Self::changed) may wait indefinitely. Any call may be
-/// cancelled at any point and repeated.
+/// Only [`wait_removed`](Self::wait_removed) and [`changed`](Self::changed) may wait indefinitely.
+/// Any call may be cancelled at any point and repeated.
+///
+/// Some methods have two names. Callers use the provided one. Engines implement the required one,
+/// whose name is older.
 #[async_trait]
 pub trait WaitQueues: Send + Sync {
     /// Grants a lease. The engine may adjust `ttl`; the result has the actual duration.
@@ -110,15 +113,32 @@ pub trait WaitQueues: Send + Sync {
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error>;
 
     /// Returns the claim's queue position, or `None` if it is not in the queue.
+    fn position<'a>(
+        &'a self,
+        claim: &'a Claim,
+    ) -> BoxFuture<'a, Result<Option<QueuePosition>, Error>> {
+        self.look(claim)
+    }
+
+    /// Implements [`Self::position`].
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error>;
 
     /// Waits until one of these members is removed, for any reason. Returns immediately if one is
     /// already missing. May return spuriously, but not in a tight loop.
+    fn wait_removed<'a>(
+        &'a self,
+        resource: &'a Resource,
+        members: &'a [Token],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        self.gone(resource, members)
+    }
+
+    /// Implements [`Self::wait_removed`].
     async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error>;
 
     /// Returns whether members of this resource are removed when their connection closes. If so, no
     /// other server knows them, and [`is_gone`](Self::is_gone) reports their removal.
-    fn ends_with_connection(&self, _line: &Resource) -> bool {
+    fn ends_with_connection(&self, _resource: &Resource) -> bool {
         false
     }
 
@@ -137,6 +157,15 @@ pub trait WaitQueues: Send + Sync {
     }
 
     /// Replaces the claim's payload. Returns `false` if the claim is not in the queue.
+    fn set_payload<'a>(
+        &'a self,
+        claim: &'a Claim,
+        payload: &'a [u8],
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        self.say(claim, payload)
+    }
+
+    /// Implements [`Self::set_payload`].
     async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error>;
 
     /// Returns the claim's key or node path on the server, if it has one, for inspection or
@@ -149,13 +178,23 @@ pub trait WaitQueues: Send + Sync {
     }
 
     /// Returns all members of a resource, in queue order.
+    fn members<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, Result<Vec<Member>, Error>> {
+        self.places(resource)
+    }
+
+    /// Implements [`Self::members`].
     async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error>;
 
     /// Waits until the members or their payloads differ from `known`. May return spuriously, like
-    /// [`WaitQueues::gone`].
+    /// [`WaitQueues::wait_removed`].
     async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error>;
 
     /// Returns all resources that have a member, sorted by kind and name.
+    fn resources(&self) -> BoxFuture<'_, Result<Vec<Resource>, Error>> {
+        self.lines()
+    }
+
+    /// Implements [`Self::resources`].
     async fn lines(&self) -> Result<Vec<Resource>, Error>;
 }
 
@@ -172,6 +211,15 @@ pub trait Entries: Send + Sync {
     async fn write(&self, write: &Write) -> Result<Written, Error>;
 
     /// Waits until the entries under `prefix` differ from `known`. May return spuriously, like
-    /// [`WaitQueues::gone`].
+    /// [`WaitQueues::wait_removed`].
+    fn wait_changed<'a>(
+        &'a self,
+        prefix: &'a str,
+        known: &'a [Entry],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        self.altered(prefix, known)
+    }
+
+    /// Implements [`Self::wait_changed`].
     async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error>;
 }
