@@ -10,6 +10,7 @@ use async_trait::async_trait;
 
 use super::driver::MySql;
 use super::{StoredProcedures, migrations};
+use crate::sql::message_requests::Request;
 use crate::sql::messages::{self, MessageRoutines};
 use crate::sql::migrations::Part;
 use crate::sql::{Pool, Row, Value};
@@ -35,7 +36,8 @@ struct Procedures {
 
 #[async_trait]
 impl MessageRoutines for Procedures {
-    async fn call(&self, routine: &'static str, arguments: Vec<Value>) -> Result<Vec<Row>, Error> {
+    async fn call(&self, request: Request) -> Result<Vec<Row>, Error> {
+        let (routine, arguments) = request.encode();
         let (lists, mut arguments): (Vec<_>, Vec<_>) =
             arguments.into_iter().partition(|value| value.list_length().is_some());
         if let Some(length) = lists.first().and_then(Value::list_length) {

@@ -35,7 +35,7 @@ use mysql_async::Conn;
 use super::sql::migrations::{Part, Series};
 use super::sql::outbox::Statements;
 use super::sql::{
-    Backoff, Database, Pool, Row, Server, Subscription, Subscriptions, Topic, Value, take_prefix,
+    Backoff, Database, Pool, Request, Row, Server, Subscription, Subscriptions, Topic, take_prefix,
 };
 use crate::sql::Driver as _;
 use driver::MySql;
@@ -98,10 +98,11 @@ impl Server for StoredProcedures {
         self.pool.breaks()
     }
 
-    async fn call(&self, routine: &'static str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
+    async fn call(&self, request: Request) -> Result<Vec<Row>, Error> {
+        let (routine, arguments) = request.encode();
         let placeholders = vec!["?"; arguments.len()].join(",");
         let query = format!("CALL {}_{routine}({placeholders})", self.prefix);
-        self.pool.query(query, arguments.to_vec(), routine == "renew").await
+        self.pool.query(query, arguments, routine == "renew").await
     }
 
     async fn queues(&self) -> Result<Arc<dyn MessageQueues>, Error> {

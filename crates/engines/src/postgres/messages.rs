@@ -8,6 +8,7 @@ use async_trait::async_trait;
 
 use super::migrations;
 use super::schema::Schema;
+use crate::sql::message_requests::Request;
 use crate::sql::messages::{self, MessageRoutines};
 use crate::sql::migrations::Part;
 use crate::sql::{Row, Value};
@@ -26,13 +27,14 @@ struct Functions(Arc<Schema>);
 
 #[async_trait]
 impl MessageRoutines for Functions {
-    async fn call(&self, routine: &'static str, arguments: Vec<Value>) -> Result<Vec<Row>, Error> {
-        let rows = self.0.call_owned(routine, arguments).await?;
+    async fn call(&self, request: Request) -> Result<Vec<Row>, Error> {
+        let (routine, arguments) = request.encode();
+        let rows = self.0.call(routine, arguments).await?;
         match rows.first() {
             Some(first) if routine == "queue_claim" && first.is_null(BODY_COLUMN) => {
                 let handles = rows.iter().map(|row| row.number(0)).collect::<Result<_, _>>()?;
                 let arguments = vec![first.number(1)?.into(), Value::Numbers(handles)];
-                self.0.call_owned("queue_read", arguments).await
+                self.0.call("queue_read", arguments).await
             }
             _ => Ok(rows),
         }

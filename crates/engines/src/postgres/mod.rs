@@ -39,7 +39,7 @@ use tokio_postgres::Client;
 
 use super::sql::migrations::Series;
 use super::sql::outbox::Statements;
-use super::sql::{Database, Pool, Row, Server, Subscription, Topic, Value, take_prefix};
+use super::sql::{Database, Pool, Request, Row, Server, Subscription, Topic, take_prefix};
 use advisory::Advisory;
 use listener::Listener;
 use release_batch::ReleaseBatch;
@@ -129,12 +129,12 @@ impl Server for StoredFunctions {
         self.pool.breaks()
     }
 
-    async fn call(&self, routine: &'static str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
+    async fn call(&self, request: Request) -> Result<Vec<Row>, Error> {
+        let left = if let Request::Leave(claim) = &request { Some(claim.id) } else { None };
+        let (routine, arguments) = request.encode();
         let rows = self.schema.call(routine, arguments).await?;
-        if let ("leave", [_, _, Value::Text(claim)]) = (routine, arguments)
-            && !rows.is_empty()
-        {
-            self.releases.push(claim.clone());
+        if let Some(claim) = left.filter(|_| !rows.is_empty()) {
+            self.releases.push(claim.to_string());
         }
         Ok(rows)
     }

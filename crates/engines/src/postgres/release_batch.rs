@@ -62,7 +62,7 @@ async fn flush_until_empty(schema: Arc<Schema>, pending: Arc<Mutex<PendingReleas
             }
             pending.claims.clone()
         };
-        let flushed = schema.call("settle", &[claims.join(",").into()]).await;
+        let flushed = schema.call("settle", vec![claims.join(",").into()]).await;
         if let Err(error) = flushed {
             tracing::debug!(%error, "cannot flush lock releases to disk");
             // A permanent error would recur. A restored row then expires with its lease.

@@ -47,12 +47,7 @@ impl Schema {
     }
 
     /// Calls a function in one round trip.
-    pub(super) async fn call(&self, routine: &str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
-        self.call_owned(routine, arguments.to_vec()).await
-    }
-
-    /// Like [`Self::call`], without copying the arguments.
-    pub(super) async fn call_owned(
+    pub(super) async fn call(
         &self,
         routine: &str,
         mut arguments: Vec<Value>,

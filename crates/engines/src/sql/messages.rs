@@ -28,7 +28,8 @@ use async_trait::async_trait;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::{Backoff, Row, Value, microseconds};
+use super::message_requests::{GroupRequest, Replay, Request};
+use super::{Backoff, Row};
 
 /// The initial and maximum polling interval of an idle consumer.
 const POLL_INTERVAL_RANGE: (Duration, Duration) =
@@ -41,22 +42,18 @@ static GUARANTEES: QueueGuarantees = QueueGuarantees::complete(Wakes::Asks(POLL_
 /// A database on which the routines of message queues are installed.
 #[async_trait]
 pub(crate) trait MessageRoutines: fmt::Debug + Send + Sync + 'static {
-    /// Calls a routine. The lists among the arguments come last, and have equal lengths.
-    async fn call(&self, routine: &'static str, arguments: Vec<Value>) -> Result<Vec<Row>, Error>;
+    async fn call(&self, request: Request) -> Result<Vec<Row>, Error>;
+}
+
+impl dyn MessageRoutines {
+    async fn call_on(&self, group: &GroupName, request: GroupRequest) -> Result<Vec<Row>, Error> {
+        self.call(Request::Group(group.clone(), request)).await
+    }
 }
 
 /// Returns the message queues that `routines` store.
 pub(crate) fn open(routines: impl MessageRoutines) -> Arc<dyn MessageQueues> {
     Arc::new(Queues { routines: Arc::new(routines), changes: Mutex::default() })
-}
-
-/// The numbers by which the routines know the outcomes.
-pub(crate) mod outcome {
-    pub(crate) const DONE: i64 = 0;
-    pub(crate) const DONE_WITH_RESULT: i64 = 1;
-    pub(crate) const RETRY: i64 = 2;
-    pub(crate) const RELEASE: i64 = 3;
-    pub(crate) const DEAD: i64 = 4;
 }
 
 #[derive(Debug)]
@@ -78,18 +75,9 @@ impl Queues {
     }
 }
 
-/// Returns the arguments of a routine that concerns one group.
-fn of_group(group: &GroupName, more: impl IntoIterator<Item = Value>) -> Vec<Value> {
-    [group.queue().into(), group.group().into()].into_iter().chain(more).collect()
-}
-
 /// Reads the first column of the first row, which is absent if the group does not exist.
 fn first_count(rows: &[Row]) -> Result<u64, Error> {
     rows.first().map_or(Ok(0), |row| row.count(0))
-}
-
-fn signed(number: impl TryInto<i64>) -> i64 {
-    number.try_into().unwrap_or(i64::MAX)
 }
 
 /// Reads the ID, key, headers and body that start at `column`.
@@ -106,19 +94,19 @@ impl MessageQueues for Queues {
     }
 
     async fn create_group(&self, group: &GroupName) -> Result<(), Error> {
-        self.routines.call("queue_create", of_group(group, [])).await.map(drop)
+        self.routines.call(Request::Create(group.clone())).await.map(drop)
     }
 
     /// Takes the name from the group, and then deletes the rows of all groups without a name. The
     /// next deletion therefore completes an interrupted one.
     async fn delete_group(&self, group: &GroupName) -> Result<(), Error> {
-        self.routines.call("queue_detach", of_group(group, [])).await?;
-        while !self.routines.call("queue_sweep", Vec::new()).await?.is_empty() {}
+        self.routines.call_on(group, GroupRequest::Detach).await?;
+        while !self.routines.call(Request::Sweep).await?.is_empty() {}
         Ok(())
     }
 
     async fn groups(&self) -> Result<Vec<GroupName>, Error> {
-        let rows = self.routines.call("queue_names", Vec::new()).await?;
+        let rows = self.routines.call(Request::Names).await?;
         let name = |row: &Row| GroupName::new(&row.text(0)?, &row.text(1)?);
         let mut names = rows.iter().map(name).collect::<Result<Vec<_>, _>>()?;
         names.sort();
@@ -128,19 +116,10 @@ impl MessageQueues for Queues {
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
         let mut ids = BTreeSet::new();
         let is_first = |message: &&Message| message.id.clone().is_none_or(|id| ids.insert(id));
-        let unique: Vec<&Message> = messages.iter().filter(is_first).collect();
+        let unique: Vec<Message> = messages.iter().filter(is_first).cloned().collect();
         let repeated = (messages.len() - unique.len()) as u64;
-        let arguments = vec![
-            queue.into(),
-            signed(repeated).into(),
-            Value::Flag(unique.iter().all(|it| it.id.is_none() && it.key.is_none())),
-            Value::Numbers(unique.iter().map(|it| microseconds(it.delay)).collect()),
-            Value::Blobs(unique.iter().map(|it| Some(it.body.clone())).collect()),
-            Value::Texts(unique.iter().map(|it| Some(it.encode_headers())).collect()),
-            Value::Texts(unique.iter().map(|it| it.id.clone()).collect()),
-            Value::Texts(unique.iter().map(|it| it.key.clone()).collect()),
-        ];
-        let rows = self.routines.call("queue_send", arguments).await?;
+        let request = Request::Send { queue: queue.to_owned(), messages: unique, repeated };
+        let rows = self.routines.call(request).await?;
         self.changes_of(queue).notify_waiters();
         Ok(repeated + first_count(&rows)?)
     }
@@ -161,7 +140,7 @@ impl MessageQueues for Queues {
     }
 
     async fn counts(&self, group: &GroupName) -> Result<Option<Counts>, Error> {
-        let rows = self.routines.call("queue_counts", of_group(group, [])).await?;
+        let rows = self.routines.call_on(group, GroupRequest::Counts).await?;
         let Some(row) = rows.first() else { return Ok(None) };
         let (sent, done, dead, purged) =
             (row.count(0)?, row.count(1)?, row.count(2)?, row.count(3)?);
@@ -178,13 +157,7 @@ impl MessageQueues for Queues {
         after: u64,
         limit: usize,
     ) -> Result<Vec<Record>, Error> {
-        let listing = match listing {
-            Listing::Dead => "dead",
-            Listing::ResultsByPosition => "position",
-            Listing::ResultsByCompletion => "completion",
-        };
-        let limit = signed(limit.min(BATCH_MESSAGES_MAX));
-        let arguments = of_group(group, [listing.into(), signed(after).into(), limit.into()]);
+        let request = GroupRequest::List { listing, after, limit: limit.min(BATCH_MESSAGES_MAX) };
         let record = |mut row: Row| {
             Ok(Record {
                 cursor: row.count(0)?,
@@ -194,7 +167,7 @@ impl MessageQueues for Queues {
                 result: if row.is_null(7) { None } else { Some(row.take_bytes(7)?) },
             })
         };
-        let rows = self.routines.call("queue_list", arguments).await?;
+        let rows = self.routines.call_on(group, request).await?;
         let mut records = rows.into_iter().map(record).collect::<Result<Vec<_>, Error>>()?;
         records.sort_by_key(|record| record.cursor);
         Ok(records)
@@ -202,27 +175,32 @@ impl MessageQueues for Queues {
 
     /// Visits each position once, so a message that dies again stays dead.
     async fn replay(&self, group: &GroupName, id: Option<&str>) -> Result<u64, Error> {
-        let (mut total, mut after) = (0, 0);
+        let mut replay = match id {
+            // The routines would read it as every message.
+            Some("") => return Ok(0),
+            Some(id) => Replay::Id(id.to_owned()),
+            None => Replay::After(0),
+        };
+        let mut total = 0;
         loop {
-            let arguments = of_group(group, [id.unwrap_or_default().into(), Value::Number(after)]);
-            let rows = self.routines.call("queue_replay", arguments).await?;
+            let rows = self.routines.call_on(group, GroupRequest::Replay(replay)).await?;
             self.changes_of(group.queue()).notify_waiters();
             let count = first_count(&rows)?;
             total += count;
             if count < BATCH_MESSAGES_MAX as u64 {
                 return Ok(total);
             }
-            after = rows[0].number(1)?;
+            replay = Replay::After(rows[0].number(1)?);
         }
     }
 
     /// Leaves the messages that are sent during the call, so it ends under any load.
     async fn purge(&self, group: &GroupName, what: Purge) -> Result<u64, Error> {
         let Some(Counts { sent, .. }) = self.counts(group).await? else { return Ok(0) };
-        let arguments = of_group(group, [Value::Flag(what == Purge::Dead), signed(sent).into()]);
+        let request = GroupRequest::Purge { what, last: sent };
         let mut total = 0;
         loop {
-            let count = first_count(&self.routines.call("queue_purge", arguments.clone()).await?)?;
+            let count = first_count(&self.routines.call_on(group, request.clone()).await?)?;
             total += count;
             if count < BATCH_MESSAGES_MAX as u64 {
                 return Ok(total);
@@ -251,21 +229,13 @@ struct Schedule {
 const FIRST_POLL: Backoff = Backoff::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1);
 
 impl Consumer {
-    /// Calls a routine that takes receipts and returns those that are still held.
-    async fn call_with_receipts(
+    /// Makes a call that returns the receipts that are still held.
+    async fn find_held(
         &self,
-        routine: &'static str,
-        time: Duration,
+        request: GroupRequest,
         receipts: &[Receipt],
-        lists: impl IntoIterator<Item = Value>,
     ) -> Result<Vec<bool>, Error> {
-        let first = [
-            microseconds(time).into(),
-            Value::Numbers(receipts.iter().map(|it| signed(it.handle)).collect()),
-            Value::Numbers(receipts.iter().map(|it| signed(it.token.number())).collect()),
-        ];
-        let arguments = of_group(&self.group, first.into_iter().chain(lists));
-        let rows = self.routines.call(routine, arguments).await?;
+        let rows = self.routines.call_on(&self.group, request).await?;
         let held = rows.iter().map(read_receipt).collect::<Result<BTreeSet<_>, _>>()?;
         Ok(receipts.iter().map(|receipt| held.contains(receipt)).collect())
     }
@@ -280,14 +250,13 @@ impl Subscription for Consumer {
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
         let mut schedule = self.schedule.lock().await;
         if schedule.forgotten.is_none_or(|time| time.elapsed() > FORGET_INTERVAL) {
-            let rows = self.routines.call("queue_forget", of_group(&self.group, [])).await?;
+            let rows = self.routines.call_on(&self.group, GroupRequest::Forget).await?;
             schedule.forgotten = (first_count(&rows)? == 0).then(Instant::now);
         }
         let changed = pin!(self.changes.notified());
         let ConsumerSettings { lease, attempts_max, .. } = self.settings;
-        let numbers = [signed(limit), microseconds(lease), attempts_max.into()];
-        let arguments = of_group(&self.group, numbers.map(Value::Number));
-        let rows = self.routines.call("queue_claim", arguments).await?;
+        let request = GroupRequest::Claim { limit, lease, attempts_max };
+        let rows = self.routines.call_on(&self.group, request).await?;
         if !rows.is_empty() {
             schedule.poll = FIRST_POLL;
         } else if schedule.forgotten.is_some() {
@@ -305,29 +274,15 @@ impl Subscription for Consumer {
     }
 
     async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
-        self.call_with_receipts("queue_renew", self.settings.lease, receipts, []).await
+        let request =
+            GroupRequest::Renew { lease: self.settings.lease, receipts: receipts.to_vec() };
+        self.find_held(request, receipts).await
     }
 
     async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
-        let (mut kinds, mut delays, mut reasons, mut results) = (vec![], vec![], vec![], vec![]);
-        for (_, outcome) in outcomes {
-            let (kind, delay, reason, result) = match outcome.clone() {
-                Outcome::Done { result: None } => (outcome::DONE, 0, None, None),
-                Outcome::Done { result } => (outcome::DONE_WITH_RESULT, 0, None, result),
-                Outcome::Retry { delay } => (outcome::RETRY, microseconds(delay), None, None),
-                Outcome::Release => (outcome::RELEASE, 0, None, None),
-                Outcome::Dead { reason, result } => (outcome::DEAD, 0, Some(reason), result),
-            };
-            kinds.push(kind);
-            delays.push(delay);
-            reasons.push(reason);
-            results.push(result);
-        }
-        let (kinds, delays) = (Value::Numbers(kinds), Value::Numbers(delays));
-        let lists = [kinds, delays, Value::Texts(reasons), Value::Blobs(results)];
         let receipts: Vec<Receipt> = outcomes.iter().map(|(receipt, _)| *receipt).collect();
-        let retention = self.settings.retention;
-        let held = self.call_with_receipts("queue_settle", retention, &receipts, lists).await;
+        let (retention, outcomes) = (self.settings.retention, outcomes.to_vec());
+        let held = self.find_held(GroupRequest::Settle { retention, outcomes }, &receipts).await;
         // A message may be ready again, or the next one of its key.
         self.changes.notify_waiters();
         held

@@ -13,11 +13,13 @@
 //!   clock step, and restarts from now.
 
 mod backoff;
+pub(crate) mod message_requests;
 pub(crate) mod messages;
 pub mod migrations;
 pub mod outbox;
 mod pool;
 mod prefix;
+pub(crate) mod requests;
 mod subscriptions;
 mod value;
 
@@ -40,6 +42,7 @@ pub(super) use backoff::Backoff;
 pub(super) use pool::REQUEST_TIMEOUT;
 pub(crate) use pool::{Driver, Pool};
 pub(super) use prefix::take_prefix;
+pub(super) use requests::Request;
 pub(super) use subscriptions::{Subscription, Subscriptions};
 pub(super) use value::{Row, Value};
 
@@ -57,7 +60,7 @@ pub(super) trait Server: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Calls a routine, in one round trip and one transaction.
-    async fn call(&self, routine: &'static str, arguments: &[Value]) -> Result<Vec<Row>, Error>;
+    async fn call(&self, request: Request) -> Result<Vec<Row>, Error>;
 
     /// Opens the message queues, and creates their tables if necessary.
     async fn queues(&self) -> Result<Arc<dyn MessageQueues>, Error>;
@@ -146,21 +149,10 @@ pub(super) fn encode_condition(condition: Condition) -> i64 {
 }
 
 impl<S: Server> Database<S> {
-    /// Calls a routine whose first arguments are a resource's kind and name.
-    async fn call_on_resource(
-        &self,
-        routine: &'static str,
-        resource: &Resource,
-        more: impl IntoIterator<Item = Value>,
-    ) -> Result<Vec<Row>, Error> {
-        let resource = [resource.kind().word().into(), resource.name().into()];
-        self.0.call(routine, &resource.into_iter().chain(more).collect::<Vec<_>>()).await
-    }
-
     /// Returns a resource's members, and the time until the first of their leases expires.
     async fn read_members(&self, resource: &Resource) -> Result<(Vec<Member>, Duration), Error> {
         let mut rest = Duration::MAX;
-        let rows = self.call_on_resource("line", resource, []).await?;
+        let rows = self.0.call(Request::Members(resource.clone())).await?;
         let member = |row: Row| {
             rest = rest.min(row.duration(4)?);
             Ok(Member {
@@ -182,8 +174,8 @@ impl<S: Server> Database<S> {
         with_values: bool,
     ) -> Result<(Vec<Entry>, Duration), Error> {
         let mut rest = Duration::MAX;
-        let arguments = [first.into(), last.into(), Value::Flag(with_values)];
-        let rows = self.0.call("list", &arguments).await?;
+        let request = Request::List { first: first.to_owned(), last: last.to_owned(), with_values };
+        let rows = self.0.call(request).await?;
         let entry = |row: Row| {
             if !row.is_null(2) {
                 rest = rest.min(row.duration(2)?);
@@ -221,29 +213,22 @@ impl<S: Server> Engine for Database<S> {
 impl<S: Server> WaitQueues for Database<S> {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         let (id, ttl) = (new_lease_id(), clamp_lease(ttl));
-        self.0.call("grant", &[id.into(), microseconds(ttl).into()]).await?;
+        self.0.call(Request::Grant { lease: id, ttl }).await?;
         Ok(Lease { id: id.to_string().into(), ttl })
     }
 
     async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
-        let arguments = [parse_lease_id(lease)?.into(), microseconds(lease.ttl).into()];
-        Ok(!self.0.call("renew", &arguments).await?.is_empty())
+        let request = Request::Renew { lease: parse_lease_id(lease)?, ttl: lease.ttl };
+        Ok(!self.0.call(request).await?.is_empty())
     }
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
-        self.0.call("revoke", &[parse_lease_id(lease)?.into()]).await.map(|_| ())
+        self.0.call(Request::Revoke { lease: parse_lease_id(lease)? }).await.map(|_| ())
     }
 
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let more = [
-            claim.id.to_string().into(),
-            parse_lease_id(&claim.lease)?.into(),
-            Value::Flag(claim.access.is_shared()),
-            permits_or_zero(claim.access).into(),
-            Value::Flag(claim.waits),
-            claim.payload.to_vec().into(),
-        ];
-        let rows = self.call_on_resource("enter", &claim.line, more).await?;
+        let lease = parse_lease_id(&claim.lease)?;
+        let rows = self.0.call(Request::Enter { claim: claim.clone(), lease }).await?;
         if matches!(&rows[..], [only] if only.number(0)? == 0) {
             return Err(lease_expired_error());
         }
@@ -258,9 +243,7 @@ impl<S: Server> WaitQueues for Database<S> {
     }
 
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let (id, access) = (claim.id.to_string(), claim.access);
-        let more = [id.into(), Value::Flag(access.is_shared()), permits_or_zero(access).into()];
-        parse_position(&self.call_on_resource("look", &claim.line, more).await?)
+        parse_position(&self.0.call(Request::Position(claim.clone())).await?)
     }
 
     async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
@@ -269,10 +252,9 @@ impl<S: Server> WaitQueues for Database<S> {
         }
         let mut members = members.to_vec();
         members.sort_by_key(|member| Reverse(*member));
-        let tokens: Vec<String> = members.iter().map(Token::to_string).collect();
-        let tokens = Value::from(tokens.join(","));
+        let request = Request::Remaining(resource.clone(), members.clone());
         let mut waiter = self.0.listen(Topic::Removal(resource.clone(), members));
-        while let [rest] = &self.call_on_resource("rest", resource, [tokens.clone()]).await?[..] {
+        while let [rest] = &self.0.call(request.clone()).await?[..] {
             // Only servers without notifications count the members ahead.
             if rest.0.len() > 1 {
                 waiter.set_members_ahead(rest.number(1)?.try_into().unwrap_or(u32::MAX));
@@ -284,14 +266,11 @@ impl<S: Server> WaitQueues for Database<S> {
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
-        let rows =
-            self.call_on_resource("leave", &claim.line, [claim.id.to_string().into()]).await?;
-        Ok(!rows.is_empty())
+        Ok(!self.0.call(Request::Leave(claim.clone())).await?.is_empty())
     }
 
     async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        let more = [claim.id.to_string().into(), payload.to_vec().into()];
-        Ok(!self.call_on_resource("say", &claim.line, more).await?.is_empty())
+        Ok(!self.0.call(Request::SetPayload(claim.clone(), payload.to_vec())).await?.is_empty())
     }
 
     async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
@@ -310,7 +289,7 @@ impl<S: Server> WaitQueues for Database<S> {
     }
 
     async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        let rows = self.0.call("lines", &[]).await?;
+        let rows = self.0.call(Request::Resources).await?;
         let resource = |row: &Row| Resource::new(row.text(0)?.parse::<Kind>()?, &row.text(1)?);
         let mut resources = rows.iter().map(resource).collect::<Result<Vec<_>, _>>()?;
         resources.sort();
@@ -329,11 +308,7 @@ impl<S: Server> Entries for Database<S> {
     }
 
     async fn write(&self, write: &Write) -> Result<Written, Error> {
-        let ttl = write.ttl.map_or(Value::Null, |ttl| microseconds(clamp_lease(ttl)).into());
-        let value = write.value.clone().map_or(Value::Null, Value::Bytes);
-        let arguments =
-            [(&*write.key).into(), encode_condition(write.condition).into(), value, ttl];
-        match &self.0.call("write", &arguments).await?[..] {
+        match &self.0.call(Request::Write(write.clone())).await?[..] {
             [] => Ok(Written::Refused),
             [revision, ..] => Ok(Written::Done(revision.token(0)?.number())),
         }
@@ -410,15 +385,15 @@ mod tests {
             unreachable!("the test reads no guarantees")
         }
 
-        async fn call(&self, routine: &'static str, _: &[Value]) -> Result<Vec<Row>, Error> {
+        async fn call(&self, request: Request) -> Result<Vec<Row>, Error> {
             if self.has_changed.swap(true, Ordering::SeqCst) {
                 return Ok(Vec::new());
             }
             self.waiter.send_replace(());
             let number = Value::Number;
-            Ok(vec![Row(match routine {
-                "rest" => vec![number(1)],
-                "line" => {
+            Ok(vec![Row(match request {
+                Request::Remaining(..) => vec![number(1)],
+                Request::Members(_) => {
                     vec![number(1), number(0), Value::Bytes(Vec::new()), number(1), number(1)]
                 }
                 _ => vec!["key".into(), number(1), number(1)],

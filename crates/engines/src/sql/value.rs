@@ -37,6 +37,12 @@ impl From<i64> for Value {
     }
 }
 
+impl From<Duration> for Value {
+    fn from(time: Duration) -> Self {
+        Self::Number(super::microseconds(time))
+    }
+}
+
 impl From<&str> for Value {
     fn from(text: &str) -> Self {
         Self::Text(text.to_owned())

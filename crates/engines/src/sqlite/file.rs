@@ -10,9 +10,10 @@ use althing_engine_api::{Error, ErrorKind};
 use rusqlite::{Connection, ErrorCode, Transaction, TransactionBehavior};
 use tokio::sync::{mpsc, oneshot};
 
+use super::call::Call;
 use super::connections::{Connections, Open};
-use super::{messages, routines};
-use crate::sql::{Row, Value};
+use super::routines::{self, Tables};
+use crate::sql::Row;
 
 const SCHEMA: &str = include_str!("schema.sql");
 
@@ -30,8 +31,7 @@ pub(super) struct File {
 /// A routine call queued for the writer thread.
 #[derive(Debug)]
 struct QueuedCall {
-    routine: &'static str,
-    arguments: Vec<Value>,
+    call: Call,
     response: oneshot::Sender<Response>,
 }
 
@@ -53,56 +53,29 @@ impl File {
         Ok(Self { prefix: prefix.to_owned(), connections, writer })
     }
 
-    /// Runs a routine in one transaction.
-    pub(super) async fn call(
-        self: &Arc<Self>,
-        routine: &'static str,
-        arguments: &[Value],
-    ) -> Result<Vec<Row>, Error> {
-        self.call_owned(routine, arguments.to_vec()).await
-    }
-
-    /// Like [`Self::call`], without copying the arguments.
-    pub(super) async fn call_owned(
-        self: &Arc<Self>,
-        routine: &'static str,
-        arguments: Vec<Value>,
-    ) -> Result<Vec<Row>, Error> {
+    /// Runs a call in one transaction.
+    pub(super) async fn call(self: &Arc<Self>, call: Call) -> Result<Vec<Row>, Error> {
         if let Err(error) = self.connections.check_not_replaced() {
-            // An empty result means that the lease or the claim no longer exists.
-            let is_about_lease = ["renew", "revoke", "look", "leave", "say"].contains(&routine);
+            let is_about_lease = matches!(&call, Call::Locks(it) if routines::is_about_lease(it));
             return if is_about_lease { Ok(Vec::new()) } else { Err(error) };
         }
-        if routines::is_read_only(routine) || messages::may_be_read_only(routine) {
-            let (file, arguments) = (self.clone(), arguments.clone());
-            let read = tokio::task::spawn_blocking(move || file.run_read_only(routine, &arguments));
+        if call.may_be_read_only() {
+            let (file, call) = (self.clone(), call.clone());
+            let read = tokio::task::spawn_blocking(move || file.run_read_only(&call));
             if let Some(response) = read.await.map_err(|_| shutting_down_error())?? {
                 return Ok(response);
             }
         }
         let (response, receiver) = oneshot::channel();
-        let call = QueuedCall { routine, arguments, response };
-        self.writer.send(call).await.map_err(|_| shutting_down_error())?;
+        self.writer.send(QueuedCall { call, response }).await.map_err(|_| shutting_down_error())?;
         receiver.await.map_err(|_| shutting_down_error())?
     }
 
-    /// Runs a read-only routine. Returns `None` if something must be written first.
-    pub(super) fn run_read_only(
-        &self,
-        routine: &'static str,
-        arguments: &[Value],
-    ) -> Result<Option<Vec<Row>>, Error> {
+    /// Runs a call that may be read-only. Returns `None` if something must be written first.
+    pub(super) fn run_read_only(&self, call: &Call) -> Result<Option<Vec<Row>>, Error> {
         self.connections.read(|open| {
-            let (transaction, prefix) = (open.connection.transaction(), &self.prefix);
-            let transaction = transaction.map_err(query_error)?;
-            if messages::has_routine(routine) {
-                let rows = messages::run_if_read_only(&transaction, prefix, routine, arguments);
-                return rows.map_err(query_error);
-            }
-            if routines::has_expired_rows(&transaction, prefix).map_err(query_error)? {
-                return Ok(None);
-            }
-            routines::run(&transaction, prefix, routine, arguments).map(Some).map_err(query_error)
+            let transaction = open.connection.transaction().map_err(query_error)?;
+            call.run_if_read_only(&transaction, &self.prefix).map_err(query_error)
         })
     }
 
@@ -148,11 +121,8 @@ fn write_loop(
             }
         };
         for (call, response) in batch.into_iter().zip(responses) {
-            let has_rows = response.as_ref().is_ok_and(|rows| !rows.is_empty());
-            let needs_sync = has_rows && routines::needs_sync(call.routine)
-                || response.is_ok() && messages::needs_sync(call.routine);
             // The caller may have been cancelled.
-            if needs_sync {
+            if response.as_ref().is_ok_and(|rows| call.call.needs_sync(rows)) {
                 let _ = sync_queue.send((call.response, response, log.clone()));
             } else {
                 let _ = call.response.send(response);
@@ -193,9 +163,9 @@ fn write_batch(
 ) -> Result<Vec<Response>, Error> {
     let behavior = TransactionBehavior::Immediate;
     let mut transaction = connection.transaction_with_behavior(behavior).map_err(query_error)?;
-    routines::delete_expired_rows(&transaction, prefix).map_err(query_error)?;
+    Tables { connection: &transaction, prefix }.delete_expired_rows().map_err(query_error)?;
     let mut responses = Vec::new();
-    for call in calls {
+    for QueuedCall { call, .. } in calls {
         let response = write_one(&mut transaction, prefix, call).map_err(query_error);
         // On a full disk SQLite rolls back the whole transaction, and the next call would run
         // outside it.
@@ -219,11 +189,10 @@ fn write_batch(
 fn write_one(
     transaction: &mut Transaction<'_>,
     prefix: &str,
-    call: &QueuedCall,
+    call: &Call,
 ) -> rusqlite::Result<Vec<Row>> {
     let savepoint = transaction.savepoint()?;
-    let run = if messages::has_routine(call.routine) { messages::run } else { routines::run };
-    let response = run(&savepoint, prefix, call.routine, &call.arguments)?;
+    let response = call.run(&savepoint, prefix)?;
     savepoint.commit().map(|()| response)
 }
 

@@ -1,69 +1,49 @@
 //! The routines of message queues. Each runs in one transaction, and writers take turns, so the
 //! row of a group needs no lock. Times come from the wall clock, because delays outlast a reboot.
 
-use std::sync::Arc;
+use std::time::Duration;
 
-use althing_engine_api::Error;
 use althing_engine_api::queue::{
-    BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, GroupName, LEASE_EXPIRED_REASON, MessageQueues,
+    BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, GroupName, LEASE_EXPIRED_REASON, Listing, Message,
+    Outcome, Purge, Receipt,
 };
-use async_trait::async_trait;
 use rusqlite::types::{Null, ValueRef};
 use rusqlite::{CachedStatement, Connection, OptionalExtension as _, Params, Result, params};
 
-use super::file::File;
 use super::routines::unix_micros;
-use crate::sql::messages::{self, MessageRoutines, outcome};
-use crate::sql::{Row, Value};
+use crate::sql::message_requests::{GroupRequest, Replay, Request, signed};
+use crate::sql::{Row, Value, microseconds};
 
 const ROWS_MAX: i64 = BATCH_MESSAGES_MAX as i64;
 
-/// Creates the tables if they are missing.
-pub(super) async fn open(file: Arc<File>) -> Result<Arc<dyn MessageQueues>, Error> {
-    file.call_owned("queue_install", Vec::new()).await?;
-    Ok(messages::open(Routines(file)))
+/// Returns whether a request often has nothing to write. See [`run_if_read_only`].
+pub(super) const fn may_be_read_only(request: &Request) -> bool {
+    use GroupRequest::{Claim, Counts, Forget, List};
+    matches!(
+        request,
+        Request::Names | Request::Group(_, Claim { .. } | Counts | Forget | List { .. })
+    )
 }
 
-#[derive(Debug)]
-struct Routines(Arc<File>);
-
-#[async_trait]
-impl MessageRoutines for Routines {
-    async fn call(&self, routine: &'static str, arguments: Vec<Value>) -> Result<Vec<Row>, Error> {
-        self.0.call_owned(routine, arguments).await
-    }
-}
-
-/// Returns whether `routine` belongs to this module.
-pub(super) fn has_routine(routine: &str) -> bool {
-    routine.starts_with("queue_")
-}
-
-/// Returns whether a routine often has nothing to write. See [`run_if_read_only`].
-pub(super) fn may_be_read_only(routine: &str) -> bool {
-    ["queue_names", "queue_counts", "queue_list", "queue_claim", "queue_forget"].contains(&routine)
-}
-
-/// Returns whether a routine must survive a machine crash. Leases need not, because their holders
+/// Returns whether a request must survive a machine crash. Leases need not, because their holders
 /// run on this machine.
-pub(super) fn needs_sync(routine: &str) -> bool {
-    has_routine(routine) && !may_be_read_only(routine) && routine != "queue_renew"
+pub(super) const fn needs_sync(request: &Request) -> bool {
+    !may_be_read_only(request) && !matches!(request, Request::Group(_, GroupRequest::Renew { .. }))
 }
 
-/// Runs a routine unless it has something to write, so idle consumers never take the write lock.
+/// Runs a request unless it has something to write, so idle consumers never take the write lock.
 pub(super) fn run_if_read_only(
     connection: &Connection,
     prefix: &str,
-    routine: &str,
-    arguments: &[Value],
+    request: &Request,
 ) -> Result<Option<Vec<Row>>> {
-    let states: &[&str] = match routine {
-        "queue_claim" => &["waiting", "leased"],
-        "queue_forget" => &["done"],
-        _ => return run(connection, prefix, routine, arguments).map(Some),
+    let (name, states): (_, &[&str]) = match request {
+        Request::Group(name, GroupRequest::Claim { .. }) => (name, &["waiting", "leased"]),
+        Request::Group(name, GroupRequest::Forget) => (name, &["done"]),
+        _ => return run(connection, prefix, request).map(Some),
     };
     let tables = Tables { connection, prefix, now: unix_micros() };
-    let Some(group) = tables.group(arguments)? else { return Ok(Some(Vec::new())) };
+    let Some(group) = tables.group(name)? else { return Ok(Some(Vec::new())) };
     for state in states {
         if !group.due(state, 1)?.is_empty() {
             return Ok(None);
@@ -72,30 +52,24 @@ pub(super) fn run_if_read_only(
     Ok(Some(Vec::new()))
 }
 
-/// Runs a routine.
-pub(super) fn run(
-    connection: &Connection,
-    prefix: &str,
-    routine: &str,
-    arguments: &[Value],
-) -> Result<Vec<Row>> {
+pub(super) fn run(connection: &Connection, prefix: &str, request: &Request) -> Result<Vec<Row>> {
     let tables = Tables { connection, prefix, now: unix_micros() };
-    match (routine, arguments) {
-        ("queue_install", []) => {
-            let schema = include_str!("messages.sql").replace("{prefix}", prefix);
-            connection.execute_batch(&schema).map(|()| Vec::new())
-        }
-        ("queue_names", []) => {
+    match request {
+        Request::Names => {
             tables.rows("SELECT queue, name FROM {groups} WHERE queue IS NOT NULL", [])
         }
-        ("queue_sweep", []) => tables.sweep(),
-        ("queue_create", [Value::Text(queue), Value::Text(name)]) => tables.create(queue, name),
-        ("queue_send", _) => tables.send(arguments),
-        _ => match tables.group(arguments)? {
-            Some(group) => group.run(routine, &arguments[2..]),
-            None => Ok(Vec::new()),
-        },
+        Request::Sweep => tables.sweep(),
+        Request::Create(name) => tables.create(name.queue(), name.group()),
+        Request::Send { queue, messages, repeated } => tables.send(queue, messages, *repeated),
+        Request::Group(name, request) => {
+            tables.group(name)?.map_or(Ok(Vec::new()), |group| group.run(request))
+        }
     }
+}
+
+/// Returns the handle and the token.
+fn columns(receipt: &Receipt) -> (i64, i64) {
+    (signed(receipt.handle), signed(receipt.token.number()))
 }
 
 fn numbers<const COUNT: usize>(numbers: [i64; COUNT]) -> Row {
@@ -143,20 +117,18 @@ impl<'a> Tables<'a> {
         Ok(self.statement(sql)?.execute(parameters)?.try_into().unwrap_or(i64::MAX))
     }
 
-    /// Finds the group that the first two arguments name.
-    fn group(self, arguments: &[Value]) -> Result<Option<Group<'a>>> {
-        let [Value::Text(queue), Value::Text(name), ..] = arguments else {
-            unreachable!("the arguments start with a group");
-        };
+    fn group(self, name: &GroupName) -> Result<Option<Group<'a>>> {
         let mut find = self.statement("SELECT id FROM {groups} WHERE queue = ? AND name = ?")?;
-        find.query_row([queue, name], |row| Ok(Group { tables: self, id: row.get(0)? })).optional()
+        find.query_row([name.queue(), name.group()], |row| {
+            Ok(Group { tables: self, id: row.get(0)? })
+        })
+        .optional()
     }
 
     fn create(&self, queue: &str, name: &str) -> Result<Vec<Row>> {
         self.rows("INSERT OR IGNORE INTO {groups} (queue, name) VALUES (?, ?)", [queue, name])
     }
 
-    /// Deletes some rows of a detached group. Returns no row if there is no such group.
     fn sweep(&self) -> Result<Vec<Row>> {
         let mut find = self.statement("SELECT id FROM {groups} WHERE queue IS NULL LIMIT 1")?;
         let Some(id) = find.query_row([], |row| row.get(0)).optional()? else { return Ok(vec![]) };
@@ -168,15 +140,7 @@ impl<'a> Tables<'a> {
         Ok(vec![numbers([id])])
     }
 
-    /// Returns the number of messages that every group knew.
-    fn send(self, arguments: &[Value]) -> Result<Vec<Row>> {
-        use Value::{Blobs, Number, Numbers, Text, Texts};
-        let [Text(queue), Number(repeated), _, Numbers(delays), Blobs(bodies), rest @ ..] =
-            arguments
-        else {
-            unreachable!("these are the arguments of `queue_send`");
-        };
-        let [Texts(headers), Texts(ids), Texts(keys)] = rest else { unreachable!("so are these") };
+    fn send(self, queue: &str, messages: &[Message], repeated: u64) -> Result<Vec<Row>> {
         let mut select = self.statement("SELECT id, sent FROM {groups} WHERE queue = ?")?;
         if !select.exists([queue])? {
             self.create(queue, GroupName::DEFAULT)?;
@@ -191,17 +155,18 @@ impl<'a> Tables<'a> {
                     (group_id, position, state, ready_at, due, id, key, headers, body)
              VALUES (?1, ?2, ?3, ?4, ?4, ?5, ?6, ?7, ?8)",
         )?;
-        let mut is_stored = vec![false; delays.len()];
+        let mut is_stored = vec![false; messages.len()];
         for (group, mut sent) in groups.collect::<Result<Vec<_>>>()? {
-            let mut duplicates = *repeated;
-            for (index, is_stored) in is_stored.iter_mut().enumerate() {
-                let (id, key, ready_at) = (&ids[index], &keys[index], self.now + delays[index]);
+            let mut duplicates = signed(repeated);
+            for (message, is_stored) in messages.iter().zip(&mut is_stored) {
+                let (id, key) = (&message.id, &message.key);
+                let ready_at = self.now + microseconds(message.delay);
                 if id.is_some() {
                     forget.execute(params![group, id, self.now])?;
                 }
                 let is_blocked = key.is_some() && first.exists(params![group, key])?;
                 let state = if is_blocked { "blocked" } else { "waiting" };
-                let (headers, body) = (&headers[index], &bodies[index]);
+                let (headers, body) = (message.encode_headers(), &message.body);
                 let row = params![group, sent + 1, state, ready_at, id, key, headers, body];
                 match insert.execute(row)? {
                     0 => duplicates += 1,
@@ -238,16 +203,6 @@ const DEAD_AFTER: &str = "
 /// Restricts a statement to one current delivery.
 const IS_HELD: &str = "WHERE handle = ?1 AND token = ?2 AND group_id = ?3 AND state = 'leased'";
 
-/// The end of one delivery.
-struct Ending<'a> {
-    handle: i64,
-    token: i64,
-    kind: i64,
-    delay: i64,
-    reason: Option<&'a str>,
-    result: Option<&'a [u8]>,
-}
-
 /// One existing group.
 struct Group<'a> {
     tables: Tables<'a>,
@@ -255,45 +210,30 @@ struct Group<'a> {
 }
 
 impl Group<'_> {
-    fn run(&self, routine: &str, arguments: &[Value]) -> Result<Vec<Row>> {
-        use Value::{Blobs, Flag, Number, Numbers, Text, Texts};
+    fn run(&self, request: &GroupRequest) -> Result<Vec<Row>> {
         let Self { tables, id } = self;
-        match (routine, arguments) {
-            ("queue_detach", []) => {
+        match request {
+            GroupRequest::Detach => {
                 tables.rows("UPDATE {groups} SET queue = NULL WHERE id = ?", [id])
             }
-            ("queue_counts", []) => tables.rows(SELECT_COUNTS, [*id, tables.now]),
-            ("queue_forget", []) => {
+            GroupRequest::Counts => tables.rows(SELECT_COUNTS, [*id, tables.now]),
+            GroupRequest::Forget => {
                 let delete = "DELETE FROM {messages} WHERE handle IN (SELECT handle FROM {by}due
                                WHERE group_id = ? AND state = 'done' AND due <= ? LIMIT ?)";
                 Ok(vec![numbers([tables.execute(delete, [*id, tables.now, ROWS_MAX])?])])
             }
-            ("queue_claim", [Number(limit), Number(lease), Number(attempts_max)]) => {
-                self.claim(*limit, *lease, *attempts_max)
+            GroupRequest::Claim { limit, lease, attempts_max } => {
+                self.claim(signed(*limit), microseconds(*lease), signed(*attempts_max))
             }
-            ("queue_renew", [Number(lease), Numbers(handles), Numbers(tokens)]) => {
-                self.renew(*lease, handles, tokens)
+            GroupRequest::Renew { lease, receipts } => self.renew(microseconds(*lease), receipts),
+            GroupRequest::Settle { retention, outcomes } => {
+                self.settle(*retention, outcomes.iter().map(|(it, outcome)| (columns(it), outcome)))
             }
-            ("queue_settle", [Number(retention), Numbers(handles), Numbers(tokens), rest @ ..]) => {
-                let [Numbers(kinds), Numbers(delays), Texts(reasons), Blobs(results)] = rest else {
-                    unreachable!("these are the arguments of `queue_settle`");
-                };
-                let ending = |index: usize| Ending {
-                    handle: handles[index],
-                    token: tokens[index],
-                    kind: kinds[index],
-                    delay: delays[index],
-                    reason: reasons[index].as_deref(),
-                    result: results[index].as_deref(),
-                };
-                self.settle(*retention, (0..handles.len()).map(ending))
+            GroupRequest::List { listing, after, limit } => {
+                self.list(*listing, signed(*after), signed(*limit))
             }
-            ("queue_list", [Text(listing), Number(after), Number(limit)]) => {
-                self.list(listing, *after, *limit)
-            }
-            ("queue_replay", [Text(id), Number(after)]) => self.replay(id, *after),
-            ("queue_purge", [Flag(is_dead), Number(last)]) => self.purge(*is_dead, *last),
-            _ => unreachable!("there is no routine `{routine}` with these arguments"),
+            GroupRequest::Replay(replay) => self.replay(replay),
+            GroupRequest::Purge { what, last } => self.purge(*what == Purge::Dead, signed(*last)),
         }
     }
 
@@ -325,8 +265,7 @@ impl Group<'_> {
             let (row, attempt, token): (_, i64, _) =
                 read.query_row([handle, tables.now], read_all)?;
             if index < expired.len() && attempt > attempts_max {
-                let (kind, reason) = (outcome::DEAD, Some(LEASE_EXPIRED_REASON));
-                exhausted.push(Ending { handle, token, kind, delay: 0, reason, result: None });
+                exhausted.push((handle, token));
                 continue;
             }
             bytes += size(&row);
@@ -337,16 +276,16 @@ impl Group<'_> {
             claimed.push(row);
         }
         if !exhausted.is_empty() {
-            self.settle(0, exhausted)?;
+            let dead = Outcome::Dead { reason: LEASE_EXPIRED_REASON.to_owned(), result: None };
+            self.settle(Duration::ZERO, exhausted.into_iter().map(|it| (it, &dead)))?;
         }
         Ok(claimed)
     }
 
-    /// Returns the receipts that are held.
-    fn renew(&self, lease: i64, handles: &[i64], tokens: &[i64]) -> Result<Vec<Row>> {
+    fn renew(&self, lease: i64, receipts: &[Receipt]) -> Result<Vec<Row>> {
         let update = format!("UPDATE {{messages}} SET due = ?4 {IS_HELD}");
         let (mut update, mut held) = (self.tables.statement(&update)?, Vec::new());
-        for (&handle, &token) in handles.iter().zip(tokens) {
+        for (handle, token) in receipts.iter().map(columns) {
             if update.execute([handle, token, self.id, self.tables.now + lease])? > 0 {
                 held.push(numbers([handle, token]));
             }
@@ -354,11 +293,10 @@ impl Group<'_> {
         Ok(held)
     }
 
-    /// Returns the receipts that were held.
-    fn settle<'e>(
+    fn settle<'o>(
         &self,
-        retention: i64,
-        endings: impl IntoIterator<Item = Ending<'e>>,
+        retention: Duration,
+        outcomes: impl Iterator<Item = ((i64, i64), &'o Outcome)>,
     ) -> Result<Vec<Row>> {
         let Self { tables, id } = self;
         let find = format!("SELECT id IS NOT NULL, key, ready_at FROM {{messages}} {IS_HELD}");
@@ -376,9 +314,10 @@ impl Group<'_> {
         let mut counters = tables.statement("SELECT completions FROM {groups} WHERE id = ?")?;
         let mut completions: i64 = counters.query_row([id], |row| row.get(0))?;
         let (mut held, mut done, mut dead) = (Vec::new(), 0, 0);
-        for Ending { handle, token, kind, delay, reason, result } in endings {
+        for ((handle, token), outcome) in outcomes {
+            let is_plain = matches!(outcome, Outcome::Done { result: None });
             // The most common case takes one statement.
-            if kind == outcome::DONE && delete.execute(params![handle, token, id, Null])? > 0 {
+            if is_plain && delete.execute(params![handle, token, id, Null])? > 0 {
                 held.push(numbers([handle, token]));
                 done += 1;
                 continue;
@@ -388,23 +327,30 @@ impl Group<'_> {
                 continue;
             };
             held.push(numbers([handle, token]));
-            let is_dead = kind == outcome::DEAD;
-            match kind {
-                outcome::RETRY => offer.execute([handle, tables.now + delay, 0])?,
-                outcome::RELEASE => offer.execute([handle, ready_at, 1])?,
-                outcome::DONE if !has_id => delete.execute(params![handle, token, id, key])?,
-                _ => {
-                    completions += 1;
-                    let completion = (kind != outcome::DONE).then_some(completions);
-                    let state = if is_dead { "dead" } else { "done" };
-                    let due = (!is_dead).then_some(tables.now + retention);
-                    finish.execute(params![handle, state, due, completion, reason, result])?
+            let (reason, result) = match outcome {
+                Outcome::Retry { delay } => {
+                    offer.execute([handle, tables.now + microseconds(*delay), 0])?;
+                    continue;
                 }
+                Outcome::Release => {
+                    offer.execute([handle, ready_at, 1])?;
+                    continue;
+                }
+                Outcome::Done { result } => (None, result),
+                Outcome::Dead { reason, result } => (Some(reason), result),
             };
-            if !matches!(kind, outcome::RETRY | outcome::RELEASE) {
-                (done, dead) = (done + i64::from(!is_dead), dead + i64::from(is_dead));
-                self.unblock(key.as_deref())?;
+            let is_dead = reason.is_some();
+            if is_plain && !has_id {
+                delete.execute(params![handle, token, id, key])?;
+            } else {
+                completions += 1;
+                let completion = (!is_plain).then_some(completions);
+                let state = if is_dead { "dead" } else { "done" };
+                let due = (!is_dead).then_some(tables.now + microseconds(retention));
+                finish.execute(params![handle, state, due, completion, reason, result])?;
             }
+            (done, dead) = (done + i64::from(!is_dead), dead + i64::from(is_dead));
+            self.unblock(key.as_deref())?;
         }
         let count = "UPDATE {groups} SET done = done + ?, dead = dead + ?, completions = ?
                       WHERE id = ?";
@@ -419,15 +365,19 @@ impl Group<'_> {
         self.tables.execute(&update, params![self.id, key]).map(drop)
     }
 
-    fn list(&self, listing: &str, after: i64, limit: i64) -> Result<Vec<Row>> {
+    fn list(&self, listing: Listing, after: i64, limit: i64) -> Result<Vec<Row>> {
         let columns = "attempts, id, key, headers, body, reason, result";
-        let mut select = self.tables.statement(&match listing {
-            "dead" => format!("SELECT position, {columns} FROM {DEAD_AFTER}"),
-            order => format!(
+        let results = |order: &str| {
+            format!(
                 "SELECT {order}, {columns} FROM {{by}}{order}
                   WHERE group_id = ?1 AND completion IS NOT NULL AND {order} > ?2
                   ORDER BY {order} LIMIT ?3"
-            ),
+            )
+        };
+        let mut select = self.tables.statement(&match listing {
+            Listing::Dead => format!("SELECT position, {columns} FROM {DEAD_AFTER}"),
+            Listing::ResultsByPosition => results("position"),
+            Listing::ResultsByCompletion => results("completion"),
         })?;
         let mut bytes = 0;
         let rows = select.query_map([self.id, after, limit], read_row)?.take_while(|row| {
@@ -437,17 +387,16 @@ impl Group<'_> {
         rows.collect()
     }
 
-    /// Replays the dead message `id` or, if that is empty, some after a position. Returns their
-    /// number and the last position.
-    fn replay(&self, id: &str, after: i64) -> Result<Vec<Row>> {
+    fn replay(&self, replay: &Replay) -> Result<Vec<Row>> {
         let Self { tables, id: group } = self;
-        let source = match id {
-            "" => DEAD_AFTER,
-            _ => "{by}id WHERE group_id = ?1 AND id = ?2 AND state = 'dead' LIMIT ?3",
+        let (source, second): (_, &dyn rusqlite::ToSql) = match replay {
+            Replay::After(position) => (DEAD_AFTER, position),
+            Replay::Id(id) => {
+                ("{by}id WHERE group_id = ?1 AND id = ?2 AND state = 'dead' LIMIT ?3", id)
+            }
         };
         let mut select =
             tables.statement(&format!("SELECT handle, key, position FROM {source}"))?;
-        let second: &dyn rusqlite::ToSql = if id.is_empty() { &after } else { &id };
         let dead = select.query_map(params![group, second, ROWS_MAX], |row| row.try_into())?;
         let dead: Vec<(i64, Option<String>, i64)> = dead.collect::<Result<_>>()?;
         let mut first = tables.statement(SELECT_FIRST_OF_KEY)?;
@@ -455,7 +404,7 @@ impl Group<'_> {
             "UPDATE {messages} SET state = ?2, ready_at = ?3, due = ?3, attempts = 0,
                     completion = NULL, reason = NULL, result = NULL WHERE handle = ?1",
         )?;
-        let (mut count, mut last) = (0, after);
+        let (mut count, mut last) = (0, 0);
         for (handle, key, position) in dead {
             let state = if first.exists(params![group, key])? { "blocked" } else { "waiting" };
             update.execute(params![handle, state, tables.now])?;

@@ -11,6 +11,7 @@
 //! call that gets a token or writes an entry waits for the sync afterwards, so other clients can
 //! read an entry shortly before it is durable.
 
+mod call;
 mod connections;
 mod file;
 mod identity;
@@ -30,7 +31,11 @@ use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 
 pub use self::connections::{ClosedForFork, close_for_fork};
-use super::sql::{Database, LEASE_RANGE, Row, Server, Subscription, Topic, Value, take_prefix};
+use super::sql::{
+    Database, LEASE_RANGE, Request, Row, Server, Subscription, Topic, message_requests, take_prefix,
+};
+use crate::sql::messages::MessageRoutines;
+use call::Call;
 use file::File;
 use watcher::Watcher;
 
@@ -109,17 +114,25 @@ impl Server for SqliteServer {
         &self.guarantees
     }
 
-    async fn call(&self, routine: &'static str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
-        let response = self.file.call(routine, arguments).await;
+    async fn call(&self, request: Request) -> Result<Vec<Row>, Error> {
+        let response = File::call(&self.file, Call::Locks(request)).await;
         self.watcher.poll_now();
         response
     }
 
     async fn queues(&self) -> Result<Arc<dyn MessageQueues>, Error> {
-        messages::open(self.file.clone()).await
+        File::call(&self.file, Call::InstallQueues).await?;
+        Ok(crate::sql::messages::open(self.file.clone()))
     }
 
     fn listen(&self, topic: Topic) -> Subscription {
         self.watcher.subscribe(topic)
+    }
+}
+
+#[async_trait]
+impl MessageRoutines for Arc<File> {
+    async fn call(&self, request: message_requests::Request) -> Result<Vec<Row>, Error> {
+        File::call(self, Call::Queues(request)).await
     }
 }

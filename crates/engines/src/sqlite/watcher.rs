@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use althing_engine_api::engine::Token;
 
+use super::call::Call;
 use super::file::File;
 use crate::sql::{Backoff, Subscription, Subscriptions, Topic};
 
@@ -70,7 +71,7 @@ fn watch(file: &File, subscriptions: &Subscriptions) {
 
 /// Wakes the waiters whose blocker was removed, and all watchers of resources and keys.
 fn wake_waiters(file: &File, subscriptions: &Subscriptions) {
-    let Ok(Some(rows)) = file.run_read_only("tokens", &[]) else {
+    let Ok(Some(rows)) = file.run_read_only(&Call::Tokens) else {
         // A row has expired or the read failed. Each waiter finds out with its next query.
         subscriptions.wake(|_| true);
         return park_timeout(POLL_INTERVAL.1);

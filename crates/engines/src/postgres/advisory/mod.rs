@@ -82,9 +82,7 @@ use futures_util::future::{BoxFuture, FutureExt as _, join, join_all, select_all
 use super::StoredFunctions;
 use super::driver::Postgres;
 use super::listener::POLL_INTERVAL_RANGE;
-use crate::sql::{
-    Backoff, ChangeWaiter as _, Database, Pool, Row, Server as _, lease_expired_error,
-};
+use crate::sql::{Backoff, ChangeWaiter as _, Database, Pool, Row, lease_expired_error};
 use acquire::{LockWait, request_lock};
 use claim::LockClaim;
 use key::Key;
@@ -166,7 +164,7 @@ impl Advisory {
     /// not visible.
     async fn members(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
         let key = Key::new(self.rows.0.schema.prefix(), resource).text();
-        let rows = self.rows.0.call("sessions", &[key.into()]).await?;
+        let rows = self.rows.0.schema.call("sessions", vec![key.into()]).await?;
         let member = |row: &Row| {
             let payload = row.text(2)?.into_bytes();
             Ok(Member { token: row.token(0)?, is_shared: row.flag(1)?, payload, age: None })

@@ -72,7 +72,7 @@ async fn confirm_waiters(schema: &Schema, claims: &[Arc<LockClaim>]) -> Result<(
         return Ok(());
     }
     let pids: Vec<_> = by_pid.keys().map(ToString::to_string).collect();
-    for row in schema.call("waits", &[pids.join(",").into()]).await? {
+    for row in schema.call("waits", vec![pids.join(",").into()]).await? {
         if let Some((session, claim)) = by_pid.get(&row.number(0)?) {
             let id = row.token(1)?;
             claim.update_and_wake_caller(|state| {

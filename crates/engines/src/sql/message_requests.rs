@@ -1,0 +1,159 @@
+//! The calls of the routines of message queues.
+
+use std::mem::take;
+use std::time::Duration;
+
+use althing_engine_api::queue::{GroupName, Listing, Message, Outcome, Purge, Receipt};
+
+use super::{Value, microseconds};
+
+/// One call, which is one transaction. Each variant names the rows that it returns.
+#[derive(Clone, Debug)]
+pub(crate) enum Request {
+    /// The queue and the name of each group.
+    Names,
+    /// Deletes some rows of a detached group. No row if there is no such group.
+    Sweep,
+    Create(GroupName),
+    /// The number of messages that every group knew. `repeated` counts those that the caller has
+    /// left out, because their ID is twice in the batch.
+    Send {
+        queue: String,
+        messages: Vec<Message>,
+        repeated: u64,
+    },
+    /// No row if the group does not exist.
+    Group(GroupName, GroupRequest),
+}
+
+/// A call that concerns one existing group.
+#[derive(Clone, Debug)]
+pub(crate) enum GroupRequest {
+    /// Takes the name from the group, so that a sweep deletes it.
+    Detach,
+    Counts,
+    /// The number of deleted messages whose retention has ended.
+    Forget,
+    /// The receipt, attempt and message of each delivery.
+    Claim {
+        limit: usize,
+        lease: Duration,
+        attempts_max: u32,
+    },
+    /// The receipts that are held.
+    Renew {
+        lease: Duration,
+        receipts: Vec<Receipt>,
+    },
+    /// The receipts that were held.
+    Settle {
+        retention: Duration,
+        outcomes: Vec<(Receipt, Outcome)>,
+    },
+    List {
+        listing: Listing,
+        after: u64,
+        limit: usize,
+    },
+    /// The number of replayed messages, and the position of the last.
+    Replay(Replay),
+    /// The number of deleted messages, which are among those up to the position `last`.
+    Purge {
+        what: Purge,
+        last: u64,
+    },
+}
+
+/// The dead messages that one call replays.
+#[derive(Clone, Debug)]
+pub(crate) enum Replay {
+    /// The ID is not empty.
+    Id(String),
+    /// Some messages after this position.
+    After(i64),
+}
+
+impl Request {
+    /// Returns the name and the arguments of the stored routine. The lists among the arguments come
+    /// last, and have equal lengths.
+    pub(crate) fn encode(self) -> (&'static str, Vec<Value>) {
+        let (group, (routine, more)) = match self {
+            Self::Names => return ("queue_names", Vec::new()),
+            Self::Sweep => return ("queue_sweep", Vec::new()),
+            Self::Send { queue, mut messages, repeated } => {
+                let arguments = vec![
+                    queue.into(),
+                    signed(repeated).into(),
+                    Value::Flag(messages.iter().all(|it| it.id.is_none() && it.key.is_none())),
+                    Value::Numbers(messages.iter().map(|it| microseconds(it.delay)).collect()),
+                    Value::Blobs(messages.iter_mut().map(|it| Some(take(&mut it.body))).collect()),
+                    Value::Texts(messages.iter().map(|it| Some(it.encode_headers())).collect()),
+                    Value::Texts(messages.iter_mut().map(|it| it.id.take()).collect()),
+                    Value::Texts(messages.iter_mut().map(|it| it.key.take()).collect()),
+                ];
+                return ("queue_send", arguments);
+            }
+            Self::Create(group) => (group, ("queue_create", Vec::new())),
+            Self::Group(group, request) => (group, request.encode()),
+        };
+        (routine, [group.queue().into(), group.group().into()].into_iter().chain(more).collect())
+    }
+}
+
+impl GroupRequest {
+    fn encode(self) -> (&'static str, Vec<Value>) {
+        match self {
+            Self::Detach => ("queue_detach", Vec::new()),
+            Self::Counts => ("queue_counts", Vec::new()),
+            Self::Forget => ("queue_forget", Vec::new()),
+            Self::Claim { limit, lease, attempts_max } => (
+                "queue_claim",
+                vec![signed(limit).into(), lease.into(), signed(attempts_max).into()],
+            ),
+            Self::Renew { lease, receipts } => {
+                ("queue_renew", with_receipts(lease, receipts.iter()))
+            }
+            Self::Settle { retention, outcomes } => {
+                let mut arguments = with_receipts(retention, outcomes.iter().map(|it| &it.0));
+                arguments.extend(encode_outcomes(outcomes.into_iter().map(|it| it.1)));
+                ("queue_settle", arguments)
+            }
+            Self::List { listing, after, limit } => {
+                let listing = match listing {
+                    Listing::Dead => "dead",
+                    Listing::ResultsByPosition => "position",
+                    Listing::ResultsByCompletion => "completion",
+                };
+                ("queue_list", vec![listing.into(), signed(after).into(), signed(limit).into()])
+            }
+            Self::Replay(Replay::Id(id)) => ("queue_replay", vec![id.into(), 0.into()]),
+            Self::Replay(Replay::After(after)) => ("queue_replay", vec!["".into(), after.into()]),
+            Self::Purge { what, last } => {
+                ("queue_purge", vec![Value::Flag(what == Purge::Dead), signed(last).into()])
+            }
+        }
+    }
+}
+
+pub(crate) fn signed(number: impl TryInto<i64>) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
+}
+
+fn with_receipts<'a>(time: Duration, receipts: impl Iterator<Item = &'a Receipt>) -> Vec<Value> {
+    let (handles, tokens) =
+        receipts.map(|it| (signed(it.handle), signed(it.token.number()))).unzip();
+    vec![time.into(), Value::Numbers(handles), Value::Numbers(tokens)]
+}
+
+/// Returns the lists of kinds, delays, reasons and results.
+fn encode_outcomes(outcomes: impl Iterator<Item = Outcome>) -> [Value; 4] {
+    let columns = outcomes.map(|outcome| match outcome {
+        Outcome::Done { result: None } => (0, 0, None, None),
+        Outcome::Done { result } => (1, 0, None, result),
+        Outcome::Retry { delay } => (2, microseconds(delay), None, None),
+        Outcome::Release => (3, 0, None, None),
+        Outcome::Dead { reason, result } => (4, 0, Some(reason), result),
+    });
+    let (kinds, delays, reasons, results) = columns.collect();
+    [Value::Numbers(kinds), Value::Numbers(delays), Value::Texts(reasons), Value::Blobs(results)]
+}

@@ -1,0 +1,63 @@
+//! Everything that the engine asks of its file.
+
+use rusqlite::{Connection, Result};
+
+use super::messages;
+use super::routines::{self, Tables};
+use crate::sql::{Request, Row, message_requests};
+
+#[derive(Clone, Debug)]
+pub(super) enum Call {
+    Locks(Request),
+    Queues(message_requests::Request),
+    /// Creates the tables of message queues if they are missing.
+    InstallQueues,
+    /// Lists the tokens of all members.
+    Tokens,
+}
+
+impl Call {
+    pub(super) const fn may_be_read_only(&self) -> bool {
+        match self {
+            Self::Locks(request) => routines::is_read_only(request),
+            Self::Queues(request) => messages::may_be_read_only(request),
+            Self::InstallQueues => false,
+            Self::Tokens => true,
+        }
+    }
+
+    /// Returns whether the response `rows` must wait until the change survives a machine crash.
+    pub(super) const fn needs_sync(&self, rows: &[Row]) -> bool {
+        match self {
+            Self::Locks(request) => !rows.is_empty() && routines::needs_sync(request),
+            Self::Queues(request) => messages::needs_sync(request),
+            Self::InstallQueues => true,
+            Self::Tokens => false,
+        }
+    }
+
+    /// Like [`Self::run`], but returns `None` if something must be written first.
+    pub(super) fn run_if_read_only(
+        &self,
+        connection: &Connection,
+        prefix: &str,
+    ) -> Result<Option<Vec<Row>>> {
+        match self {
+            Self::Queues(request) => messages::run_if_read_only(connection, prefix, request),
+            _ if Tables { connection, prefix }.has_expired_rows()? => Ok(None),
+            _ => self.run(connection, prefix).map(Some),
+        }
+    }
+
+    pub(super) fn run(&self, connection: &Connection, prefix: &str) -> Result<Vec<Row>> {
+        match self {
+            Self::Locks(request) => Tables { connection, prefix }.run(request),
+            Self::Queues(request) => messages::run(connection, prefix, request),
+            Self::InstallQueues => {
+                let schema = include_str!("messages.sql").replace("{prefix}", prefix);
+                connection.execute_batch(&schema).map(|()| Vec::new())
+            }
+            Self::Tokens => Tables { connection, prefix }.tokens(),
+        }
+    }
+}
