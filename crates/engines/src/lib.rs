@@ -16,10 +16,14 @@ mod kafka;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 mod member_names;
 mod memory;
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+pub mod migrations;
 #[cfg(feature = "mysql")]
 pub mod mysql;
 #[cfg(feature = "nats")]
 mod nats;
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+pub mod outbox;
 #[cfg(any(
     feature = "amqp",
     feature = "etcd",
@@ -54,9 +58,6 @@ mod sql;
 pub mod sqlite;
 #[cfg(feature = "zookeeper")]
 mod zookeeper;
-
-#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-pub use sql::{migrations, outbox};
 
 use std::sync::Arc;
 

@@ -15,10 +15,10 @@
 mod backoff;
 pub(crate) mod message_requests;
 pub(crate) mod messages;
-pub mod migrations;
-pub mod outbox;
+pub(crate) mod migrations;
+pub(crate) mod outbox;
 mod pool;
-mod prefix;
+pub(crate) mod prefix;
 pub(crate) mod requests;
 mod subscriptions;
 mod value;

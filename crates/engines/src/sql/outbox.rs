@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::queue::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, GroupName, Message};
-use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 
 use super::{Driver, Pool, Row, Value};
@@ -16,8 +16,8 @@ use super::{Driver, Pool, Row, Value};
 /// The outbox of one database.
 #[derive(Clone, Debug)]
 pub struct Table {
-    database: Arc<dyn Statements>,
-    dialect: Dialect,
+    pub(crate) database: Arc<dyn Statements>,
+    pub(crate) dialect: Dialect,
 }
 
 /// The kind of database that holds an outbox or an inbox.
@@ -143,33 +143,6 @@ impl Dialect {
 }
 
 impl Table {
-    /// Prepares connections to the database of an engine URL.
-    ///
-    /// # Errors
-    /// The URL is invalid, or names no SQL database.
-    pub async fn open(mut url: EngineUrl) -> Result<Self, Error> {
-        // These options concern the engine's own tables.
-        for option in ["accept", "mode", "prefix"] {
-            url.take(option);
-        }
-        let (database, dialect): (Arc<dyn Statements>, _) = match url.scheme() {
-            #[cfg(feature = "postgres")]
-            "postgres" | "postgresql" => {
-                (crate::postgres::statements(&mut url)?, Dialect::Postgres)
-            }
-            #[cfg(feature = "mysql")]
-            "mysql" => (crate::mysql::statements(&mut url)?, Dialect::MySql),
-            #[cfg(feature = "sqlite")]
-            "sqlite" => (crate::sqlite::statements::open(&url).await?, Dialect::Sqlite),
-            other => {
-                let message = format!("`{other}:` cannot hold an outbox in this build");
-                let hint = "name the application's database: postgres://, mysql:// or sqlite:";
-                return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
-            }
-        };
-        Ok(Self { database, dialect })
-    }
-
     /// Runs [`Dialect::schema`].
     ///
     /// # Errors

@@ -1,0 +1,37 @@
+//! The outbox table in an application's database. This module chooses the driver.
+
+use std::sync::Arc;
+
+use althing_engine_api::{EngineUrl, Error, ErrorKind};
+
+use crate::sql::outbox::Statements;
+pub use crate::sql::outbox::{Backlog, Dialect, Pending, Share, Table};
+
+impl Table {
+    /// Prepares connections to the database of an engine URL.
+    ///
+    /// # Errors
+    /// The URL is invalid, or names no SQL database.
+    pub async fn open(mut url: EngineUrl) -> Result<Self, Error> {
+        // These options concern the engine's own tables.
+        for option in ["accept", "mode", "prefix"] {
+            url.take(option);
+        }
+        let (database, dialect): (Arc<dyn Statements>, _) = match url.scheme() {
+            #[cfg(feature = "postgres")]
+            "postgres" | "postgresql" => {
+                (crate::postgres::statements(&mut url)?, Dialect::Postgres)
+            }
+            #[cfg(feature = "mysql")]
+            "mysql" => (crate::mysql::statements(&mut url)?, Dialect::MySql),
+            #[cfg(feature = "sqlite")]
+            "sqlite" => (crate::sqlite::statements::open(&url).await?, Dialect::Sqlite),
+            other => {
+                let message = format!("`{other}:` cannot hold an outbox in this build");
+                let hint = "name the application's database: postgres://, mysql:// or sqlite:";
+                return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
+            }
+        };
+        Ok(Self { database, dialect })
+    }
+}
