@@ -1,8 +1,9 @@
 //! Spawns cleanup work that must outlive its caller.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use althing_engine_api::sync::Mutex;
 use tokio::runtime::Handle;
 
 /// Spawns `work` on the runtime `home`. Falls back to the caller's runtime, if any, when `home` has
@@ -12,8 +13,7 @@ pub(crate) fn spawn(home: &Handle, work: impl Future<Output = ()> + Send + 'stat
     /// Maximum wait for `home` to start the work: no thread may be driving that runtime.
     const START_TIMEOUT: Duration = Duration::from_millis(250);
     let pending = Arc::new(Mutex::new(Some(work)));
-    let take =
-        |pending: &Mutex<Option<_>>| pending.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let take = |pending: &Mutex<Option<_>>| pending.lock().take();
     let for_home = pending.clone();
     let task = home.spawn(async move {
         if let Some(work) = take(&for_home) {

@@ -1,7 +1,9 @@
 //! Reports why a wait does not complete: as a timeout error, or as a warning in the log.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use althing_engine_api::sync::Mutex;
 
 use crate::engine::Resource;
 use crate::{Error, ErrorKind};
@@ -36,15 +38,13 @@ impl LastError {
 
     fn set(&self, reason: WaitReason) {
         if let Some(recorded) = &self.0 {
-            *recorded.lock().unwrap_or_else(PoisonError::into_inner) = reason;
+            *recorded.lock() = reason;
         }
     }
 
     /// Returns the error for a wait that has exceeded `limit`.
     pub(crate) fn timeout_error(&self, limit: Duration, resource: &Resource) -> Error {
-        let take = |recorded: &Arc<Mutex<WaitReason>>| {
-            std::mem::take(&mut *recorded.lock().unwrap_or_else(PoisonError::into_inner))
-        };
+        let take = |recorded: &Arc<Mutex<WaitReason>>| std::mem::take(&mut *recorded.lock());
         match self.0.as_ref().map(take).unwrap_or_default() {
             WaitReason::NoResponse => Error::new(
                 ErrorKind::Unknown,

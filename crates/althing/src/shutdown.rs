@@ -4,10 +4,11 @@
 //! task, and other clients would have to wait for the lease to expire.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::shutdown::IS_COMPLETING;
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use futures_util::future::join_all;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::AbortHandle;
@@ -97,7 +98,7 @@ fn release_all_blocking(claims: &ClaimsToRelease) {
 }
 
 fn lock(claims: &Mutex<ClaimsToRelease>) -> MutexGuard<'_, ClaimsToRelease> {
-    claims.lock().unwrap_or_else(PoisonError::into_inner)
+    claims.lock()
 }
 
 #[cfg(test)]

@@ -2,9 +2,10 @@
 
 use std::panic::resume_unwind;
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use libtest_mimic::{Arguments, Trial};
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
@@ -52,8 +53,7 @@ pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> Ex
     let faults = faults.iter().map(|fault| {
         let (fault_deployment, start) = (fault_deployment.clone(), start.clone());
         Trial::test(fault.name, move || {
-            let mut fault_deployment =
-                fault_deployment.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut fault_deployment = fault_deployment.lock();
             let deployment =
                 fault_deployment.get_or_insert_with(|| start().expect("the engine started before"));
             run_fault_case(fault, deployment);
@@ -67,7 +67,7 @@ pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> Ex
     });
     let trials = cases.chain(faults).chain([page]).collect();
     let conclusion = libtest_mimic::run(&arguments, trials);
-    drop(fault_deployment.lock().unwrap_or_else(PoisonError::into_inner).take());
+    drop(fault_deployment.lock().take());
     conclusion.exit_code()
 }
 

@@ -9,6 +9,7 @@ pub mod engine;
 mod error;
 pub mod queue;
 pub mod shutdown;
+pub mod sync;
 mod url;
 
 pub use error::{Error, ErrorKind};

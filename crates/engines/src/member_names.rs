@@ -1,9 +1,9 @@
 //! A cache from fencing tokens to server-side key or node names.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use althing_engine_api::engine::Token;
+use althing_engine_api::sync::Mutex;
 
 /// Maximum number of cached names.
 const COUNT_MAX: usize = 4096;
@@ -15,7 +15,7 @@ pub(crate) struct MemberNameCache(Mutex<BTreeMap<Token, String>>);
 
 impl MemberNameCache {
     pub(crate) fn insert(&self, token: Token, name: &str) {
-        let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.0.lock();
         names.insert(token, name.to_owned());
         if names.len() > COUNT_MAX {
             names.pop_first();
@@ -23,6 +23,6 @@ impl MemberNameCache {
     }
 
     pub(crate) fn get(&self, token: Token) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&token).cloned()
+        self.0.lock().get(&token).cloned()
     }
 }

@@ -5,11 +5,12 @@
 //! leader and the log indexes, are not stored here.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use althing_core::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tonic::Code;
 
 /// All metrics of one server.
@@ -173,7 +174,7 @@ impl RoundTripHistograms {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Histogram>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -199,7 +200,7 @@ impl PeerTrafficCounters {
     /// Returns the counters of `peer`. Forgets other peers whose counters are no longer held, so
     /// the limits on connections also bound this map.
     pub fn of(&self, peer: NodeId) -> Arc<PeerTraffic> {
-        let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.0.lock();
         let traffic = Arc::clone(peers.entry(peer).or_default());
         peers.retain(|_, traffic| Arc::strong_count(traffic) > 1);
         traffic
@@ -207,7 +208,7 @@ impl PeerTrafficCounters {
 
     /// Returns the counters of all peers, sorted by ID.
     pub fn all(&self) -> Vec<(NodeId, Arc<PeerTraffic>)> {
-        let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.0.lock();
         peers.iter().map(|(peer, traffic)| (*peer, Arc::clone(traffic))).collect()
     }
 }

@@ -1,10 +1,11 @@
 //! Remembers the peers' log positions to detect a data folder that was rolled back.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_core::{Index, NodeId};
 use althing_storage::{PeerPositions, RealDisk, Store};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::sleep;
 
 use crate::handle::Handle;
@@ -75,6 +76,6 @@ impl PeerPositionTracker {
     }
 
     fn lock(&self) -> MutexGuard<'_, TrackerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

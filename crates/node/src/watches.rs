@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use althing_keyspace::{Key, KeyRange, Keyspace};
 use interavl::IntervalTree;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// The registry of watched key ranges.
@@ -138,7 +139,7 @@ impl Watches {
     }
 
     fn lock_table(&self) -> MutexGuard<'_, SubscriberTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 }
 
@@ -176,7 +177,7 @@ impl Mailbox {
     }
 
     fn lock_pending(&self) -> MutexGuard<'_, BTreeMap<i64, i64>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 }
 

@@ -18,10 +18,11 @@
 //! `enter_may_arrive`, the claim is also removed again after later renewals.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use althing_engine_api::sync::Mutex;
 use futures_util::future::{BoxFuture, FutureExt as _};
 
 use super::session::{Loss, Session};
@@ -155,7 +156,7 @@ impl ActiveClaim {
     async fn enter_with_retries(&mut self) -> Result<Option<QueuePosition>, Error> {
         let mut failures = 0_u64;
         loop {
-            let slot = self.pending_enter.get_mut().unwrap_or_else(PoisonError::into_inner);
+            let slot = self.pending_enter.get_mut();
             let pending_enter = slot.get_or_insert_with(|| {
                 let (engine, claim) = (self.session.engine().clone(), self.claim.clone());
                 async move { engine.enter(&claim).await }.boxed()
@@ -300,7 +301,7 @@ impl Drop for ActiveClaim {
         }
         let (client, session, claim) =
             (self.client.clone(), self.session.clone(), self.claim.clone());
-        let slot = self.pending_enter.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let slot = self.pending_enter.get_mut();
         let (pending_enter, mut enter_may_arrive) = (slot.take(), self.enter_may_arrive);
         let update_may_arrive = self.stop_resending_payload();
         let may_arrive = self.leave_was_sent || update_may_arrive;

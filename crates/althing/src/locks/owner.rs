@@ -1,8 +1,9 @@
 //! Owner names, and reentrant acquisition by the same owner.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use althing_engine_api::sync::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::guard::{Guard, HeldClaim};
@@ -27,7 +28,7 @@ pub(crate) struct OwnerSlot(AsyncMutex<Weak<HeldClaim>>);
 
 impl Owners {
     pub(crate) fn slot(&self, resource: &Resource, owner: &str) -> Arc<OwnerSlot> {
-        let mut owners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut owners = self.0.lock();
         owners.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.is_held());
         owners.entry((resource.clone(), owner.to_owned())).or_default().clone()
     }

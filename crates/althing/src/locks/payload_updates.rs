@@ -1,7 +1,9 @@
 //! Resends payload updates that a delayed earlier update could overwrite.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use althing_engine_api::sync::{Mutex, MutexGuard};
 
 use super::reconcile::REQUEST_DELAY_MAX;
 use crate::clock;
@@ -80,7 +82,7 @@ impl PendingUpdates {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<PendingUpdate>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

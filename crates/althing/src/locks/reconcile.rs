@@ -2,8 +2,10 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
+
+use althing_engine_api::sync::{Mutex, MutexGuard};
 
 use super::payload_updates::PendingUpdates;
 use crate::clock;
@@ -49,7 +51,7 @@ impl Reconciler {
     }
 
     fn lock_released(&self) -> MutexGuard<'_, ReleasedClaims> {
-        self.released.lock().unwrap_or_else(PoisonError::into_inner)
+        self.released.lock()
     }
 
     /// Starts the pending repairs. `had_outage` means that the server may have changed since the
@@ -86,7 +88,7 @@ struct AdmittedClaims {
 
 impl AdmittedClaims {
     fn lock(&self) -> MutexGuard<'_, Vec<(Arc<Claim>, Weak<AtomicBool>)>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+        self.all.lock()
     }
 
     fn track(&self, claim: &Arc<Claim>, is_removed: &Arc<AtomicBool>) {
@@ -135,7 +137,7 @@ pub(crate) const REQUEST_DELAY_MAX: Duration = Duration::from_secs(900);
 
 impl AbandonedClaims {
     fn lock(&self) -> MutexGuard<'_, Vec<(Arc<Claim>, Duration)>> {
-        self.claims.lock().unwrap_or_else(PoisonError::into_inner)
+        self.claims.lock()
     }
 
     /// Removes all abandoned claims from the engine, and forgets those that cannot reappear.

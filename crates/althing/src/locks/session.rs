@@ -17,10 +17,11 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -228,7 +229,7 @@ impl Session {
     }
 
     fn claim_ids(&self) -> MutexGuard<'_, ClaimIds> {
-        self.claim_ids.lock().unwrap_or_else(PoisonError::into_inner)
+        self.claim_ids.lock()
     }
 
     /// See [`Reconciler::abandon`].

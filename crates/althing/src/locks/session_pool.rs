@@ -1,8 +1,9 @@
 //! Shares sessions among the claims of one client.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use althing_engine_api::sync::Mutex;
 use futures_util::future::{BoxFuture, FutureExt as _, Shared, join_all};
 use tokio::runtime::{self, Handle};
 use tokio::task::yield_now;
@@ -133,7 +134,7 @@ impl SessionPool {
     }
 
     fn with_state<T>(&self, change: impl FnOnce(&mut PoolState) -> T) -> T {
-        change(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.state.lock())
     }
 }
 

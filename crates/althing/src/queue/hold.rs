@@ -1,9 +1,9 @@
 //! The lease of one message, as far as this process can be sure of it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::clock;
@@ -67,7 +67,7 @@ impl Hold {
     }
 
     fn term(&self) -> MutexGuard<'_, Option<Term>> {
-        self.term.lock().unwrap_or_else(PoisonError::into_inner)
+        self.term.lock()
     }
 }
 

@@ -1,9 +1,10 @@
 //! A SQL database that takes part in transactions: connection pool, setup and recovery queries.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
@@ -264,7 +265,7 @@ impl<C: Connection> DatabaseState<C> {
     }
 
     fn lock_idle(&self) -> MutexGuard<'_, Vec<(C, Instant)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock()
     }
 
     /// Kills the MySQL session that still owns a prepared branch after its coordinator crashed or

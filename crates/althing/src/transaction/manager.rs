@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -255,7 +256,7 @@ impl ManagerState {
     }
 
     pub(super) fn lock_active(&self) -> MutexGuard<'_, BTreeMap<TransactionId, bool>> {
-        self.active.lock().unwrap_or_else(PoisonError::into_inner)
+        self.active.lock()
     }
 
     /// Marks an active transaction as committed, for [`Transactions::outcome`].
@@ -266,7 +267,7 @@ impl ManagerState {
     }
 
     pub(super) fn last_sweep_report(&self) -> MutexGuard<'_, SweepReport> {
-        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+        self.report.lock()
     }
 
     /// Waits for any running sweep to finish, and returns the branches that it left unresolved.

@@ -1,7 +1,6 @@
 //! SQLite as a participant. It cannot prepare, so it acts as the last agent.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_engines::sqlite::path_of;
 use async_trait::async_trait;
 use rusqlite::fallible_iterator::FallibleIterator as _;
@@ -65,12 +64,12 @@ impl SqliteConnection {
     /// # Panics
     /// If a call of [`Connection::run`] on this connection was cancelled, which closes it.
     pub fn file(&mut self) -> &mut File {
-        let slot = self.0.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let slot = self.0.get_mut();
         slot.as_mut().expect("no call of `run` was cancelled")
     }
 
     fn lock_connection(&self) -> MutexGuard<'_, Option<File>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

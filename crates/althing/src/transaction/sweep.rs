@@ -7,9 +7,10 @@
 //! commit, because only active transactions commit.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use althing_engine_api::sync::Mutex;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{self, StreamExt as _};
 
@@ -174,7 +175,7 @@ impl Sweep<'_> {
         database: &dyn Resolver,
         future: impl Future<Output = Result<T, StatementError>>,
     ) -> Result<T, StatementError> {
-        let unresponsive = || self.unresponsive.lock().unwrap_or_else(PoisonError::into_inner);
+        let unresponsive = || self.unresponsive.lock();
         if let Some(error) = unresponsive().get(database.name()) {
             return Err(error.clone());
         }

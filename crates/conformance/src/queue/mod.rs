@@ -10,13 +10,14 @@ mod jobs;
 mod table;
 
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use althing::queue::{Consumer, ConsumerBuilder, Counts, Delivery, Feature, QueueGuarantees};
 use althing::{Althing, Queue};
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use libtest_mimic::{Arguments, Trial};
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 pub use child::run_if_child;
@@ -150,7 +151,7 @@ struct Servers {
 
 impl Servers {
     fn with<T>(&self, action: impl FnOnce(&mut Deployment) -> T) -> Option<T> {
-        let mut deployment = self.deployment.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut deployment = self.deployment.lock();
         deployment.get_or_insert_with(self.start).as_mut().map(action)
     }
 }

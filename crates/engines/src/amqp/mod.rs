@@ -12,7 +12,7 @@ mod topology;
 mod unkeyed;
 
 use std::collections::HashSet;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::engine::{Engine, Wakes};
@@ -20,6 +20,7 @@ use althing_engine_api::queue::{
     ConsumerSettings, Counts, Feature, GroupName, Listing, Message, MessageQueues, Purge,
     QueueGuarantees, Record, Subscription,
 };
+use althing_engine_api::sync::MutexGuard;
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use async_trait::async_trait;
 use lapin::Channel;
@@ -73,7 +74,7 @@ struct RabbitMq {
 #[derive(Debug)]
 struct Shared {
     link: Link,
-    cache: std::sync::Mutex<Cache>,
+    cache: althing_engine_api::sync::Mutex<Cache>,
 }
 
 #[derive(Debug, Default)]
@@ -89,7 +90,7 @@ impl Shared {
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock()
     }
 
     /// Returns an idle channel or a new one.

@@ -1,10 +1,11 @@
 //! Multiplexes any number of watches over one gRPC stream.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::Error;
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_etcd_api::etcdserverpb::watch_client::WatchClient;
 use althing_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use althing_etcd_api::etcdserverpb::{
@@ -205,7 +206,7 @@ impl Routes {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// A set of active watches. Dropping it cancels them.

@@ -10,9 +10,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use althing_engine_api::queue::GroupName;
+use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 
@@ -35,7 +36,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn register(&self, topic: String) -> Arc<Register> {
-        let mut registers = self.registers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut registers = self.registers.lock();
         if registers.len() >= REGISTERS_MAX {
             registers.retain(|_, register| Arc::strong_count(register) > 1);
         }

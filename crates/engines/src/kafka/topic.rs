@@ -2,11 +2,12 @@
 
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use althing_engine_api::queue::BATCH_BYTES_MAX;
+use althing_engine_api::sync::Mutex;
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
@@ -81,7 +82,7 @@ impl Client {
     }
 
     fn admin(&self) -> Result<Arc<AdminClient<DefaultClientContext>>, Error> {
-        let mut admin = self.admin.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut admin = self.admin.lock();
         let client = match admin.take() {
             Some(client) => client,
             None => Arc::new(self.config.create().map_err(failed)?),
@@ -216,7 +217,7 @@ impl Topic {
     ) -> Result<Vec<Option<Envelope>>, Error> {
         let topic = self.clone();
         blocking(move || {
-            let mut reader = topic.reader.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut reader = topic.reader.lock();
             // An error drops the consumer.
             let (consumer, mut position) = match reader.take() {
                 Some(reader) => reader,
@@ -268,7 +269,7 @@ impl Topic {
 impl Drop for Topic {
     fn drop(&mut self) {
         // Closing a consumer blocks.
-        if let Some(reader) = self.reader.get_mut().ok().and_then(Option::take) {
+        if let Some(reader) = self.reader.get_mut().take() {
             let _ = std::thread::Builder::new().spawn(|| drop(reader));
         }
     }

@@ -1,7 +1,7 @@
 //! The message queues of the `mem:` engine.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::engine::Wakes;
@@ -9,6 +9,7 @@ use althing_engine_api::queue::{
     Claimed, ConsumerSettings, Counts, GroupName, Listing, Message, MessageQueues, Outcome, Purge,
     QueueGuarantees, Receipt, Record, Subscription,
 };
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_engine_api::{Error, clock};
 use async_trait::async_trait;
 use tokio::sync::Notify;
@@ -29,7 +30,7 @@ impl Queues {
     async fn groups_mut(&self) -> MutexGuard<'_, BTreeMap<GroupName, Group>> {
         // This engine never blocks, so a busy task must yield here.
         coop::consume_budget().await;
-        self.groups.lock().unwrap_or_else(PoisonError::into_inner)
+        self.groups.lock()
     }
 
     /// Calls `action` with the group and the time. Returns `None` if the group does not exist.

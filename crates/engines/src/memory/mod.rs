@@ -8,7 +8,7 @@ mod messages;
 mod state;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use althing_engine_api::EngineUrl;
@@ -19,6 +19,7 @@ use althing_engine_api::engine::{
     Resource, Token, WaitQueues, Wakes, Write, Written,
 };
 use althing_engine_api::queue::MessageQueues;
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use async_trait::async_trait;
 use futures_util::future::{BoxFuture, select_all};
 use tokio::sync::watch;
@@ -41,7 +42,7 @@ struct Memory {
 pub(crate) fn open(url: &EngineUrl) -> Arc<dyn Engine> {
     let name = url.path();
     let key = (std::process::id(), name.to_owned());
-    let mut open = OPEN_STORES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut open = OPEN_STORES.lock();
     open.retain(|_, state| state.strong_count() > 0);
     if let Some(memory) = open.get(&key).and_then(Weak::upgrade) {
         return memory;
@@ -80,7 +81,7 @@ impl Memory {
     /// cooperative budget makes the task yield periodically.
     async fn lock_state(&self) -> MutexGuard<'_, State> {
         coop::consume_budget().await;
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.advance_time(clock::now());
         state
     }

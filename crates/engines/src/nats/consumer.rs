@@ -7,13 +7,13 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use althing_engine_api::queue::{
     BATCH_MESSAGES_MAX, Claimed, ConsumerSettings, LEASE_EXPIRED_REASON, Outcome, Receipt,
     Subscription,
 };
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_engine_api::{Error, clock};
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
@@ -71,7 +71,7 @@ impl Consumer {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns whether each lease needs a timer of its own, because the shared one is longer.

@@ -2,10 +2,11 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::Error;
+use althing_engine_api::sync::Mutex;
 use tokio::task::AbortHandle;
 use tokio_postgres::AsyncMessage;
 
@@ -38,7 +39,7 @@ impl Listener {
             .subscriptions
             .subscribe(topic, Backoff::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1));
         if let Some(channel) = &self.channel {
-            let mut task = self.task.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut task = self.task.lock();
             if task.as_ref().is_none_or(AbortHandle::is_finished) {
                 let (pool, channel) = (self.pool.clone(), channel.clone());
                 let listening = listen(pool, channel, self.subscriptions.clone());
@@ -51,7 +52,7 @@ impl Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        if let Some(task) = self.task.get_mut().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(task) = self.task.get_mut() {
             task.abort();
         }
     }

@@ -1,8 +1,9 @@
 //! Makes asynchronously committed lock releases durable in batches.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use tokio::task::AbortHandle;
 
 use super::schema::Schema;
@@ -47,7 +48,7 @@ impl ReleaseBatch {
 }
 
 fn lock(pending: &Mutex<PendingReleases>) -> MutexGuard<'_, PendingReleases> {
-    pending.lock().unwrap_or_else(PoisonError::into_inner)
+    pending.lock()
 }
 
 /// Flushes pending releases periodically until none are left.

@@ -2,8 +2,8 @@
 
 use std::fmt;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use althing_engine_api::{EngineUrl, Host};
@@ -55,7 +55,7 @@ struct Connection {
     connection: MultiplexedConnection,
     is_retired: Arc<AtomicBool>,
     /// The time of the last response.
-    last_response: Arc<std::sync::Mutex<Instant>>,
+    last_response: Arc<althing_engine_api::sync::Mutex<Instant>>,
     runtime_probe: Arc<RuntimeProbe>,
     /// The server's reconnect count when this connection opened. Each reconnect can reach another
     /// server.
@@ -70,11 +70,11 @@ impl Connection {
     }
 
     fn last_response(&self) -> Instant {
-        *self.last_response.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.last_response.lock()
     }
 
     fn record_response(&self) {
-        *self.last_response.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.last_response.lock() = Instant::now();
     }
 
     /// Returns `true` once no response has arrived for `long`, counted from now. Returns `false` if
@@ -260,8 +260,10 @@ impl Server {
             self.pubsub.wake_all();
         }
         let breaks = self.breaks();
-        let (last_response, runtime_probe) =
-            (Arc::new(Instant::now().into()), Arc::new(RuntimeProbe::current()));
+        let (last_response, runtime_probe) = (
+            Arc::new(althing_engine_api::sync::Mutex::new(Instant::now())),
+            Arc::new(RuntimeProbe::current()),
+        );
         Ok(current
             .insert(Connection { connection, is_retired, last_response, runtime_probe, breaks })
             .clone())

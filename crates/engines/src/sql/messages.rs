@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use althing_engine_api::Error;
@@ -24,6 +24,7 @@ use althing_engine_api::queue::{
     BATCH_MESSAGES_MAX, Claimed, ConsumerSettings, Counts, GroupName, Listing, Message,
     MessageQueues, Outcome, Purge, QueueGuarantees, Receipt, Record, State, Subscription,
 };
+use althing_engine_api::sync::Mutex;
 use async_trait::async_trait;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -65,7 +66,7 @@ struct Queues {
 
 impl Queues {
     fn changes_of(&self, queue: &str) -> Arc<Notify> {
-        let mut changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changes = self.changes.lock();
         changes.get(queue).and_then(Weak::upgrade).unwrap_or_else(|| {
             changes.retain(|_, notify| notify.strong_count() > 0);
             let notify = Arc::default();

@@ -2,11 +2,12 @@
 
 use std::fmt;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use althing_engine_api::shutdown::IS_COMPLETING;
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 use tokio::sync::Semaphore;
@@ -200,7 +201,7 @@ impl<D: Driver> Pool<D> {
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<(PooledConnection<D>, Instant)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock()
     }
 
     /// Returns the error for a timeout before the request was sent.

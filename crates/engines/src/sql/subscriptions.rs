@@ -1,10 +1,11 @@
 //! Wakes the tasks of this process that wait for a database change.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::engine::{Kind, Resource, Token};
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::{Backoff, ChangeWaiter, Topic};
@@ -101,7 +102,7 @@ impl Subscriptions {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -1,7 +1,8 @@
 //! Runs single statements on an application's file, for the outbox.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use althing_engine_api::sync::Mutex;
 use althing_engine_api::{EngineUrl, Error};
 use async_trait::async_trait;
 use rusqlite::Connection;
@@ -32,7 +33,7 @@ impl Statements for Shared {
     async fn run(&self, statement: String, arguments: Vec<Value>) -> Result<Vec<Row>, Error> {
         let connection = self.0.clone();
         let rows = spawn_blocking(move || {
-            let connection = connection.lock().unwrap_or_else(PoisonError::into_inner);
+            let connection = connection.lock();
             let mut statement = connection.prepare(&statement)?;
             for (index, argument) in (1_usize..).zip(&arguments) {
                 match argument {

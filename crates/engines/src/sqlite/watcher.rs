@@ -1,11 +1,12 @@
 //! The thread that polls the SQLite file for changes and wakes this process's waiters.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::{JoinHandle, park_timeout};
 use std::time::Duration;
 
 use althing_engine_api::engine::Token;
+use althing_engine_api::sync::Mutex;
 
 use super::call::Call;
 use super::file::File;
@@ -31,7 +32,7 @@ impl Watcher {
     pub(super) fn subscribe(&self, topic: Topic) -> Subscription {
         let subscription =
             self.subscriptions.subscribe(topic, Backoff::new(POLL_INTERVAL.1, POLL_INTERVAL.1));
-        let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut thread = self.thread.lock();
         if thread.as_ref().is_none_or(JoinHandle::is_finished) {
             let (file, subscriptions) = (self.file.clone(), self.subscriptions.clone());
             let watching = std::thread::Builder::new().name("althing-sqlite".to_owned());
@@ -43,7 +44,7 @@ impl Watcher {
 
     /// Triggers a poll now, after a call of this process that may have written.
     pub(super) fn poll_now(&self) {
-        if let Some(thread) = &*self.thread.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(thread) = &*self.thread.lock() {
             thread.thread().unpark();
         }
     }

@@ -1,10 +1,11 @@
 //! Connects to the ZooKeeper servers and maps their errors.
 
 use std::fmt;
-use std::sync::{Arc, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use althing_engine_api::EngineUrl;
+use althing_engine_api::sync::MutexGuard;
 use althing_engine_api::{Error, ErrorKind};
 use futures_util::stream::{self, StreamExt as _};
 use tokio::runtime::{self, Handle};
@@ -37,7 +38,7 @@ pub(super) struct Ensemble {
     user: Option<String>,
     /// The session that is used while there is no lease.
     unleased: Mutex<Option<(Client, RuntimeProbe)>>,
-    leased: std::sync::Mutex<Vec<LeaseSession>>,
+    leased: althing_engine_api::sync::Mutex<Vec<LeaseSession>>,
 }
 
 /// The session of a lease, and the runtime that drives it.
@@ -51,7 +52,12 @@ impl Ensemble {
             addresses.push(format!("localhost:{PORT}"));
         }
         let user = url.user().map(|name| format!("{name}:{}", url.password().unwrap_or_default()));
-        Self { addresses, user, unleased: Mutex::default(), leased: std::sync::Mutex::default() }
+        Self {
+            addresses,
+            user,
+            unleased: Mutex::default(),
+            leased: althing_engine_api::sync::Mutex::default(),
+        }
     }
 
     /// Returns the servers as `host:port`.
@@ -103,7 +109,7 @@ impl Ensemble {
     }
 
     fn lock_lease_sessions(&self) -> MutexGuard<'_, Vec<LeaseSession>> {
-        self.leased.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leased.lock()
     }
 
     /// Returns the newest live session of a lease on this runtime.

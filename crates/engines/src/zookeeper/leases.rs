@@ -10,11 +10,12 @@
 //! minimum session timeout. The lease is shorter than its session by these two amounts.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use althing_engine_api::clock;
 use althing_engine_api::engine::{Claim, ClaimId, Lease, Token};
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_engine_api::{Error, ErrorKind};
 use zookeeper_client::{Client, Error as ZkError, StateWatcher};
 
@@ -172,5 +173,5 @@ async fn close_on_expiry(
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

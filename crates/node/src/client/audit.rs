@@ -1,10 +1,9 @@
 //! The audit log of administrative calls and denied requests.
 
-use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::time::Instant;
 
 use althing_keyspace::Rejection;
+use parking_lot::Mutex;
 use tonic::{Code, Status};
 
 use super::token_bucket::{Rate, TokenBucket};
@@ -45,7 +44,7 @@ impl Audit {
             return;
         }
         let log = if is_denied { &self.denials } else { &self.admin_calls };
-        let mut state = log.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = log.lock();
         let LogRateLimit(bucket, left_out) = &mut *state;
         if !bucket.take(RATE, Instant::now()) {
             *left_out += 1;

@@ -6,9 +6,10 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
 /// The size of the write buffer in bytes. A larger write bypasses it.
@@ -38,7 +39,7 @@ impl<S: AsyncWrite + Unpin> DeferredFlush<S> {
 
     /// Both handles belong to one task, so the lock is never contended.
     fn with<T>(&self, act: impl FnOnce(Pin<&mut BufWriter<S>>) -> T) -> T {
-        act(Pin::new(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner)))
+        act(Pin::new(&mut self.0.lock()))
     }
 }
 

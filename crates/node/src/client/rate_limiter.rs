@@ -1,10 +1,11 @@
 //! Per-user request rate limits.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use althing_keyspace::{Principal, Rejection};
+use parking_lot::Mutex;
 
 use super::token_bucket::{Rate, TokenBucket};
 
@@ -36,7 +37,7 @@ impl RateLimiter {
             return Ok(());
         }
         let now = Instant::now();
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.buckets.lock();
         let bucket = match buckets.get_mut(name) {
             Some(bucket) => bucket,
             None => {
@@ -80,7 +81,7 @@ mod tests {
                 .admit(&Principal::user(number.to_string(), 0))
                 .expect("the user's first request");
         }
-        let kept = rate_limiter.buckets.lock().expect("the lock is not poisoned").len();
+        let kept = rate_limiter.buckets.lock().len();
         assert!(kept <= PRUNE_THRESHOLD + 1, "{kept}");
     }
 }

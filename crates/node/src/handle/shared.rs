@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use althing_consensus::ProposalId;
 use althing_core::{Ballot, ClusterId, Configuration, Index, NodeId};
 use althing_keyspace::{Alarm, AlarmKind, Keyspace};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 
 use super::status::{MemberStatus, PublishedStatus, Status};
@@ -137,7 +138,7 @@ impl Shared {
     }
 
     pub(crate) fn keyspace_mut(&self) -> RwLockWriteGuard<'_, Keyspace> {
-        self.keyspace.write().expect("only the driver writes, and a panic stops it")
+        self.keyspace.write()
     }
 
     /// Allocates a proposal ID.
@@ -243,7 +244,7 @@ impl NodeState {
 
     /// Returns the ballot under which the last applied entry was first proposed.
     pub(crate) fn applied_ballot(&self) -> Ballot {
-        *self.published.applied_ballot.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.published.applied_ballot.lock()
     }
 
     /// Whether a linearizable read has succeeded since this node started.
@@ -312,7 +313,7 @@ impl NodeState {
     /// Lock poisoning is ignored: a panic during a write stops the driver, and with it every
     /// response that could depend on the partial write.
     fn read_keyspace(&self) -> RwLockReadGuard<'_, Keyspace> {
-        self.keyspace.read().unwrap_or_else(PoisonError::into_inner)
+        self.keyspace.read()
     }
 
     /// Whether authentication is enabled in the local state.

@@ -1,9 +1,9 @@
 //! The status report of a node, and the values that the driver publishes for it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use althing_core::{Ballot, ClusterId, Index, NodeId};
+use parking_lot::Mutex;
 
 use crate::consensus::Consensus;
 
@@ -88,6 +88,6 @@ impl PublishedStatus {
     /// Publishes the ballot of the last applied entry. This must happen before reads that wait for
     /// the entry are released.
     pub(crate) fn publish_applied_ballot(&self, ballot: Ballot) {
-        *self.applied_ballot.lock().unwrap_or_else(PoisonError::into_inner) = ballot;
+        *self.applied_ballot.lock() = ballot;
     }
 }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_consensus::Message;
 use althing_core::{ClusterId, NodeId};
+use parking_lot::Mutex;
 use tokio::io::{AsyncWriteExt, WriteHalf, split};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
@@ -133,7 +134,7 @@ impl<M: Message> Acceptor<M> {
         match response {
             HelloResponse::Accepted => {
                 if self.membership.borrow().contains(from) {
-                    self.connected_once.lock().unwrap_or_else(PoisonError::into_inner).insert(from);
+                    self.connected_once.lock().insert(from);
                 }
             }
             // The removed peer shuts down after this response, so there is nothing to log.
@@ -256,7 +257,7 @@ impl<M: Message> Acceptor<M> {
 
     /// Whether the member has connected to this node or has published its client URLs.
     fn has_started(&self, node: NodeId) -> bool {
-        self.connected_once.lock().unwrap_or_else(PoisonError::into_inner).contains(&node)
+        self.connected_once.lock().contains(&node)
             || self.handle.shared.keyspace().members().contains_key(&node)
     }
 

@@ -18,11 +18,12 @@ mod message;
 mod outbound;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use althing_consensus::{Message, Status};
 use althing_core::codec::Writer;
 use althing_core::{ClusterId, NodeId};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use althing_core::NodeId;
 use althing_core::codec::DecodeError;
+use parking_lot::{Mutex, MutexGuard};
 use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
@@ -84,7 +84,7 @@ impl SendQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.frames.lock().unwrap_or_else(PoisonError::into_inner)
+        self.frames.lock()
     }
 
     /// Whether the outbound connection is established.

@@ -1,10 +1,11 @@
 //! Reloads TLS files when they change, and warns before a certificate expires.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
+use parking_lot::{Mutex, RwLock};
 use rustls::{ClientConfig, ServerConfig};
 use tokio::time::sleep;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -84,7 +85,7 @@ impl<T: FromPemFiles> ReloadingTls<T> {
 
     /// Returns the configuration for new connections.
     pub(crate) fn get(&self) -> Arc<T> {
-        Arc::clone(&self.config.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.config.read())
     }
 
     /// Reloads the configuration if the files have changed and are valid. Returns `false` if they
@@ -94,13 +95,13 @@ impl<T: FromPemFiles> ReloadingTls<T> {
     /// its certificate again.
     pub(super) fn reload_if_changed(&self) -> Result<bool, TlsError> {
         let contents = PemFiles::read(&self.files, &self.policy)?;
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         if *last == contents {
             return Ok(false);
         }
         let (config, expiry) = (T::build(&contents), contents.not_after().unwrap_or(0));
         *last = contents;
-        *self.config.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(config?);
+        *self.config.write() = Arc::new(config?);
         self.expiry.store(expiry, Ordering::Relaxed);
         Ok(true)
     }

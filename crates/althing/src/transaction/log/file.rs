@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use althing_core::codec::{Reader, Writer};
 use althing_core::{
     Ballot, ClusterId, Configuration, Entry, Index, LogId, NodeId, Payload, Record,
 };
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_storage::{
     Identity, OpenError, OpenedStore, Options, RealDisk, SnapshotError, SnapshotStore, Store, Wal,
 };
@@ -301,7 +302,7 @@ fn write_error(error: impl std::error::Error + Send + Sync + 'static) -> Error {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 fn log_failed_error() -> Error {

@@ -4,12 +4,13 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use althing::jobs::{Failed, Job, Status, Task};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::json;
 use tokio::process::Command;
@@ -110,7 +111,7 @@ impl Machine {
     }
 
     fn take_slot(&self) -> Slot<'_> {
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.slots.lock();
         let index = slots.iter().position(|is_taken| !is_taken).unwrap_or(slots.len());
         let count = slots.len().max(index + 1);
         slots.resize(count, false);
@@ -127,7 +128,7 @@ struct Slot<'a> {
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        self.machine.slots.lock().unwrap_or_else(PoisonError::into_inner)[self.index] = false;
+        self.machine.slots.lock()[self.index] = false;
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use althing_engine_api::engine::Token;
@@ -11,6 +11,7 @@ use althing_engine_api::queue::{
     BATCH_BYTES_MAX, Claimed, ConsumerSettings, LEASE_EXPIRED_REASON, Outcome, Receipt,
     Subscription,
 };
+use althing_engine_api::sync::MutexGuard;
 use althing_engine_api::{Error, clock};
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_api::etcdserverpb::{RangeRequest, RangeResponse};
@@ -42,7 +43,7 @@ pub(super) struct Consumer {
     local: Mutex<Local>,
     /// When the library last received or renewed each position. The lease also keeps claims whose
     /// response was lost, and those whose outcome the library gave up on. They have no recent time.
-    delivered: std::sync::Mutex<BTreeMap<u64, Duration>>,
+    delivered: althing_engine_api::sync::Mutex<BTreeMap<u64, Duration>>,
 }
 
 #[derive(Default)]
@@ -131,7 +132,7 @@ impl Consumer {
     }
 
     fn delivered(&self) -> MutexGuard<'_, BTreeMap<u64, Duration>> {
-        self.delivered.lock().unwrap_or_else(PoisonError::into_inner)
+        self.delivered.lock()
     }
 
     async fn renew_or_replace_lease(&self) -> Result<i64, Error> {

@@ -1,10 +1,11 @@
 //! Shares a claim's state machine between tasks, and wakes them when it changes.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use althing_engine_api::engine::{Claim, Member, QueuePosition, Resource, Token};
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_engine_api::{Error, clock};
 use futures_util::task::AtomicWaker;
 use tokio::sync::Notify;
@@ -54,7 +55,7 @@ impl LockClaim {
 
     /// Locks the state, for queries and for transitions that no task waits for.
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Applies a transition and wakes the tasks in [`Self::wait_for`].

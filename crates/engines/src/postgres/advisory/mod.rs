@@ -67,7 +67,7 @@ mod state;
 mod wait_queue;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::engine::{
@@ -75,6 +75,7 @@ use althing_engine_api::engine::{
     Resource, Token, WaitQueues, Wakes, Write, Written,
 };
 use althing_engine_api::queue::MessageQueues;
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_engine_api::{Error, ErrorKind, clock};
 use async_trait::async_trait;
 use futures_util::future::{BoxFuture, FutureExt as _, join, join_all, select_all};
@@ -127,7 +128,7 @@ impl Advisory {
     }
 
     fn leases(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Duration>> {
-        self.leases.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leases.lock()
     }
 
     fn is_lease_valid(&self, lease: &Lease) -> bool {

@@ -1,11 +1,12 @@
 //! Indexes the advisory lock claims of this process by resource and claim ID.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::clock;
 use althing_engine_api::engine::{Claim, ClaimId, Lease, Member, Resource, Token};
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use tokio::task::AbortHandle;
 
 use super::claim::LockClaim;
@@ -109,7 +110,7 @@ impl ClaimRegistry {
 
     /// Calls `spawn` unless the poller is already running.
     pub(super) fn ensure_poller(&self, spawn: impl FnOnce() -> AbortHandle) {
-        let mut poller = self.poller.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut poller = self.poller.lock();
         // The poller stops early only if its runtime shuts down.
         if poller.as_ref().is_none_or(AbortHandle::is_finished) {
             *poller = Some(spawn());
@@ -127,7 +128,7 @@ impl ClaimRegistry {
             && !all_claims(&entry).any(|lock_claim| lock_claim.state().is_acquiring())
         {
             // Cleared under the registry lock, so that the next claim starts a new poller.
-            *self.poller.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *self.poller.lock() = None;
             return None;
         }
         Some(to_poll)
@@ -165,7 +166,7 @@ impl ClaimRegistry {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Resource, LockEntry>> {
-        self.locks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.locks.lock()
     }
 }
 

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use althing_engine_api::engine::{Claim, Token};
+use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_engine_api::{Error, ErrorKind, boxed, clock};
 use futures_util::future::{BoxFuture, FutureExt as _, join};
 use futures_util::stream::TryStreamExt as _;
@@ -128,7 +129,7 @@ impl Session {
     }
 
     fn last_request(&self) -> MutexGuard<'_, LastNonBlockingRequest> {
-        self.last_request.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last_request.lock()
     }
 
     /// Waits until the session is closed by either side.
@@ -368,7 +369,7 @@ impl SessionPool {
     }
 
     fn take_idle(&self, ttl: Duration) -> Option<Arc<Session>> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         let current_runtime = Handle::current().id();
         let fits = |session: &Session| session.ttl == ttl && session.runtime_id == current_runtime;
         loop {
@@ -382,7 +383,7 @@ impl SessionPool {
 
     /// Drops sessions that the server has closed or will close soon.
     pub(super) fn prune(&self) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         idle.retain(|session| session.is_fresh());
     }
 
@@ -390,7 +391,7 @@ impl SessionPool {
     /// worthwhile, which it is if the session came from the pool.
     pub(super) fn discard_and_clear_idle(&self, session: &Session) -> bool {
         session.close();
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.idle.lock().clear();
         session.is_reused.load(Ordering::Relaxed)
     }
 
@@ -398,7 +399,7 @@ impl SessionPool {
     pub(super) fn put_back(&self, session: Arc<Session>) {
         if !session.is_closed() {
             session.is_reused.store(true, Ordering::Relaxed);
-            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut idle = self.idle.lock();
             idle.push(session);
         }
     }

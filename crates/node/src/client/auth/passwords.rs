@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::available_parallelism;
 
 use althing_keyspace::PasswordHash;
 use argon2::Argon2;
 use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 use tonic::Status;
@@ -43,7 +44,7 @@ struct AddressPermit {
 
 impl Drop for AddressPermit {
     fn drop(&mut self) {
-        let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_address = self.by_address.lock();
         if let Entry::Occupied(mut queue) = by_address.entry(self.address) {
             queue.get_mut().count -= 1;
             if queue.get().count == 0 {
@@ -128,7 +129,7 @@ impl PasswordService {
     }
 
     fn acquire_address_permit(&self, address: IpAddr) -> Result<AddressPermit, Status> {
-        let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_address = self.by_address.lock();
         let (address, all) =
             (address_group(address), by_address.values().map(|queue| queue.count).sum::<usize>());
         let new = || AddressQueue {
@@ -229,7 +230,7 @@ mod tests {
         queue.pop();
         queue.push(passwords.acquire_address_permit(here).expect("one slot was freed"));
         drop((queue, other));
-        assert!(passwords.by_address.lock().expect("no panic").is_empty());
+        assert!(passwords.by_address.lock().is_empty());
     }
 
     #[tokio::test]
@@ -241,7 +242,7 @@ mod tests {
         let mut waiting = tokio::task::JoinSet::new();
         for _ in 0..all {
             let (passwords, gone) = (passwords.clone(), Arc::clone(&gone));
-            let wait = move || gone.lock().is_ok_and(|gone| gone.recv().is_err());
+            let wait = move || gone.lock().recv().is_err();
             waiting.spawn(async move { passwords.run_limited(wait).await.unwrap_or(false) });
         }
         while passwords.queue_slots.available_permits() > 0 {

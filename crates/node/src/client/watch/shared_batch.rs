@@ -1,10 +1,11 @@
 //! Lets all watches of the same keys share one read of the history, and its encoding.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use althing_etcd_api::etcdserverpb as pb;
 use althing_etcd_api::mvccpb;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 
 use super::watcher::EventFilter;
@@ -49,7 +50,7 @@ impl RecentBatches {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<SharedBatch>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
