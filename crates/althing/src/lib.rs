@@ -25,7 +25,7 @@ pub mod transaction;
 
 // Shared with the command-line tool; not part of the documented API.
 #[doc(hidden)]
-pub use althing_engine_api::clock;
+pub use althing_engine_api::{backoff, clock};
 #[doc(hidden)]
 pub mod term;
 

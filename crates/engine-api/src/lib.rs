@@ -3,6 +3,7 @@
 //!
 //! Programs depend on `althing`, which re-exports these items.
 
+pub mod backoff;
 pub mod boxed;
 pub mod clock;
 pub mod engine;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use althing_engine_api::backoff::Backoff;
 use futures_util::stream::try_unfold;
 use serde::de::DeserializeOwned;
-use tokio::time::sleep;
 
 use super::record::Store;
 use super::task::index_of;
@@ -16,7 +16,7 @@ use crate::queue::retry::persist;
 use crate::{Error, ErrorKind, Queue};
 
 /// The first and the longest pause while no result is new.
-const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
+const POLL_INTERVAL: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
 
 /// Which results a stream yields, and in which order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +74,7 @@ struct Partition {
 
 impl Reader {
     async fn next(&mut self) -> Result<Option<Record>, Error> {
-        let mut pause = POLL_INTERVAL.0;
+        let mut backoff = POLL_INTERVAL;
         if self.id.is_none() && self.is_final {
             self.store.require().await?;
             self.refresh().await?;
@@ -94,8 +94,9 @@ impl Reader {
             }
             if !has_new {
                 self.refresh().await?;
-                sleep(if self.is_final { Duration::ZERO } else { pause }).await;
-                pause = (pause * 2).min(POLL_INTERVAL.1);
+                if !self.is_final {
+                    backoff.pause().await;
+                }
             }
         }
     }

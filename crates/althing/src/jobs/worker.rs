@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use althing_engine_api::backoff::Backoff;
 use althing_ring::Ring;
 use futures_util::FutureExt as _;
 use serde::Serialize;
@@ -142,7 +143,7 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
 
     /// Waits for the job and for the one before it. Returns `None` if there is nothing to do.
     async fn begin(&self) -> Result<Option<Shift>, Error> {
-        let mut pause = CHECK_INTERVAL.0 / 4;
+        let mut backoff = Backoff::new(CHECK_INTERVAL.0 / 4, CHECK_INTERVAL.1);
         let record = loop {
             match self.store.read().await? {
                 found if self.id.is_some() && self.id != found.as_ref().map(|it| it.id) => {
@@ -155,8 +156,7 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
                 },
                 None => {}
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(CHECK_INTERVAL.1);
+            backoff.pause().await;
         };
         let mut consumers = Vec::new();
         for queue in self.store.queues(&record) {
@@ -207,7 +207,8 @@ impl Shift {
     /// Follows the state of the job and its machines. Returns when the work is over.
     async fn watch(&self, machine: &str) -> Result<(), Error> {
         let Shared { store, record: first, control } = &*self.job;
-        let (mut pause, mut membership, mut previous) = (CHECK_INTERVAL.0, None, None);
+        let mut backoff = Backoff::new(CHECK_INTERVAL.0, CHECK_INTERVAL.1);
+        let (mut membership, mut previous) = (None, None);
         loop {
             // This also sees the failures that no worker stores, and those before the last input.
             let Some((record, status)) = store.check(first.id).await? else {
@@ -222,11 +223,12 @@ impl Shift {
                 self.share_partitions(machine, &mut membership).await?;
             }
             // The end is near if nothing is open and tasks still finish.
-            let is_ending = status.open == 0 && previous.as_ref() != Some(&status);
-            let longest = record.settings.halt.map_or(CHECK_INTERVAL.1, |_| HALT_CHECK_INTERVAL);
-            pause = if is_ending { CHECK_INTERVAL.0 } else { (pause * 2).min(longest) };
+            if status.open == 0 && previous.as_ref() != Some(&status) {
+                backoff.reset();
+            }
             previous = Some(status);
-            let _ = timeout(pause, changes.changed()).await;
+            let longest = record.settings.halt.map_or(Duration::MAX, |_| HALT_CHECK_INTERVAL);
+            let _ = timeout(backoff.next_pause().min(longest), changes.changed()).await;
         }
     }
 

@@ -10,18 +10,17 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use althing_engine_api::backoff::Backoff;
 use althing_engines::outbox::{Pending, Share, Table};
-use tokio::time::sleep;
 
 use crate::queue::telemetry::Series;
 use crate::queue::{Message, QueueGuarantees, check_message};
 use crate::{Acquire, Althing, Error, ErrorKind, Group, Guard, clock};
 
 /// The first and the longest pause while the outbox is empty.
-const POLL_INTERVAL_RANGE: (Duration, Duration) =
-    (Duration::from_millis(2), Duration::from_millis(100));
+const POLL_INTERVAL: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
 /// The first and the longest pause after an error.
-const RETRY_PAUSE_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+const RETRY_PAUSE: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// The interval at which a relay looks for other relays.
 const SHARE_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -39,10 +38,9 @@ pub struct Relay {
 }
 
 /// What a relay remembers from one batch to the next.
-#[derive(Default)]
 struct Progress {
     /// The pause after the last error. It is zero after a success.
-    retry_pause: Duration,
+    retry_pause: Backoff,
     /// The queues of the last batch, whose gauges are not zero.
     queues: Vec<String>,
 }
@@ -68,14 +66,12 @@ impl Relay {
     /// Relays until this call is cancelled, which is safe at any time. It logs errors, and retries
     /// without limit. A row that the destination cannot accept is set aside with the reason.
     pub async fn run(&self) -> Infallible {
-        let mut progress = Progress::default();
+        let mut progress = Progress { retry_pause: RETRY_PAUSE, queues: Default::default() };
         loop {
             // A relay that fails leaves the group, so that the others take over its keys.
             let Err(error) = self.serve(&mut progress).await;
-            let (first, longest) = RETRY_PAUSE_RANGE;
-            progress.retry_pause = (progress.retry_pause * 2).clamp(first, longest);
             tracing::warn!(%error, hint = error.next_step(), "cannot relay messages; retrying");
-            sleep(progress.retry_pause).await;
+            progress.retry_pause.pause().await;
         }
     }
 
@@ -87,20 +83,19 @@ impl Relay {
 
     async fn serve(&self, progress: &mut Progress) -> Result<Infallible, Error> {
         let membership = self.relays.join("").lease(self.lease).await?;
-        let mut pause = POLL_INTERVAL_RANGE.0;
+        let mut backoff = POLL_INTERVAL;
         loop {
             let (share, start) = (self.share(&membership).await?, clock::now());
             while clock::since(start) < SHARE_INTERVAL {
                 let rows = self.table.oldest(share).await?;
                 record_ages(&rows, &mut progress.queues);
                 if rows.is_empty() {
-                    sleep(pause).await;
-                    pause = (pause * 2).min(POLL_INTERVAL_RANGE.1);
+                    backoff.pause().await;
                 } else {
                     self.forward(rows).await?;
-                    pause = POLL_INTERVAL_RANGE.0;
+                    backoff.reset();
                 }
-                progress.retry_pause = Duration::ZERO;
+                progress.retry_pause.reset();
             }
         }
     }

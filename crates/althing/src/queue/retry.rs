@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use althing_engine_api::backoff::Backoff;
 
 use crate::{Error, ErrorKind, clock};
 
 /// The first and the longest pause after a failed request.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+const PAUSE: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// How long a server error counts as a restart in progress.
 const SERVER_ERROR_GRACE: Duration = Duration::from_secs(30);
 
@@ -31,7 +31,8 @@ where
 /// The consecutive failures of one request.
 #[derive(Default)]
 pub(super) struct Failures {
-    count: u32,
+    /// `None` before the first failure.
+    backoff: Option<Backoff>,
     /// When the current series of server errors began.
     server_errors_since: Option<Duration>,
 }
@@ -46,11 +47,10 @@ impl Failures {
     }
 
     pub(super) async fn pause(&mut self, what: &str, error: &Error) {
-        if self.count == 0 {
+        let start = || {
             tracing::warn!(%error, "{what}; retrying");
-        }
-        let pause = PAUSE.0.saturating_mul(1 << self.count.min(16)).min(PAUSE.1);
-        self.count = self.count.saturating_add(1);
-        sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
+            PAUSE
+        };
+        self.backoff.get_or_insert_with(start).pause().await;
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use althing_engine_api::backoff::Backoff;
 use reqwest::{Client, StatusCode};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
@@ -14,7 +15,8 @@ use crate::observe::{self, GaugeGuard};
 use crate::{Change, Error, Write};
 
 /// Initial and maximum backoff between attempts of a call.
-const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(60));
+const BACKOFF: Backoff = Backoff::new(RETRY_PAUSE, Duration::from_secs(60));
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Delay before retrying a failed write to the engine.
 const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum responses saved in one write. Each one replays the whole transaction.
@@ -55,7 +57,7 @@ impl TransactionRef {
                 Err(error) => {
                     let transaction = &self.id;
                     tracing::warn!(%error, transaction, "cannot read the transaction; retrying");
-                    tokio::time::sleep(BACKOFF_RANGE.0).await;
+                    tokio::time::sleep(RETRY_PAUSE).await;
                 }
             }
         }
@@ -88,7 +90,7 @@ pub(super) async fn run_executor(shared: Arc<CoordinatorState>) {
                 %error,
                 "the coordinator is not calling services; retrying the leader election"
             );
-            tokio::time::sleep(BACKOFF_RANGE.0).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 }
@@ -247,7 +249,7 @@ async fn call_with_retries(
     body: String,
 ) -> bool {
     let id = &target.id;
-    let mut backoff = BACKOFF_RANGE.0;
+    let mut backoff = BACKOFF;
     // The last recorded error, and the guard that counts this call as failing.
     let mut reported_failure: Option<(String, GaugeGuard)> = None;
     for failures in 1_u32.. {
@@ -281,10 +283,8 @@ async fn call_with_retries(
             let _ = target.update(&shared, record).await;
             reported_failure = Some((error, GaugeGuard::new(GaugeGuard::FAILING_CALLS)));
         }
-        let wait = backoff.mul_f64(rand::random_range(0.5..1.0));
         // `Coordinator::retry` cuts the backoff short.
-        let _ = tokio::time::timeout(wait, shared.retry_now.notified()).await;
-        backoff = (backoff * 2).min(BACKOFF_RANGE.1);
+        let _ = tokio::time::timeout(backoff.next_pause(), shared.retry_now.notified()).await;
     }
     if reported_failure.is_some() {
         tracing::info!(

@@ -9,6 +9,7 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
+use althing_engine_api::backoff::pause_after_conflicts;
 use althing_engine_api::queue::{
     BATCH_BYTES_MAX, Claimed, ConsumerSettings, Counts, GroupName, LEASE_EXPIRED_REASON, Message,
     Outcome, Receipt,
@@ -280,8 +281,7 @@ impl<L: Log> Ledger<L> {
     /// Reads the record. After a conflict, it first pauses for a random time.
     async fn load(&self, conflicts: u32) -> Result<(u64, Option<State>), Error> {
         if conflicts > 1 {
-            let pause_ms = rand::random_range(0..1 << conflicts.min(6));
-            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            pause_after_conflicts(conflicts).await;
         }
         let (version, bytes) = self.log.load().await?;
         Ok((version, State::decode(&bytes)?))

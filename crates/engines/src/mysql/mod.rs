@@ -35,7 +35,7 @@ use mysql_async::Conn;
 use super::sql::migrations::{Part, Series};
 use super::sql::outbox::Statements;
 use super::sql::{
-    Backoff, Database, Pool, Request, Row, Server, Subscription, Subscriptions, Topic, take_prefix,
+    Database, Polling, Pool, Request, Row, Server, Subscription, Subscriptions, Topic, take_prefix,
 };
 use crate::sql::Driver as _;
 use driver::MySql;
@@ -111,6 +111,6 @@ impl Server for StoredProcedures {
 
     fn listen(&self, topic: Topic) -> Subscription {
         self.subscriptions
-            .subscribe(topic, Backoff::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1))
+            .subscribe(topic, Polling::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1))
     }
 }

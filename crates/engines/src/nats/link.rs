@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use althing_engine_api::backoff::Backoff;
 use althing_engine_api::{EngineUrl, Error, ErrorKind, clock};
 use async_nats::{
     Client, ConnectErrorKind, ConnectOptions, Event, HeaderMap, HeaderName, HeaderValue, Request,
@@ -220,7 +221,8 @@ impl Link {
         let own = || Some(headers.iter().find(|(name, _)| name == "althing-id")?.1.clone());
         let id = id.or_else(own);
         headers.extend(id.map(|id| ("Nats-Msg-Id".to_owned(), id)));
-        let (start, mut pause) = (clock::now(), Duration::from_millis(5));
+        let start = clock::now();
+        let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_secs(1));
         while clock::since(start) < TIMEOUT / 2 {
             let response = self.request(subject.clone(), &headers, envelope.message.body.clone());
             let response = response.await?;
@@ -232,8 +234,7 @@ impl Link {
                     return Ok(response["duplicate"] != true);
                 }
             }
-            sleep(pause).await;
-            pause = (2 * pause).min(Duration::from_secs(1));
+            backoff.pause().await;
         }
         Err(Error::new(ErrorKind::Unknown, "NATS knows the message's ID, but has not stored it")
             .with_hint(

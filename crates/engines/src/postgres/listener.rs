@@ -12,7 +12,7 @@ use tokio_postgres::AsyncMessage;
 
 use super::driver::Postgres;
 use super::errors;
-use crate::sql::{Backoff, Pool, Subscription, Subscriptions, Topic};
+use crate::sql::{Polling, Pool, Subscription, Subscriptions, Topic};
 
 /// Initial and maximum polling interval if notifications are unavailable.
 pub(super) const POLL_INTERVAL_RANGE: (Duration, Duration) =
@@ -37,7 +37,7 @@ impl Listener {
     pub(super) fn subscribe(&self, topic: Topic) -> Subscription {
         let subscription = self
             .subscriptions
-            .subscribe(topic, Backoff::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1));
+            .subscribe(topic, Polling::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1));
         if let Some(channel) = &self.channel {
             let mut task = self.task.lock();
             if task.as_ref().is_none_or(AbortHandle::is_finished) {

@@ -30,7 +30,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::message_requests::{GroupRequest, Replay, Request};
-use super::{Backoff, Row};
+use super::{Polling, Row};
 
 /// The initial and maximum polling interval of an idle consumer.
 const POLL_INTERVAL_RANGE: (Duration, Duration) =
@@ -222,12 +222,12 @@ struct Consumer {
 /// Decides when a consumer polls and when it cleans up.
 #[derive(Debug)]
 struct Schedule {
-    poll: Backoff,
+    poll: Polling,
     /// When a cleanup last left nothing behind.
     forgotten: Option<Instant>,
 }
 
-const FIRST_POLL: Backoff = Backoff::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1);
+const FIRST_POLL: Polling = Polling::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1);
 
 impl Consumer {
     /// Makes a call that returns the receipts that are still held.

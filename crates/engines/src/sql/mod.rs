@@ -12,11 +12,11 @@
 //! - Only the database's clock is used. A lease with a start time in the future predates a backward
 //!   clock step, and restarts from now.
 
-mod backoff;
 pub(crate) mod message_requests;
 pub(crate) mod messages;
 pub(crate) mod migrations;
 pub(crate) mod outbox;
+mod polling;
 mod pool;
 pub(crate) mod prefix;
 pub(crate) mod requests;
@@ -38,7 +38,7 @@ use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
-pub(super) use backoff::Backoff;
+pub(super) use polling::Polling;
 pub(super) use pool::REQUEST_TIMEOUT;
 pub(crate) use pool::{Driver, Pool};
 pub(super) use prefix::take_prefix;

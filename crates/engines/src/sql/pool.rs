@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use althing_engine_api::backoff::pause_after_conflicts;
 use althing_engine_api::shutdown::IS_COMPLETING;
 use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_engine_api::{Error, ErrorKind};
@@ -161,8 +162,7 @@ impl<D: Driver> Pool<D> {
             if tried == Self::ATTEMPTS_MAX || !response.as_ref().is_err_and(D::is_conflict) {
                 return response;
             }
-            let pause = Duration::from_millis(rand::random_range(0..1 << tried.min(6)));
-            tokio::time::sleep(pause).await;
+            pause_after_conflicts(tried).await;
             tried += 1;
         }
     }

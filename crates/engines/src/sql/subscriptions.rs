@@ -8,7 +8,7 @@ use althing_engine_api::engine::{Kind, Resource, Token};
 use althing_engine_api::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::{Backoff, ChangeWaiter, Topic};
+use super::{ChangeWaiter, Polling, Topic};
 
 /// The waiters of this process and the changes that they wait for.
 #[derive(Debug, Default)]
@@ -69,20 +69,20 @@ pub(crate) struct Subscription {
     number: u64,
     waiter: Arc<Notify>,
     /// The polling interval, used while no notifications arrive.
-    backoff: Backoff,
+    polling: Polling,
     /// Whether the awaited change has happened.
     is_complete: bool,
 }
 
 impl Subscriptions {
     /// Registers a waiter for `topic`.
-    pub(crate) fn subscribe(self: &Arc<Self>, topic: Topic, backoff: Backoff) -> Subscription {
+    pub(crate) fn subscribe(self: &Arc<Self>, topic: Topic, polling: Polling) -> Subscription {
         let waiter = Arc::new(Notify::new());
         let mut state = self.state();
         state.last += 1;
         let number = state.last;
         state.waiting.insert(number, (topic, waiter.clone()));
-        Subscription { subscriptions: self.clone(), number, waiter, backoff, is_complete: false }
+        Subscription { subscriptions: self.clone(), number, waiter, polling, is_complete: false }
     }
 
     /// Wakes the waiters whose topic matches.
@@ -114,14 +114,14 @@ impl ChangeWaiter for Subscription {
         let interval = if is_notified {
             FALLBACK_POLL_INTERVAL.mul_f64(rand::random_range(0.5..1.0))
         } else {
-            self.backoff.next_interval()
+            self.polling.next_interval()
         };
         // A timeout also leads to a new query.
         let _ = tokio::time::timeout(interval.min(at_most), self.waiter.notified()).await;
     }
 
     fn set_members_ahead(&mut self, count: u32) {
-        self.backoff.set_members_ahead(count);
+        self.polling.set_members_ahead(count);
     }
 
     fn mark_change_seen(&mut self) {
@@ -159,8 +159,8 @@ mod tests {
     fn subscribe(subscriptions: &Arc<Subscriptions>, kind: Kind, members: &[u64]) -> Subscription {
         let resource = Resource::new(kind, "line").expect("a name");
         let members = members.iter().map(|member| Token::new(*member).expect("a token"));
-        let backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(1));
-        subscriptions.subscribe(Topic::Removal(resource, members.collect()), backoff)
+        let polling = Polling::new(Duration::from_millis(1), Duration::from_millis(1));
+        subscriptions.subscribe(Topic::Removal(resource, members.collect()), polling)
     }
 
     #[tokio::test]

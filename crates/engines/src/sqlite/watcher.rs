@@ -10,7 +10,7 @@ use althing_engine_api::sync::Mutex;
 
 use super::call::Call;
 use super::file::File;
-use crate::sql::{Backoff, Subscription, Subscriptions, Topic};
+use crate::sql::{Polling, Subscription, Subscriptions, Topic};
 
 /// The initial and maximum polling interval. One poll costs a few microseconds.
 pub(super) const POLL_INTERVAL: (Duration, Duration) =
@@ -31,7 +31,7 @@ impl Watcher {
 
     pub(super) fn subscribe(&self, topic: Topic) -> Subscription {
         let subscription =
-            self.subscriptions.subscribe(topic, Backoff::new(POLL_INTERVAL.1, POLL_INTERVAL.1));
+            self.subscriptions.subscribe(topic, Polling::new(POLL_INTERVAL.1, POLL_INTERVAL.1));
         let mut thread = self.thread.lock();
         if thread.as_ref().is_none_or(JoinHandle::is_finished) {
             let (file, subscriptions) = (self.file.clone(), self.subscriptions.clone());
@@ -54,15 +54,15 @@ impl Watcher {
 fn watch(file: &File, subscriptions: &Subscriptions) {
     const IDLE_POLLS_MAX: u32 = 250;
     let (mut version, mut idle) = (None, 0);
-    let mut backoff = Backoff::new(POLL_INTERVAL.0, POLL_INTERVAL.1);
+    let mut polling = Polling::new(POLL_INTERVAL.0, POLL_INTERVAL.1);
     subscriptions.set_push_enabled(true);
     while idle < IDLE_POLLS_MAX {
         idle = if subscriptions.is_empty() { idle + 1 } else { 0 };
         match file.data_version() {
-            Ok(found) if version == Some(found) => park_timeout(backoff.next_interval()),
+            Ok(found) if version == Some(found) => park_timeout(polling.next_interval()),
             found => {
                 version = found.ok();
-                backoff = Backoff::new(POLL_INTERVAL.0, POLL_INTERVAL.1);
+                polling = Polling::new(POLL_INTERVAL.0, POLL_INTERVAL.1);
                 wake_waiters(file, subscriptions);
             }
         }

@@ -4,6 +4,7 @@
 use std::io::Write as _;
 use std::time::Duration;
 
+use althing::backoff::Backoff;
 use althing_etcd_api::etcdserverpb::watch_client::WatchClient;
 use althing_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use althing_etcd_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
@@ -11,7 +12,7 @@ use althing_etcd_api::mvccpb::Event;
 use althing_etcd_client::{
     Reason, Rotation, is_permanent_stream_error, require_leader, status_cause,
 };
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tokio_stream::StreamExt as _;
 use tonic::{Status, Streaming};
 
@@ -20,9 +21,8 @@ use crate::commands::kv::show::revision;
 use crate::failure::{Failure, Kind};
 use crate::output::printable;
 
-/// The bounds of the exponential backoff between reconnection attempts.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// The pauses between reconnection attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 /// A watch with endpoint failover.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct ResumingWatch {
     create: WatchCreateRequest,
     responses: Option<Streaming<WatchResponse>>,
     timeout: Duration,
-    backoff: Duration,
+    backoff: Backoff,
     logs_reconnects: bool,
 }
 
@@ -71,7 +71,7 @@ impl ResumingWatch {
             create,
             responses: None,
             timeout: client.timeout(),
-            backoff: BACKOFF_MIN,
+            backoff: BACKOFF,
             logs_reconnects: false,
         }
     }
@@ -145,8 +145,7 @@ impl ResumingWatch {
                 Err(StartError::Permanent(end)) => return Err(end),
                 Err(StartError::Transient(..)) => {
                     self.rotation.fail_over();
-                    sleep(self.backoff).await;
-                    self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+                    self.backoff.pause().await;
                 }
             }
         }
@@ -226,7 +225,7 @@ impl ResumingWatch {
         if response.created {
             return Ok(None);
         }
-        self.backoff = BACKOFF_MIN;
+        self.backoff.reset();
         let last = response.events.last().and_then(|event| event.kv.as_ref());
         let delivered =
             last.map_or_else(|| revision(response.header.as_ref()), |pair| pair.mod_revision);

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
+use althing_engine_api::backoff::pause_after_conflicts;
 use althing_engine_api::{Error, ErrorKind};
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_api::etcdserverpb::{Compare, DeleteRangeRequest, RangeRequest, RangeResponse};
@@ -170,8 +170,7 @@ impl Conflicts {
             )
             .with_hint("use fewer processes with larger batches, or a database"));
         }
-        let longest = 1000 << self.0.min(5);
-        tokio::time::sleep(Duration::from_micros(rand::random_range(0..longest))).await;
+        pause_after_conflicts(self.0).await;
         Ok(())
     }
 }

@@ -83,7 +83,7 @@ use futures_util::future::{BoxFuture, FutureExt as _, join, join_all, select_all
 use super::StoredFunctions;
 use super::driver::Postgres;
 use super::listener::POLL_INTERVAL_RANGE;
-use crate::sql::{Backoff, ChangeWaiter as _, Database, Pool, Row, lease_expired_error};
+use crate::sql::{ChangeWaiter as _, Database, Polling, Pool, Row, lease_expired_error};
 use acquire::{LockWait, request_lock};
 use claim::LockClaim;
 use key::Key;
@@ -310,7 +310,7 @@ impl WaitQueues for Advisory {
                 select_all(gone).await;
             }
             None => {
-                let mut backoff = Backoff::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1);
+                let mut backoff = Polling::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1);
                 loop {
                     let members = self.members(resource).await?;
                     if !places.iter().all(|member| members.iter().any(|it| it.token == *member)) {
@@ -368,7 +368,7 @@ impl WaitQueues for Advisory {
         if !is_advisory(resource) {
             return self.rows.changed(resource, known).await;
         }
-        let mut backoff = Backoff::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1);
+        let mut backoff = Polling::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1);
         while Member::are_as_known(&self.members(resource).await?, known) {
             backoff.wait(Duration::MAX).await;
         }

@@ -1,4 +1,4 @@
-//! Polling intervals with exponential backoff.
+//! The interval at which a waiter asks the database again.
 
 use std::time::Duration;
 
@@ -9,15 +9,15 @@ use super::ChangeWaiter;
 /// When the queue advances, the interval resets in proportion to the number of members ahead. The
 /// next waiter polls soon, and the total rate stays close to that of a single waiter.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Backoff {
+pub(crate) struct Polling {
     first: Duration,
     next: Duration,
     longest: Duration,
     ahead: Option<u32>,
 }
 
-impl Backoff {
-    /// Creates a backoff with an initial and a maximum interval.
+impl Polling {
+    /// Takes the initial and the maximum interval.
     pub(crate) const fn new(first: Duration, longest: Duration) -> Self {
         Self { first, next: first, longest, ahead: None }
     }
@@ -30,7 +30,7 @@ impl Backoff {
     }
 }
 
-impl ChangeWaiter for Backoff {
+impl ChangeWaiter for Polling {
     async fn wait(&mut self, at_most: Duration) {
         tokio::time::sleep(self.next_interval().min(at_most)).await;
     }
@@ -49,8 +49,8 @@ mod tests {
     #[test]
     fn the_interval_grows_up_to_the_maximum() {
         let (first, longest) = (Duration::from_millis(1), Duration::from_millis(50));
-        let mut backoff = Backoff::new(first, longest);
-        let lengths: Vec<Duration> = (0..40).map(|_| backoff.next_interval()).collect();
+        let mut polling = Polling::new(first, longest);
+        let lengths: Vec<Duration> = (0..40).map(|_| polling.next_interval()).collect();
         assert!(lengths[0] <= first, "{lengths:?}");
         assert!(lengths.iter().all(|length| *length <= longest), "{lengths:?}");
         assert!(lengths[20..].iter().all(|length| *length >= longest / 2), "{lengths:?}");
@@ -59,10 +59,10 @@ mod tests {
     #[test]
     fn the_interval_shrinks_as_the_queue_advances() {
         let (first, longest) = (Duration::from_millis(1), Duration::from_millis(50));
-        let mut backoff = Backoff::new(first, longest);
+        let mut polling = Polling::new(first, longest);
         let mut after = |count| {
-            backoff.set_members_ahead(count);
-            backoff.next_interval()
+            polling.set_members_ahead(count);
+            polling.next_interval()
         };
         assert!(after(1000) >= longest / 2);
         assert!(after(10) <= 10 * first);
