@@ -419,4 +419,9 @@ mod tests {
         assert!(matches!(hasty.validate(), Err(SettingsError::ElectionTimeoutTooShort { .. })));
         assert_eq!(settings(&["a", "b", "c"]).validate(), Ok(()));
     }
+
+    #[test]
+    fn the_stored_hash_never_changes() {
+        assert_eq!(fingerprint(&["foo", "bar"]), 0xe85e_3531_f507_e34a);
+    }
 }

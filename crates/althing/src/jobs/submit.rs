@@ -226,3 +226,13 @@ fn hash(state: u64, bytes: &[u8]) -> u64 {
 const fn partition_of(hash: u64) -> u32 {
     (hash >> 32 ^ hash) as u32 % STICKY_PARTITIONS
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_hash_never_changes() {
+        assert_eq!(hash(hash(FNV_START, b"foo"), b"bar"), 0x8594_4171_f739_67e8);
+    }
+}

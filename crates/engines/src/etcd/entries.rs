@@ -145,4 +145,9 @@ mod tests {
         assert!(!is_entry_lease(lease, "b"));
         assert!(!is_entry_lease(0, "a"));
     }
+
+    #[test]
+    fn the_stored_hash_never_changes() {
+        assert_eq!(key_hash("foobar") as u64, 0x8594_4171_f739_67e8 % (1 << HASH_BITS));
+    }
 }
