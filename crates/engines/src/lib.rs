@@ -11,6 +11,8 @@ mod broker;
 mod embedded;
 #[cfg(feature = "etcd")]
 pub mod etcd;
+#[cfg(any(feature = "amqp", feature = "etcd", feature = "kafka", feature = "nats"))]
+mod hash;
 #[cfg(feature = "kafka")]
 mod kafka;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]

@@ -1,6 +1,7 @@
 //! The settings of a node, their validation, and the IDs derived from them.
 
 use std::collections::BTreeMap;
+use std::hash::Hasher as _;
 use std::num::NonZero;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -345,14 +346,12 @@ fn node_id_of(parts: &[&str]) -> NodeId {
 
 /// Hashes the parts and their lengths with 64-bit FNV-1a (Fowler, Noll, Vo).
 fn fingerprint(parts: &[&str]) -> u64 {
-    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
+    let mut hasher = fnv::FnvHasher::default();
     for part in parts {
-        let length = (part.len() as u64).to_le_bytes();
-        for byte in length.iter().chain(part.as_bytes()) {
-            hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
-        }
+        hasher.write(&(part.len() as u64).to_le_bytes());
+        hasher.write(part.as_bytes());
     }
-    hash
+    hasher.finish()
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! sends anything. A queue forgets the IDs of done tasks, so a batch that may have arrived before
 //! is first compared with the number of messages that the queue has received.
 
+use std::hash::Hasher as _;
 use std::pin::pin;
 
 use futures_util::{Stream, StreamExt as _};
@@ -219,7 +220,9 @@ const FNV_START: u64 = 0xcbf2_9ce4_8422_2325;
 
 /// Continues an FNV-1a hash. It is stored, so it must not depend on the build.
 fn hash(state: u64, bytes: &[u8]) -> u64 {
-    bytes.iter().fold(state, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+    let mut hasher = fnv::FnvHasher::with_key(state);
+    hasher.write(bytes);
+    hasher.finish()
 }
 
 /// Folds the halves, because the low bits of FNV depend only on the low bits of each byte.

@@ -1,9 +1,11 @@
 //! Suggests a known key for a misspelled one.
 
+use strsim::levenshtein;
+
 /// Returns the entry of `known` that is most similar to `word`, or `None` if none is similar.
 pub(super) fn suggest(word: &str, known: &[&'static str]) -> Option<&'static str> {
     let word = word.to_lowercase().replace('_', "-");
-    let (distance, near) = known.iter().map(|known| (distance(&word, known), *known)).min()?;
+    let (distance, near) = known.iter().map(|known| (levenshtein(&word, known), *known)).min()?;
     // A word that differs in more than half of its letters is not a typo.
     (distance * 2 <= near.len().max(word.len())).then_some(near)
 }
@@ -19,40 +21,15 @@ pub(crate) fn resembles(name: &str, known: &str) -> bool {
         bytes.sort_unstable();
         bytes
     };
-    let distance = distance(&letters, &known_letters);
+    let distance = levenshtein(&letters, &known_letters);
     distance <= known_letters.len() / 5
         || (distance == 2 && sorted(&letters) == sorted(&known_letters))
         || known.split('-').all(|word| words.contains(&word))
 }
 
-/// Returns the Levenshtein distance between two words.
-fn distance(one: &str, other: &str) -> usize {
-    let other: Vec<char> = other.chars().collect();
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (removed, a) in one.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = removed + 1;
-        for (column, b) in other.iter().enumerate() {
-            let changed = diagonal + usize::from(a != *b);
-            diagonal = row[column + 1];
-            row[column + 1] = changed.min(diagonal + 1).min(row[column] + 1);
-        }
-    }
-    row[other.len()]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn distance_counts_letters() {
-        for (one, other, expected) in
-            [("", "", 0), ("abc", "", 3), ("kitten", "sitting", 3), ("ab", "ba", 2)]
-        {
-            assert_eq!((distance(one, other), distance(other, one)), (expected, expected));
-        }
-    }
 
     #[test]
     fn only_similar_words_are_suggested() {

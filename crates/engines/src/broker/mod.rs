@@ -6,6 +6,7 @@ mod envelope;
 pub(crate) mod ledger;
 mod window;
 
+pub(crate) use crate::hash::hash;
 pub(crate) use engine::engine;
 pub(crate) use envelope::Envelope;
 pub(crate) use window::{Entry, Window};
@@ -49,20 +50,4 @@ pub(crate) fn now_ms() -> u64 {
 /// Returns the value of [`now_ms`] that is at least `delay` ahead, or zero without a delay.
 pub(crate) fn after(delay: Duration) -> u64 {
     if delay.is_zero() { 0 } else { now_ms() + delay.as_millis() as u64 + 1 }
-}
-
-/// Returns the FNV-1a hash, which is the same in every process and version.
-pub(crate) fn hash(text: &str) -> u64 {
-    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-    text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_stored_hash_never_changes() {
-        assert_eq!(hash("foobar"), 0x8594_4171_f739_67e8);
-    }
 }

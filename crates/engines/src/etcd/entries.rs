@@ -129,9 +129,7 @@ fn is_entry_lease(lease: i64, key: &str) -> bool {
 /// Returns the low bits of FNV-1a. Every process that writes the key must agree, so this must never
 /// change.
 fn key_hash(key: &str) -> i64 {
-    let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-    let hash = key.as_bytes().iter().fold(0xcbf2_9ce4_8422_2325, mix);
-    (hash & ((1 << HASH_BITS) - 1)) as i64
+    (crate::hash::hash(key) & ((1 << HASH_BITS) - 1)) as i64
 }
 
 #[cfg(test)]

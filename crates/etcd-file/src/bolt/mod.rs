@@ -8,6 +8,8 @@
 mod read;
 mod write;
 
+use std::hash::Hasher as _;
+
 pub(crate) use read::{Bucket, Reader};
 pub(crate) use write::{Layout, Writer};
 
@@ -79,8 +81,9 @@ impl Meta {
 }
 
 fn fnv1a(bytes: &[u8]) -> u64 {
-    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, step)
+    let mut hasher = fnv::FnvHasher::default();
+    hasher.write(bytes);
+    hasher.finish()
 }
 
 fn u16_at(bytes: &[u8], offset: usize) -> Option<u16> {
