@@ -2,9 +2,6 @@
 //!
 //! They have no effect without the `planted-bugs` feature.
 
-#[cfg(feature = "planted-bugs")]
-use std::cell::Cell;
-
 /// The bugs that can be planted in the protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
@@ -66,25 +63,4 @@ pub enum Bug {
     LeavesHalf,
 }
 
-#[cfg(feature = "planted-bugs")]
-thread_local! {
-    static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
-}
-
-/// Plants `bug`, or removes the planted bug, on the current thread.
-#[cfg(feature = "planted-bugs")]
-pub fn plant(bug: Option<Bug>) {
-    PLANTED.set(bug);
-}
-
-/// Returns whether `bug` is planted on the current thread.
-#[cfg(feature = "planted-bugs")]
-pub(crate) fn planted(bug: Bug) -> bool {
-    PLANTED.get() == Some(bug)
-}
-
-/// Returns false: this build has no planted bugs.
-#[cfg(not(feature = "planted-bugs"))]
-pub(crate) const fn planted(_bug: Bug) -> bool {
-    false
-}
+althing_core::planted_bugs!(Bug);

@@ -22,6 +22,7 @@ mod disk;
 mod identity;
 mod outbox;
 mod persist_then_send;
+mod planted;
 mod quorum;
 mod random;
 mod record;

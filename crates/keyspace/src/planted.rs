@@ -3,9 +3,6 @@
 //! They have no effect without the feature `planted-bugs`. Each one is a separate statement that
 //! calls `planted`. Deleting that statement leaves the correct code.
 
-#[cfg(feature = "planted-bugs")]
-use std::cell::Cell;
-
 /// A bug that can be planted in the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
@@ -33,25 +30,4 @@ pub enum Bug {
     KeepsLeasedKeys,
 }
 
-#[cfg(feature = "planted-bugs")]
-thread_local! {
-    static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
-}
-
-/// Plants a bug for the current thread. `None` removes it.
-#[cfg(feature = "planted-bugs")]
-pub fn plant(bug: Option<Bug>) {
-    PLANTED.set(bug);
-}
-
-/// Returns whether this bug is planted on the current thread.
-#[cfg(feature = "planted-bugs")]
-pub(crate) fn planted(bug: Bug) -> bool {
-    PLANTED.get() == Some(bug)
-}
-
-/// Returns `false`, because this build cannot plant bugs.
-#[cfg(not(feature = "planted-bugs"))]
-pub(crate) const fn planted(_bug: Bug) -> bool {
-    false
-}
+althing_core::planted_bugs!(Bug);
