@@ -1,4 +1,17 @@
 //! Runs the tasks of a job.
+//!
+//! ```text
+//!          the job exists, and               the job drains after a halt
+//!          the one before it has succeeded  ---------------------------->
+//! waiting ---------------------------------> open                         draining
+//!    |                                        |  <------------------------   |
+//!    |                                        |       a retry reopens it     |
+//!    |  the job has stopped, is halted or replaced, or `stop` resolves       |
+//!    '----------------------------------------'------------------------------'--> ended
+//! ```
+//!
+//! Only an open worker starts tasks. A draining one finishes those that run. At the end, the worker
+//! cancels its tasks and hands them back.
 
 use std::collections::BTreeSet;
 use std::marker::PhantomData;

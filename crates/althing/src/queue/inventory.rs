@@ -1,4 +1,24 @@
 //! The messages that one consumer holds, shared by its handles and its background tasks.
+//!
+//! The states of a message, whose lease is renewed from the claim until the outcome is stored:
+//!
+//! ```text
+//!        claim            receive              done, retry, dead, release or drop
+//! engine -----> buffered ---------> delivered ------------------------------------.
+//!    ^             | stale, lease over, consumer closed or draining,              v
+//!    |             '- or a last attempt for which no receiver waits --> outcome queued
+//!    |                                                                            |
+//!    '------------------------------ settle --------------------------------------'
+//! ```
+//!
+//! A consumer that isolates leaves its normal state for a message beyond its last attempt:
+//!
+//! ```text
+//!        it comes with others               nothing held, or a lease has passed
+//! normal --------------------> draining -----------------------------------------> claims one
+//!    | it comes alone                       nothing held                               ^
+//!    '-----------------------> alone --------------------------------------------------'
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
