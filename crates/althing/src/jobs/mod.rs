@@ -36,6 +36,8 @@ use serde::de::DeserializeOwned;
 
 pub use options::{Halt, HaltOn, Options, Threshold};
 pub use status::{Phase, Status};
+#[doc(hidden)]
+pub use submit::CONFLICT_HINT;
 pub use submit::Submitted;
 pub use task::{Failed, Finished, Task};
 pub use worker::{Slots, Worker};

@@ -207,9 +207,13 @@ impl Submission<'_> {
     }
 }
 
+/// The hint of exactly the errors for a job that exists with other inputs or settings.
+#[doc(hidden)]
+pub const CONFLICT_HINT: &str = "use another name, or delete that job first";
+
 fn conflict(store: &Store, difference: &str) -> Error {
     Error::new(ErrorKind::Input, format!("the job `{}` exists and {difference}", store.name()))
-        .with_hint("use another name, or delete that job first")
+        .with_hint(CONFLICT_HINT)
 }
 
 fn second_submitter(store: &Store) -> Error {

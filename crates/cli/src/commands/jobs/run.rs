@@ -186,8 +186,7 @@ impl Run<'_> {
         let options = self.options();
         let submit = async {
             self.job.submit_with(&options, inputs).await.map_err(|failure: Failure| {
-                let is_conflict =
-                    failure.message.starts_with("the job") && failure.kind == Kind::Usage;
+                let is_conflict = failure.hint.as_deref() == Some(althing::jobs::CONFLICT_HINT);
                 if is_conflict { failure.hint(REPLACE_HINT) } else { failure }
             })
         };
