@@ -1,12 +1,13 @@
 //! Builds and runs one test executable.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
@@ -47,6 +48,8 @@ pub(crate) struct Program {
     file: PathBuf,
     /// The package folder, used as the working directory.
     folder: PathBuf,
+    /// The tests to run, or none for all.
+    tests: Vec<String>,
 }
 
 impl Program {
@@ -81,7 +84,27 @@ impl Program {
             source: source.strip_prefix(root).unwrap_or(&source).display().to_string(),
             file: path(&message["executable"])?,
             folder: path(&message["manifest_path"])?.parent()?.to_owned(),
+            tests: Vec::new(),
         })
+    }
+
+    /// Returns one program for each top-level module, with the module's path as its source.
+    pub(crate) fn split_by_module(&self) -> Result<Vec<Self>> {
+        let listed = Command::new(&self.file).args(["--list", "--format=terse"]).output()?;
+        let mut modules: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for line in String::from_utf8_lossy(&listed.stdout).lines() {
+            let Some(test) = line.strip_suffix(": test") else { continue };
+            let module = test.split("::").next().unwrap_or(test);
+            modules
+                .entry(self.source.replace("main.rs", module))
+                .or_default()
+                .push(test.to_owned());
+        }
+        ensure!(listed.status.success() && !modules.is_empty(), "{} lists no test", self.source);
+        Ok(modules
+            .into_iter()
+            .map(|(source, tests)| Self { source, tests, ..self.clone() })
+            .collect())
     }
 
     /// Returns whether the source is one of `sources` or is inside one of them.
@@ -97,6 +120,9 @@ impl Program {
         let output = printed.reopen().context("cannot open the test output file")?;
         let errors = output.try_clone().context("cannot open the test output file")?;
         let mut command = options.priority.apply_to(Command::new(&self.file));
+        if !self.tests.is_empty() {
+            command.arg("--exact").args(&self.tests);
+        }
         let status = command
             .current_dir(&self.folder)
             .env("CARGO_MANIFEST_DIR", &self.folder)
@@ -121,7 +147,7 @@ pub(crate) mod tests {
     /// Returns a standard system program as a test program.
     pub(crate) fn system_program(name: &str) -> Program {
         let file = find_in_path(name).expect("the program is installed");
-        Program { source: name.to_owned(), file, folder: "/".into() }
+        Program { source: name.to_owned(), file, folder: "/".into(), tests: Vec::new() }
     }
 
     #[test]

@@ -90,7 +90,7 @@ fn tally(summary: &str) -> Tally {
 
 fn build_debug(root: &Path, tools: &Path) -> Result<PathBuf> {
     // These arguments reuse the command that the Rust tests have built.
-    let arguments = ["test", "--quiet", "--locked", "--workspace", "--no-run", "--test", "dev"];
+    let arguments = ["test", "--quiet", "--locked", "--workspace", "--no-run", "--test", "cli"];
     run(&mut cargo(root, &arguments))?;
     let options = ["--profile", "dev", "--strip", "--compatibility", "linux"];
     let program = target_dir(root).join("debug/althing");

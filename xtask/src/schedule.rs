@@ -26,6 +26,9 @@ const CPU_BOUND_TESTS: [&str; 6] = [
     "fuzz",
 ];
 
+/// Programs that run once for each module, so that the modules share no process.
+const SPLIT_TESTS: [&str; 2] = ["crates/cli/tests/cli", "crates/conformance/tests/engines"];
+
 /// Programs whose tests share a few servers. They run one at a time, each with several threads.
 const SHARED_SERVER_TESTS: [&str; 1] = ["crates/conformance"];
 
@@ -51,21 +54,21 @@ const PLANTED_BUG_CARGO_ARGS: [&str; 13] = [
 /// Server tests whose result may depend on the consensus protocol. They run on Raft, then again
 /// with `ALTHING_CONSENSUS=paxos`.
 const TESTS_REPEATED_ON_PAXOS: [&str; 16] = [
-    "crates/cli/tests/bootstrap.rs",
-    "crates/cli/tests/catch_up.rs",
-    "crates/cli/tests/coordination.rs",
-    "crates/cli/tests/corruption.rs",
-    "crates/cli/tests/elect.rs",
-    "crates/cli/tests/etcdctl.rs",
-    "crates/cli/tests/kill.rs",
-    "crates/cli/tests/lease.rs",
-    "crates/cli/tests/lock.rs",
-    "crates/cli/tests/maintenance.rs",
-    "crates/cli/tests/members.rs",
-    "crates/cli/tests/misuse.rs",
-    "crates/cli/tests/snapshot.rs",
-    "crates/cli/tests/users.rs",
-    "crates/cli/tests/watch.rs",
+    "crates/cli/tests/cli/bootstrap",
+    "crates/cli/tests/cli/catch_up",
+    "crates/cli/tests/cli/coordination",
+    "crates/cli/tests/cli/corruption",
+    "crates/cli/tests/cli/elect",
+    "crates/cli/tests/cli/etcdctl",
+    "crates/cli/tests/cli/kill",
+    "crates/cli/tests/cli/lease",
+    "crates/cli/tests/cli/lock",
+    "crates/cli/tests/cli/maintenance",
+    "crates/cli/tests/cli/members",
+    "crates/cli/tests/cli/misuse",
+    "crates/cli/tests/cli/snapshot",
+    "crates/cli/tests/cli/users",
+    "crates/cli/tests/cli/watch",
     "crates/node/tests/api",
 ];
 
@@ -79,6 +82,10 @@ pub(crate) fn run_all(
     let Some(programs) = Program::build(root, &["--workspace"], Priority::Normal)? else {
         return Ok((false, Tally::default()));
     };
+    let (split, mut programs) = partition_by_source(programs, &SPLIT_TESTS);
+    for program in split {
+        programs.extend(program.split_by_module()?);
+    }
     let again: Vec<_> =
         programs.iter().filter(|it| it.has_source_in(&TESTS_REPEATED_ON_PAXOS)).cloned().collect();
     let (cpu_bound, others) = partition_by_source(programs, &CPU_BOUND_TESTS);
@@ -210,10 +217,14 @@ mod tests {
     #[test]
     fn every_source_that_is_named_is_there() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("it is in the workspace");
-        for source in
-            CPU_BOUND_TESTS.iter().chain(&SHARED_SERVER_TESTS).chain(&TESTS_REPEATED_ON_PAXOS)
+        for source in CPU_BOUND_TESTS
+            .iter()
+            .chain(&SPLIT_TESTS)
+            .chain(&SHARED_SERVER_TESTS)
+            .chain(&TESTS_REPEATED_ON_PAXOS)
         {
-            assert!(root.join(source).exists(), "{source}");
+            let path = root.join(source);
+            assert!(path.exists() || path.with_extension("rs").exists(), "{source}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Round trips and damaged files. `crates/cli/tests/import.rs` checks the format against etcd.
+//! Round trips and damaged files. `crates/cli/tests/cli/import.rs` checks the format against etcd.
 
 use std::io::Write as _;
 

@@ -1,0 +1,68 @@
+//! Generates the compatibility page.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::compatibility::{DIFFERENCES, Record};
+
+const PAGE: &str = "../../docs/server/etcd-compatibility.md";
+
+const INTRODUCTION: &str = "\
+# etcd compatibility
+
+A test sends the same requests to Althing and to Debian's etcd 3.4 and compares the responses,
+including error codes and messages. Fields whose values depend on the server are compared by
+presence. Althing's extra fields are numbered from 1000.
+
+The test fails if this table is incomplete or out of date. To regenerate the page, run
+`UPDATE_GOLDENFILES=1 cargo test -p althing-cli compatibility::`.
+
+| Call | Cases compared | Differences (case: Althing's behaviour) |
+|---|---:|---|
+";
+
+const TRANSPORTS: &str = "
+## Newer versions
+
+Althing reports the version 3.6.5. The comparison leaves out what etcd added after 3.4:
+
+- Status has `storageVersion`, `dbSizeQuota` and `downgradeInfo`, HashKV has `hash_revision`, and
+  Snapshot has `version`. Downgrade rejects every target version.
+- RangeStream of etcd 3.7, which Kubernetes 1.37 uses, returns a range in chunks. It is only served
+  over gRPC. Unlike in etcd, it also accepts sort orders and revision filters, and a compaction does
+  not interrupt it.
+
+[Metrics](metrics.md) lists which of etcd's metrics exist.
+
+## Transports
+
+- gRPC requests may be compressed with gzip. Responses are not compressed.
+- `/v3/watch` and `/v3/lease/keepalive` accept a WebSocket. Each message is one JSON document.
+- A token goes into the header `Token` or `Authorization`, with or without the prefix
+  `Grpc-Metadata-`. A WebSocket can also offer the subprotocols `Bearer, TOKEN`.
+- A node without a leader rejects every request with `hasleader: true`. It ends open streams with
+  that header after about three seconds.
+- `--cors` lists the allowed browser origins. The default is none, whereas etcd allows all.
+";
+
+/// Compares the page with the results. Rewrites it if `UPDATE_GOLDENFILES` is set.
+pub(crate) fn check(records: &[Record]) {
+    let mut calls: BTreeMap<&str, usize> = BTreeMap::new();
+    for record in records {
+        *calls.entry(record.call).or_default() += 1;
+    }
+    let mut page = INTRODUCTION.to_owned();
+    for (call, count) in calls {
+        let differs = DIFFERENCES.iter().filter(|(other, ..)| *other == call);
+        let reasons: Vec<String> =
+            differs.map(|(_, case, reason)| format!("{case}: {reason}")).collect();
+        page += &format!("| {call} | {count} | {} |\n", reasons.join("; "));
+    }
+    page += TRANSPORTS;
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE);
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        std::fs::write(&path, &page).expect("the page can be written");
+    }
+    let written = std::fs::read_to_string(&path).unwrap_or_default();
+    assert_eq!(written, page, "{PAGE} is out of date; run with UPDATE_GOLDENFILES=1");
+}

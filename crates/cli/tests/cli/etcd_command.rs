@@ -1,0 +1,386 @@
+//! `althing etcd` with the settings that Debian, kubeadm and etcdctl really write.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::io::Read as _;
+use std::os::unix::net::UnixDatagram;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use althing_testbed::{Member, Node, althing_command, etcd_3_5, kubernetes};
+use tempfile::TempDir;
+
+use crate::support::{Process, TEST_TIMEOUT, althing, free_port, http_get, skip, tool, wait_until};
+
+/// The machine's address inside a [`Sandbox`].
+const SANDBOX_IP: &str = "192.0.2.10";
+
+/// Private network and mount namespaces with an empty `/etc` and `/var/lib/etcd`, so that fixed
+/// ports and paths do not touch the machine.
+struct Sandbox {
+    holder: Process,
+    folder: TempDir,
+}
+
+impl Sandbox {
+    fn new(test: &str) -> Option<Self> {
+        let (unshare, ip) = (tool(test, "unshare", "util-linux")?, tool(test, "ip", "iproute2")?);
+        let script = format!(
+            "\"$0\" link set lo up && \"$0\" address add {SANDBOX_IP}/32 dev lo && \
+             {{ mount -t tmpfs none /var/lib/etcd || mount -t tmpfs none /var/lib; }} && \
+             mount -t tmpfs none /etc && echo && exec cat"
+        );
+        let mut command = Command::new(unshare);
+        command.args(["--map-root-user", "--net", "--mount", "sh", "-c", &script]).arg(ip);
+        let mut holder = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
+        if holder.stdout.take().expect("it is piped").read_exact(&mut [0]).is_err() {
+            skip(test, "this machine does not allow user namespaces");
+            return None;
+        }
+        Some(Self { holder, folder: tempfile::tempdir().expect("a temporary folder") })
+    }
+
+    fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = althing_command("nsenter");
+        command.args(["--preserve-credentials", "--user", "--net", "--mount", "--target"]);
+        command.arg(self.holder.id().to_string()).arg(program);
+        command
+    }
+
+    /// Returns a command that runs Althing under the name `etcd`.
+    fn etcd(&self) -> Command {
+        let link = self.folder.path().join("etcd");
+        std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_althing"), &link).expect("a new link");
+        self.command(link)
+    }
+}
+
+/// Starts a server and waits for its notification, as systemd does with `Type=notify`.
+fn start(folder: &Path, mut command: Command) -> Node {
+    let name = format!("server-{}", free_port());
+    let socket = UnixDatagram::bind(folder.join(&name)).expect("a new socket");
+    socket.set_read_timeout(Some(TEST_TIMEOUT)).expect("the timeout is valid");
+    command.env("NOTIFY_SOCKET", folder.join(&name));
+    let mut node = Node::new(folder, &name, String::new(), command);
+    node.start();
+    let mut message = [0; 64];
+    let size = socket.recv(&mut message).expect("the server notifies");
+    assert_eq!(&message[..size], b"READY=1\n");
+    node
+}
+
+/// Runs a command with more arguments. Returns its output, or its errors if it fails.
+fn run(mut command: Command, arguments: &str) -> Result<String, String> {
+    let output = command.args(arguments.split_whitespace()).output().expect("the program starts");
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+}
+
+/// Returns `althing etcd` with the data folder and the URLs of `member`, and more `flags`.
+fn althing_etcd(member: &Member, flags: &str) -> Command {
+    let mut command = althing();
+    command.args(["etcd", "--data-dir"]).arg(&member.data);
+    command.arg(format!("--listen-client-urls=http://localhost:{}", member.client));
+    command.arg(format!("--listen-peer-urls=http://127.0.0.1:{}", member.peer));
+    command.args(flags.split_whitespace());
+    command
+}
+
+/// Parses `NAME=value` or `NAME="value"`.
+fn assignment(line: &str) -> Option<(&str, &str)> {
+    let (name, value) = line.split_once('=').filter(|_| !line.starts_with('#'))?;
+    Some((name, value.trim_matches('"')))
+}
+
+#[test]
+fn debians_unit_starts_althing() {
+    const TEST: &str = "debians_unit_starts_althing";
+    let Some(etcdctl) = tool(TEST, "etcdctl", "etcd-client") else { return };
+    for program in [tool(TEST, "etcd", "etcd-server"), etcd_3_5(TEST, "etcd")].iter().flatten() {
+        let program = program.canonicalize().expect("the program exists");
+        let root = program.ancestors().nth(3).expect("the program is in usr/bin");
+        let read = |path: &str| fs::read_to_string(root.join(path));
+        let unit = read("usr/lib/systemd/system/etcd.service");
+        let Ok(unit) = unit.or_else(|_| read("lib/systemd/system/etcd.service")) else {
+            return skip(TEST, "etcd is not from a Debian package");
+        };
+        let Some(sandbox) = Sandbox::new(TEST) else { return };
+        let unit = unit.replace("%H", "host1").replace("%p", "etcd");
+        let values = |key| unit.lines().filter_map(assignment).filter(move |it| it.0 == key);
+        let value = |key| values(key).next().expect(key).1;
+        assert_eq!((value("Type"), value("ExecStart")), ("notify", "/usr/bin/etcd $DAEMON_ARGS"));
+        let file =
+            read(value("EnvironmentFile").trim_start_matches(['-', '/'])).unwrap_or_default();
+        let lines = values("Environment").map(|it| it.1).chain(file.lines());
+        let mut server = sandbox.etcd();
+        for (name, value) in lines.filter_map(assignment) {
+            match name {
+                "DAEMON_ARGS" => server.args(value.split_whitespace()),
+                _ => server.env(name, value),
+            };
+        }
+        let _server = start(sandbox.folder.path(), server);
+        assert_eq!(run(sandbox.command(&etcdctl), "put a b").as_deref(), Ok("OK\n"));
+        let members = run(sandbox.command(&etcdctl), "member list").expect("the list");
+        assert!(
+            members.contains("host1, http://localhost:2380, http://localhost:2379"),
+            "{members}"
+        );
+        run(sandbox.command("ls"), "/var/lib/etcd/default/identity").expect("the data is there");
+    }
+}
+
+#[test]
+fn kubeadms_static_pod_starts_althing() {
+    const TEST: &str = "kubeadms_static_pod_starts_althing";
+    let Some(kubeadm) = kubernetes(TEST, "kubeadm") else { return };
+    let Some(etcdctl) = tool(TEST, "etcdctl", "etcd-client") else { return };
+    let Some(curl) = tool(TEST, "curl", "curl") else { return };
+    let Some(sandbox) = Sandbox::new(TEST) else { return };
+    let config = sandbox.folder.path().join("kubeadm.yaml");
+    let text = format!(
+        "apiVersion: kubeadm.k8s.io/v1beta4\nkind: InitConfiguration\n\
+         localAPIEndpoint: {{advertiseAddress: {SANDBOX_IP}}}\n\
+         nodeRegistration: {{name: cp1, criSocket: 'unix:///nonexistent'}}\n---\n\
+         apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n\
+         kubernetesVersion: v1.34.0\n"
+    );
+    fs::write(&config, text).expect("the folder is writable");
+    let certificates = ["etcd-ca", "etcd-server", "etcd-peer", "apiserver-etcd-client"];
+    for phase in certificates.map(|it| format!("certs {it}")).iter().chain([&"etcd local".into()]) {
+        let arguments = format!("init phase {phase} --config {}", config.display());
+        run(sandbox.command(&kubeadm), &arguments).expect(phase);
+    }
+    let pod = run(sandbox.command("cat"), "/etc/kubernetes/manifests/etcd.yaml").expect("a pod");
+    let pod = &yaml_rust2::YamlLoader::load_from_str(&pod).expect("it is YAML")[0];
+    let container = &pod["spec"]["containers"][0];
+    let words = container["command"].as_vec().expect("a list");
+    let mut server = sandbox.etcd();
+    server.args(words[1..].iter().map(|word| word.as_str().expect("a string")));
+    let server = start(sandbox.folder.path(), server);
+
+    let pki = "/etc/kubernetes/pki";
+    let login =
+        format!("--cert {pki}/apiserver-etcd-client.crt --key {pki}/apiserver-etcd-client.key");
+    for host in ["127.0.0.1", SANDBOX_IP] {
+        let put = format!("--endpoints https://{host}:2379 --cacert {pki}/etcd/ca.crt put a b");
+        assert_eq!(
+            run(sandbox.command(&etcdctl), &format!("{login} {put}")).as_deref(),
+            Ok("OK\n")
+        );
+    }
+    let get = |url: &str| run(sandbox.command(&curl), &format!("-fsS --noproxy * {url}"));
+    let version = format!("--cacert {pki}/etcd/ca.crt https://127.0.0.1:2379/version");
+    get(&format!("{login} {version}")).expect("a client with a certificate is served");
+    get(&version).expect_err("a client needs a certificate");
+    for probe in ["startupProbe", "livenessProbe", "readinessProbe"] {
+        let path = container[probe]["httpGet"]["path"].as_str().expect("a path");
+        get(&format!("http://127.0.0.1:2381{path}")).expect(probe);
+    }
+    assert!(server.log().contains("no effect: --feature-gates, --snapshot-count\n"));
+}
+
+#[test]
+fn a_member_joins_with_what_etcdctl_prints_and_restarts_with_any_initial_flags() {
+    const TEST: &str = "a_member_joins_with_what_etcdctl_prints";
+    let Some(etcdctl) = tool(TEST, "etcdctl", "etcd-client") else { return };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (folder, members) = (folder.path(), Member::numbered(2, folder.path()));
+    let etcdctl = |at: usize, arguments: &str| {
+        run(Command::new(&etcdctl), &format!("--endpoints {} {arguments}", members[at].endpoint()))
+    };
+    let peer = |at: usize| format!("http://127.0.0.1:{}", members[at].peer);
+    // The second member reaches the first at its second listener.
+    let flags = format!(
+        "--name n1 --initial-cluster-token t --election-timeout 500 \
+         --listen-peer-urls http://127.0.0.1:{},{url} --initial-advertise-peer-urls {url}",
+        free_port(),
+        url = peer(0)
+    );
+    let first = start(folder, althing_etcd(&members[0], &flags));
+    etcdctl(0, "put a b").expect("the put succeeds");
+    let printed = etcdctl(0, &format!("member add n2 --peer-urls {}", peer(1))).expect("added");
+    let mut joining = althing_etcd(&members[1], "");
+    joining.envs(printed.lines().filter_map(assignment));
+    let second = start(folder, joining);
+    let has_data = || etcdctl(1, "get a").as_deref() == Ok("a\nb\n");
+    wait_until("the new member has the data", has_data);
+    drop((first, second));
+
+    let mut mistaken = althing_etcd(&members[0], "--name n1 --initial-cluster-state existing");
+    mistaken.args(["--initial-cluster", "x=http://127.0.0.1:1", "--election-timeout=500"]);
+    let mut first = members[0].node(mistaken);
+    first.start();
+    let _second = start(folder, althing_etcd(&members[1], "--name n2"));
+    wait_until("both members form a quorum again", has_data);
+    let list = etcdctl(1, "member list").expect("the list");
+    assert!((0..2).all(|at| list.contains(&format!("n{}, {}", at + 1, peer(at)))), "{list}");
+}
+
+#[test]
+fn etcds_folder_is_refused_until_althings_data_is_beside_it() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (folder, members) = (folder.path(), Member::numbered(2, folder.path()));
+    let (source, target) = (&members[0], &members[1]);
+    let data = target.data.display();
+    let etcds_data = || fs::create_dir_all(target.data.join("member/wal")).expect("a folder");
+    etcds_data();
+    let serve = format!("serve --name a --data {data} --listen-client 127.0.0.1:0");
+    let serve = format!("{serve} --listen-peer 127.0.0.1:{}", target.peer);
+    for refused in [run(althing(), &serve), run(althing_etcd(target, "--name a"), "")] {
+        let error = refused.expect_err("the folder is etcd's");
+        assert!(
+            error.contains(&format!("althing import {data} --data {data} --name a ")),
+            "{error}"
+        );
+    }
+    assert_eq!(fs::read_dir(&target.data).expect("it exists").count(), 1, "it is untouched");
+
+    let mut command = althing();
+    command.args(["serve", "--listen-peer", &format!("127.0.0.1:{}", source.peer), "--data"]);
+    let listeners = format!("127.0.0.1:{},{}", free_port(), source.endpoint());
+    command.arg(&source.data).args(["--listen-client", &listeners]);
+    let _source = start(folder, command);
+    let at = |member: &Member, arguments: &str| {
+        run(althing(), &format!("--endpoints {} {arguments}", member.endpoint())).expect(arguments)
+    };
+    let backup = folder.join("backup").display().to_string();
+    at(source, "kv put key kept");
+    at(source, &format!("snapshot save {backup}"));
+    fs::remove_dir_all(&target.data).expect("the test owns it");
+    at(source, &format!("snapshot restore {backup} --data {data} --cluster-token other"));
+    etcds_data();
+    let stale = "--name a --initial-cluster-state existing --initial-cluster b=http://127.0.0.1:1";
+    let _target = start(folder, althing_etcd(target, stale));
+    assert!(at(target, "kv get key").contains("kept"));
+}
+
+#[test]
+fn tls_follows_the_scheme_and_etcds_restrictions() {
+    const TEST: &str = "tls_follows_the_scheme_and_etcds_restrictions";
+    let Some(curl) = tool(TEST, "curl", "curl") else { return };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (member, pki) = (Member::new("n1", folder.path()), folder.path().display());
+    for kind in ["authority", "node n1", "client root"] {
+        run(althing(), &format!("certificate {kind} --folder {pki}")).expect(kind);
+    }
+    let (secure, plain) = (format!("https://localhost:{}", free_port()), member.endpoint());
+    let start_with = |flags: &str| {
+        let flags = format!(
+            "--listen-client-urls {secure},http://{plain} --cert-file {pki}/n1.crt \
+             --key-file {pki}/n1.key --trusted-ca-file {pki}/ca.crt {flags}"
+        );
+        start(folder.path(), althing_etcd(&member, &flags))
+    };
+    let login = format!("--cacert {pki}/ca.crt --cert {pki}/root.crt --key {pki}/root.key");
+    let post = |options: &str, path: &str, body: &str| {
+        let arguments = format!("-fsS --noproxy * {login} {options} -d {body} {secure}/v3/{path}");
+        run(Command::new(&curl), &arguments)
+    };
+    let get = |options| post(options, "kv/range", r#"{"key":"YQ=="}"#);
+
+    let server = start_with("--client-cert-auth --tls-min-version TLS1.3");
+    assert_eq!(http_get(member.client, "/readyz").map(|it| it.0), Some(200));
+    post("", "auth/user/add", r#"{"name":"root","options":{"no_password":true}}"#).expect("added");
+    post("", "auth/role/add", r#"{"name":"root"}"#).expect("added");
+    post("", "auth/user/grant", r#"{"user":"root","role":"root"}"#).expect("granted");
+    post("", "auth/enable", "{}").expect("enabled");
+    get("").expect("the certificate names the user");
+    get("--tls-max 1.2").expect_err("TLS 1.2 is off");
+    drop(server);
+
+    let _server = start_with("--cipher-suites TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305");
+    let status =
+        |suite| post(&format!("--tls-max 1.2 --ciphers {suite}"), "kv/range", r#"{"key":"YQ=="}"#);
+    let error = status("ECDHE-ECDSA-CHACHA20-POLY1305").expect_err("the certificate is no user");
+    assert!(error.contains("returned error: 4"), "{error}");
+    let error = status("ECDHE-ECDSA-AES128-GCM-SHA256").expect_err("the suite is not listed");
+    assert!(error.contains("handshake"), "{error}");
+}
+
+#[test]
+fn a_config_file_means_the_same_to_etcd_and_althing() {
+    const TEST: &str = "a_config_file_means_the_same_to_etcd_and_althing";
+    let (Some(etcd), Some(curl)) = (etcd_3_5(TEST, "etcd"), tool(TEST, "curl", "curl")) else {
+        return;
+    };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let pki = folder.path().display();
+    for kind in ["authority", "node n1", "client app"] {
+        run(althing(), &format!("certificate {kind} --folder {pki}")).expect(kind);
+    }
+    let mut ours = althing();
+    ours.arg("etcd");
+    for mut program in [Command::new(etcd), ours] {
+        let member = Member::new("n1", folder.path());
+        let (client, peer) = (member.endpoint(), member.peer_address());
+        let yaml = format!(
+            "name: first\nname: repeated\n<<: [{{name: merged}}, {{name: last}}]\n\
+             Data-Dir: {}\nquota-backend-bytes: 8.589934592e+09\n\
+             listen-client-urls: &url https://{client}\nadvertise-client-urls: *url\n\
+             listen-peer-urls: &peer http://{peer}\ninitial-advertise-peer-urls: *peer\n\
+             x-tls: &tls\n  trusted-ca-file: {pki}/ca.crt\n  client-cert-auth: yes\n  key-file: x\n\
+             client-transport-security:\n  <<: *tls\n  cert-file: {pki}/n1.crt\n  \
+             key-file: {pki}/n1.key\n",
+            member.data.display(),
+        );
+        let file = member.data.with_extension("yml");
+        fs::write(&file, yaml).expect("writable");
+        program.arg("--config-file").arg(file);
+        let mut server = member.node(program);
+        server.start();
+        let get = |login: &str, path: &str| {
+            let options = format!("-fsS --noproxy * --cacert {pki}/ca.crt {login}");
+            run(Command::new(&curl), &format!("{options} https://{client}{path}"))
+        };
+        let login = format!("--cert {pki}/app.crt --key {pki}/app.key");
+        wait_until("a client with a certificate is served", || get(&login, "/health").is_ok());
+        get("", "/health").expect_err("a client needs a certificate");
+        assert!(server.log().contains("merged") && member.data.exists(), "{}", server.log());
+    }
+}
+
+#[test]
+fn a_misspelled_security_variable_stops_serve() {
+    let check = |variable: &str| {
+        let mut command = althing();
+        command.env(format!("ALTHING_{variable}"), "file");
+        run(command, "serve --check")
+    };
+    for variable in ["CLIENT_CA_FILE", "CLINET_CA", "ROOT_PASSWORD", "TLSCERT"] {
+        assert!(check(variable).expect_err(variable).contains("security setting"));
+    }
+    let mut lower_case = althing();
+    lower_case.env("althing_client_ca", "file");
+    assert!(run(lower_case, "serve --check").expect_err("no effect").contains("client-ca"));
+    for variable in ["CACERT", "CERT", "KEY", "PASSWORD", "TOKEN", "URL", "PEER_PORT"] {
+        check(variable).expect(variable);
+    }
+}
+
+#[test]
+fn every_flag_of_real_etcd_is_known_and_the_version_has_its_form() {
+    const TEST: &str = "every_flag_of_real_etcd_is_known";
+    let flags = |help: &str| -> Vec<String> {
+        let words = help.lines().filter_map(|line| line.strip_prefix("  --")?.split(' ').next());
+        words.map(str::to_owned).collect()
+    };
+    let known = flags(&run(althing(), "etcd -help").expect("the help"));
+    let programs: [Option<PathBuf>; 2] =
+        [tool(TEST, "etcd", "etcd-server"), etcd_3_5(TEST, "etcd")];
+    for program in programs.iter().flatten() {
+        let output = Command::new(program).arg("--help").output().expect("etcd starts");
+        let mut real = flags(&String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+        assert!(real.len() > 70, "{real:?}");
+        real.retain(|flag| !known.contains(flag));
+        assert_eq!(real, [""; 0], "{}", program.display());
+
+        let labels = |command| -> Vec<String> {
+            let text = run(command, "--version").expect("the version");
+            text.lines().filter_map(|line| Some(line.split_once(": ")?.0.to_owned())).collect()
+        };
+        let mut ours = althing();
+        ours.arg("etcd");
+        assert_eq!(labels(ours), labels(Command::new(program)));
+    }
+}

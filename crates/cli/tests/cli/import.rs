@@ -1,0 +1,697 @@
+//! Moves a filled etcd to Althing and back, and compares every field on the way.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::time::{Duration, Instant};
+
+use althing_etcd_api::{authpb, etcdserverpb as pb, mvccpb};
+use althing_etcd_client::{Channel, Client, Connector, Rotation, User};
+use althing_testbed::{Member, Node, etcd_3_5};
+use futures_util::{StreamExt as _, stream};
+use pb::auth_client::AuthClient;
+use pb::kv_client::KvClient;
+use pb::lease_client::LeaseClient;
+use pb::request_op::Request as Operation;
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use crate::support::{
+    self, Cluster, Server, TEST_TIMEOUT, althing, code, http_get, tool, wait_until,
+};
+
+const KEYS: usize = 100_000;
+const ROOT: &str = "--user=root:root password";
+
+#[tokio::test]
+async fn etcd_3_4_moves_here_and_back() {
+    let test = "etcd_3_4_moves_here_and_back";
+    let Some(etcd) = tool(test, "etcd", "etcd-server") else { return };
+    let Some(etcdctl) = tool(test, "etcdctl", "etcd-client") else { return };
+    move_here_and_back(Tools { etcd, etcdutl: etcdctl.clone(), etcdctl }, KEYS).await;
+}
+
+#[tokio::test]
+async fn etcd_3_5_moves_here_and_back() {
+    let Some(tools) = Tools::of_3_5("etcd_3_5_moves_here_and_back") else { return };
+    let keys = if std::env::var_os("ALTHING_SOAK").is_some() { KEYS } else { KEYS / 10 };
+    move_here_and_back(tools, keys).await;
+}
+
+async fn move_here_and_back(tools: Tools, keys: usize) {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let path = |name| folder.path().join(name).display().to_string();
+    let (member, etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
+    let endpoint = member.endpoint();
+    fill(&tools, &endpoint, keys).await;
+    let original = Contents::of(&endpoint).await;
+    assert!(original.keys.len() > keys * 9 / 10 && original.events.len() > keys);
+
+    tools.etcdctl(&endpoint, &[ROOT, "snapshot", "save", &path("etcd.db")]);
+    let from_file = import_and_start(&path("etcd.db"), 1);
+    Contents::of(&from_file.endpoints()).await.assert_equals(&original);
+    drop(from_file);
+
+    follow_while_changing(&tools, &endpoint, &folder).await;
+    let changed = Contents::of(&endpoint).await;
+    assert!(changed.revision > original.revision && changed.leases != original.leases);
+    drop(etcd);
+    let followed = import_and_start(&path("followed"), 3);
+    let here = followed.servers[2].endpoint();
+    Contents::of(&here).await.assert_equals(&changed);
+    tools.etcdctl(&here, &["--user=reader:second password", "put", "key/reader", "1"]);
+
+    tools.etcdctl(&here, &[ROOT, "user", "add", "newcomer:password"]);
+    let last = Contents::of(&here).await;
+    tools.etcdctl(&here, &[ROOT, "snapshot", "save", &path("back.db")]);
+    drop(followed);
+    let status = succeeds(althing().args(["snapshot", "status", &path("back.db")]));
+    assert!(stderr(&status).ends_with("in etcd: newcomer\n"), "{status:?}");
+    let (back, _etcd) = tools.restore_etcd(&path("back.db"), Member::new("back", folder.path()));
+    Contents::of(&back.endpoint()).await.assert_equals(&last);
+    // etcd rebalances and splits the imported pages.
+    let revision = (last.revision + 2).to_string();
+    for command in ["del --prefix key/", "put new 1", &format!("compact --physical {revision}")] {
+        let words: Vec<_> = [ROOT].into_iter().chain(command.split(' ')).collect();
+        tools.etcdctl(&back.endpoint(), &words);
+    }
+}
+
+#[test]
+fn a_data_folder_is_imported_only_if_it_holds_every_write() {
+    let test = "a_data_folder_is_imported_only_if_it_holds_every_write";
+    let Some(etcd) = tool(test, "etcd", "etcd-server") else { return };
+    let Some(etcdctl) = tool(test, "etcdctl", "etcd-client") else { return };
+    let tools = Tools { etcd, etcdutl: etcdctl.clone(), etcdctl };
+    let mut cluster = Cluster::plan(1, &[]);
+    let member = Member::new("etcd", cluster.servers[0].data.parent().expect("it has a parent"));
+    let (member, mut etcd) = tools.start_etcd(member);
+    let (source, database) =
+        (member.data.display().to_string(), member.data.join("member/snap/db"));
+    cluster.servers[0].move_data(member.data.clone());
+    let is_refused = |reason: &str| {
+        let output = import(&source, &cluster, 0).output().expect("the binary starts");
+        assert!(code(&output) == Some(1) && stderr(&output).contains(reason), "{output:?}");
+    };
+    tools.etcdctl(&member.endpoint(), &["put", "key", "first"]);
+    is_refused("etcd is running");
+    stop(&mut etcd);
+    let outdated = fs::read(&database).expect("readable");
+    etcd.start();
+    wait_for_etcd(&member);
+    tools.etcdctl(&member.endpoint(), &["put", "key", "second"]);
+    let copy = import_and_start(&format!("etcd://{}", member.endpoint()), 1);
+    assert_eq!(tools.etcdctl(&copy.endpoints(), &["get", "key"]), "key\nsecond\n");
+    stop(&mut etcd);
+
+    // After a crash the database is behind the log.
+    let current = fs::read(&database).expect("readable");
+    fs::write(&database, outdated).expect("writable");
+    is_refused("writes that the database lacks");
+    fs::write(&database, &current).expect("writable");
+    succeeds(&mut import(&source, &cluster, 0));
+    is_refused("not empty");
+    cluster.servers[0].start();
+    cluster.servers[0].wait_until_ready();
+    assert_eq!(tools.etcdctl(&cluster.endpoints(), &["get", "key", "--rev=2"]), "key\nfirst\n");
+    assert!(fs::read(&database).expect("readable") == current, "etcd's files are unchanged");
+}
+
+/// A crash leaves the log with an older database. Each change is the only one that it lacks.
+#[test]
+fn a_crashed_folder_is_refused_whatever_change_its_database_lacks() {
+    for tools in Tools::of_each_version("a_crashed_folder_is_refused") {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let (member, mut etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
+        let (endpoint, database) = (member.endpoint(), member.data.join("member/snap/db"));
+        let grant = |id: i64| {
+            let body = format!(r#"{{"ID": {id}, "TTL": 3600}}"#);
+            let response = support::http(member.client, "POST", "/v3/lease/grant", &body);
+            assert_eq!(response.expect("a response").0, 200);
+        };
+        let status = || {
+            let output = althing().args(["snapshot", "status"]).arg(&member.data).output();
+            output.expect("the binary starts")
+        };
+        grant(1);
+        tools.script(&endpoint, &["put leased 1 --lease=1", "put key 1", "role add reader"]);
+        tools.script(&endpoint, &["user add root:secret", "user grant-role root root"]);
+        tools.script(&endpoint, &["user grant-role root reader"]);
+        stop(&mut etcd);
+        for change in [
+            "grant",
+            "lease revoke 2",
+            "lease revoke 1",
+            "compact 3",
+            "user revoke-role root reader",
+            "auth enable",
+            "auth disable --user=root:secret",
+        ] {
+            let outdated = fs::read(&database).expect("readable");
+            etcd.start();
+            wait_for_etcd(&member);
+            match change {
+                "grant" => grant(2),
+                _ => tools.script(&endpoint, &[change]),
+            }
+            if change != "auth enable" {
+                // Reads of users pass through the log too.
+                tools.script(&endpoint, &["user list", "user get root", "alarm list"]);
+            }
+            stop(&mut etcd);
+            let (clean, case) = (status(), format!("{change} on {}", tools.etcd.display()));
+            assert_eq!(code(&clean), Some(0), "{case}: {clean:?}");
+            let current = fs::read(&database).expect("readable");
+            fs::write(&database, outdated).expect("writable");
+            assert!(stderr(&status()).contains("that the database lacks"), "{case}");
+            fs::write(&database, current).expect("writable");
+        }
+    }
+}
+
+#[test]
+fn a_snapshot_without_its_hash_needs_skip_hash_check() {
+    let Some(tools) = Tools::of_3_5("a_snapshot_without_its_hash") else { return };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (member, _etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
+    let file = folder.path().join("etcd.db").display().to_string();
+    tools.script(&member.endpoint(), &["put key value", &format!("snapshot save {file}")]);
+    let whole = fs::read(&file).expect("readable");
+    let cut = &whole[..whole.len() - 32];
+    for (bytes, reason) in [(cut, "--skip-hash-check"), (&[cut, &[0; 32]].concat(), "mismatch")] {
+        fs::write(&file, bytes).expect("writable");
+        for words in ["import", "snapshot restore", "snapshot status"] {
+            let (mut command, here) = (althing(), tempfile::tempdir().expect("a folder"));
+            command.current_dir(&here).args(words.split(' ')).arg(&file);
+            let refused = command.output().expect("the binary starts");
+            assert!(code(&refused) == Some(1) && stderr(&refused).contains(reason), "{refused:?}");
+            let forced = succeeds(command.arg("--skip-hash-check"));
+            assert!(stderr(&forced).contains("warning: the hash was not checked"), "{forced:?}");
+        }
+    }
+}
+
+#[test]
+fn a_second_switch_serves_etcds_later_writes_or_stops() {
+    for tools in Tools::of_each_version("a_second_switch") {
+        let mut cluster = Cluster::plan(1, &[]);
+        let folder = cluster.servers[0].data.parent().expect("it has a parent").to_owned();
+        let (member, mut etcd) = tools.start_etcd(Member::new("etcd", &folder));
+        let (data, file) = (member.data.display().to_string(), folder.join("first.db"));
+        let file = file.display().to_string();
+        cluster.servers[0].move_data(member.data.clone());
+        tools.script(&member.endpoint(), &["put key first", &format!("snapshot save {file}")]);
+        stop(&mut etcd);
+        let mut go_back = |lines: &[&str]| {
+            etcd.start();
+            wait_for_etcd(&member);
+            tools.script(&member.endpoint(), lines);
+            stop(&mut etcd);
+        };
+        let serves = |cluster: &mut Cluster, value: &str| {
+            cluster.servers[0].start();
+            cluster.servers[0].wait_until_ready();
+            let got = tools.etcdctl(&cluster.endpoints(), &["get", "key"]);
+            assert_eq!(got, format!("key\n{value}\n"));
+            cluster.servers[0].kill();
+        };
+        succeeds(&mut import(&file, &cluster, 0));
+        go_back(&["get key"]);
+        serves(&mut cluster, "first");
+
+        go_back(&["put key second"]);
+        let mut serve = althing();
+        serve.args(cluster.servers[0].arguments());
+        for command in [serve, althing_as_etcd(&cluster.servers[0], &cluster.servers[..1])] {
+            refuses_to_start(&member, command, 11, "after the import");
+        }
+        is_refused(&mut import(&data, &cluster, 0), "every file beside `member`");
+        for entry in fs::read_dir(&member.data).expect("it exists").flatten() {
+            if entry.file_name() != "member" {
+                fs::remove_file(entry.path()).expect("Althing has only files there");
+            }
+        }
+        is_refused(&mut import(&file, &cluster, 0), "older than etcd's data");
+        succeeds(&mut import(&data, &cluster, 0));
+        serves(&mut cluster, "second");
+
+        // Earlier versions kept no record.
+        fs::remove_file(member.data.join("etcd-position.json")).expect("it exists");
+        serves(&mut cluster, "second");
+        assert!(cluster.servers[0].log().contains("cannot tell whether etcd has run"));
+    }
+}
+
+#[test]
+fn members_that_are_imported_one_by_one_do_not_become_separate_clusters() {
+    let Some(tools) = Tools::of_3_5("members_that_are_imported_one_by_one") else { return };
+    let cluster = Cluster::plan(3, &[]);
+    let members: Vec<Member> = cluster.servers.iter().map(|it| Member::clone(it)).collect();
+    let start = |member: &Member, command| {
+        let mut node = member.node(command);
+        node.start();
+        node
+    };
+    let etcd = members.iter().map(|it| start(it, it.etcd_command(&tools.etcd, &members, "http")));
+    let mut etcd: Vec<Node> = etcd.collect();
+    members.iter().for_each(wait_for_etcd);
+    let file = members[0].data.with_extension("db").display().to_string();
+    tools.script(&members[0].endpoint(), &["put key value", &format!("snapshot save {file}")]);
+    etcd.iter_mut().for_each(Node::kill);
+
+    let alone = |words: &str, member: &Member| {
+        let mut command = althing();
+        command.args(words.split(' ')).args([&file, "--name", &member.name, "--data"]);
+        command.arg(&member.data);
+        command
+    };
+    for (at, words) in ["import", "snapshot restore"].into_iter().enumerate() {
+        let member = &members[at];
+        is_refused(&mut alone(words, member), "--initial-cluster is missing");
+        fs::remove_dir_all(&member.data).expect("the test owns it");
+        assert!(stderr(&succeeds(&mut alone(words, member))).contains("had more members"));
+        let as_etcd = althing_as_etcd(member, &cluster.servers);
+        refuses_to_start(member, as_etcd, 1, "lists several members");
+        let mut serve = althing();
+        serve.args(cluster.servers[at].arguments());
+        refuses_to_start(member, serve, 1, "without all members");
+    }
+
+    // A cluster of one that has grown starts with the longer list.
+    let first = &members[0];
+    let mut node = start(first, althing_as_etcd(first, &cluster.servers[..1]));
+    cluster.servers[0].wait_until_ready();
+    let add = format!("member add n2 --learner --peer-urls http://{}", members[1].peer_address());
+    tools.script(&first.endpoint(), &[&add]);
+    node.kill();
+    let _node = start(first, althing_as_etcd(first, &cluster.servers[..2]));
+    cluster.servers[0].wait_until_ready();
+}
+
+/// The import's default cluster token is not that of `althing etcd`, and only the folder has it.
+#[test]
+fn an_imported_member_that_lost_its_data_exits_with_11() {
+    let Some(tools) = Tools::of_3_5("an_imported_member_that_lost_its_data") else { return };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (member, _etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
+    let file = folder.path().join("etcd.db").display().to_string();
+    tools.script(&member.endpoint(), &["put key value", &format!("snapshot save {file}")]);
+    let mut cluster = import_and_start(&file, 3);
+    for at in [2, 1] {
+        cluster.servers[at].kill();
+        let server = &cluster.servers[at];
+        fs::remove_dir_all(&server.data).expect("the test owns it");
+        refuses_to_start(server, althing_as_etcd(server, &cluster.servers), 11, "lost its data");
+    }
+
+    cluster.servers[0].kill();
+    let server = &cluster.servers[0];
+    for (name, code) in [("origin", 11), ("initial-settings.json", 1)] {
+        let (path, aside) = (server.data.join(name), folder.path().join(name));
+        fs::rename(&path, &aside).expect("it exists");
+        refuses_to_start(server, althing_as_etcd(server, &cluster.servers), code, name);
+        fs::rename(&aside, &path).expect("it exists");
+    }
+}
+
+#[test]
+fn a_source_is_imported_beside_etcds_data_only_if_it_holds_every_change() {
+    for tools in Tools::of_each_version("a_source_is_imported_beside_etcds_data") {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let path = |name: &str| folder.path().join(name).display().to_string();
+        let (other, _other) = tools.start_etcd(Member::new("other", folder.path()));
+        tools.script(&other.endpoint(), &["put key other"; 12]);
+        tools.script(&other.endpoint(), &[&format!("snapshot save {}", path("other.db"))]);
+        tools.script(&other.endpoint(), &["compact 13"]);
+        tools.script(&other.endpoint(), &[&format!("snapshot save {}", path("compacted.db"))]);
+
+        let (member, mut etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
+        let (endpoint, database) = (member.endpoint(), member.data.join("member/snap/db"));
+        let grant =
+            support::http(member.client, "POST", "/v3/lease/grant", r#"{"ID":1,"TTL":999}"#);
+        assert_eq!(grant.expect("a response").0, 200);
+        let (before, after) = (path("before.db"), path("after.db"));
+        let save = format!("snapshot save {after}");
+        tools.script(&endpoint, &["put leased 1 --lease=1", "put key 1", "put gone 1", &save]);
+        stop(&mut etcd);
+        let check = |source: &str, is_whole: bool, case: &str| {
+            let mut import = althing();
+            let output = import.args(["import", source, "--data"]).arg(&member.data).output();
+            let (output, etcd) = (output.expect("the binary starts"), tools.etcd.display());
+            assert_eq!(output.status.success(), is_whole, "{case} on {etcd}: {output:?}");
+            assert!(is_whole || stderr(&output).contains("move `member` out"), "{output:?}");
+            for entry in fs::read_dir(&member.data).expect("it exists").flatten() {
+                if entry.file_name() != "member" {
+                    fs::remove_file(entry.path()).expect("Althing has only files there");
+                }
+            }
+        };
+        for source in
+            [path("other.db"), path("compacted.db"), format!("etcd://{}", other.endpoint())]
+        {
+            check(&source, false, &source);
+        }
+        for (changes, is_harmless) in [
+            (&["lease keep-alive --once 1", "lease revoke 1", "del none", "compact 5"][..], true),
+            (&["put key 2"], false),
+            (&["del gone"], false),
+            (&["put brief 1", "del brief"], false),
+            (&["user add root:secret", "user grant-role root root"], false),
+            (&["auth enable"], false),
+        ] {
+            let (outdated, case) = (fs::read(&database).expect("readable"), changes[0]);
+            fs::rename(&after, &before).expect("it exists");
+            etcd.start();
+            wait_for_etcd(&member);
+            tools.script(&endpoint, changes);
+            let login = if case == "auth enable" { " --user=root:secret" } else { "" };
+            tools.script(&endpoint, &[&format!("{save}{login}")]);
+            stop(&mut etcd);
+            check(&before, is_harmless, case);
+            check(&after, true, case);
+            // After a crash only the log has the changes.
+            let current = fs::read(&database).expect("readable");
+            fs::write(&database, outdated).expect("writable");
+            check(&before, is_harmless, case);
+            check(&after, !case.starts_with("user"), case);
+            fs::write(&database, current).expect("writable");
+        }
+    }
+}
+
+/// Writes every key three times, with leases, deletes, a compaction, users and roles.
+async fn fill(tools: &Tools, endpoint: &str, keys: usize) {
+    let channel = connect(endpoint, None).await;
+    for id in [1, 2, -3] {
+        let grant = pb::LeaseGrantRequest { id, ttl: 3600 + id };
+        LeaseClient::new(channel.clone()).lease_grant(grant).await.expect("a new lease");
+    }
+    let mut revisions = Vec::new();
+    for round in 0..3 {
+        revisions.push(put_keys(&channel, keys, round).await);
+        tools.etcdctl(endpoint, &["del", "--prefix", &format!("key/00{round}")]);
+    }
+    tools.etcdctl(endpoint, &["put", "large", &"x".repeat(100_000)]);
+    tools.etcdctl(endpoint, &["compact", &(revisions[1] - 9).to_string()]);
+    for command in [
+        "user add root --interactive=false --new-user-password=root_password",
+        "user grant-role root root",
+        "user add reader --interactive=false --new-user-password=first_password",
+        "user add service --no-password",
+        "role add readers",
+        "role grant-permission readers read key/ --prefix",
+        "role grant-permission readers write key/reader",
+        "user grant-role reader readers",
+        "auth enable",
+    ] {
+        let words: Vec<_> = command.split(' ').map(|word| word.replace('_', " ")).collect();
+        tools.etcdctl(endpoint, &words.iter().map(String::as_str).collect::<Vec<_>>());
+    }
+}
+
+/// Writes the first `count` keys and returns the last revision.
+async fn put_keys(channel: &Channel, count: usize, round: usize) -> i64 {
+    let put = |number: usize| pb::RequestOp {
+        request: Some(Operation::RequestPut(pb::PutRequest {
+            key: format!("key/{number:05}").into(),
+            value: vec![round as u8; number % 40].into(),
+            lease: [1, 2, -3].get((number + round) % 50).copied().unwrap_or(0),
+            ..Default::default()
+        })),
+    };
+    let mut revision = 0;
+    for first in (0..count).step_by(125) {
+        let success = (first..count.min(first + 125)).map(put).collect();
+        let txn = pb::TxnRequest { success, ..Default::default() };
+        let response = KvClient::new(channel.clone()).txn(txn).await.expect("the puts succeed");
+        revision = response.into_inner().header.expect("a header").revision;
+    }
+    revision
+}
+
+/// Follows etcd into the file `followed` while keys, leases, a password and the compaction change.
+async fn follow_while_changing(tools: &Tools, endpoint: &str, folder: &TempDir) {
+    let mut command = althing();
+    command.args(["import", &format!("etcd://{endpoint}"), "--user=root", "--timeout=60s"]);
+    command.env("ALTHING_PASSWORD", "root password");
+    command.arg("--follow").arg(folder.path().join("followed"));
+    let mut import = Node::new(folder.path(), "import", String::new(), command);
+    import.start();
+    let start = Instant::now();
+    while !import.log().contains("following etcd") {
+        assert!(start.elapsed() < TEST_TIMEOUT, "{}", import.log());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let revision = put_keys(&connect(endpoint, Some("root")).await, 1000, 3).await;
+    for command in [
+        &["lease", "revoke", "2"][..],
+        &["lease", "grant", "7200"],
+        &["del", "--prefix", "key/009"],
+        &["compact", &(revision - 30).to_string()],
+    ] {
+        tools.etcdctl(endpoint, &[&[ROOT], command].concat());
+    }
+    let (name, password) = ("reader".to_owned(), "second password".to_owned());
+    let change = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
+    let mut auth = AuthClient::new(connect(endpoint, Some("root")).await);
+    auth.user_change_password(change).await.expect("the password changes");
+    import.process().signal(Signal::INT);
+    assert!(import.process_mut().wait().expect("the import exits").success(), "{}", import.log());
+    assert!(import.log().contains("no difference"), "{}", import.log());
+}
+
+/// Everything that a client can read from a cluster.
+struct Contents {
+    revision: i64,
+    compacted: i64,
+    keys: Vec<mvccpb::KeyValue>,
+    /// The keys at the compacted revision.
+    oldest_keys: Vec<mvccpb::KeyValue>,
+    /// The history after the compacted revision.
+    events: Vec<mvccpb::Event>,
+    /// The ID, TTL and number of keys of each lease.
+    leases: Vec<(i64, i64, usize)>,
+    users: Vec<(String, Vec<String>)>,
+    roles: Vec<(String, Vec<authpb::Permission>)>,
+}
+
+impl Contents {
+    /// Logs in as root, which also proves that authentication is on and the password works.
+    async fn of(endpoint: &str) -> Self {
+        let channel = connect(endpoint, Some("root")).await;
+        let range = async |revision| {
+            let (key, range_end) = (vec![0].into(), vec![0].into());
+            let request = pb::RangeRequest { key, range_end, revision, ..Default::default() };
+            let mut stub = KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
+            stub.range(request).await.expect("the keys are readable").into_inner()
+        };
+        let current = range(0).await;
+        let revision = current.header.expect("a header").revision;
+        let compacted = events(&channel, 1, revision).await.expect_err("revision 1 is compacted");
+        let mut contents = Self {
+            revision,
+            compacted,
+            keys: current.kvs,
+            oldest_keys: range(compacted).await.kvs,
+            events: events(&channel, compacted + 1, revision).await.expect("not compacted"),
+            leases: Vec::new(),
+            users: Vec::new(),
+            roles: Vec::new(),
+        };
+        contents.read_leases_and_auth(channel).await.expect("root may read them");
+        contents
+    }
+
+    async fn read_leases_and_auth(&mut self, channel: Channel) -> Result<(), tonic::Status> {
+        let (mut leases, mut auth) = (LeaseClient::new(channel.clone()), AuthClient::new(channel));
+        for lease in leases.lease_leases(pb::LeaseLeasesRequest {}).await?.into_inner().leases {
+            let request = pb::LeaseTimeToLiveRequest { id: lease.id, keys: true };
+            let lease = leases.lease_time_to_live(request).await?.into_inner();
+            self.leases.push((lease.id, lease.granted_ttl, lease.keys.len()));
+        }
+        self.leases.sort_unstable();
+        for name in auth.user_list(pb::AuthUserListRequest {}).await?.into_inner().users {
+            let user = auth.user_get(pb::AuthUserGetRequest { name: name.clone() }).await?;
+            self.users.push((name, user.into_inner().roles));
+        }
+        for name in auth.role_list(pb::AuthRoleListRequest {}).await?.into_inner().roles {
+            let role = auth.role_get(pb::AuthRoleGetRequest { role: name.clone() }).await?;
+            self.roles.push((name, role.into_inner().perm));
+        }
+        Ok(())
+    }
+
+    #[track_caller]
+    fn assert_equals(&self, other: &Self) {
+        assert_eq!((self.revision, self.compacted), (other.revision, other.compacted));
+        assert_eq!(self.leases, other.leases);
+        assert_eq!((&self.users, &self.roles), (&other.users, &other.roles));
+        assert_same_items(&self.keys, &other.keys);
+        assert_same_items(&self.oldest_keys, &other.oldest_keys);
+        assert_same_items(&self.events, &other.events);
+    }
+}
+
+/// Prints only the first difference of two long lists.
+#[track_caller]
+fn assert_same_items<T: PartialEq + std::fmt::Debug>(left: &[T], right: &[T]) {
+    assert_eq!(left.iter().zip(right).find(|(left, right)| left != right), None);
+    assert_eq!(left.len(), right.len());
+}
+
+/// Returns the events of revisions `first..=last`, or the compacted revision if `first` is older.
+async fn events(channel: &Channel, first: i64, last: i64) -> Result<Vec<mvccpb::Event>, i64> {
+    let (key, range_end) = (vec![0].into(), vec![0].into());
+    let all =
+        pb::WatchCreateRequest { key, range_end, start_revision: first, ..Default::default() };
+    let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(all));
+    let requests = stream::iter([pb::WatchRequest { request_union }]).chain(stream::pending());
+    let stub = pb::watch_client::WatchClient::new(channel.clone());
+    let watch = stub.max_decoding_message_size(usize::MAX).watch(requests).await;
+    let (mut watch, mut events) = (watch.expect("a watch").into_inner(), Vec::new());
+    let revision = |event: &mvccpb::Event| event.kv.as_ref().map(|kv| kv.mod_revision);
+    while events.last().and_then(revision) != Some(last) {
+        let response = tokio::time::timeout(TEST_TIMEOUT, watch.message()).await;
+        let response = response.expect("in time").expect("no error").expect("a response");
+        if response.canceled {
+            return Err(response.compact_revision);
+        }
+        events.extend(response.events);
+    }
+    Ok(events)
+}
+
+async fn connect(endpoint: &str, user: Option<&str>) -> Channel {
+    let user =
+        user.map(|name| User { name: name.into(), password: format!("{name} password").into() });
+    let client = Client::new(vec![endpoint.to_owned()], Connector::new(None, user), TEST_TIMEOUT);
+    Rotation::new(client, 0).channel().await.expect("the login succeeds")
+}
+
+fn import(source: &str, cluster: &Cluster, server: usize) -> Command {
+    let mut command = althing();
+    command.args(["import", source]).args(&cluster.servers[server].arguments()[1..]);
+    command
+}
+
+/// Returns `althing etcd` with the flags of `server` in a cluster of `servers`.
+fn althing_as_etcd(server: &Member, servers: &[Server]) -> Command {
+    let members: Vec<Member> = servers.iter().map(|it| Member::clone(it)).collect();
+    let mut command = althing();
+    command.arg("etcd").args(server.etcd_command(Path::new("etcd"), &members, "http").get_args());
+    command
+}
+
+#[track_caller]
+fn refuses_to_start(member: &Member, command: Command, exit_code: i32, reason: &str) {
+    let mut node = member.node(command);
+    node.start();
+    let mut status = None;
+    wait_until("the node exits", || {
+        status = node.process_mut().try_wait().expect("a child");
+        status.is_some()
+    });
+    assert_eq!(status.and_then(|it| it.code()), Some(exit_code), "{}", node.log());
+    assert!(node.log_tail(3).contains(reason), "{}", node.log());
+}
+
+#[track_caller]
+fn is_refused(command: &mut Command, reason: &str) {
+    let output = command.output().expect("the binary starts");
+    assert!(!output.status.success() && stderr(&output).contains(reason), "{output:?}");
+}
+
+fn import_and_start(source: &str, nodes: usize) -> Cluster {
+    let mut cluster = Cluster::plan(nodes, &[]);
+    for server in 0..nodes {
+        succeeds(&mut import(source, &cluster, server));
+        cluster.servers[server].start();
+    }
+    cluster.servers.iter().for_each(Server::wait_until_ready);
+    cluster
+}
+
+/// The programs of one etcd version.
+struct Tools {
+    etcd: PathBuf,
+    etcdctl: PathBuf,
+    etcdutl: PathBuf,
+}
+
+impl Tools {
+    /// Returns etcd 3.4 and 3.5, as far as they are installed.
+    fn of_each_version(test: &str) -> Vec<Self> {
+        let old = tool(test, "etcd", "etcd-server").zip(tool(test, "etcdctl", "etcd-client"));
+        let old = old.map(|(etcd, etcdctl)| Self { etcd, etcdutl: etcdctl.clone(), etcdctl });
+        old.into_iter().chain(Self::of_3_5(test)).collect()
+    }
+
+    fn of_3_5(test: &str) -> Option<Self> {
+        let [etcd, etcdctl, etcdutl] = ["etcd", "etcdctl", "etcdutl"].map(|it| etcd_3_5(test, it));
+        Some(Self { etcd: etcd?, etcdctl: etcdctl?, etcdutl: etcdutl? })
+    }
+
+    /// Runs `etcdctl` with each line as its arguments.
+    fn script(&self, endpoint: &str, lines: &[&str]) {
+        for line in lines {
+            self.etcdctl(endpoint, &line.split(' ').collect::<Vec<_>>());
+        }
+    }
+
+    fn start_etcd(&self, member: Member) -> (Member, Node) {
+        let members = std::slice::from_ref(&member);
+        let mut node = member.node(member.etcd_command(&self.etcd, members, "http"));
+        node.start();
+        wait_for_etcd(&member);
+        (member, node)
+    }
+
+    fn restore_etcd(&self, file: &str, member: Member) -> (Member, Node) {
+        // `status` runs bbolt's consistency check on every page.
+        succeeds(etcd_tool(&self.etcdutl).args(["snapshot", "status", file]));
+        let (name, peer) = (&member.name, format!("http://{}", member.peer_address()));
+        let mut restore = etcd_tool(&self.etcdutl);
+        restore.args(["snapshot", "restore", file, "--name", name, "--data-dir"]).arg(&member.data);
+        restore.args(["--initial-advertise-peer-urls", &peer]);
+        succeeds(restore.args(["--initial-cluster", &format!("{name}={peer}")]));
+        self.start_etcd(member)
+    }
+
+    fn etcdctl(&self, endpoint: &str, arguments: &[&str]) -> String {
+        let mut command = etcd_tool(&self.etcdctl);
+        command.args(["--endpoints", endpoint, "--command-timeout=60s", "--dial-timeout=60s"]);
+        String::from_utf8_lossy(&succeeds(command.args(arguments)).stdout).into_owned()
+    }
+}
+
+fn etcd_tool(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    command.env("ETCDCTL_API", "3");
+    command
+}
+
+/// Stops a server cleanly.
+fn stop(server: &mut Node) {
+    server.process().signal(Signal::TERM);
+    server.process_mut().wait().expect("the server exits");
+    server.kill();
+}
+
+fn wait_for_etcd(member: &Member) {
+    let start = Instant::now();
+    while http_get(member.client, "/health").is_none_or(|(status, _)| status != 200) {
+        assert!(start.elapsed() < TEST_TIMEOUT, "etcd does not start");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[track_caller]
+fn succeeds(command: &mut Command) -> Output {
+    let output = command.output().expect("the program starts");
+    assert!(output.status.success(), "{command:?}: {}", stderr(&output));
+    output
+}
+
+fn stderr(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}

@@ -1,0 +1,48 @@
+//! `althing lab`, and the lab of `althing dev`. `crates/lab` tests the page itself.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
+
+use serde_json::Value;
+
+use crate::support::{Process, althing, http_get};
+
+fn first_line(command: &mut Command) -> (Process, Value) {
+    let mut process = Process::spawn(command.args(["-o", "json"]).stdout(Stdio::piped()));
+    let line = BufReader::new(process.stdout.take().expect("it is piped"))
+        .lines()
+        .next()
+        .expect("it prints a line");
+    (process, serde_json::from_str(&line.expect("it is text")).expect("it is JSON"))
+}
+
+fn fetch(url: &str) -> String {
+    let port = url.split([':', '/']).nth(4).and_then(|port| port.parse().ok());
+    http_get(port.expect("the URL has a port"), "/").expect("it responds").1
+}
+
+#[test]
+fn the_page_is_saved_and_served() {
+    let Some(page) = althing_testbed::lab_page("the_page_is_saved_and_served") else { return };
+    let page = std::fs::read_to_string(page).expect("it is readable");
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let file = folder.path().join("lab.html");
+    assert!(althing().args(["lab", "--save"]).arg(&file).status().expect("it runs").success());
+    assert!(std::fs::read_to_string(file).is_ok_and(|saved| saved == page));
+
+    let link = "http://elsewhere/#seed=42&at=end&lang=zh";
+    let (_lab, about) = first_line(althing().args(["lab", "--no-open", link]));
+    let url = about["url"].as_str().expect("it has a URL");
+    assert!(url.starts_with("http://127.0.0.1:") && url.ends_with("/#seed=42&at=end&lang=zh"));
+    assert!(fetch(url) == page);
+
+    let (_dev, about) = first_line(althing().args(["dev", "--nodes", "1", "--ports", "random"]));
+    assert!(fetch(about["lab"].as_str().expect("it has a URL")) == page);
+}
+
+#[test]
+fn an_invalid_link_is_a_usage_error() {
+    let output = althing().args(["lab", "seed=x"]).output().expect("it runs");
+    assert_eq!(output.status.code(), Some(2));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("`x` in the link"));
+}

@@ -1,0 +1,46 @@
+//! The tests of the `althing` command. They are one program, because each would compile the same
+//! clients again. `cargo xtask test` starts it once for each module.
+
+mod abuse;
+mod audit;
+mod bootstrap;
+mod catch_up;
+mod clients;
+mod commands;
+mod compatibility;
+mod coordination;
+mod corruption;
+mod dev;
+mod elect;
+mod etcd_command;
+mod etcdctl;
+mod import;
+mod jobs;
+mod kill;
+mod kubernetes;
+mod lab;
+mod lease;
+mod lock;
+mod maintenance;
+mod members;
+mod misuse;
+mod operation;
+mod patroni;
+mod protocols;
+mod queue;
+mod read_lease;
+mod released;
+mod ring_nginx;
+mod ring_owner;
+mod ring_plan;
+mod sagas;
+mod snapshot;
+mod support;
+mod text;
+mod tls;
+mod traces;
+mod txn;
+mod users;
+mod watch;
+mod witness;
+mod write_quorum;

@@ -1,0 +1,166 @@
+//! `althing queue` as a user runs it. The conformance suite covers the engines.
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::support::{self, Background, Cluster, Site, althing, code, feed, wait_until};
+
+#[test]
+fn messages_are_sent_received_and_counted() {
+    let site = Site::new();
+    site.prints("queue create mail");
+    site.prints("queue create mail --group audit");
+    let sent = site.json("queue send mail hello --id a --order-key k --header kind=greeting");
+    assert_eq!(sent, json!({ "sent": 1, "duplicates": 0 }));
+    for expected in ["2\n", "0\n"] {
+        let output = site.feed("queue send mail --lines --id batch", "\u{feff}one\r\n\r\ntwo");
+        assert_eq!(output.stdout, expected.as_bytes(), "{output:?}");
+    }
+    site.prints("queue send mail later --delay 1h");
+    let first = site.json("queue receive mail");
+    let expected =
+        [json!("hello"), json!("a"), json!("k"), json!({ "kind": "greeting" }), json!(1)];
+    assert_eq!(["body", "id", "key", "headers", "attempt"].map(|it| first[it].clone()), expected);
+    assert_eq!(site.prints("queue receive mail --count 2"), "one\ntwo\n");
+    assert_eq!(code(&site.feed("queue receive mail --wait 200ms", "")), Some(3));
+
+    assert_eq!(site.prints("queue purge mail --group audit"), "4\n");
+    let listed =
+        "mail\taudit\t4\t0\t0\t0\t0\t0\t4\t2\t-\nmail\tdefault\t4\t3\t0\t0\t1\t0\t0\t2\t-\n";
+    assert_eq!(site.prints("queue list"), listed);
+    site.prints("queue delete mail --group audit");
+    assert_eq!(site.json("queue list mail")["groups"][0]["delayed"], json!(1));
+    for (line, input) in [
+        ("queue send a/b x", ""),
+        ("queue send mail --lines --id=", "x"),
+        ("queue send mail", &"x".repeat(2 << 20)),
+    ] {
+        assert_eq!(code(&site.feed(line, input)), Some(2), "{line}");
+    }
+}
+
+#[test]
+fn a_handlers_exit_code_completes_retries_or_rejects() {
+    let site = Site::new();
+    site.feed("queue send mail --lines --id m", "0\n1\n65\n");
+    let missing = site.command("queue run mail -- ./missing", "").output().expect("it starts");
+    assert!(
+        String::from_utf8_lossy(&missing.stderr).contains("cannot run `./missing`"),
+        "{missing:?}"
+    );
+    let script =
+        "read code; echo $ALTHING_MESSAGE_ID $ALTHING_ATTEMPT >> log; echo oops >&2; exit $code";
+    let _handler =
+        Background::of(site.command("queue run mail --attempts 2 --backoff 10ms", script));
+    wait_until("two are dead", || site.json("queue list")["groups"][0]["dead"] == json!(2));
+    let mut log: Vec<String> = site.file("log").lines().map(str::to_owned).collect();
+    log.sort();
+    assert_eq!(log, ["m-1 1", "m-2 1", "m-2 2", "m-3 1"]);
+    let dead = "m-2\t2\texit status: 1: oops\t1\nm-3\t1\texit status: 65: oops\t65\n";
+    assert_eq!(site.prints("queue dead mail"), dead);
+    assert_eq!(code(&site.feed("queue replay mail --id m-1", "")), Some(3));
+    assert_eq!(code(&site.feed("queue replay mail --id=", "")), Some(2));
+    assert_eq!(site.prints("queue replay mail --id m-3"), "1\n");
+    wait_until("it ran again", || site.file("log").lines().count() == 5);
+}
+
+#[test]
+fn a_handler_dies_with_its_consumer_and_the_message_returns() {
+    let site = Site::new();
+    site.prints("queue send mail slow");
+    // The body arrives after the watchdog knows the handler, so the kill cannot come before that.
+    let script = "read body; echo $ALTHING_ATTEMPT $$; exec sleep 60";
+    let mut attempts = Vec::new();
+    for signal in [Signal::TERM, Signal::KILL, Signal::KILL] {
+        let consumer = Background::of(site.command("queue run mail --lease 1s", script));
+        let line = consumer.line();
+        let (attempt, process) = line.split_once(' ').expect("two words");
+        attempts.push(attempt.to_owned());
+        consumer.signal(signal);
+        if signal == Signal::TERM {
+            consumer.wait_for_error("waiting for the running commands");
+            consumer.signal(signal);
+        }
+        support::wait_until_exited(process);
+        wait_until("the message is ready", || {
+            site.json("queue list")["groups"][0]["ready"] == json!(1)
+        });
+    }
+    assert_eq!(attempts, ["1", "1", "2"], "a shutdown costs no attempt, and a crash does");
+}
+
+#[test]
+fn neither_a_stop_nor_a_look_makes_a_message_dead() {
+    let site = Site::new();
+    site.prints("queue send mail healthy");
+    // systemd signals the handler together with the consumer, in either order.
+    for script in [
+        "kill $PPID; kill $$",
+        "trap 'exit 1' TERM; kill $PPID; sleep 0.5; kill $$",
+        "(sleep 0.05; kill $PPID) 2>/dev/null & kill $$",
+    ] {
+        let output = feed(&mut site.command("queue run mail --attempts 1", script), b"");
+        assert_eq!((code(&output), &*site.prints("queue dead mail")), (Some(143), ""), "{script}");
+    }
+    for _ in 0..5 {
+        feed(&mut site.command("queue run mail --attempts 9 --lease 1s", "kill -9 $PPID"), b"");
+    }
+    let received = site.json("queue receive mail --wait 20s");
+    assert!(received["body"] == "healthy" && received["attempt"].as_u64() > Some(5), "{received}");
+}
+
+#[test]
+fn a_message_that_kills_a_consumer_with_several_slots_dies_alone() {
+    let site = Site::new();
+    site.feed("queue send mail --lines", "killer\na\nb\n");
+    let script = r#"if [ "$(cat)" = killer ]; then sleep 0.5; kill -9 $PPID; fi
+                    [ $ALTHING_ATTEMPT = 3 ] || sleep 5"#;
+    let line = "queue run mail --slots 3 --attempts 2 --lease 2s --wait 3s";
+    wait_until("no message is left", || {
+        feed(&mut site.command(line, script), b"").status.success()
+    });
+    assert!(
+        site.prints("queue dead mail").lines().map(|it| it.split('\t').nth(3)).eq([Some("killer")])
+    );
+}
+
+#[test]
+fn without_an_engine_the_cluster_holds_the_queues() {
+    let cluster = Cluster::start(1, &[]);
+    let run = |words: &[&str]| support::run(&cluster.endpoints(), words, b"");
+    assert_eq!(code(&run(&["queue", "send", "mail", "hello"])), Some(0));
+    assert_eq!(run(&["queue", "receive", "mail"]).stdout, b"hello\n");
+}
+
+#[test]
+fn a_relay_moves_rows_to_their_queue_and_reports_the_refused() {
+    let site = Site::new();
+    let outbox = |line: &str| {
+        let mut command = althing();
+        command.current_dir(site.path("")).env("ALTHING_OUTBOX_FROM", "sqlite:shop.db");
+        command.arg("outbox").args(line.split(' '));
+        command
+    };
+    let run = |line: &str| feed(&mut outbox(line), b"");
+    let missing = run("relay --to sqlite:queues.db");
+    assert!(String::from_utf8_lossy(&missing.stderr).contains("outbox init"), "{missing:?}");
+    assert_eq!(code(&run("status --from redis://localhost")), Some(2));
+    assert_eq!(code(&run("init")), Some(0));
+    let shop = rusqlite::Connection::open(site.path("shop.db")).expect("it exists");
+    let schema = String::from_utf8(run("schema sqlite").stdout).expect("text");
+    let insert = "INSERT INTO althing_outbox (queue, body) VALUES ('a b', 'x'), ('mail', 'hello')";
+    shop.execute_batch(&(schema + insert)).expect("the statements run");
+
+    let port = althing_testbed::free_port();
+    let line = format!("relay --to sqlite:engine.db --listen-metrics 127.0.0.1:{port}");
+    let mut relay = althing_testbed::Process::spawn(&mut outbox(&line));
+    assert_eq!(site.prints("queue receive mail --wait 1m"), "hello\n");
+    let has_count = |(_, page): (u16, String)| page.contains("messaging_althing_outbox_relayed{");
+    wait_until("the metric", || support::http_get(port, "/metrics").is_some_and(has_count));
+    relay.signal(Signal::TERM);
+    assert!(relay.wait().expect("it exits").success());
+    let status = || serde_json::from_slice::<Value>(&run("status -o json").stdout).expect("JSON");
+    assert_eq!(status()[0]["reason"], "invalid queue name \"a b\"");
+    assert_eq!(code(&run("retry")), Some(0));
+    assert_eq!((&status()[0]["pending"], &status()[0]["refused"]), (&json!(1), &json!(0)));
+}

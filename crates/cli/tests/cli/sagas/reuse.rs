@@ -1,0 +1,153 @@
+//! A client forgets a finished saga and reuses its name while the coordinator still handles it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use althing::engine::{
+    Claim, Engine, Entries, Entry, Guarantees, Lease, Member, QueuePosition, Resource, Token,
+    WaitQueues, Write, Written,
+};
+use althing::services::{Coordinator, Saga, Step};
+use althing::{Althing, Error, ErrorKind};
+use tokio::sync::Notify;
+
+use crate::sagas::Service;
+
+#[tokio::test]
+async fn a_new_saga_does_not_inherit_an_answer() {
+    reuse_name(Fault::LostWriteResponse).await;
+}
+
+#[tokio::test]
+async fn a_new_saga_starts_while_the_old_task_ends() {
+    reuse_name(Fault::LateReadResponse).await;
+}
+
+async fn reuse_name(fault: Fault) {
+    let service = Service::start().await;
+    let saga = |number: u8| {
+        let (action, undo) = (service.url.clone(), service.url.clone());
+        Saga { steps: vec![Step { action, undo, after: None, body: number.into() }] }
+    };
+    let inner = Althing::connect(&format!("mem:{fault:?}")).await.expect("it opens");
+    let client = Coordinator::new(&inner);
+    client.submit("pay", saga(1), None).await.expect("it is valid");
+    let (is_replaced, watched) = Default::default();
+    let engine = Faulty { inner, client, fault, next: saga(2), is_replaced, watched };
+    tokio::spawn(Coordinator::new(&Althing::with_engine(Arc::new(engine))).run());
+    service.receives("2").await;
+}
+
+/// What happens to the first response that shows the saga as done.
+#[derive(Debug, PartialEq)]
+enum Fault {
+    LostWriteResponse,
+    LateReadResponse,
+}
+
+/// An engine that replaces the saga at the moment of the fault.
+#[derive(Debug)]
+struct Faulty {
+    inner: Althing,
+    client: Coordinator,
+    fault: Fault,
+    next: Saga,
+    is_replaced: AtomicBool,
+    /// The coordinator has handled the event of the next saga.
+    watched: Notify,
+}
+
+impl Faulty {
+    async fn replaces_at(&self, fault: Fault) -> Result<bool, Error> {
+        let is_done = self.client.status("pay").await?.is_some_and(|it| it.state == "done");
+        if fault != self.fault || !is_done || self.is_replaced.swap(true, Ordering::Relaxed) {
+            return Ok(false);
+        }
+        self.client.forget("pay").await?;
+        self.client.submit("pay", self.next.clone(), None).await.map(|()| true)
+    }
+}
+
+#[tonic::async_trait]
+impl Entries for Faulty {
+    async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
+        let entry = self.inner.engine().read(key).await;
+        if self.replaces_at(Fault::LateReadResponse).await? {
+            self.watched.notified().await;
+        }
+        entry
+    }
+
+    async fn write(&self, write: &Write) -> Result<Written, Error> {
+        let written = self.inner.engine().write(write).await;
+        if self.replaces_at(Fault::LostWriteResponse).await? {
+            return Err(Error::new(ErrorKind::Unknown, "the response is lost"));
+        }
+        written
+    }
+
+    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
+        if known.iter().any(|entry| String::from_utf8_lossy(&entry.value).contains("\"body\":2")) {
+            self.watched.notify_one();
+        }
+        self.inner.engine().altered(prefix, known).await
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
+        self.inner.engine().list(prefix).await
+    }
+}
+
+impl Engine for Faulty {
+    fn guarantees(&self) -> &Guarantees {
+        self.inner.guarantees()
+    }
+}
+
+#[tonic::async_trait]
+impl WaitQueues for Faulty {
+    async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
+        self.inner.engine().grant(ttl).await
+    }
+
+    async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
+        self.inner.engine().renew(lease).await
+    }
+
+    async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
+        self.inner.engine().revoke(lease).await
+    }
+
+    async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
+        self.inner.engine().enter(claim).await
+    }
+
+    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
+        self.inner.engine().look(claim).await
+    }
+
+    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error> {
+        self.inner.engine().gone(line, places).await
+    }
+
+    async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
+        self.inner.engine().leave(claim).await
+    }
+
+    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
+        self.inner.engine().say(claim, payload).await
+    }
+
+    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error> {
+        self.inner.engine().places(line).await
+    }
+
+    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error> {
+        self.inner.engine().changed(line, known).await
+    }
+
+    async fn lines(&self) -> Result<Vec<Resource>, Error> {
+        self.inner.engine().lines().await
+    }
+}

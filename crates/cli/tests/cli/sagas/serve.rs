@@ -1,0 +1,167 @@
+//! `althing txn serve` as its clients see it.
+
+use std::process::Command;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::sagas::Service;
+use crate::support::{Background, althing, feed, http};
+
+/// A running coordinator.
+struct Server {
+    _process: Background,
+    port: u16,
+    folder: TempDir,
+}
+
+impl Server {
+    fn start(variables: &[(&str, &str)]) -> Self {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let mut command = txn(&folder, &["serve", "--listen", "127.0.0.1:0"]);
+        command.envs(variables.iter().copied());
+        let process = Background::of(command);
+        let line = process.wait_for_error("/v1/transactions");
+        let port = line.trim_end_matches("/v1/transactions").rsplit(':').next();
+        let port = port.and_then(|port| port.parse().ok()).expect("a port");
+        Self { _process: process, port, folder }
+    }
+
+    fn post(&self, path: &str, body: &str) -> u16 {
+        http(self.port, "POST", &format!("/v1/transactions{path}"), body).expect("a response").0
+    }
+
+    fn submit(&self, id: &str, steps: &str) -> u16 {
+        self.post("", &format!(r#"{{"kind": "saga", "id": "{id}", "steps": [{steps}]}}"#))
+    }
+}
+
+fn txn(folder: &TempDir, arguments: &[&str]) -> Command {
+    let mut command = althing();
+    command.current_dir(folder).arg("txn").args(arguments).args(["--engine", "sqlite:db"]);
+    command
+}
+
+fn step(service: &Service, body: &str) -> String {
+    format!(r#"{{"do": "{0}", "undo": "{0}", "body": {body}}}"#, service.url)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn http_services_need_no_ca_certificates() {
+    let service = Service::start().await;
+    let server = Server::start(&[("SSL_CERT_FILE", "absent"), ("SSL_CERT_DIR", "absent")]);
+    assert_eq!(server.submit("trip", &step(&service, "1")), 201);
+    service.receives("1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_page_that_rebinds_its_name_reads_nothing() {
+    // Another test may have installed it.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let client = reqwest::Client::builder().no_proxy().build().expect("a client");
+    let status = async |server: &Server, host: &str, path: &str| {
+        let request = client.get(format!("http://127.0.0.1:{}{path}", server.port));
+        request.header("host", host).send().await.expect("a response").status()
+    };
+    let server = Server::start(&[("ALTHING_ALLOW_HOST", "a.example, Txn.example:80")]);
+    for host in ["page.example:7070", "localhost.page.example", "127.0.0.1.example", "b.a.example"]
+    {
+        for path in ["/v1/transactions", "/v1/transactions/a"] {
+            assert_eq!(status(&server, host, path).await, 403, "{host}");
+        }
+        assert_eq!(status(&server, host, "/metrics").await, 200, "{host}");
+    }
+    for host in
+        ["localhost:1", "[::1]:1", "192.0.2.1", "txn", "a.b.svc.cluster.local", "txn.example."]
+    {
+        assert_eq!(status(&server, host, "/v1/transactions").await, 200, "{host}");
+    }
+    let channel = tonic::transport::Endpoint::try_from(format!("http://127.0.0.1:{}", server.port));
+    let channel = channel.expect("a URL").origin("http://other.example".parse().expect("a URL"));
+    let mut grpc = protocol::transactions_client::TransactionsClient::new(channel.connect_lazy());
+    grpc.list(()).await.expect("gRPC works under any name");
+
+    let open = Server::start(&[("ALTHING_ALLOW_HOST", "*")]);
+    assert_eq!(status(&open, "page.example", "/v1/transactions").await, 200);
+}
+
+#[allow(warnings, reason = "generated code")]
+mod protocol {
+    tonic::include_proto!("althing.transactions.v1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn numbers_arrive_as_written() {
+    let (service, server) = (Service::start().await, Server::start(&[]));
+    let body = |way: &str| format!(r#"{{"{way}":[19.90,1E2,-0,98765432109876543210987]}}"#);
+    // The second step is sent after the stored saga has been rewritten.
+    let steps = |way| format!("{},{}", step(&service, "0"), step(&service, &body(way)));
+    let plan = format!(r#"{{"steps": [{}]}}"#, steps("file"));
+    assert!(feed(&mut txn(&server.folder, &["submit", "a"]), plan.as_bytes()).status.success());
+    assert_eq!(server.submit("b", &steps("http")), 201);
+    assert_eq!(server.submit("b", &steps("http").replace(',', " ,\n")), 201, "the same saga");
+    assert_eq!(server.submit("b", &steps("http").replace("987]", "988]")), 409, "another sum");
+
+    assert_eq!(server.post("", r#"{"kind": "tcc", "id": "c", "timeout_seconds": 600}"#), 201);
+    let reservation =
+        step(&service, &body("tcc")).replace("undo", "cancel").replace("do", "confirm");
+    assert_eq!(server.post("/c/reservations", &reservation), 200);
+    assert_eq!(server.post("/c/confirm", ""), 200);
+
+    let address = format!("http://127.0.0.1:{}", server.port);
+    let client = protocol::transactions_client::TransactionsClient::connect(address).await;
+    let (r#do, undo) = (service.url.clone(), service.url.clone());
+    let steps = vec![protocol::Step { r#do, undo, after: None, body: body("grpc") }];
+    let saga = protocol::SubmitRequest { id: "d".to_owned(), steps, timeout_seconds: None };
+    client.expect("the server listens").submit(saga).await.expect("it is valid");
+
+    let (_, listed) = http(server.port, "GET", "/v1/transactions", "").expect("a response");
+    for way in ["file", "http", "tcc", "grpc"] {
+        assert!(listed.contains(&body(way)), "{listed}");
+        service.receives(&body(way)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_requests_get_the_documented_answer() {
+    const JSON: (&str, &str) = ("content-type", "application/json");
+    let server = Server::start(&[]);
+    let (_, description) = http(server.port, "GET", "/openapi.json", "").expect("a response");
+    let description: Value = serde_json::from_str(&description).expect("JSON");
+    // Another test may have installed it.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let client = reqwest::Client::builder().no_proxy().pool_max_idle_per_host(0).build();
+    let client = client.expect("a client");
+    let large = " ".repeat((1 << 20) + 1);
+    for (method, route, id, header, body, expected) in [
+        ("POST", "", "", JSON, "{", 400),
+        ("POST", "", "", JSON, "{}", 400),
+        ("POST", "", "", JSON, r#"["tcc", "a", null, 1]"#, 400),
+        ("POST", "", "", JSON, r#"{"kind": "saga", "id": "a"}"#, 400),
+        ("POST", "", "", JSON, r#"{"kind": "saga", "id": "a", "steps": []}"#, 400),
+        ("POST", "", "", JSON, r#"{"kind": "tcc", "id": "a", "timeout_seconds": -1}"#, 400),
+        ("POST", "", "", JSON, r#"{"kind": "tcc", "id": "a", "extra": 1}"#, 400),
+        ("POST", "", "", JSON, &large, 413),
+        ("POST", "", "", ("content-type", "text/plain"), "", 415),
+        ("POST", "/{id}/reservations", "a", JSON, "7", 400),
+        ("POST", "/{id}/confirm", "a", JSON, "", 400),
+        ("POST", "/{id}/cancel", "a", ("origin", "null"), "", 403),
+        ("GET", "/{id}", "%ff", JSON, "", 400),
+        ("DELETE", "/{id}", "%00", JSON, "", 400),
+        ("PUT", "", "", JSON, "", 405),
+        ("GET", "/{id}/other", "a", JSON, "", 404),
+    ] {
+        let route = format!("/v1/transactions{route}");
+        let url = format!("http://127.0.0.1:{}{}", server.port, route.replace("{id}", id));
+        let request = client.request(method.parse().expect("a method"), url);
+        let response = request.header(header.0, header.1).body(body.to_owned()).send().await;
+        let (response, case) =
+            (response.expect("a response"), format!("{method} {route} {body:.80}"));
+        assert_eq!(response.status(), expected, "{case}");
+        assert_eq!(response.headers().contains_key("allow"), expected == 405, "{case}");
+        assert!(response.json::<Value>().await.expect(&case)["error"].is_string(), "{case}");
+        if let Some(operation) = description["paths"][&route].get(method.to_lowercase()) {
+            assert!(operation["responses"][expected.to_string()].is_object(), "{case}");
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! TLS options mean what they mean to the database's own client.
+
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+use std::process::Command;
+
+use althing::ErrorKind::{Denied, Input};
+use althing_conformance::bank::retry;
+use althing_conformance::servers;
+use tempfile::TempDir;
+
+use super::{administer, lock_once, shared_folder};
+
+/// Creates the authorities `ca` and `other`, and `server`, which `ca` signs for 127.0.0.1 only.
+fn certificates() -> Option<TempDir> {
+    let (openssl, folder) = (servers::tool("openssl", "openssl")?, shared_folder());
+    let signed = "-CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 \
+                  -addext basicConstraints=CA:FALSE";
+    for (name, more) in [("ca", ""), ("other", ""), ("server", signed)] {
+        let arguments = format!(
+            "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 \
+             -subj /CN={name} -keyout {name}.key -out {name}.pem {more}"
+        );
+        let mut command = Command::new(&openssl);
+        let made = command.current_dir(&folder).args(arguments.split_whitespace()).output();
+        assert!(made.as_ref().is_ok_and(|made| made.status.success()), "{made:?}");
+    }
+    Some(folder)
+}
+
+#[tokio::test]
+async fn postgres_modes_verify_as_libpq_does() {
+    let (Some(folder), Some(server)) = (certificates(), servers::postgres()) else { return };
+    let (path, address) = (folder.path().display(), &server.addresses()[0]);
+    let rules = administer(&server, "CREATE ROLE tls LOGIN SUPERUSER; SHOW hba_file").await;
+    let rules = &rules[0][0];
+    std::fs::write(rules, "hostssl all tls all trust\nhostnossl all postgres all trust\n")
+        .expect("a write");
+    let present = async |name: &str, root: &str| {
+        let owner = std::fs::metadata(rules).expect("a file").uid();
+        chown(format!("{path}/{name}.key"), Some(owner), None).expect("a new owner");
+        for setting in [
+            format!("ssl_cert_file = '{path}/{name}.pem'"),
+            format!("ssl_key_file = '{path}/{name}.key'"),
+            "ssl = on".to_owned(),
+        ] {
+            administer(&server, &format!("ALTER SYSTEM SET {setting}")).await;
+        }
+        administer(&server, "SELECT pg_reload_conf()").await;
+        let options = format!("sslmode=require&sslrootcert={path}/{root}.pem");
+        let url = format!("postgres://tls@{address}/postgres?{options}");
+        retry(async || althing::Althing::connect(&url).await).await;
+    };
+    present("server", "ca").await;
+    for (login, mode, root, expected) in [
+        ("tls@127.0.0.1", "require", "other.pem", Err(Denied)),
+        ("tls@127.0.0.1", "require", "system", Err(Input)),
+        ("tls@127.0.0.1", "require", "", Ok(())),
+        ("tls@localhost", "require", "ca.pem", Ok(())),
+        ("tls@127.0.0.1", "disable", "", Err(Denied)),
+        ("tls@127.0.0.1", "allow", "", Ok(())),
+        ("postgres@127.0.0.1", "prefer", "", Ok(())),
+        ("tls@127.0.0.1", "prefer", "other.pem", Err(Denied)),
+        ("tls@localhost", "verify-ca", "ca.pem", Ok(())),
+        ("tls@127.0.0.1", "verify-ca", "other.pem", Err(Denied)),
+        ("tls@127.0.0.1", "verify-ca", "", Err(Input)),
+        ("tls@127.0.0.1", "verify-full", "ca.pem", Ok(())),
+        ("tls@localhost", "verify-full", "ca.pem", Err(Denied)),
+    ] {
+        let root = if root.ends_with("pem") { format!("{path}/{root}") } else { root.to_owned() };
+        let authority = address.replace("127.0.0.1", login);
+        let url = format!("postgres://{authority}/postgres?sslmode={mode}&sslrootcert={root}");
+        assert_eq!(lock_once(&url).await, expected, "{url}");
+        // libpq knows `system` from version 16 on.
+        if root != "system" {
+            let psql = Command::new("psql").args([&url, "-Xwc", "SELECT"]).output().expect("psql");
+            assert_eq!(psql.status.success(), expected.is_ok(), "{url}: {psql:?}");
+        }
+    }
+    let missing = format!("postgres://tls@{address}/missing?sslmode=allow");
+    assert_eq!(lock_once(&missing).await, Err(Input), "the second attempt has the cause");
+    let system = format!("postgres://tls@{address}/postgres?sslrootcert=system");
+    lock_once(&system).await.expect_err("no public authority signed it");
+    // A self-signed certificate is its own root.
+    present("other", "other").await;
+}
+
+#[tokio::test]
+async fn mysql_verifies_against_ssl_ca() {
+    let Some(folder) = certificates() else { return };
+    let path = folder.path().display();
+    let readable = std::fs::Permissions::from_mode(0o644);
+    std::fs::set_permissions(format!("{path}/server.key"), readable).expect("the test owns it");
+    let authority = std::fs::read_to_string(format!("{path}/ca.pem")).expect("a file");
+    let saved_on_windows = format!("\u{feff}{}", authority.replace('\n', "\r\n"));
+    std::fs::write(format!("{path}/windows.pem"), saved_on_windows).expect("a write");
+    let files = [format!("--ssl-cert={path}/server.pem"), format!("--ssl-key={path}/server.key")];
+    let Some(server) = servers::mysql_with(&[&files[0], &files[1]]) else { return };
+    administer(&server, "DO 1").await;
+    for (host, options, expected) in [
+        ("127.0.0.1", "other.pem", Err(Denied)),
+        ("localhost", "other.pem", Err(Denied)),
+        ("localhost", "ca.pem", Ok(())),
+        ("127.0.0.1", "windows.pem", Ok(())),
+        ("127.0.0.1", "other.pem&ssl-mode=required", Ok(())),
+        ("127.0.0.1", "ca.pem&ssl-mode=VERIFY_IDENTITY", Ok(())),
+        ("localhost", "ca.pem&ssl-mode=VERIFY_IDENTITY", Err(Denied)),
+    ] {
+        let url = format!("{}?ssl-ca={path}/{options}", server.url().replace("127.0.0.1", host));
+        assert_eq!(lock_once(&url).await, expected, "{url}");
+    }
+}

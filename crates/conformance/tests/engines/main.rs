@@ -1,0 +1,11 @@
+//! What is particular to each engine, beyond the suite that all of them pass.
+
+mod access;
+mod embedded;
+mod etcd_clients;
+mod forgotten_names;
+mod full_disk;
+mod mysql_server;
+mod postgres_server;
+mod redis_server;
+mod sqlite_file;
