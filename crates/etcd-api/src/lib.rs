@@ -25,39 +25,21 @@ pub type FittedEncoder<T> = PresizingEncoder<T>;
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
 /// Permissions and user options.
-#[allow(missing_docs, unused_qualifications, reason = "generated code")]
-#[allow(
-    clippy::all,
-    clippy::use_self,
-    clippy::allow_attributes_without_reason,
-    reason = "generated code"
-)]
+#[allow(warnings, reason = "generated code")]
 pub mod authpb {
     include!(concat!(env!("OUT_DIR"), "/authpb.rs"));
     include!(concat!(env!("OUT_DIR"), "/authpb.serde.rs"));
 }
 
 /// Key-value pairs and watch events.
-#[allow(missing_docs, unused_qualifications, reason = "generated code")]
-#[allow(
-    clippy::all,
-    clippy::use_self,
-    clippy::allow_attributes_without_reason,
-    reason = "generated code"
-)]
+#[allow(warnings, reason = "generated code")]
 pub mod mvccpb {
     include!(concat!(env!("OUT_DIR"), "/mvccpb.rs"));
     include!(concat!(env!("OUT_DIR"), "/mvccpb.serde.rs"));
 }
 
 /// The KV, Watch, Lease, Cluster, Maintenance and Auth services and their messages.
-#[allow(missing_docs, unused_qualifications, reason = "generated code")]
-#[allow(
-    clippy::all,
-    clippy::use_self,
-    clippy::allow_attributes_without_reason,
-    reason = "generated code"
-)]
+#[allow(warnings, reason = "generated code")]
 pub mod etcdserverpb {
     include!(concat!(env!("OUT_DIR"), "/etcdserverpb.rs"));
     include!(concat!(env!("OUT_DIR"), "/etcdserverpb.serde.rs"));
@@ -78,26 +60,14 @@ impl etcdserverpb::Member {
 }
 
 /// The lock service and its messages.
-#[allow(missing_docs, unused_qualifications, reason = "generated code")]
-#[allow(
-    clippy::all,
-    clippy::use_self,
-    clippy::allow_attributes_without_reason,
-    reason = "generated code"
-)]
+#[allow(warnings, reason = "generated code")]
 pub mod v3lockpb {
     include!(concat!(env!("OUT_DIR"), "/v3lockpb.rs"));
     include!(concat!(env!("OUT_DIR"), "/v3lockpb.serde.rs"));
 }
 
 /// The election service and its messages.
-#[allow(missing_docs, unused_qualifications, reason = "generated code")]
-#[allow(
-    clippy::all,
-    clippy::use_self,
-    clippy::allow_attributes_without_reason,
-    reason = "generated code"
-)]
+#[allow(warnings, reason = "generated code")]
 pub mod v3electionpb {
     include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
     include!(concat!(env!("OUT_DIR"), "/v3electionpb.serde.rs"));

@@ -1,13 +1,12 @@
-//! Style rules that a tool can enforce.
+//! Style rules that neither rustfmt nor clippy has.
 //!
 //! A rule maps files to [`Finding`]s and has a test with a violation. Every finding says how to fix
 //! it.
 
 mod documents;
-mod lexer;
-mod source;
+mod modules;
+mod rust;
 mod text;
-mod wording;
 
 use std::fmt;
 use std::path::Path;
@@ -28,31 +27,24 @@ pub(crate) struct Finding {
     /// The 1-based line number, or 0 for the whole file.
     line: usize,
     message: String,
-    /// A warning is printed but does not fail the check.
-    is_warning: bool,
 }
 
 impl Finding {
     fn new(path: &str, line: usize, message: impl Into<String>) -> Self {
-        Self { path: path.to_owned(), line, message: message.into(), is_warning: false }
-    }
-
-    fn warning(path: &str, message: impl Into<String>) -> Self {
-        Self { path: path.to_owned(), line: 0, message: message.into(), is_warning: true }
+        Self { path: path.to_owned(), line, message: message.into() }
     }
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = if self.is_warning { "warning: " } else { "" };
         match self.line {
-            0 => write!(f, "{}: {kind}{}", self.path, self.message),
-            line => write!(f, "{}:{line}: {kind}{}", self.path, self.message),
+            0 => write!(f, "{}: {}", self.path, self.message),
+            line => write!(f, "{}:{line}: {}", self.path, self.message),
         }
     }
 }
 
-/// Checks the checkout and prints every finding. Returns whether all findings are warnings.
+/// Checks the checkout and prints every finding. Returns whether there is none.
 pub(crate) fn check(root: &Path) -> Result<bool> {
     let mut files = Vec::new();
     collect_files(root, root, &mut files)?;
@@ -61,7 +53,7 @@ pub(crate) fn check(root: &Path) -> Result<bool> {
     for finding in &findings {
         println!("{finding}");
     }
-    Ok(findings.iter().all(|finding| finding.is_warning))
+    Ok(findings.is_empty())
 }
 
 /// Applies every rule to `files`, which are sorted by path.
@@ -69,11 +61,11 @@ fn apply_rules(files: &[File]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in files {
         findings.extend(text::check(file));
-        findings.extend(wording::check(file));
         if file.path.ends_with(".rs") {
-            findings.extend(source::check(file));
+            findings.extend(rust::check(file));
         }
     }
+    findings.extend(modules::check(files));
     findings.extend(documents::check(files));
     findings
 }
@@ -90,7 +82,8 @@ fn collect_files(root: &Path, folder: &Path, files: &mut Vec<File>) -> Result<()
         let name = entry.file_name().to_string_lossy().into_owned();
         let kind = entry.file_type()?;
         if kind.is_dir() {
-            let is_hidden = name.starts_with('.') && !matches!(&*name, ".ci" | ".cargo");
+            let is_hidden =
+                name.starts_with('.') && !matches!(&*name, ".ci" | ".cargo" | ".github");
             if !is_hidden && name != "target" {
                 collect_files(root, &path, files)?;
             }

@@ -282,6 +282,7 @@ impl<P: Protocol> Cluster<P> {
 impl<P: Protocol> goldenscript::Runner for Cluster<P> {
     type Command = Command;
 
+    #[expect(clippy::too_many_lines, reason = "one arm for each command of a script")]
     fn run(
         &mut self,
         command: &Command,

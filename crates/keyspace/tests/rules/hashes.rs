@@ -11,6 +11,7 @@ use althing_keyspace::{
 use super::{apply, put, txn};
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn states_that_differ_in_anything_have_different_hashes() {
     let write = |key: &str, value: &str| Command::Put(put(key, value));
     let erase = |key: &str| Command::DeleteRange(DeleteRange::key(key));

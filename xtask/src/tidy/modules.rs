@@ -1,0 +1,56 @@
+//! Keeps the modules of some folders from using each other in a circle.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{File, Finding};
+
+/// Each folder, and the path by which the code names it.
+const FOLDERS: [(&str, &str); 3] = [
+    ("crates/cli/src/", "crate::"),
+    ("crates/cli/src/commands/", "crate::commands::"),
+    ("crates/engines/src/", "crate::"),
+];
+
+pub(crate) fn check(files: &[File]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (folder, prefix) in FOLDERS {
+        let mut uses: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for file in files {
+            let Some(path) = file.path.strip_prefix(folder) else { continue };
+            let module = path.split(['/', '.']).next().unwrap_or(path);
+            let code = file.text.lines().filter(|line| !line.trim_start().starts_with("//"));
+            let used = code.flat_map(|line| line.split(prefix).skip(1)).flat_map(first_names);
+            uses.entry(module).or_default().extend(used.filter(|it| *it != module));
+        }
+        // What remains after removing the modules at either end of a chain lies on a circle.
+        while let Some(&end) = uses.keys().find(|module| {
+            !uses[*module].iter().any(|it| uses.contains_key(it))
+                || !uses.values().any(|used| used.contains(*module))
+        }) {
+            uses.remove(end);
+        }
+        if !uses.is_empty() {
+            let circle = Vec::from_iter(uses.into_keys()).join(", ");
+            let message = format!("{circle} use each other; move what they share below them");
+            findings.push(Finding::new(folder, 0, message));
+        }
+    }
+    findings
+}
+
+/// Returns the first name of the path at the start of `text`, or that of each path in braces.
+fn first_names(text: &str) -> impl Iterator<Item = &str> {
+    let count = if text.starts_with('{') { usize::MAX } else { 1 };
+    let paths = text.trim_start_matches('{').split(", ").take(count);
+    paths.filter_map(|path| path.split(|it: char| it != '_' && !it.is_alphanumeric()).next())
+}
+
+#[test]
+fn only_the_modules_of_a_circle_are_named() {
+    let found = |last: &str| {
+        let texts = [("a", "use crate::{b, d};"), ("b/mod", "crate::c::run()"), ("c", last)];
+        check(&texts.map(|(name, text)| super::file(&format!("crates/cli/src/{name}.rs"), text)))
+    };
+    assert_eq!(found("/// See [`crate::b`]."), []);
+    assert!(found("use crate::{d, b::B};")[0].message.starts_with("b, c use each other"));
+}
