@@ -1,7 +1,7 @@
 """Compares Althing's jobs with HyperQueue, Dask, Celery and GNU parallel, in turn.
 
     pip install hyperqueue 'dask[distributed]' celery redis
-    python3 bench/jobs.py target/dist empty|faults|million
+    python3 bench/jobs.py target/release empty|faults|million
 
 Althing and Celery use one Redis that syncs every write. PATH must have GNU parallel, GNU time
 and redis-server.

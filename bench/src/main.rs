@@ -1,6 +1,6 @@
 //! Benchmarks Althing against other systems on this machine.
 //!
-//! `cargo run --profile dist -p althing-bench -- etcd` starts three nodes of one system, loads
+//! `cargo run --release -p althing-bench -- etcd` starts three nodes of one system, loads
 //! them, checks the stored keys and stops them. The systems alternate, so that changes
 //! in machine load affect both. Only one cluster runs at a time. A failed verification discards the
 //! results.
@@ -60,8 +60,8 @@ struct Arguments {
 enum Benchmark {
     /// Compare with etcd: puts from 1, 64 and 256 clients
     #[command(after_help = "\
-Build both first: cargo build --profile dist -p althing-cli -p althing-bench
-Example: cargo run --profile dist -p althing-bench -- etcd --rounds 5 -o json > figures.json")]
+Build both first: cargo build --release -p althing-cli -p althing-bench
+Example: cargo run --release -p althing-bench -- etcd --rounds 5 -o json > figures.json")]
     Etcd(Plan),
     /// Compare with etcd in full: rates, large values, watches, millions of keys, threads
     #[command(after_help = "Example: cargo xtask bench --parts rates,watchers --rounds 1")]
@@ -70,22 +70,22 @@ Example: cargo run --profile dist -p althing-bench -- etcd --rounds 5 -o json > 
     #[cfg(feature = "ring")]
     #[command(after_help = "\
 Example:
-  cargo run --profile dist -p althing-bench --features ring -- ring --plots docs/benchmarks/ring")]
+  cargo run --release -p althing-bench --features ring -- ring --plots docs/benchmarks/ring")]
     Ring(ring::Plan),
     /// Compare locks on each engine with the usual ones: uncontended and handover latency
     #[cfg(feature = "locks")]
     #[command(after_help = "\
-Example: cargo run --profile dist -p althing-bench --features locks -- locks --engines redis")]
+Example: cargo run --release -p althing-bench --features locks -- locks --engines redis")]
     Locks(locks::Plan),
     /// Compare queues on each engine with its bare client: messages per second
     #[cfg(feature = "queues")]
     #[command(after_help = "\
-Example: cargo run --profile dist -p althing-bench --features queues -- queues --engines redis")]
+Example: cargo run --release -p althing-bench --features queues -- queues --engines redis")]
     Queues(queues::Options),
     /// Measure jobs: speed-up, survival, growth and cost
     #[cfg(feature = "jobs")]
     #[command(after_help = "\
-Example: cargo run --profile dist -p althing-bench --features jobs -- jobs --megabytes 100")]
+Example: cargo run --release -p althing-bench --features jobs -- jobs --megabytes 100")]
     Jobs(jobs::Options),
     #[cfg(feature = "jobs")]
     #[command(hide = true)]
@@ -93,7 +93,7 @@ Example: cargo run --profile dist -p althing-bench --features jobs -- jobs --meg
     /// Compare atomic transfers between two PostgreSQL servers with plain commits and serial 2PC
     #[cfg(feature = "transactions")]
     #[command(after_help = "\
-Example: cargo run --profile dist -p althing-bench --features transactions -- transactions")]
+Example: cargo run --release -p althing-bench --features transactions -- transactions")]
     Transactions(transactions::Plan),
 }
 
@@ -191,9 +191,8 @@ fn main() -> ExitCode {
 
 /// Warns unless this binary is in the folder of the fully optimized profile.
 fn warn_if_unoptimized() {
-    let program = std::env::current_exe().unwrap_or_default();
-    if !program.parent().is_some_and(|folder| folder.ends_with("dist")) {
-        eprintln!("warning: this build is not fully optimized; use --profile dist");
+    if cfg!(debug_assertions) {
+        eprintln!("warning: this build is not optimized; use --release");
     }
 }
 

@@ -49,7 +49,7 @@ impl System {
             Name::Etcd => servers.etcd.clone().unwrap_or_else(|| "etcd".into()),
         };
         let hint = match name {
-            Name::Althing => "build it: cargo build --profile dist -p althing-cli",
+            Name::Althing => "build it: cargo build --release -p althing-cli",
             Name::Etcd => {
                 "install it (Debian: apt-get install etcd-server) or pass its path with --etcd"
             }

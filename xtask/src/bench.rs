@@ -11,7 +11,7 @@ use crate::servers;
 /// Passes `arguments` to `althing-bench server`. Without any, it rewrites the report page.
 pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<bool> {
     let packages = ["--package", "althing-cli", "--package", "althing-bench"];
-    let mut bench = Command::new(target_dir(root).join("dist/althing-bench"));
+    let mut bench = Command::new(target_dir(root).join("release/althing-bench"));
     bench.arg("server").args(arguments);
     if !arguments.iter().any(|argument| argument.starts_with("--etcd")) {
         bench.arg("--etcd").arg(servers::install_etcd(root)?.join("etcd"));
@@ -19,7 +19,7 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<bool> {
     if arguments.is_empty() {
         bench.arg("--page").arg(root.join("docs/benchmarks"));
     }
-    let mut build = cargo(root, &["build", "--locked", "--profile", "dist"]);
+    let mut build = cargo(root, &["build", "--locked", "--release"]);
     // Writing back the build's files would slow down the first measurements.
     Ok(succeeds(build.args(packages))?
         && succeeds(&mut Command::new("sync"))?

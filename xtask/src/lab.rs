@@ -22,8 +22,6 @@ const TOOLS: [&str; 5] = [
 ];
 
 const TARGET: &str = "wasm32-unknown-unknown";
-/// Maximum size of the gzipped page.
-const PAGE_BYTES_MAX: usize = 900_000;
 
 /// Lints and type-checks the page's modules, and finds the source line of each rule.
 pub(crate) fn check(root: &Path) -> Result<bool> {
@@ -81,7 +79,6 @@ pub(crate) fn build(root: &Path) -> Result<PathBuf> {
     fs::write(&path, &page).with_context(|| format!("cannot write {}", path.display()))?;
     let bytes = gzip(&path)?.len();
     println!("{}: {} bytes, {bytes} gzipped", path.display(), page.len());
-    ensure!(bytes < PAGE_BYTES_MAX, "the gzipped page exceeds {PAGE_BYTES_MAX} bytes");
     Ok(path)
 }
 

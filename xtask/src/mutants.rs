@@ -11,8 +11,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
     let arguments = [
         "run",
         "--locked",
-        "--profile",
-        "dist",
+        "--release",
         "--package",
         "althing-sim",
         "--features",

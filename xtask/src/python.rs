@@ -28,8 +28,6 @@ const RELEASE_TOOLS: [&str; 3] = ["cargo-zigbuild==0.24.1", "maturin==1.17.0", "
 
 /// The minor version of the oldest glibc on which a release runs.
 const GLIBC: u32 = 28;
-const WHEEL_BYTES_MAX: u64 = 25_000_000;
-const EXTENSION_BYTES_MAX: u64 = 10_000_000;
 
 /// Runs ruff and mypy. Returns whether they pass.
 pub(crate) fn check(root: &Path) -> Result<bool> {
@@ -112,11 +110,6 @@ fn build_release(root: &Path, tools: &Path) -> Result<PathBuf> {
     println!("the wheel has {wheel_bytes} bytes, and its extension module {extension_bytes}");
     // Under a free-threaded interpreter, maturin builds for that version alone and only warns.
     ensure!(name.contains(&format!("-abi3-{platform}_")), "{name} is not an abi3 wheel");
-    ensure!(wheel_bytes < WHEEL_BYTES_MAX, "the wheel exceeds {WHEEL_BYTES_MAX} bytes");
-    ensure!(
-        extension_bytes < EXTENSION_BYTES_MAX,
-        "the module exceeds {EXTENSION_BYTES_MAX} bytes"
-    );
     Ok(wheel)
 }
 

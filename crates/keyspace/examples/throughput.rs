@@ -1,6 +1,6 @@
 //! Benchmark of the keyspace: nanoseconds per command and memory per key.
 //!
-//! `cargo run --profile dist --package althing-keyspace --example throughput [KEYS]`
+//! `cargo run --release --package althing-keyspace --example throughput [KEYS]`
 
 #![expect(clippy::disallowed_methods, reason = "it measures time")]
 

@@ -1,6 +1,6 @@
 //! Measures commit latency on the local disk for reserved, zero-filled and recycled segments.
 //!
-//! `cargo run --profile dist -p althing-storage --features real-disk --example commit_latency --
+//! `cargo run --release -p althing-storage --features real-disk --example commit_latency --
 //! FOLDER`
 //!
 //! The folder must be on the disk in question and empty, or absent; it is not removed.
