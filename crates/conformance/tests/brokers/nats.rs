@@ -13,6 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{assert_gone, assert_works, claim, finish, group, open, subscribe};
 
+const HOUR_NS: u64 = 3_600_000_000_000;
+
 pub(super) async fn replicated_deliveries_arrive_on_their_first_attempt(servers: Deployment) {
     let queues = open(&servers.url()).await;
     let consumer = subscribe(&*queues, "q", 2 * TEST_TIMEOUT).await;
@@ -50,9 +52,11 @@ pub(super) async fn a_limit_that_drops_messages_stops_the_sender(servers: Deploy
         (json!({ "max_msgs_per_subject": 3 }), "--discard-per-subject"),
         (json!({ "max_msgs": 3, "discard": "old" }), "--discard new"),
         (json!({ "max_bytes": 3000, "discard": "old" }), "--discard new"),
+        (json!({ "consumer_limits": { "inactive_threshold": HOUR_NS } }), "inactive_threshold"),
     ];
     let rejects = json!({
         "max_msgs_per_subject": 3, "discard": "new", "discard_new_per_subject": true,
+        "consumer_limits": {},
     });
     for (index, (limit, remedy)) in drops.into_iter().enumerate() {
         let queue = format!("q{index}");
@@ -79,6 +83,16 @@ pub(super) async fn a_limit_that_drops_messages_stops_the_sender(servers: Deploy
             configure(&servers, &stream, rejects.clone()).await;
             store().await.expect("the stream rejects what it has no room for");
         }
+    }
+}
+
+pub(super) async fn finished_messages_do_not_fill_a_stream(servers: Deployment) {
+    let consumer = subscribe(&*open(&servers.url()).await, "q", 2 * TEST_TIMEOUT).await;
+    configure(&servers, "althing-keyed+q", json!({ "max_msgs": 2 })).await;
+    for _ in 0..6 {
+        let (queues, message) = (open(&servers.url()).await, Message::new("a").key("k"));
+        queues.send("q", &[message]).await.expect("the stream has room");
+        finish(&*consumer, &claim(&*consumer, 1).await).await;
     }
 }
 

@@ -31,6 +31,13 @@ impl KeyedLog {
         Ok(!link.limit(streams::state(&link, &self.group.stream("keyed"))).await?.is_null())
     }
 
+    /// Prepares the stream for new messages. Consumers delete finished ones only while they work,
+    /// so a full stream would stay full.
+    pub(super) async fn make_room(&self, link: &Link) -> Result<(), Error> {
+        let has_limit = link.limit(limits::check(link, self.group.stream("keyed"))).await?;
+        if has_limit { link.limit(self.delete_finished(link)).await } else { Ok(()) }
+    }
+
     async fn record(&self, link: &Link, subject: &str) -> Result<(u64, Vec<u8>), Error> {
         let stored =
             link.get(&self.group.stream("state"), json!({ "last_by_subj": subject })).await?;

@@ -19,11 +19,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct Checked(Mutex<HashMap<String, Duration>>);
 
-/// Fails if `stream` would make room for a new message by deleting an older one.
-pub(super) async fn check(link: &Link, stream: String) -> Result<(), Error> {
+/// Fails if `stream` would delete unfinished messages. Returns `true`, at most once in each
+/// interval, if it rejects new ones at a limit.
+pub(super) async fn check(link: &Link, stream: String) -> Result<bool, Error> {
     let is_recent = |time: &Duration| clock::since(*time) < CHECK_INTERVAL;
     if link.checked.0.lock().await.get(&stream).is_some_and(is_recent) {
-        return Ok(());
+        return Ok(false);
     }
     let start = clock::now();
     let info = link.api(format!("STREAM.INFO.{stream}"), Value::Null).await?.unwrap_or_default();
@@ -32,10 +33,21 @@ pub(super) async fn check(link: &Link, stream: String) -> Result<(), Error> {
         let hint = format!("remove that limit, or run `nats stream edit {stream} {remedy}`");
         return Err(Error::new(ErrorKind::Server, message).with_hint(hint));
     }
+    // The server deletes a consumer that is idle for this time, and with it the group's backlog.
+    if number(&info["config"]["consumer_limits"]["inactive_threshold"]) > 0 {
+        let message = format!("NATS would delete the idle groups of the stream {stream}");
+        let hint = format!(
+            "remove `inactive_threshold` from the `consumer_limits` of {stream}, and from the \
+             consumers that were created under it"
+        );
+        return Err(Error::new(ErrorKind::Server, message).with_hint(hint));
+    }
     let mut checked = link.checked.0.lock().await;
     checked.retain(|_, time| is_recent(time));
     checked.insert(stream, start);
-    Ok(())
+    Ok(["max_msgs", "max_bytes", "max_msgs_per_subject"]
+        .iter()
+        .any(|it| number(&info["config"][it]) > 0))
 }
 
 /// Returns a limit that drops messages, and the options of `nats` that make it reject them.

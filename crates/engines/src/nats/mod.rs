@@ -174,7 +174,7 @@ impl MessageQueues for Nats {
         }
         if messages.iter().any(|message| message.key.is_some()) {
             self.create_log(&link, &name).await?;
-            link.limit(limits::check(&link, group.stream("keyed"))).await?;
+            self.ledger(&name).log.make_room(&link).await?;
         }
         if messages.iter().any(|message| message.key.is_none()) {
             link.limit(limits::check(&link, group.stream("queue"))).await?;
@@ -260,11 +260,13 @@ impl MessageQueues for Nats {
             }
             let mut copy = dead.envelope.into_replayed();
             copy.group = copy.message.key.as_ref().map(|_| name.group().to_owned());
-            let (target, subject) = match copy.group {
-                Some(_) => (group.stream("keyed"), group.subject("keyed")),
-                None => (stream.clone(), group.own_subject(AGAIN)),
+            let subject = if copy.group.is_some() {
+                self.ledger(name).log.make_room(&link).await?;
+                group.subject("keyed")
+            } else {
+                link.limit(limits::check(&link, stream.clone())).await?;
+                group.own_subject(AGAIN)
             };
-            link.limit(limits::check(&link, target)).await?;
             count += u64::from(link.limit(link.publish(subject, Some(dead.origin), copy)).await?);
             let selector = json!({ "seq": after, "no_erase": true });
             link.limit(link.api(format!("STREAM.MSG.DELETE.{stream}"), selector)).await?;
