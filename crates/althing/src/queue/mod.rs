@@ -144,6 +144,15 @@ impl Queue {
         queues.delete_group(name).await
     }
 
+    /// Returns whether the group exists. On a broker, it must have all its parts.
+    ///
+    /// # Errors
+    /// See [`Queue::guarantees`].
+    pub async fn exists(&self) -> Result<bool, Error> {
+        let (queues, name) = self.open().await?;
+        queues.has_group(name).await
+    }
+
     /// Counts the group's messages by state. All counts are zero if the group does not exist.
     ///
     /// # Errors

@@ -164,3 +164,23 @@ fn a_relay_moves_rows_to_their_queue_and_reports_the_refused() {
     assert_eq!(code(&run("retry")), Some(0));
     assert_eq!((&status()[0]["pending"], &status()[0]["refused"]), (&json!(1), &json!(0)));
 }
+
+#[test]
+fn a_group_that_lost_a_part_is_not_listed_as_empty() {
+    let Some(server) = althing_conformance::servers::nats() else { return };
+    let queue = |words: &[&str]| {
+        let mut command = althing();
+        command.arg("queue").args(words).args(["--engine", &server.url(), "-o", "raw"]);
+        command.output().expect("the binary starts")
+    };
+    wait_until("NATS is ready", || queue(&["create", "mail"]).status.success());
+    assert!(queue(&["list"]).stdout.starts_with(b"mail"));
+    let mut operator = std::net::TcpStream::connect(&server.addresses()[0]).expect("it connects");
+    let subject = "$JS.API.CONSUMER.DELETE.althing-queue+mail.default";
+    let request = format!("CONNECT {{}}\r\nPUB {subject} me 0\r\n\r\n");
+    std::io::Write::write_all(&mut operator, request.as_bytes()).expect("it is sent");
+    wait_until("the group is missed", || {
+        let listed = queue(&["list"]);
+        listed.stdout.is_empty() && String::from_utf8_lossy(&listed.stderr).contains("lacks a part")
+    });
+}

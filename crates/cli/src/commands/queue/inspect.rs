@@ -61,7 +61,13 @@ pub(super) async fn list(
     });
     let mut rows = Vec::new();
     for name in names {
-        let counts = althing.queue(name.queue()).group(name.group()).counts().await?;
+        let group = althing.queue(name.queue()).group(name.group());
+        let counts = group.counts().await?;
+        if counts == Counts::default() && !group.exists().await? {
+            let remedy = "name another with --group, or run `althing queue create`";
+            output::warn(&format!("the group {name} does not exist or lacks a part; {remedy}"));
+            continue;
+        }
         rows.push(fields(&name, &counts, guarantees.supports(Feature::Totals)));
     }
     let cells = rows.iter().map(|row| row.iter().zip(COLUMNS).map(cell).collect::<Vec<_>>());

@@ -89,7 +89,8 @@ async fn send_lines(queue: &Queue, template: &Message) -> Result<(u64, u64), Fai
         });
         let sent = queue.send_all(messages).await.map_err(|error| {
             let failure = Failure::from(error);
-            Failure { message: format!("{} (after {before} messages)", failure.message), ..failure }
+            let progress = format!("after {before} messages; some later ones may be stored too");
+            Failure { message: format!("{} ({progress})", failure.message), ..failure }
         })?;
         (stored, duplicates) = (stored + sent.stored, duplicates + sent.duplicates);
         progress.set(format!("{stored} sent"));
