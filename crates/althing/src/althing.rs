@@ -57,7 +57,7 @@ impl Althing {
     }
 
     /// Former name of [`Self::connect_with`].
-    #[deprecated(since = "0.1.0", note = "use `connect_with`")]
+    #[deprecated(since = "0.2.0", note = "use `connect_with`")]
     pub async fn open(url: EngineUrl) -> Result<Self, Error> {
         Self::connect_with(url).await
     }
@@ -168,7 +168,7 @@ impl Althing {
     }
 
     /// Former name of [`Self::list_resources`].
-    #[deprecated(since = "0.1.0", note = "use `list_resources`")]
+    #[deprecated(since = "0.2.0", note = "use `list_resources`")]
     pub async fn lines(&self) -> Result<Vec<Resource>, Error> {
         self.list_resources().await
     }
@@ -182,7 +182,7 @@ impl Althing {
     }
 
     /// Former name of [`Self::list_members`].
-    #[deprecated(since = "0.1.0", note = "use `list_members`")]
+    #[deprecated(since = "0.2.0", note = "use `list_members`")]
     pub async fn places(&self, kind: Kind, name: &str) -> Result<Vec<Member>, Error> {
         self.list_members(kind, name).await
     }

@@ -154,7 +154,7 @@ impl KvWatch {
     }
 
     /// Former name of [`Self::changed`].
-    #[deprecated(since = "0.1.0", note = "use `changed`")]
+    #[deprecated(since = "0.2.0", note = "use `changed`")]
     pub async fn next(&mut self) -> Result<Vec<Change>, Error> {
         self.changed().await
     }

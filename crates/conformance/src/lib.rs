@@ -37,11 +37,11 @@ pub use runner::run;
 use std::time::Duration;
 
 #[doc(hidden)]
-#[deprecated(since = "0.1.0", note = "use `TEST_TIMEOUT`")]
+#[deprecated(since = "0.2.0", note = "use `TEST_TIMEOUT`")]
 pub const PATIENCE: Duration = TEST_TIMEOUT;
 
 #[doc(hidden)]
-#[deprecated(since = "0.1.0", note = "use `CaseContext`")]
+#[deprecated(since = "0.2.0", note = "use `CaseContext`")]
 pub type Site = CaseContext;
 
 /// Compiles the Rust samples of the README. The items below do the same for the manual.

@@ -8,7 +8,7 @@ use rustix::time::{ClockId, clock_gettime};
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Former name of [`POLL_INTERVAL`].
-#[deprecated(since = "0.1.0", note = "use `POLL_INTERVAL`")]
+#[deprecated(since = "0.2.0", note = "use `POLL_INTERVAL`")]
 pub const LOOK: Duration = POLL_INTERVAL;
 
 /// Returns the monotonic time since an unspecified start.

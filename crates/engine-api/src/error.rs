@@ -59,7 +59,7 @@ impl Error {
     }
 
     /// Former name of [`Self::with_hint`].
-    #[deprecated(since = "0.1.0", note = "use `with_hint`")]
+    #[deprecated(since = "0.2.0", note = "use `with_hint`")]
     #[must_use]
     pub fn hint(self, hint: impl Into<String>) -> Self {
         self.with_hint(hint)
@@ -73,7 +73,7 @@ impl Error {
     }
 
     /// Former name of [`Self::with_source`].
-    #[deprecated(since = "0.1.0", note = "use `with_source`")]
+    #[deprecated(since = "0.2.0", note = "use `with_source`")]
     #[must_use]
     pub fn caused_by(self, source: impl StdError + Send + Sync + 'static) -> Self {
         self.with_source(source)

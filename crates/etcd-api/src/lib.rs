@@ -14,11 +14,11 @@ mod secrets;
 pub use codec::{PresizingEncoder, SmallBufferCodec};
 
 /// Former name of [`SmallBufferCodec`].
-#[deprecated(since = "0.1.0", note = "use `SmallBufferCodec`")]
+#[deprecated(since = "0.2.0", note = "use `SmallBufferCodec`")]
 pub type FittedCodec<T, U> = SmallBufferCodec<T, U>;
 
 /// Former name of [`PresizingEncoder`].
-#[deprecated(since = "0.1.0", note = "use `PresizingEncoder`")]
+#[deprecated(since = "0.2.0", note = "use `PresizingEncoder`")]
 pub type FittedEncoder<T> = PresizingEncoder<T>;
 
 /// The encoded file descriptor set, for gRPC reflection.
@@ -53,7 +53,7 @@ impl etcdserverpb::Member {
     }
 
     /// Former name of [`Self::api_urls`].
-    #[deprecated(since = "0.1.0", note = "use `api_urls`")]
+    #[deprecated(since = "0.2.0", note = "use `api_urls`")]
     pub fn own_urls(&self) -> &[String] {
         self.api_urls()
     }

@@ -90,7 +90,7 @@ impl Acquire {
     }
 
     /// Former name of [`Self::wait`].
-    #[deprecated(since = "0.1.0", note = "use `wait`")]
+    #[deprecated(since = "0.2.0", note = "use `wait`")]
     pub fn within(self, limit: Duration) -> Self {
         self.wait(limit)
     }
@@ -102,7 +102,7 @@ impl Acquire {
     }
 
     /// Former name of [`Self::no_wait`].
-    #[deprecated(since = "0.1.0", note = "use `no_wait`")]
+    #[deprecated(since = "0.2.0", note = "use `no_wait`")]
     pub fn at_once(self) -> Self {
         self.no_wait()
     }

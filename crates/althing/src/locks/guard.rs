@@ -153,7 +153,7 @@ impl Guard {
     }
 
     /// Former name of [`Self::set_payload`].
-    #[deprecated(since = "0.1.0", note = "use `set_payload`")]
+    #[deprecated(since = "0.2.0", note = "use `set_payload`")]
     pub async fn proclaim(&self, payload: impl AsRef<[u8]>) -> Result<(), Error> {
         self.set_payload(payload).await
     }

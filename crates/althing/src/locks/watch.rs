@@ -60,7 +60,7 @@ impl Watch {
     }
 
     /// Calls [`Watch::changed`] and returns [`Watch::members`].
-    #[deprecated(since = "0.1.0", note = "use `changed` and `members`, or `into_stream`")]
+    #[deprecated(since = "0.2.0", note = "use `changed` and `members`, or `into_stream`")]
     pub async fn next(&mut self) -> Result<&[Member], Error> {
         self.changed().await?;
         Ok(self.members())

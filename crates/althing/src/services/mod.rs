@@ -42,9 +42,9 @@ pub use state::{FailingCall, Operation, Reservation, Saga, Step, Transaction, Wo
 
 // A type alias would break `use Work::*`.
 #[doc(hidden)]
-#[deprecated(since = "0.1.0", note = "use `Workflow`")]
+#[deprecated(since = "0.2.0", note = "use `Workflow`")]
 pub use state::Workflow as Work;
 
 /// Former name of [`FailingCall`].
-#[deprecated(since = "0.1.0", note = "use `FailingCall`")]
+#[deprecated(since = "0.2.0", note = "use `FailingCall`")]
 pub type Trouble = FailingCall;

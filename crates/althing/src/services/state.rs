@@ -357,7 +357,7 @@ impl Workflow {
     }
 
     /// Former name of [`Self::outcome`].
-    #[deprecated(since = "0.1.0", note = "use `outcome`")]
+    #[deprecated(since = "0.2.0", note = "use `outcome`")]
     pub fn ending(&self) -> Option<bool> {
         self.outcome()
     }

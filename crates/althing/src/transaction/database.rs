@@ -111,7 +111,7 @@ impl<C: Connection> Database<C> {
     }
 
     /// Former name of [`Self::non_durable_settings`].
-    #[deprecated(since = "0.1.0", note = "use `non_durable_settings`")]
+    #[deprecated(since = "0.2.0", note = "use `non_durable_settings`")]
     pub fn forgetful_settings(&self) -> &[String] {
         self.non_durable_settings()
     }

@@ -111,7 +111,7 @@ impl Transaction {
     }
 
     /// Former name of [`Self::on_read_only`].
-    #[deprecated(since = "0.1.0", note = "use `on_read_only`")]
+    #[deprecated(since = "0.2.0", note = "use `on_read_only`")]
     pub async fn reading<C: Connection>(
         &mut self,
         database: &Database<C>,
@@ -296,7 +296,7 @@ impl Committed {
     }
 
     /// Former name of [`Self::wait_for_all`].
-    #[deprecated(since = "0.1.0", note = "use `wait_for_all`")]
+    #[deprecated(since = "0.2.0", note = "use `wait_for_all`")]
     pub async fn everywhere(self) -> Result<(), Error> {
         self.wait_for_all().await
     }

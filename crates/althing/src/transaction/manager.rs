@@ -142,7 +142,7 @@ impl Transactions {
     }
 
     /// Former name of [`Self::last_sweep`].
-    #[deprecated(since = "0.1.0", note = "use `last_sweep`")]
+    #[deprecated(since = "0.2.0", note = "use `last_sweep`")]
     pub fn findings(&self) -> SweepReport {
         self.last_sweep()
     }
@@ -159,7 +159,7 @@ impl Transactions {
     }
 
     /// Former name of [`Self::wait_idle`].
-    #[deprecated(since = "0.1.0", note = "use `wait_idle`")]
+    #[deprecated(since = "0.2.0", note = "use `wait_idle`")]
     pub async fn settle(&self, at_most: Duration) -> bool {
         self.wait_idle(at_most).await
     }
@@ -187,7 +187,7 @@ impl TransactionsBuilder {
     }
 
     /// Former name of [`Self::sweep_interval`].
-    #[deprecated(since = "0.1.0", note = "use `sweep_interval`")]
+    #[deprecated(since = "0.2.0", note = "use `sweep_interval`")]
     pub const fn sweeps_every(self, interval: Duration) -> Self {
         self.sweep_interval(interval)
     }

@@ -90,27 +90,27 @@ pub use sweep::{InDoubt, InDoubtReason, SweepReport};
 
 // A type alias would break `use DoubtKind::*`.
 #[doc(hidden)]
-#[deprecated(since = "0.1.0", note = "use `InDoubtReason`")]
+#[deprecated(since = "0.2.0", note = "use `InDoubtReason`")]
 pub use sweep::InDoubtReason as DoubtKind;
 
 /// Former name of [`InDoubt`].
-#[deprecated(since = "0.1.0", note = "use `InDoubt`")]
+#[deprecated(since = "0.2.0", note = "use `InDoubt`")]
 pub type Doubt = InDoubt;
 
 /// Former name of [`SweepReport`].
-#[deprecated(since = "0.1.0", note = "use `SweepReport`")]
+#[deprecated(since = "0.2.0", note = "use `SweepReport`")]
 pub type Findings = SweepReport;
 
 /// Former name of [`BranchHandle`].
-#[deprecated(since = "0.1.0", note = "use `BranchHandle`")]
+#[deprecated(since = "0.2.0", note = "use `BranchHandle`")]
 pub type On<C> = BranchHandle<C>;
 
 /// Former name of [`TransactionsBuilder`].
-#[deprecated(since = "0.1.0", note = "use `TransactionsBuilder`")]
+#[deprecated(since = "0.2.0", note = "use `TransactionsBuilder`")]
 pub type Opening = TransactionsBuilder;
 
 /// Former name of [`StatementError`].
-#[deprecated(since = "0.1.0", note = "use `StatementError`")]
+#[deprecated(since = "0.2.0", note = "use `StatementError`")]
 pub type Refusal = StatementError;
 
 /// Logs the stage that a transaction has reached. Crash tests match on the stage texts to stop the

@@ -43,7 +43,7 @@ impl<C: Connection> Database<C> {
     }
 
     /// Former name of [`Self::from_pool`].
-    #[deprecated(since = "0.1.0", note = "use `from_pool`")]
+    #[deprecated(since = "0.2.0", note = "use `from_pool`")]
     pub async fn of_pool<D>(name: &str, pool: &Pool<D>) -> Result<Self, Error>
     where
         D: sqlx::Database<Connection = C>,

@@ -240,17 +240,17 @@ pub async fn transfer(
 }
 
 #[doc(hidden)]
-#[deprecated(since = "0.1.0", note = "use `CoordinatorProcess`")]
+#[deprecated(since = "0.2.0", note = "use `CoordinatorProcess`")]
 pub type Teller = CoordinatorProcess;
 
 #[doc(hidden)]
-#[deprecated(since = "0.1.0", note = "use `run_coordinator_if_child`")]
+#[deprecated(since = "0.2.0", note = "use `run_coordinator_if_child`")]
 pub fn serve_if_asked() -> Option<std::process::ExitCode> {
     run_coordinator_if_child()
 }
 
 #[doc(hidden)]
-#[deprecated(since = "0.1.0", note = "use `retry`")]
+#[deprecated(since = "0.2.0", note = "use `retry`")]
 pub async fn insist<T, E: std::fmt::Display>(work: impl AsyncFn() -> Result<T, E>) -> T {
     retry(work).await
 }

@@ -60,7 +60,7 @@ impl Write {
     }
 
     /// Former name of [`Self::ttl`].
-    #[deprecated(since = "0.1.0", note = "use `ttl`")]
+    #[deprecated(since = "0.2.0", note = "use `ttl`")]
     #[must_use]
     pub fn for_only(self, ttl: Duration) -> Self {
         self.ttl(ttl)

@@ -43,15 +43,15 @@ use crate::{Error, ErrorKind};
 pub use WaitQueues as Lines;
 
 /// Former name of [`Resource`].
-#[deprecated(since = "0.1.0", note = "use `Resource`")]
+#[deprecated(since = "0.2.0", note = "use `Resource`")]
 pub type Line = Resource;
 
 /// Former name of [`Member`].
-#[deprecated(since = "0.1.0", note = "use `Member`")]
+#[deprecated(since = "0.2.0", note = "use `Member`")]
 pub type Place = Member;
 
 /// Former name of [`QueuePosition`].
-#[deprecated(since = "0.1.0", note = "use `QueuePosition`")]
+#[deprecated(since = "0.2.0", note = "use `QueuePosition`")]
 pub type Standing = QueuePosition;
 
 /// A backend that stores wait queues and key-value entries: a server, a file or memory.
