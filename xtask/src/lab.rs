@@ -49,6 +49,15 @@ pub(crate) fn run(root: &Path, has_screenshots: bool) -> Result<bool> {
     succeeds(node.current_dir(root))
 }
 
+/// Builds the page, and replaces the one that every build of the command includes.
+pub(crate) fn commit(root: &Path) -> Result<bool> {
+    let folder = root.join("crates/cli/lab");
+    fs::write(folder.join("lab.html.gz"), gzip(&build(root)?)?)?;
+    let mut example = cargo(root, &["run", "--quiet", "--locked", "--package", "althing-lab"]);
+    fs::write(folder.join("fingerprint"), output(example.args(["--example", "fingerprint"]))?)?;
+    Ok(true)
+}
+
 /// Writes `lab/lab.html` in the target folder, and returns its path.
 pub(crate) fn build(root: &Path) -> Result<PathBuf> {
     let tools = install_tools(root)?.context("cannot install esbuild from npm")?;
@@ -86,9 +95,30 @@ pub(crate) fn build(root: &Path) -> Result<PathBuf> {
 fn build_module(root: &Path, features: &[&str]) -> Result<String> {
     let mut build = cargo(root, &["rustc", "--quiet", "--locked", "--package", "althing-lab"]);
     build.args(["--profile", "lab", "--target", TARGET, "--crate-type", "cdylib"]).args(features);
+    build.env("CARGO_ENCODED_RUSTFLAGS", path_remappings()?.join("\x1f"));
     ensure!(succeeds(&mut build)?, "cannot build the WebAssembly module");
     let module = target_dir(root).join(TARGET).join("lab/althing_lab.wasm");
     Ok(BASE64_STANDARD.encode(gzip(&module)?))
+}
+
+/// Returns the flags that keep this machine's folders out of a module, so that every machine builds
+/// the same bytes.
+fn path_remappings() -> Result<Vec<String>> {
+    let home = PathBuf::from(std::env::var_os("CARGO_HOME").context("cargo sets CARGO_HOME")?);
+    let registries = home.join("registry/src").read_dir().into_iter().flatten().flatten();
+    let mut folders: Vec<_> = registries.map(|it| (it.path(), "crates".to_owned())).collect();
+    // With `rust-src` installed, the standard library has local paths too.
+    let ask =
+        |flag| output(Command::new("rustc").arg(flag)).and_then(|it| Ok(String::from_utf8(it)?));
+    let version = ask("-vV")?;
+    let commit =
+        version.lines().find_map(|it| it.strip_prefix("commit-hash: ")).unwrap_or_default();
+    let sources = Path::new(ask("--print=sysroot")?.trim()).join("lib/rustlib/src/rust");
+    folders.push((sources, format!("/rustc/{commit}")));
+    Ok(folders
+        .iter()
+        .map(|(from, to)| format!("--remap-path-prefix={}={to}", from.display()))
+        .collect())
 }
 
 /// Returns `rules.json` with each anchor `FILE#TEXT` replaced by `FILE:LINE`.

@@ -37,7 +37,8 @@ usage: cargo xtask <task>
   mutants                        plant every bug of the catalogue; each must be found
   bench [ARGS]                   compare the server with etcd, and write docs/benchmarks/server.md
                                  with ARGS, only print the results; --help lists them
-  lab [--screenshots]            build the lab's page, and the pictures of it in docs/
+  lab [--screenshots|--commit]   build the lab's page, and the pictures of it in docs/, or replace
+                                 the committed page for a release
   dist                           build the release archive and the Debian package
   wheel                          build the Python package, with the command in it
 
@@ -57,6 +58,7 @@ fn main() -> ExitCode {
         Some("bench") => bench::run(&root(), &arguments[1..]),
         Some("lab") if arguments.len() == 1 => lab::run(&root(), false),
         Some("lab") if arguments[1..] == ["--screenshots"] => lab::run(&root(), true),
+        Some("lab") if arguments[1..] == ["--commit"] => lab::commit(&root()),
         Some("dist") if arguments.len() == 1 => dist::run(&root()),
         Some("wheel") if arguments.len() == 1 => python::release(&root()),
         Some("help" | "--help" | "-h") => {

@@ -84,6 +84,14 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
     }
 }
 
+/// Returns a hash of a few runs. Two builds with different fingerprints replay seeds differently.
+pub fn fingerprint() -> u64 {
+    let runs = [Consensus::Raft, Consensus::Paxos].into_iter().cycle().zip(1..=8);
+    runs.fold(0, |hash, (consensus, seed)| {
+        hash ^ run(seed, &Options { consensus, ..Options::default() }).trace_hash
+    })
+}
+
 /// Runs the simulation that arbitrary bytes describe, for fuzzing. The first eight bytes are the
 /// little-endian seed, padded with zeros. The rest select the faults to inject, as in
 /// [`Schedule::from_bytes`].

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::failure::{Failure, Kind};
 use crate::input;
-use crate::lab_page::{ANY_PORT, listen, page, serve};
+use crate::lab_page::{ANY_PORT, Page, listen, serve};
 use crate::outcome::Outcome;
 use crate::output::{self, Format, print_json, print_line};
 use crate::signals::Signals;
@@ -42,11 +42,14 @@ pub(crate) struct LabArguments {
 }
 
 pub(crate) async fn run(arguments: LabArguments, format: Format) -> Result<Outcome, Failure> {
-    let page = page()?;
+    let page = Page::find();
+    if arguments.link.iter().flat_map(|it| it.split('&')).any(|it| it.starts_with("seed=")) {
+        page.require_same_simulator()?;
+    }
     if let Some(file) = arguments.save {
         let failed =
             |it| Failure::new(Kind::Other, format!("cannot write {}", file.display())).cause(it);
-        std::fs::write(&file, page).map_err(failed)?;
+        std::fs::write(&file, page.html).map_err(failed)?;
         output::note(format, &format!("wrote {}", file.display()));
         return Ok(Outcome::Done);
     }

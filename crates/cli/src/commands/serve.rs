@@ -21,7 +21,7 @@ pub(crate) async fn run(settings: Settings) -> Result<Outcome, Failure> {
         metrics: settings.listen_metrics.clone(),
     };
     for listener in bind_all(&settings.listen_lab, "--listen-lab")? {
-        lab_page::serve(lab_page::page()?, listener)?;
+        lab_page::serve(lab_page::Page::find(), listener)?;
     }
     let audit_log = settings.audit_log.clone();
     let tokens = settings.tokens.load_settings()?;

@@ -41,6 +41,18 @@ fn the_page_is_saved_and_served() {
 }
 
 #[test]
+fn an_installed_command_has_the_committed_page() {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder");
+    let (program, file) = (folder.path().join("althing"), folder.path().join("lab.html"));
+    std::fs::hard_link(althing().get_program(), &program).expect("it is in the same folder tree");
+    let saved = Command::new(program).args(["lab", "--save"]).arg(&file).status();
+    assert!(saved.expect("it runs").success());
+    let committed = Command::new("gzip").args(["-dc", "lab/lab.html.gz"]).output();
+    let committed = committed.expect("gzip runs").stdout;
+    assert!(committed.len() > 100_000 && std::fs::read(file).is_ok_and(|it| it == committed));
+}
+
+#[test]
 fn an_invalid_link_is_a_usage_error() {
     let output = althing().args(["lab", "seed=x"]).output().expect("it runs");
     assert_eq!(output.status.code(), Some(2));

@@ -147,10 +147,7 @@ async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome
         _ = stop.received() => return Ok(Outcome::Done),
     }
     let consensus = arguments.consensus;
-    let lab = lab_page::page()
-        .ok()
-        .map(|page| lab_page::serve(page, lab_page::listen(lab_page::ANY_PORT)?))
-        .transpose()?;
+    let lab = lab_page::serve(lab_page::Page::find(), lab_page::listen(lab_page::ANY_PORT)?)?;
     let summary = Summary {
         addresses: &addresses,
         nodes: &nodes,

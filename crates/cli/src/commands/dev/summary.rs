@@ -26,8 +26,8 @@ pub(super) struct Summary<'a> {
     pub(super) folder: &'a DataFolder,
     pub(super) consensus: Consensus,
     pub(super) certificates: Option<Certificates>,
-    /// The URL of the lab, if this build includes it.
-    pub(super) lab: Option<String>,
+    /// The URL of the lab.
+    pub(super) lab: String,
 }
 
 impl Summary<'_> {
@@ -61,7 +61,7 @@ impl Summary<'_> {
         let endpoints = self.endpoints().join(",");
         let exports =
             self.certificates.as_ref().map(Certificates::shell_exports).unwrap_or_default();
-        let lab = self.lab.as_ref().map(|url| format!("The lab is at {url}\n")).unwrap_or_default();
+        let lab = format!("The lab is at {}\n", self.lab);
         print_line(format!(
             "\nReady after {milliseconds} ms{protocol}.{kept} \
              For development: {security}, one machine.\n{lab}\n\
@@ -91,7 +91,7 @@ impl Summary<'_> {
             summary["cert"] = json!(certificates.client.certificate);
             summary["key"] = json!(certificates.client.key);
         }
-        self.lab.iter().for_each(|url| summary["lab"] = json!(url));
+        summary["lab"] = json!(self.lab);
         summary
     }
 
