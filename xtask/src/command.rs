@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Instant;
 
 use anyhow::{Context as _, Result};
 
@@ -50,6 +51,14 @@ pub(crate) fn succeeds(command: &mut Command) -> Result<bool> {
 /// Runs `command` with only its errors shown. Returns whether it started and succeeded.
 pub(crate) fn succeeds_quietly(command: &mut Command) -> bool {
     succeeds(command.stdin(Stdio::null()).stdout(Stdio::null())).unwrap_or(false)
+}
+
+/// Calls `work`, and prints how long that part of the run takes.
+pub(crate) fn timed<T>(name: &str, work: impl FnOnce() -> T) -> T {
+    let start = Instant::now();
+    let result = work();
+    println!("== {name}: {:.0} s", start.elapsed().as_secs_f64());
+    result
 }
 
 /// Looks `program` up in `PATH`.

@@ -2,7 +2,7 @@
 //!
 //! `check` runs the static checks: formatting, lints, documentation, crate layering, style rules
 //! and dependency policy. `test` installs what the tests need, runs them and lists skipped tests.
-//! CI runs exactly these two.
+//! CI runs both at once, as `test --check`.
 
 mod bench;
 mod check;
@@ -28,9 +28,10 @@ usage: cargo xtask <task>
 
   check                          format, lints, docs, layering, tidiness, dependency policy
   tidy                           only the layering and the tidiness, in a second
-  test [--no-skip] [--soak] [--python] [-- ARGS]
+  test [--check] [--no-skip] [--soak] [--python] [-- ARGS]
                                  find or install what the tests need, run all of them, and say
                                  what was skipped; ARGS go to `cargo test`
+                                 --check    also run `check`, while tests wait for servers
                                  --no-skip  a skipped test is a failure (the default under CI)
                                  --soak     also the long runs (sets ALTHING_SOAK=1)
                                  --python   only the tests of the Python package

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, Result, ensure};
 
 use crate::clients::create_environment;
-use crate::command::{cargo, succeeds, target_dir, without_package_variables};
+use crate::command::{cargo, nice, succeeds, target_dir, without_package_variables};
 use crate::servers::install_once;
 use crate::tally::Tally;
 
@@ -31,7 +31,7 @@ const GLIBC: u32 = 28;
 
 /// Runs ruff and mypy. Returns whether they pass.
 pub(crate) fn check(root: &Path) -> Result<bool> {
-    let Some(tools) = install(root, "tools", &TOOLS)? else {
+    let Some(tools) = install_tools(root)? else {
         println!("skipped: the Python tools are not installed");
         return Ok(true);
     };
@@ -46,16 +46,32 @@ pub(crate) fn check(root: &Path) -> Result<bool> {
 
 /// Builds the release wheel, and prints its path.
 pub(crate) fn release(root: &Path) -> Result<bool> {
-    let tools = install(root, "tools", &TOOLS)?.context("cannot install the Python tools")?;
+    let tools = install_tools(root)?.context("cannot install the Python tools")?;
     println!("{}", build_release(root, &tools)?.display());
     Ok(true)
 }
 
-/// Installs a wheel into a new environment and runs pytest there. Returns `None` if the tools
-/// cannot be installed. A debug wheel has the layout of the release, and builds much sooner.
-pub(crate) fn test(root: &Path, is_release: bool) -> Result<Option<(bool, Tally)>> {
-    let Some(tools) = install(root, "tools", &TOOLS)? else { return Ok(None) };
-    let wheel = if is_release { build_release(root, &tools)? } else { build_debug(root, &tools)? };
+/// A wheel, and the environment with the tools that test it.
+pub(crate) struct Wheel {
+    file: PathBuf,
+    tools: PathBuf,
+}
+
+/// Builds the wheel for the tests. Returns `None` if the tools cannot be installed. A debug wheel
+/// has the layout of the release, and builds much sooner.
+pub(crate) fn build(root: &Path, is_release: bool) -> Result<Option<Wheel>> {
+    let Some(tools) = install_tools(root)? else { return Ok(None) };
+    let file = if is_release { build_release(root, &tools)? } else { build_debug(root, &tools)? };
+    Ok(Some(Wheel { file, tools }))
+}
+
+/// Installs the tools that check, build and test the package, unless they are there.
+pub(crate) fn install_tools(root: &Path) -> Result<Option<PathBuf>> {
+    install(root, "tools", &TOOLS)
+}
+
+/// Installs a wheel into a new environment and runs pytest there.
+pub(crate) fn test(root: &Path, Wheel { file: wheel, tools }: Wheel) -> Result<(bool, Tally)> {
     let folder = tempfile::tempdir().context("cannot create a temporary folder")?;
     let (environment, python) = (folder.path(), folder.path().join("bin/python"));
     run(Command::new(tools.join("bin/python")).args(["-m", "venv"]).arg(environment))?;
@@ -73,7 +89,7 @@ pub(crate) fn test(root: &Path, is_release: bool) -> Result<Option<(bool, Tally)
     let output = pytest.output().context("cannot start pytest")?;
     let printed = String::from_utf8_lossy(&output.stdout);
     println!("crates/python/tests:\n{printed}");
-    Ok(Some((output.status.success(), tally(printed.lines().last().unwrap_or_default()))))
+    Ok((output.status.success(), tally(printed.lines().last().unwrap_or_default())))
 }
 
 /// Reads the summary line of pytest, such as `1 failed, 20 passed in 3.1s`.
@@ -127,7 +143,7 @@ fn build_wheel(
     let [built, unpacked] = ["built", "unpacked"].map(|name| scratch.path().join(name));
     let mut maturin = tool(root, builder, "maturin");
     maturin.args(["build", "--quiet", "--locked", "--manifest-path", "crates/python/Cargo.toml"]);
-    run(maturin.args(options).arg("--out").arg(&built))?;
+    run(&mut nice(maturin.args(options).arg("--out").arg(&built)))?;
     run(tool(root, tools, "wheel")
         .arg("unpack")
         .arg(only_entry(&built)?)

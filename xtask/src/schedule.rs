@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::command::{cargo, nice};
+use crate::command::{cargo, nice, timed};
 use crate::program::{EnvVar, Priority, Program, RunOptions};
 use crate::tally::Tally;
 
@@ -72,16 +72,16 @@ const TESTS_REPEATED_ON_PAXOS: [&str; 16] = [
     "crates/node/tests/api",
 ];
 
-/// Builds and runs all tests with the environment `variables`. Repeat runs (Multi-Paxos, planted
-/// bugs) get the environment `short` instead. Returns whether all passed, and the counts.
+/// Runs `programs` with the environment `variables`. Repeat runs (Multi-Paxos, planted bugs) get
+/// the environment `short` instead. `last` runs after the tests that depend on time, beside what is
+/// left of the others. Returns whether all passed, and the counts.
 pub(crate) fn run_all(
     root: &Path,
+    programs: Vec<Program>,
     variables: &[EnvVar<'_>],
     short: &[EnvVar<'_>],
+    last: impl FnOnce(),
 ) -> Result<(bool, Tally)> {
-    let Some(programs) = Program::build(root, &["--workspace"], Priority::Normal)? else {
-        return Ok((false, Tally::default()));
-    };
     let (split, mut programs) = partition_by_source(programs, &SPLIT_TESTS);
     for program in split {
         programs.extend(program.split_by_module()?);
@@ -109,12 +109,11 @@ pub(crate) fn run_all(
                 None => bail!("cannot build the planted-bug tests"),
             }
         });
-        let ran = results.run(pair_with_options(&parallel, shared_servers), 1).and_then(|()| {
-            results.run(
-                pair_with_options(&serial, others).chain(pair_with_options(&on_paxos, again)),
-                cores,
-            )
-        });
+        let engines = pair_with_options(&parallel, shared_servers);
+        let others = pair_with_options(&serial, others).chain(pair_with_options(&on_paxos, again));
+        let ran = timed("testing the engines", || results.run(engines, 1))
+            .and_then(|()| timed("testing the rest", || results.run(others, cores + 1)));
+        last();
         background_lane.join().expect("a lane does not panic").and(ran)
     });
     // Failed programs are listed even if another program could not be started.

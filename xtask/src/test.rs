@@ -6,12 +6,14 @@
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::mpsc;
+use std::thread;
 
 use anyhow::{Context as _, Result};
 use tempfile::NamedTempFile;
 
-use crate::command::{cargo, find_in_path, succeeds};
-use crate::program::EnvVar;
+use crate::command::{cargo, find_in_path, nice, succeeds, timed};
+use crate::program::{EnvVar, Priority, Program};
 use crate::tally::Tally;
 use crate::{clients, lab, python, schedule, servers};
 
@@ -45,6 +47,7 @@ const SOAK_ENV_VAR: &str = "ALTHING_SOAK";
 /// Command-line options of `cargo xtask test`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Options {
+    check: bool,
     no_skip: bool,
     soak: bool,
     only_python: bool,
@@ -57,6 +60,7 @@ impl Options {
         let mut options = Self { no_skip: is_env_flag_set("CI"), ..Self::default() };
         for (position, argument) in arguments.iter().enumerate() {
             match argument.as_str() {
+                "--check" => options.check = true,
                 "--no-skip" => options.no_skip = true,
                 "--soak" => options.soak = true,
                 "--python" => options.only_python = true,
@@ -66,6 +70,9 @@ impl Options {
                 }
                 other => return Err(format!("`test` has no option `{other}`")),
             }
+        }
+        if options.check && !options.cargo_arguments.is_empty() {
+            return Err("`--check` runs beside all tests, so it takes no ARGS".to_owned());
         }
         Ok(options)
     }
@@ -77,38 +84,37 @@ fn is_env_flag_set(variable: &str) -> bool {
 
 /// Runs the tests. Returns `false` if one failed, or was skipped under `--no-skip`.
 pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
-    let mut skipped = install_tools_and_list_missing();
-    clients::install(root)?;
-    servers::install(root)?;
-    if !options.only_python
-        && let Err(error) = lab::build(root)
-    {
-        skipped.push(format!("SKIPPED: the lab: {error:#}"));
-    }
+    let runs_all = options.cargo_arguments.is_empty() && !options.only_python;
+    // Downloads leave the cores idle, so the tests are built meanwhile.
+    let (skipped, programs) = thread::scope(|scope| {
+        let installing = scope.spawn(|| timed("installing", || install_all(root, options)));
+        let build = || Program::build(root, &["--workspace"], Priority::Normal);
+        let programs = runs_all.then(|| timed("building the tests", build));
+        (installing.join().expect("installing does not panic"), programs.transpose())
+    });
+    let mut skipped = skipped?;
     let file = NamedTempFile::new().context("cannot create the list of skipped tests")?;
     let short = [("ALTHING_SKIPPED", file.path().as_os_str())];
     let mut variables = short.to_vec();
     if options.soak {
         variables.push((SOAK_ENV_VAR, "1".as_ref()));
     }
-    let (mut passed, mut tally) = if options.only_python {
-        (true, Tally::default())
-    } else if options.cargo_arguments.is_empty() {
-        schedule::run_all(root, &variables, &short)?
-    } else {
-        let cargo_arguments: Vec<&str> =
-            options.cargo_arguments.iter().map(String::as_str).collect();
-        run_cargo_test(root, &cargo_arguments, &variables)?
-    };
-    if options.cargo_arguments.is_empty() {
-        if let Some((succeeded, counts)) = python::test(root, options.soak)? {
-            passed &= succeeded;
-            tally.passed += counts.passed;
-            tally.failed += counts.failed;
-        } else {
-            skipped.push(format!("SKIPPED: crates/python: pytest {}", servers::SKIP_REASON));
+    let (passed, tally) = match programs? {
+        Some(None) => return Ok(false),
+        None if !options.only_python => {
+            let arguments: Vec<&str> = options.cargo_arguments.iter().map(String::as_str).collect();
+            run_cargo_test(root, &arguments, &variables)?
         }
-    }
+        programs => {
+            run_with_python(root, options, &mut skipped, |python| match programs.flatten() {
+                Some(programs) => schedule::run_all(root, programs, &variables, &short, python),
+                None => {
+                    python();
+                    Ok((true, Tally::default()))
+                }
+            })?
+        }
+    };
     let reported =
         std::fs::read_to_string(file.path()).context("cannot read the list of skipped tests")?;
     skipped.extend(reported.lines().map(str::to_owned));
@@ -127,6 +133,56 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
         return Ok(false);
     }
     Ok(passed)
+}
+
+/// Calls `run_rust`, which calls its argument when the Python tests may start. Tests mostly wait
+/// for servers, so the wheel is built and the static checks run meanwhile, at the lowest priority.
+fn run_with_python(
+    root: &Path,
+    options: &Options,
+    skipped: &mut Vec<String>,
+    run_rust: impl FnOnce(Box<dyn FnOnce() + '_>) -> Result<(bool, Tally)>,
+) -> Result<(bool, Tally)> {
+    let (built, wheel) = mpsc::channel();
+    thread::scope(|scope| {
+        let checked = scope.spawn(move || {
+            let _ = built.send(timed("building the wheel", || python::build(root, options.soak)));
+            let mut check = nice(&cargo(root, &["xtask", "check"]));
+            if options.check { timed("checking", || succeeds(&mut check)) } else { Ok(true) }
+        });
+        let mut python = Ok(None);
+        let test_wheel = || {
+            let test = |wheel| timed("testing Python", || python::test(root, wheel));
+            wheel.recv()??.map(test).transpose()
+        };
+        let (mut passed, mut tally) = run_rust(Box::new(|| python = test_wheel()))?;
+        if let Some((succeeded, counts)) = python? {
+            passed &= succeeded;
+            tally.passed += counts.passed;
+            tally.failed += counts.failed;
+        } else {
+            skipped.push(format!("SKIPPED: crates/python: pytest {}", servers::SKIP_REASON));
+        }
+        if !checked.join().expect("checking does not panic")? {
+            println!("FAILED: cargo xtask check");
+            passed = false;
+        }
+        Ok((passed, tally))
+    })
+}
+
+/// Installs what the tests need, and builds the lab. Returns a `SKIPPED` line for what is missing.
+fn install_all(root: &Path, options: &Options) -> Result<Vec<String>> {
+    let mut skipped = install_tools_and_list_missing();
+    clients::install(root)?;
+    servers::install(root)?;
+    python::install_tools(root)?;
+    if !options.only_python
+        && let Err(error) = lab::build(root)
+    {
+        skipped.push(format!("SKIPPED: the lab: {error:#}"));
+    }
+    Ok(skipped)
 }
 
 /// Installs missing tools if possible. Returns a `SKIPPED` line for each tool that is still
