@@ -1,11 +1,13 @@
 //! Static checks: everything that needs no running product.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Instant;
 
 use anyhow::Result;
 
-use crate::command::{cargo, find_in_path, succeeds};
+use crate::command::{cargo, find_in_path, is_env_flag_set, succeeds, target_dir};
+use crate::servers::{install_from_conda, install_once};
 use crate::{lab, layering, python, tidy};
 
 /// Runs every check, cheapest first, and continues after a failure. Returns whether all passed.
@@ -67,16 +69,19 @@ fn check_documentation(root: &Path) -> Result<bool> {
 }
 
 fn check_dependency_policy(root: &Path) -> Result<bool> {
-    if !root.join("deny.toml").is_file() {
-        println!("deny.toml is missing: it lists the allowed licences and sources");
-        return Ok(false);
-    }
-    if find_in_path("cargo-deny").is_none() {
+    let Some(program) =
+        find_in_path("cargo-deny").map_or_else(|| install_deny(root), |it| Ok(Some(it)))?
+    else {
         println!("skipped: cargo-deny is not installed (cargo install --locked cargo-deny)");
-        return Ok(true);
-    }
+        return Ok(!is_env_flag_set("CI"));
+    };
     let deny = |arguments: &[&str]| {
-        succeeds(&mut cargo(root, &[&["deny", "--workspace", "--locked"], arguments].concat()))
+        succeeds(
+            Command::new(&program)
+                .current_dir(root)
+                .args(["--workspace", "--locked"])
+                .args(arguments),
+        )
     };
     let keeps_rules = deny(&["check", "bans", "licenses", "sources"])?;
     if !deny(&["fetch", "db"])? {
@@ -84,4 +89,10 @@ fn check_dependency_policy(root: &Path) -> Result<bool> {
         return Ok(keeps_rules);
     }
     Ok(deny(&["check", "--disable-fetch", "advisories"])? && keeps_rules)
+}
+
+fn install_deny(root: &Path) -> Result<Option<PathBuf>> {
+    let (folder, packages) = (target_dir(root).join("tools/deny"), ["cargo-deny=0.19"]);
+    let is_installed = install_once(&folder, &packages, |it| install_from_conda(it, &packages))?;
+    Ok(is_installed.then(|| folder.join("bin/cargo-deny")))
 }

@@ -71,3 +71,7 @@ pub(crate) fn find_in_path(program: &str) -> Option<PathBuf> {
 pub(crate) fn target_dir(root: &Path) -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), |it| root.join(it))
 }
+
+pub(crate) fn is_env_flag_set(variable: &str) -> bool {
+    std::env::var(variable).is_ok_and(|value| !matches!(&*value, "" | "0" | "false"))
+}

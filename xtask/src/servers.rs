@@ -139,7 +139,7 @@ fn debian_mirror() -> Option<String> {
     })
 }
 
-fn install_from_conda(folder: &Path, packages: &[&str]) -> Result<(), String> {
+pub(crate) fn install_from_conda(folder: &Path, packages: &[&str]) -> Result<(), String> {
     let mut create = Command::new(find_in_path("micromamba").ok_or("micromamba is not in PATH")?);
     create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]);
     create.arg("--prefix").arg(folder).args(packages);

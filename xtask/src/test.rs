@@ -12,7 +12,7 @@ use std::thread;
 use anyhow::{Context as _, Result};
 use tempfile::NamedTempFile;
 
-use crate::command::{cargo, find_in_path, nice, succeeds, timed};
+use crate::command::{cargo, find_in_path, is_env_flag_set, nice, succeeds, timed};
 use crate::program::{EnvVar, Priority, Program};
 use crate::tally::Tally;
 use crate::{clients, lab, python, schedule, servers};
@@ -76,10 +76,6 @@ impl Options {
         }
         Ok(options)
     }
-}
-
-fn is_env_flag_set(variable: &str) -> bool {
-    std::env::var(variable).is_ok_and(|value| !matches!(&*value, "" | "0" | "false"))
 }
 
 /// Runs the tests. Returns `false` if one failed, or was skipped under `--no-skip`.
