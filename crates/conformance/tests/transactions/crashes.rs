@@ -25,34 +25,34 @@ const COMMITTED: Expected = Some(true);
 const ROLLED_BACK: Expected = Some(false);
 const EITHER: Expected = None;
 
-/// A crash point's ID, the stage name in the library's debug log, and the required outcome for each
+/// A crash point: the stage name in the library's debug log, and the required outcome for each
 /// of [`VICTIMS`].
-type Point = (&'static str, &'static str, [Expected; VICTIMS.len()]);
+type Point = (&'static str, [Expected; VICTIMS.len()]);
 
 const VICTIMS: [Victim; 5] = [Coordinator, Postgres, MariaDb, Databases, All];
 
 /// The stages of a two-phase commit.
 const POINTS: [Point; 6] = [
-    ("C0", "a part has begun", [ROLLED_BACK; 5]),
-    ("C1, C7", "a part has voted", [ROLLED_BACK, EITHER, EITHER, EITHER, ROLLED_BACK]),
-    ("C2, C8", "all are prepared", [ROLLED_BACK, COMMITTED, COMMITTED, COMMITTED, ROLLED_BACK]),
-    ("C4", "the decision is written", [COMMITTED; 5]),
-    ("C5", "a part has committed", [COMMITTED; 5]),
-    ("C6", "all have committed", [COMMITTED; 5]),
+    ("a part has begun", [ROLLED_BACK; 5]),
+    ("a part has voted", [ROLLED_BACK, EITHER, EITHER, EITHER, ROLLED_BACK]),
+    ("all are prepared", [ROLLED_BACK, COMMITTED, COMMITTED, COMMITTED, ROLLED_BACK]),
+    ("the decision is written", [COMMITTED; 5]),
+    ("a part has committed", [COMMITTED; 5]),
+    ("all have committed", [COMMITTED; 5]),
 ];
 
 pub(crate) async fn commits_are_atomic_at_every_crash_point(mut bank: Bank) {
-    let mut table = "| Point | Stage | Killed | Outcome |\n|---|---|---|---|\n".to_owned();
-    let mut row = |point: &str, stage: &str, victim: &str, expected: Expected| {
+    let mut table = "| Stage | Killed | Outcome |\n|---|---|---|\n".to_owned();
+    let mut row = |stage: &str, victim: &str, expected: Expected| {
         let expected = match expected {
             COMMITTED => "committed",
             ROLLED_BACK => "rolled back",
             EITHER => "either, but the same in both",
         };
-        writeln!(table, "| {point} | {stage} | {victim} | {expected} |")
+        writeln!(table, "| {stage} | {victim} | {expected} |")
             .expect("writing to a string succeeds");
     };
-    for (point, stage, outcomes) in POINTS {
+    for (stage, outcomes) in POINTS {
         for (victim, expected) in VICTIMS.into_iter().zip(outcomes) {
             crash(&mut bank, Decider::Log, stage, victim, expected).await;
             let victim = match victim {
@@ -62,12 +62,12 @@ pub(crate) async fn commits_are_atomic_at_every_crash_point(mut bank: Bank) {
                 Databases => "both databases",
                 All => "all three",
             };
-            row(point, stage, victim, expected);
+            row(stage, victim, expected);
         }
     }
     lose_a_logged_decision(&bank).await;
     crash_during_the_decision_write(&bank).await;
-    row("C3", "half of the decision is written", "the coordinator", ROLLED_BACK);
+    row("half of the decision is written", "the coordinator", ROLLED_BACK);
     check_page(&table);
 }
 
@@ -168,7 +168,7 @@ fn check_page(table: &str) {
         return;
     }
     assert!(std::env::var_os("UPDATE_GOLDENFILES").is_some(), "{PAGE} lacks this:\n{table}");
-    let start = page.find("| Point | Stage |").expect("the page has the table");
+    let start = page.find("| Stage | Killed |").expect("the page has the table");
     let rows: usize =
         page[start..].lines().take_while(|line| line.starts_with('|')).map(|l| l.len() + 1).sum();
     let page = format!("{}{table}{}", &page[..start], &page[start + rows..]);
