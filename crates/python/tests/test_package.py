@@ -76,3 +76,10 @@ def test_aio_has_the_same_names_and_parameters(name: str) -> None:
         }
 
     assert surface(getattr(aio, name)) == surface(getattr(althing, name))
+
+
+def test_the_example_handles_each_message_once(tmp_path: Path) -> None:
+    example = Path(__file__).parents[1] / "examples/mail.py"
+    command = [sys.executable, str(example), f"sqlite:{tmp_path}/shop.db"]
+    outputs = [subprocess.check_output(command, text=True, timeout=TIMEOUT) for _ in range(2)]
+    assert [it.count("fencing token") for it in outputs] == [3, 0]
