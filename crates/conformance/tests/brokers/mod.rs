@@ -28,7 +28,8 @@ pub(crate) fn run() -> bool {
         "nats", servers::nats, nats:
             a_group_that_lost_a_part_is_gone_until_it_is_used_again
             a_limit_that_drops_messages_stops_the_sender
-            finished_messages_do_not_fill_a_stream;
+            finished_messages_do_not_fill_a_stream
+            no_group_inherits_a_limit_on_idle_consumers;
         "nats_2_10_cluster", servers::nats_cluster, nats: a_rejected_message_is_no_duplicate;
         "nats_current_cluster", servers::nats_current_cluster, nats:
             replicated_deliveries_arrive_on_their_first_attempt

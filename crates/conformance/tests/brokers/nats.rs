@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use althing::queue::Message;
 use althing::queue::engine::Outcome;
+use althing::queue::{GroupName, Message};
 use althing_conformance::{Deployment, Node, TEST_TIMEOUT};
 use futures_util::future::join_all;
 use rustix::process::Signal;
@@ -12,8 +12,6 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use super::{assert_gone, assert_works, claim, finish, group, open, subscribe};
-
-const HOUR_NS: u64 = 3_600_000_000_000;
 
 pub(super) async fn replicated_deliveries_arrive_on_their_first_attempt(servers: Deployment) {
     let queues = open(&servers.url()).await;
@@ -52,11 +50,9 @@ pub(super) async fn a_limit_that_drops_messages_stops_the_sender(servers: Deploy
         (json!({ "max_msgs_per_subject": 3 }), "--discard-per-subject"),
         (json!({ "max_msgs": 3, "discard": "old" }), "--discard new"),
         (json!({ "max_bytes": 3000, "discard": "old" }), "--discard new"),
-        (json!({ "consumer_limits": { "inactive_threshold": HOUR_NS } }), "inactive_threshold"),
     ];
     let rejects = json!({
         "max_msgs_per_subject": 3, "discard": "new", "discard_new_per_subject": true,
-        "consumer_limits": {},
     });
     for (index, (limit, remedy)) in drops.into_iter().enumerate() {
         let queue = format!("q{index}");
@@ -84,6 +80,20 @@ pub(super) async fn a_limit_that_drops_messages_stops_the_sender(servers: Deploy
             store().await.expect("the stream rejects what it has no room for");
         }
     }
+}
+
+pub(super) async fn no_group_inherits_a_limit_on_idle_consumers(servers: Deployment) {
+    let (queues, late) = (open(&servers.url()).await, GroupName::new("q", "late").expect("a name"));
+    queues.create_group(&group("q")).await.expect("a new group");
+    let limit = json!({ "consumer_limits": { "inactive_threshold": 3_600_000_000_000_u64 } });
+    configure(&servers, "althing-queue+q", limit).await;
+    queues.create_group(&late).await.expect_err("the server would delete it");
+    queues.send("q", &[Message::new("a")]).await.expect_err("a group may have been deleted");
+    let consumer = subscribe(&*queues, "q", 2 * TEST_TIMEOUT).await;
+    consumer.claim(1, Duration::ZERO).await.expect_err("a longer lease changes the consumer");
+    // The server refuses this if a consumer has the limit.
+    configure(&servers, "althing-queue+q", json!({ "consumer_limits": {} })).await;
+    assert_works(&*queues, "q", "after").await;
 }
 
 pub(super) async fn finished_messages_do_not_fill_a_stream(servers: Deployment) {

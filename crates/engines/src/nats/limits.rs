@@ -33,21 +33,32 @@ pub(super) async fn check(link: &Link, stream: String) -> Result<bool, Error> {
         let hint = format!("remove that limit, or run `nats stream edit {stream} {remedy}`");
         return Err(Error::new(ErrorKind::Server, message).with_hint(hint));
     }
-    // The server deletes a consumer that is idle for this time, and with it the group's backlog.
-    if number(&info["config"]["consumer_limits"]["inactive_threshold"]) > 0 {
-        let message = format!("NATS would delete the idle groups of the stream {stream}");
-        let hint = format!(
-            "remove `inactive_threshold` from the `consumer_limits` of {stream}, and from the \
-             consumers that were created under it"
-        );
-        return Err(Error::new(ErrorKind::Server, message).with_hint(hint));
-    }
+    require_lasting_consumers(&stream, &info["config"])?;
     let mut checked = link.checked.0.lock().await;
     checked.retain(|_, time| is_recent(time));
     checked.insert(stream, start);
     Ok(["max_msgs", "max_bytes", "max_msgs_per_subject"]
         .iter()
         .any(|it| number(&info["config"][it]) > 0))
+}
+
+/// Fails if a consumer of `stream` that is created or changed now would end when it is idle.
+pub(super) async fn check_consumers(link: &Link, stream: &str) -> Result<(), Error> {
+    let info = link.api(format!("STREAM.INFO.{stream}"), Value::Null).await?.unwrap_or_default();
+    require_lasting_consumers(stream, &info["config"])
+}
+
+/// A consumer inherits the stream's threshold, and its deletion takes the group's backlog with it.
+fn require_lasting_consumers(stream: &str, config: &Value) -> Result<(), Error> {
+    if number(&config["consumer_limits"]["inactive_threshold"]) == 0 {
+        return Ok(());
+    }
+    let message = format!("NATS would delete the idle groups of the stream {stream}");
+    let hint = format!(
+        "remove `inactive_threshold` from the `consumer_limits` of {stream}; if NATS refuses, \
+         first delete the consumers that it names"
+    );
+    Err(Error::new(ErrorKind::Server, message).with_hint(hint))
 }
 
 /// Returns a limit that drops messages, and the options of `nats` that make it reject them.

@@ -13,6 +13,7 @@ use althing_engine_api::Error;
 use althing_engine_api::queue::GroupName;
 use serde_json::{Value, json};
 
+use super::limits::check_consumers;
 use super::link::{Link, number};
 
 /// The copies that are ready for another attempt.
@@ -169,6 +170,7 @@ pub(super) async fn create_consumer(
         return Ok(());
     }
     let (stream, name) = consumer.split_once('.').expect("it names both");
+    check_consumers(link, stream).await?;
     let config = json!({
         "durable_name": name, "deliver_policy": if filter.is_some() { "all" } else { "new" },
         "filter_subject": filter.unwrap_or_default(), "ack_policy": "explicit",
@@ -188,6 +190,7 @@ pub(super) async fn raise_timeout(
     let Some(mut info) = consumer_info(link, consumer).await? else { return Ok(lease) };
     let timeout = Duration::from_nanos(number(&info["config"]["ack_wait"]));
     if timeout < lease {
+        check_consumers(link, info["stream_name"].as_str().unwrap_or_default()).await?;
         info["config"]["ack_wait"] = (lease.as_nanos() as u64).into();
         let request = json!({ "stream_name": info["stream_name"], "config": info["config"] });
         link.api(format!("CONSUMER.DURABLE.CREATE.{consumer}"), request).await?;
