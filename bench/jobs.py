@@ -1,6 +1,6 @@
 """Compares Althing's jobs with HyperQueue, Dask, Celery and GNU parallel, in turn.
 
-    pip install hyperqueue 'dask[distributed]' celery redis
+    pip install hyperqueue 'dask[distributed]' celery redis target/wheels/althing-*.whl
     python3 bench/jobs.py target/release empty|faults|million
 
 Althing and Celery use one Redis that syncs every write. PATH must have GNU parallel, GNU time
@@ -130,6 +130,19 @@ def timed() -> Iterator[None]:
 
 
 def empty_althing_functions(site: Site) -> None:
+    """Runs the same Python function as Dask and Celery do, in two worker processes."""
+    import althing
+    from jobs import nothing  # The workers know the function by its module.
+
+    work = "import althing, jobs; pool = althing.connect().jobs('empty', slots=1); print(flush=True)"
+    command = [sys.executable, "-c", f"{work}; pool.work(jobs.nothing)"]
+    for _ in range(2):
+        site.spawn(*command, cwd=Path(__file__).parent, stdout=subprocess.PIPE).stdout.readline()
+    with althing.connect() as client, client.jobs("empty", slots=0) as pool, timed():
+        assert len(list(pool.map(nothing, range(EMPTY_TASKS)))) == EMPTY_TASKS
+
+
+def empty_althing_rust_functions(site: Site) -> None:
     cpu = machine_cpu_seconds()
     command = [site.programs / "althing-bench", "jobs", "--engine", site.url, "--empty"]
     seconds = subprocess.check_output([*command, str(EMPTY_TASKS)]).split()[0].decode()
