@@ -5,7 +5,7 @@
 //! still use tables.
 //!
 //! Each holder, and each waiter on the server, needs a session. Only one claim per process waits
-//! on the server for a given lock; the others wait in a [local queue](queue::LocalQueue). A
+//! on the server for a given lock; the others wait in a [local queue](wait_queue::LocalQueue). A
 //! thousand local waiters therefore use one connection, and processes take turns. Read-write locks
 //! bypass the local queue, so that readers can hold the lock together.
 //!
