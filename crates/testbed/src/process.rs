@@ -4,7 +4,8 @@ use std::io;
 use std::ops::{Deref, DerefMut};
 use std::process::{Child, Command};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 /// A child process that is killed and reaped on drop, including when a test panics.
 #[derive(Debug)]
@@ -29,12 +30,17 @@ impl Process {
         let _ = self.0.wait();
     }
 
-    /// Sends `signal` to the process, but not to its children.
+    /// Sends `signal` to the process, but not to its children. SIGSTOP has taken effect on return.
     ///
     /// # Panics
     /// Panics if the process no longer exists.
     pub fn signal(&self, signal: Signal) {
         kill_process(self.pid(), signal).expect("the process exists");
+        if signal == Signal::STOP {
+            // One thread receives the signal, and the others run on until that one is scheduled.
+            let states = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            retry_on_intr(|| waitid(WaitId::Pid(self.pid()), states)).expect("it is a child");
+        }
     }
 
     /// Returns the process ID.
