@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// A fixed number of connection slots. If all are taken, a new connection evicts the one that has
@@ -51,7 +51,7 @@ impl ConnectionLimiter {
     /// evicted.
     pub(crate) fn acquire(self: &Arc<Self>) -> Option<Slot> {
         let now = self.elapsed_millis();
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         if table.slots.len() >= self.max {
             let before = now.checked_sub(Self::IDLE_TIME_MIN.as_millis() as u64)?;
             let eviction_candidate = table.eviction_candidate(before)?;
@@ -72,10 +72,6 @@ impl ConnectionLimiter {
 
     fn elapsed_millis(&self) -> u64 {
         u64::try_from(self.created.elapsed().as_millis()).unwrap_or(u64::MAX)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SlotTable> {
-        self.table.lock()
     }
 }
 
@@ -115,7 +111,7 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.limiter.lock().slots.remove(&self.id);
+        self.limiter.table.lock().slots.remove(&self.id);
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use althing_core::NodeId;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tonic::Code;
 
 /// All metrics of one server.
@@ -157,12 +157,12 @@ pub struct RoundTripHistograms(Mutex<BTreeMap<NodeId, Histogram>>);
 impl RoundTripHistograms {
     /// Records one round trip to `peer`.
     pub fn observe(&self, peer: NodeId, duration: Duration) {
-        self.lock().entry(peer).or_default().observe(duration);
+        self.0.lock().entry(peer).or_default().observe(duration);
     }
 
     /// Drops the histograms of the peers for which `is_kept` returns `false`.
     pub fn retain(&self, mut is_kept: impl FnMut(NodeId) -> bool) {
-        self.lock().retain(|peer, _| is_kept(*peer));
+        self.0.lock().retain(|peer, _| is_kept(*peer));
     }
 
     /// Calls `visit` with each peer's histogram, and stops at the first error.
@@ -170,11 +170,7 @@ impl RoundTripHistograms {
         &self,
         mut visit: impl FnMut(NodeId, &Histogram) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.lock().iter().try_for_each(|(peer, durations)| visit(*peer, durations))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Histogram>> {
-        self.0.lock()
+        self.0.lock().iter().try_for_each(|(peer, durations)| visit(*peer, durations))
     }
 }
 

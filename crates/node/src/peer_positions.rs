@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use althing_core::{Index, NodeId};
 use althing_storage::{PeerPositions, RealDisk, Store};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::handle::Handle;
@@ -42,13 +42,13 @@ impl PeerPositionTracker {
 
     /// Records that `member` holds the log up to `held`.
     pub(crate) fn record(&self, member: NodeId, held: Index) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.is_dirty |= state.peer_positions.record(member, held);
     }
 
     /// Returns the recorded position of `member` if its log now ends earlier, at `last`.
     pub(crate) fn position_beyond(&self, member: NodeId, last: Index) -> Option<Index> {
-        self.lock().peer_positions.position_beyond(member, last)
+        self.state.lock().peer_positions.position_beyond(member, last)
     }
 
     /// Saves changed positions periodically, until dropped.
@@ -59,23 +59,19 @@ impl PeerPositionTracker {
             let disk = self.disk.clone();
             let save = move || Store::save_peer_positions(&disk, &peer_positions);
             if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
-                self.lock().is_dirty = true;
+                self.state.lock().is_dirty = true;
                 tracing::debug!("cannot save the log positions of the peers: {error}");
             }
         }
     }
 
     fn take_unsaved(&self, handle: &Handle) -> Option<PeerPositions> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !std::mem::take(&mut state.is_dirty) {
             return None;
         }
         let membership = handle.membership();
         state.peer_positions.retain(|member| membership.contains(member));
         Some(state.peer_positions.clone())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, TrackerState> {
-        self.state.lock()
     }
 }

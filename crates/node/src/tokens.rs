@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use althing_keyspace::{Principal, SignIn};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
@@ -104,7 +104,7 @@ impl Tokens {
         expires_at: Instant,
         is_sliding: bool,
     ) {
-        let mut table = self.lock_table();
+        let mut table = self.table.lock();
         table.remove(&token);
         let of_user =
             table.by_user.get(&name).filter(|of_user| of_user.len() >= TOKENS_PER_USER_MAX);
@@ -121,7 +121,7 @@ impl Tokens {
     /// Returns the user of a token, and extends the expiry of a simple token.
     pub(crate) fn find_and_extend(&self, token: &TokenDigest) -> Option<Principal> {
         let now = Instant::now();
-        let mut table = self.lock_table();
+        let mut table = self.table.lock();
         table.expire(now);
         let entry = table.entries.get(token)?;
         let principal = Principal::user(Arc::clone(&entry.name), entry.since);
@@ -134,11 +134,7 @@ impl Tokens {
 
     /// Invalidates all tokens.
     pub(crate) fn clear(&self) {
-        *self.lock_table() = TokenTable::default();
-    }
-
-    fn lock_table(&self) -> MutexGuard<'_, TokenTable> {
-        self.table.lock()
+        *self.table.lock() = TokenTable::default();
     }
 }
 
@@ -219,13 +215,13 @@ mod tests {
         let find = |expires_at: Instant, is_sliding| {
             tokens.insert([1; 32], "ann".into(), 2, expires_at, is_sliding);
             let found = tokens.find_and_extend(&[1; 32]).is_some();
-            (found, tokens.lock_table().by_expiry.first().map(|(expires_at, _)| *expires_at))
+            (found, tokens.table.lock().by_expiry.first().map(|(expires_at, _)| *expires_at))
         };
         assert_eq!(find(now, true), (false, None));
         let soon = now + HOUR / 2;
         assert!(matches!(find(soon, true), (true, Some(expires_at)) if expires_at >= now + HOUR));
         assert_eq!(find(soon, false), (true, Some(soon)));
-        assert_eq!(tokens.lock_table().by_user.len(), 1);
+        assert_eq!(tokens.table.lock().by_user.len(), 1);
     }
 
     #[test]
@@ -239,6 +235,6 @@ mod tests {
         }
         assert_eq!(tokens.find_and_extend(&[0; 32]), None, "the first of ann's");
         assert!(tokens.find_and_extend(&[255; 32]).is_some(), "bob keeps his");
-        assert_eq!(tokens.lock_table().entries.len(), TOKENS_PER_USER_MAX + 1);
+        assert_eq!(tokens.table.lock().entries.len(), TOKENS_PER_USER_MAX + 1);
     }
 }

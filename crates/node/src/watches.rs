@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use althing_keyspace::{Key, KeyRange, Keyspace};
 use interavl::IntervalTree;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// The registry of watched key ranges.
@@ -77,7 +77,7 @@ impl Watches {
     ) -> Subscription {
         let bounds = key_bounds(range);
         let subscriber = Subscriber { mailbox: Arc::clone(mailbox), watch };
-        let mut table = self.lock_table();
+        let mut table = self.table.lock();
         match table.subscribers.get_mut(&bounds) {
             Some(watched) => watched.subscribers.push(subscriber.clone()),
             None => {
@@ -92,7 +92,7 @@ impl Watches {
     /// Notifies subscribers of the writes since the last call. The caller holds the keyspace lock
     /// until this returns.
     pub(crate) fn notify(&self, keyspace: &Keyspace) {
-        let mut table = self.lock_table();
+        let mut table = self.table.lock();
         let since = table.notified_revision + 1;
         table.notified_revision = keyspace.revision();
         let auth = keyspace.auth().revision();
@@ -124,7 +124,7 @@ impl Watches {
     /// Works like [`Self::notify`] after one command that is not a compaction. The cost depends on
     /// the number of watched ranges, and hardly on the number of written keys.
     pub(crate) fn notify_by_range(&self, keyspace: &Keyspace) {
-        let mut table = self.lock_table();
+        let mut table = self.table.lock();
         let since = std::mem::replace(&mut table.notified_revision, keyspace.revision()) + 1;
         for (_, watched) in table.subscribers.iter() {
             if keyspace.is_written_since(&watched.range, since) {
@@ -135,11 +135,7 @@ impl Watches {
 
     /// Returns the revision up to which subscribers have been notified.
     pub(crate) fn notified_revision(&self) -> i64 {
-        self.lock_table().notified_revision
-    }
-
-    fn lock_table(&self) -> MutexGuard<'_, SubscriberTable> {
-        self.table.lock()
+        self.table.lock().notified_revision
     }
 }
 
@@ -157,7 +153,7 @@ impl WatchedRange {
 
 impl Subscriber {
     fn notify(&self, revision: i64) {
-        let mut pending = self.mailbox.lock_pending();
+        let mut pending = self.mailbox.pending.lock();
         if pending.is_empty() {
             self.mailbox.filled.notify_one();
         }
@@ -173,17 +169,13 @@ impl Mailbox {
 
     /// Removes all notifications. Returns the first possibly missed revision for each watch ID.
     pub(crate) fn take(&self) -> BTreeMap<i64, i64> {
-        std::mem::take(&mut *self.lock_pending())
-    }
-
-    fn lock_pending(&self) -> MutexGuard<'_, BTreeMap<i64, i64>> {
-        self.pending.lock()
+        std::mem::take(&mut *self.pending.lock())
     }
 }
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        let mut table = self.watches.lock_table();
+        let mut table = self.watches.table.lock();
         let Some(watched) = table.subscribers.get_mut(&self.range) else { return };
         let all = &mut watched.subscribers;
         let is_this = |other: &Subscriber| {
@@ -252,7 +244,7 @@ mod tests {
         write(&mut keyspace, "b");
         watches.notify(&keyspace);
         assert_eq!(mailbox.take(), BTreeMap::new());
-        assert!(watches.lock_table().subscribers.iter().next().is_none(), "nothing is left behind");
+        assert!(watches.table.lock().subscribers.iter().next().is_none(), "nothing is left behind");
     }
 
     #[test]

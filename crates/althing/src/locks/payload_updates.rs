@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_engine_api::sync::Mutex;
 
 use super::reconcile::REQUEST_DELAY_MAX;
 use crate::clock;
@@ -26,7 +26,7 @@ impl PendingUpdates {
     /// Records a claim's latest payload if an earlier update `may_arrive`, or if the claim is
     /// already tracked.
     pub(crate) fn record(&self, claim: &Arc<Claim>, payload: &[u8], may_arrive: bool) {
-        let mut updates = self.lock();
+        let mut updates = self.0.lock();
         let earlier = updates.iter().position(|update| update.claim.id == claim.id);
         let earlier = earlier.map(|position| updates.swap_remove(position).until);
         let until = if may_arrive { Some(clock::now() + REQUEST_DELAY_MAX) } else { earlier };
@@ -38,19 +38,19 @@ impl PendingUpdates {
     /// Stops resending for a claim that leaves. Returns whether it was tracked: an update may then
     /// be in flight, so its ID must not be reused.
     pub(crate) fn forget(&self, claim: &Claim) -> bool {
-        let mut updates = self.lock();
+        let mut updates = self.0.lock();
         let count = updates.len();
         updates.retain(|update| update.claim.id != claim.id);
         updates.len() < count
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.lock().is_empty()
+        self.0.lock().is_empty()
     }
 
     /// Resends all tracked payloads.
     pub(crate) async fn resend_all(self: Arc<Self>, engine: Arc<dyn Engine>) {
-        let updates = self.lock().clone();
+        let updates = self.0.lock().clone();
         for mut update in updates {
             loop {
                 let result = engine.set_payload(&update.claim, &update.payload).await;
@@ -67,7 +67,7 @@ impl PendingUpdates {
     /// `was_there` says whether the claim still existed. It is `None` after an error, which the
     /// next renewal retries.
     fn on_resent(&self, update: &PendingUpdate, was_there: Option<bool>) -> Option<PendingUpdate> {
-        let mut updates = self.lock();
+        let mut updates = self.0.lock();
         let position = updates.iter().position(|it| it.claim.id == update.claim.id)?;
         let now = clock::now();
         match was_there {
@@ -79,10 +79,6 @@ impl PendingUpdates {
             Some(_) => drop(updates.swap_remove(position)),
         }
         None
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<PendingUpdate>> {
-        self.0.lock()
     }
 }
 
@@ -99,7 +95,7 @@ mod tests {
         let claim = Arc::new(Claim { line: resource, id, lease, access, waits: true, payload });
         let updates = PendingUpdates::default();
         updates.record(&claim, b"old", true);
-        let old = updates.lock()[0].clone();
+        let old = updates.0.lock()[0].clone();
         updates.record(&claim, b"new", false);
         // The old update was in flight when the new one was sent.
         let newer = updates.on_resent(&old, Some(true)).expect("the newer payload is resent");

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_engine_api::sync::Mutex;
 
 use super::payload_updates::PendingUpdates;
 use crate::clock;
@@ -26,7 +26,7 @@ impl Reconciler {
     /// `may_arrive` late, the removals continue for [`REQUEST_DELAY_MAX`].
     pub(crate) fn abandon(&self, claim: &Arc<Claim>, may_arrive: bool) {
         let until = if may_arrive { clock::now() + REQUEST_DELAY_MAX } else { Duration::ZERO };
-        self.abandoned.lock().push((claim.clone(), until));
+        self.abandoned.claims.lock().push((claim.clone(), until));
     }
 
     /// Registers an admitted claim. Sets `is_removed` if a check after an outage finds it missing.
@@ -43,33 +43,29 @@ impl Reconciler {
 
     /// Remembers a released claim, to remove it again after a failover.
     pub(crate) fn record_release(&self, claim: &Arc<Claim>) {
-        let recent = &mut self.lock_released().recent;
+        let recent = &mut self.released.lock().recent;
         if recent.len() == Self::RELEASED_MAX {
             recent.pop_front();
         }
         recent.push_back(claim.clone());
     }
 
-    fn lock_released(&self) -> MutexGuard<'_, ReleasedClaims> {
-        self.released.lock()
-    }
-
     /// Starts the pending repairs. `had_outage` means that the server may have changed since the
     /// previous renewal.
     pub(crate) fn on_renewal(&self, engine: &Arc<dyn Engine>, had_outage: bool) {
-        let mut released = self.lock_released();
+        let mut released = self.released.lock();
         let previous = std::mem::take(&mut released.recent);
         let previous = std::mem::replace(&mut released.previous, previous);
         if had_outage {
             let last = std::mem::take(&mut released.previous);
             let again = previous.into_iter().chain(last).map(|claim| (claim, Duration::ZERO));
-            self.abandoned.lock().extend(again);
+            self.abandoned.claims.lock().extend(again);
         }
         drop(released);
         if had_outage {
             tokio::spawn(self.admitted.clone().flag_missing(engine.clone()));
         }
-        if !self.abandoned.lock().is_empty() {
+        if !self.abandoned.claims.lock().is_empty() {
             tokio::spawn(self.abandoned.clone().remove_all(engine.clone()));
         }
         if !self.pending_updates.is_empty() {
@@ -87,12 +83,8 @@ struct AdmittedClaims {
 }
 
 impl AdmittedClaims {
-    fn lock(&self) -> MutexGuard<'_, Vec<(Arc<Claim>, Weak<AtomicBool>)>> {
-        self.all.lock()
-    }
-
     fn track(&self, claim: &Arc<Claim>, is_removed: &Arc<AtomicBool>) {
-        let mut admitted = self.lock();
+        let mut admitted = self.all.lock();
         if admitted.len() == admitted.capacity() {
             admitted.retain(|(_, is_removed)| is_removed.strong_count() > 0);
         }
@@ -103,7 +95,7 @@ impl AdmittedClaims {
     async fn flag_missing(self: Arc<Self>, engine: Arc<dyn Engine>) {
         // Run one check at a time, so that checks do not pile up on a slow server.
         let Ok(_verifying) = self.verifying.try_lock() else { return };
-        let all = self.lock().clone();
+        let all = self.all.lock().clone();
         for (claim, is_removed) in all {
             if let Some(is_removed) = is_removed.upgrade()
                 && let Ok(None) = engine.position(&claim).await
@@ -136,20 +128,16 @@ struct AbandonedClaims {
 pub(crate) const REQUEST_DELAY_MAX: Duration = Duration::from_secs(900);
 
 impl AbandonedClaims {
-    fn lock(&self) -> MutexGuard<'_, Vec<(Arc<Claim>, Duration)>> {
-        self.claims.lock()
-    }
-
     /// Removes all abandoned claims from the engine, and forgets those that cannot reappear.
     async fn remove_all(self: Arc<Self>, engine: Arc<dyn Engine>) {
         // Run one pass at a time, so that passes do not pile up on a slow server.
         let Ok(_removing) = self.removing.try_lock() else { return };
-        let claims = self.lock().clone();
+        let claims = self.claims.lock().clone();
         for (claim, _) in claims {
             match engine.leave(&claim).await {
                 Ok(_) => {
                     let now = clock::now();
-                    self.lock().retain(|(it, until)| *until > now || it.id != claim.id);
+                    self.claims.lock().retain(|(it, until)| *until > now || it.id != claim.id);
                 }
                 Err(error) => tracing::debug!(%error, "failed to remove an abandoned claim"),
             }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_engine_api::sync::Mutex;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -199,7 +199,7 @@ impl Session {
 
     /// Returns an unused claim ID.
     pub(crate) fn next_claim_id(&self) -> ClaimId {
-        let mut claim_ids = self.claim_ids();
+        let mut claim_ids = self.claim_ids.lock();
         claim_ids.free.pop().unwrap_or_else(|| {
             claim_ids.last = claim_ids.last.next();
             claim_ids.last
@@ -209,7 +209,7 @@ impl Session {
     /// Makes a finished claim's ID reusable. No request for that claim may still be in flight.
     pub(crate) fn recycle_claim_id(&self, claim: &Claim) {
         if self.engine.remembers_names() {
-            self.claim_ids().free.push(claim.id);
+            self.claim_ids.lock().free.push(claim.id);
         }
     }
 
@@ -226,10 +226,6 @@ impl Session {
         if !self.engine.remembers_names() && !self.engine.ends_with_connection(&claim.line) {
             self.reconciler.record_release(claim);
         }
-    }
-
-    fn claim_ids(&self) -> MutexGuard<'_, ClaimIds> {
-        self.claim_ids.lock()
     }
 
     /// See [`Reconciler::abandon`].

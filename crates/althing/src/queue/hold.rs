@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_engine_api::sync::Mutex;
 use tokio::sync::Notify;
 
 use crate::clock;
@@ -26,7 +26,7 @@ impl Hold {
 
     /// Applies the engine's answer to a renewal: the new term, or `None` for a loss.
     pub(super) fn renew(&self, term: Option<Term>) {
-        let mut current = self.term();
+        let mut current = self.term.lock();
         let is_late = current.is_none_or(|it| clock::now() >= it.stop_at());
         self.has_lapsed.fetch_or(is_late, Ordering::Relaxed);
         *current = term;
@@ -36,12 +36,12 @@ impl Hold {
     }
 
     pub(super) fn needs_renewal(&self, now: Duration) -> bool {
-        self.term().is_some_and(|term| term.renew_at() < now)
+        self.term.lock().is_some_and(|term| term.renew_at() < now)
     }
 
     /// Returns the reading of [`clock::now`] until which the engine accepts an outcome.
     pub(super) fn ends_at(&self) -> Duration {
-        self.term().map_or(Duration::ZERO, |term| term.ends_at())
+        self.term.lock().map_or(Duration::ZERO, |term| term.ends_at())
     }
 
     pub(super) fn is_valid(&self) -> bool {
@@ -62,12 +62,8 @@ impl Hold {
     }
 
     fn stop_at(&self) -> Duration {
-        let term = self.term().filter(|_| !self.has_lapsed.load(Ordering::Relaxed));
+        let term = self.term.lock().filter(|_| !self.has_lapsed.load(Ordering::Relaxed));
         term.map_or(Duration::ZERO, |term| term.stop_at())
-    }
-
-    fn term(&self) -> MutexGuard<'_, Option<Term>> {
-        self.term.lock()
     }
 }
 

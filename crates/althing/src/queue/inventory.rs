@@ -25,7 +25,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_engine_api::sync::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::Delivery;
@@ -144,7 +144,7 @@ impl Inventory {
 
     #[cfg(feature = "jobs")]
     pub(super) fn has_buffered(&self) -> bool {
-        !self.state().buffer.is_empty()
+        !self.state.lock().buffer.is_empty()
     }
 
     pub(super) fn queue_outcome(
@@ -154,7 +154,7 @@ impl Inventory {
         outcome: Outcome,
         response: oneshot::Sender<Result<(), Error>>,
     ) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let (request, response) = ((receipt, outcome), Some(response));
         state.outcomes.push_back(QueuedOutcome { request, hold, response });
         if !state.is_settling && state.outcomes.len() == 1 {
@@ -172,7 +172,7 @@ impl Inventory {
 
     /// Changes the state and wakes everything that waits for it.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let result = change(&mut self.state());
+        let result = change(&mut self.state.lock());
         self.changed.notify_waiters();
         result
     }
@@ -181,16 +181,12 @@ impl Inventory {
     pub(super) async fn wait_until<T>(&self, mut check: impl FnMut(&mut State) -> Option<T>) -> T {
         loop {
             let changed = pin!(self.changed.notified());
-            let found = check(&mut self.state());
+            let found = check(&mut self.state.lock());
             match found {
                 Some(found) => return found,
                 None => changed.await,
             }
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 
@@ -203,7 +199,7 @@ struct Receiver<'a> {
 impl Drop for Receiver<'_> {
     fn drop(&mut self) {
         if self.is_counted {
-            self.inventory.state().receivers -= 1;
+            self.inventory.state.lock().receivers -= 1;
         }
     }
 }

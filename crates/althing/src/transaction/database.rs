@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_engine_api::sync::Mutex;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
@@ -207,7 +207,7 @@ impl<C: Connection> DatabaseState<C> {
     /// is alive.
     pub(super) async fn take_connection(&self) -> Result<(C, bool), Error> {
         loop {
-            let idle = self.lock_idle().pop();
+            let idle = self.idle.lock().pop();
             match idle {
                 Some((connection, _)) if connection.is_closed() => {}
                 Some((connection, since)) => {
@@ -253,19 +253,15 @@ impl<C: Connection> DatabaseState<C> {
 
     /// Closes all idle connections. Called after one of them turns out to be dead.
     pub(super) fn close_idle(&self) {
-        self.lock_idle().clear();
+        self.idle.lock().clear();
     }
 
     /// Returns a connection without an open transaction to the pool.
     pub(super) fn return_connection(&self, connection: C) {
-        let mut idle = self.lock_idle();
+        let mut idle = self.idle.lock();
         if idle.len() < self.idle_max && !connection.is_closed() {
             idle.push((connection, Instant::now()));
         }
-    }
-
-    fn lock_idle(&self) -> MutexGuard<'_, Vec<(C, Instant)>> {
-        self.idle.lock()
     }
 
     /// Kills the MySQL session that still owns a prepared branch after its coordinator crashed or

@@ -1,6 +1,6 @@
 //! SQLite as a participant. It cannot prepare, so it acts as the last agent.
 
-use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_engine_api::sync::Mutex;
 use althing_engines::sqlite::path_of;
 use async_trait::async_trait;
 use rusqlite::fallible_iterator::FallibleIterator as _;
@@ -67,10 +67,6 @@ impl SqliteConnection {
         let slot = self.0.get_mut();
         slot.as_mut().expect("no call of `run` was cancelled")
     }
-
-    fn lock_connection(&self) -> MutexGuard<'_, Option<File>> {
-        self.0.lock()
-    }
 }
 
 #[async_trait]
@@ -80,19 +76,19 @@ impl Connection for SqliteConnection {
     async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
         let gone = || StatementError { code: None, message: "the file was closed".to_owned() };
         // If this future is cancelled, the file is closed, which rolls back its transaction.
-        let file = self.lock_connection().take().ok_or_else(gone)?;
+        let file = self.0.lock().take().ok_or_else(gone)?;
         let statements = statements.to_owned();
         let ran = tokio::task::spawn_blocking(move || {
             let rows = run(&file, &statements);
             (file, rows)
         });
         let (file, rows) = ran.await.map_err(|_| gone())?;
-        *self.lock_connection() = Some(file);
+        *self.0.lock() = Some(file);
         rows.map_err(|error| statement_error(&error))
     }
 
     fn is_closed(&self) -> bool {
-        self.lock_connection().is_none()
+        self.0.lock().is_none()
     }
 }
 

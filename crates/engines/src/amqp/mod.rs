@@ -20,7 +20,6 @@ use althing_engine_api::queue::{
     ConsumerSettings, Counts, Feature, GroupName, Listing, Message, MessageQueues, Purge,
     QueueGuarantees, Record, Subscription,
 };
-use althing_engine_api::sync::MutexGuard;
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use async_trait::async_trait;
 use lapin::Channel;
@@ -89,13 +88,9 @@ impl Shared {
         Arc::new(Self { link, cache: Default::default() })
     }
 
-    fn cache(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock()
-    }
-
     /// Returns an idle channel or a new one.
     async fn channel(&self) -> Result<Channel, Error> {
-        let idle = self.cache().idle.pop().filter(|channel| channel.status().connected());
+        let idle = self.cache.lock().idle.pop().filter(|channel| channel.status().connected());
         match idle {
             Some(channel) => Ok(channel),
             None => self.link.limit(self.link.channel()).await,
@@ -103,7 +98,7 @@ impl Shared {
     }
 
     fn put_back(&self, channel: Channel) {
-        let mut cache = self.cache();
+        let mut cache = self.cache.lock();
         if cache.idle.len() < SENDS_MAX {
             cache.idle.push(channel);
         }
@@ -121,7 +116,7 @@ impl Shared {
     async fn send(&self, queue: &str, mut copies: &[Envelope]) -> Result<(), Error> {
         let mut channel = self.channel().await?;
         let mut is_sent = false;
-        if self.cache().known_queues.remove(queue) {
+        if self.cache.lock().known_queues.remove(queue) {
             match self.publish(&channel, queue, copies).await {
                 Ok(()) => is_sent = true,
                 // The broker closes the channel if the exchange was deleted.
@@ -144,7 +139,7 @@ impl Shared {
             self.publish(&channel, queue, copies).await?;
         }
         self.put_back(channel);
-        let mut cache = self.cache();
+        let mut cache = self.cache.lock();
         if cache.known_queues.len() < KNOWN_QUEUES_MAX {
             cache.known_queues.insert(queue.to_owned());
         }

@@ -13,7 +13,7 @@ use althing_engine_api::queue::{
     BATCH_MESSAGES_MAX, Claimed, ConsumerSettings, LEASE_EXPIRED_REASON, Outcome, Receipt,
     Subscription,
 };
-use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, clock};
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
@@ -70,13 +70,9 @@ impl Consumer {
         &self.keyed.log.group
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Returns whether each lease needs a timer of its own, because the shared one is longer.
     async fn check_timeout(&self, link: &Link) -> Result<bool, Error> {
-        let checked = self.state().checked;
+        let checked = self.state.lock().checked;
         if let Some((_, is_longer)) = checked.filter(|it| clock::since(it.0) < CHECK_INTERVAL) {
             return Ok(is_longer);
         }
@@ -84,7 +80,7 @@ impl Consumer {
         for consumer in [self.group().main_consumer(), self.group().own_consumer(AGAIN)] {
             is_longer |= streams::raise_timeout(link, &consumer, lease).await? > lease;
         }
-        self.state().checked = Some((clock::now(), is_longer));
+        self.state.lock().checked = Some((clock::now(), is_longer));
         Ok(is_longer)
     }
 
@@ -110,13 +106,13 @@ impl Consumer {
         let deadline = clock::now() + lease;
         // A message that is not due fills no claim, so the caller's limit does not grow with it.
         let is_main = consumer == self.group().main_consumer();
-        let extended = if is_main { 2 * self.state().postponed } else { 0 };
+        let extended = if is_main { 2 * self.state.lock().postponed } else { 0 };
         let pulled =
             pull(link, &consumer, limit.max(extended.min(BATCH_MESSAGES_MAX)), wait).await?;
         let (mut claimed, mut moves, mut timers, now) =
             (Vec::new(), Vec::new(), Vec::new(), now_ms());
         if is_main {
-            self.state().postponed = pulled.iter().filter(|it| it.envelope.due > now).count();
+            self.state.lock().postponed = pulled.iter().filter(|it| it.envelope.due > now).count();
         }
         for mut pulled in pulled {
             if claimed.len() == limit && !pulled.is_redelivered {
@@ -134,7 +130,7 @@ impl Consumer {
                 let message = pulled.envelope.message.clone();
                 claimed.push(Claimed { message, attempt: entry.attempts, receipt });
                 timers.extend(needs_timers.then(|| (pulled.reply.clone(), timer(lease))));
-                self.state().held.insert(receipt.handle, (pulled, deadline));
+                self.state.lock().held.insert(receipt.handle, (pulled, deadline));
                 continue;
             }
             if is_due && entry.is_exhausted(self.settings.attempts_max) {
@@ -168,7 +164,7 @@ impl Consumer {
         }
         let are_first = try_join_all(copies).await?;
         if !are_first.is_empty() {
-            self.state().missed_at = None;
+            self.state.lock().missed_at = None;
             self.settled.notify_one();
         }
         link.acknowledge(acks).await.map(|()| are_first)
@@ -182,7 +178,7 @@ impl Consumer {
         if claimed.is_empty() {
             claimed = self.keyed.claim(limit, &self.settings).await?;
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match claimed.is_empty() {
             true => state.missed_at = Some(clock::now()),
             false => (state.found_at, state.skips_keyed) = (Some(clock::now()), true),
@@ -192,7 +188,7 @@ impl Consumer {
 
     /// Returns the copy of a receipt if its lease is certainly valid.
     fn held(&self, receipt: Receipt) -> Option<Pulled> {
-        let state = self.state();
+        let state = self.state.lock();
         let (pulled, deadline) = state.held.get(&receipt.handle)?;
         (clock::now() < *deadline).then(|| pulled.clone())
     }
@@ -220,7 +216,7 @@ impl Consumer {
             let link = self.keyed.log.connector.link().await?;
             are_first = link.limit(self.finish(&link, moves, acks)).await?.into_iter();
         }
-        let (mut state, now) = (self.state(), clock::now());
+        let (mut state, now) = (self.state.lock(), clock::now());
         for ((receipt, outcome), is_held) in outcomes.iter().zip(&mut held) {
             let deadline = state.held.remove(&receipt.handle).map(|(_, deadline)| deadline);
             *is_held = *is_held
@@ -240,7 +236,7 @@ impl Subscription for Consumer {
         let link = self.keyed.log.connector.link().await?;
         let is_recent = |time: Option<Duration>, age| time.is_some_and(|it| clock::since(it) < age);
         let (skips_others, expects_others) = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let now = clock::now();
             state.held.retain(|_, (_, deadline)| now < *deadline);
             let skips_keyed = std::mem::take(&mut state.skips_keyed);
@@ -282,7 +278,7 @@ impl Subscription for Consumer {
         }
         // The server confirms a late renewal too, so only one within the lease counts.
         let renew = |receipt: &Receipt| {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let held = state.held.get_mut(&receipt.handle).filter(|it| clock::now() < it.1);
             held.map(|(_, deadline)| *deadline = start + lease).is_some()
         };

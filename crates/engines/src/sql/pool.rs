@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use althing_engine_api::backoff::pause_after_conflicts;
 use althing_engine_api::shutdown::IS_COMPLETING;
-use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 use tokio::sync::Semaphore;
@@ -128,7 +128,7 @@ impl<D: Driver> Pool<D> {
         // So is a connection whose server has become a standby or is shutting down.
         match &response {
             Err(error) if error.is_transient() => self.count_broken_connection(),
-            _ => self.idle().push((open, Instant::now())),
+            _ => self.idle.lock().push((open, Instant::now())),
         }
         response
     }
@@ -144,7 +144,7 @@ impl<D: Driver> Pool<D> {
         if let Ok(response) = timeout(STALL_TIMEOUT, &mut pending).await {
             return response;
         }
-        self.idle().clear();
+        self.idle.lock().clear();
         let response = timeout(REQUEST_TIMEOUT - STALL_TIMEOUT, pending).await;
         response.unwrap_or_else(|_| Err(self.timeout_error()))
     }
@@ -171,7 +171,7 @@ impl<D: Driver> Pool<D> {
     async fn get_or_connect(&self) -> Result<PooledConnection<D>, Error> {
         loop {
             let idle = {
-                let mut idle = self.idle();
+                let mut idle = self.idle.lock();
                 idle.retain(|(open, since)| {
                     since.elapsed() < Self::IDLE_MAX && !open.runtime_probe.is_shut_down()
                 });
@@ -185,7 +185,7 @@ impl<D: Driver> Pool<D> {
             match timeout(STALL_TIMEOUT, is_open).await {
                 Ok(true) => return Ok(open),
                 Ok(false) => {}
-                Err(_) => self.idle().clear(),
+                Err(_) => self.idle.lock().clear(),
             }
             self.count_broken_connection();
         }
@@ -198,10 +198,6 @@ impl<D: Driver> Pool<D> {
     /// Returns the number of connections that have broken.
     pub(crate) fn breaks(&self) -> u64 {
         self.breaks.load(Ordering::Relaxed)
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<(PooledConnection<D>, Instant)>> {
-        self.idle.lock()
     }
 
     /// Returns the error for a timeout before the request was sent.

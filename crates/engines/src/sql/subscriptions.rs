@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::engine::{Kind, Resource, Token};
-use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_engine_api::sync::Mutex;
 use tokio::sync::Notify;
 
 use super::{ChangeWaiter, Polling, Topic};
@@ -78,7 +78,7 @@ impl Subscriptions {
     /// Registers a waiter for `topic`.
     pub(crate) fn subscribe(self: &Arc<Self>, topic: Topic, polling: Polling) -> Subscription {
         let waiter = Arc::new(Notify::new());
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.last += 1;
         let number = state.last;
         state.waiting.insert(number, (topic, waiter.clone()));
@@ -87,22 +87,18 @@ impl Subscriptions {
 
     /// Wakes the waiters whose topic matches.
     pub(crate) fn wake(&self, is_concerned: impl Fn(&Topic) -> bool) {
-        self.state().wake(is_concerned);
+        self.state.lock().wake(is_concerned);
     }
 
     /// Records whether notifications arrive. Wakes all waiters, because they may have missed a
     /// change.
     pub(crate) fn set_push_enabled(&self, is_notified: bool) {
-        self.state().is_notified = is_notified;
+        self.state.lock().is_notified = is_notified;
         self.wake(|_| true);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.state().waiting.is_empty()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
+        self.state.lock().waiting.is_empty()
     }
 }
 
@@ -110,7 +106,7 @@ impl ChangeWaiter for Subscription {
     async fn wait(&mut self, at_most: Duration) {
         /// Maximum wait for a notification before polling anyway.
         const FALLBACK_POLL_INTERVAL: Duration = Duration::from_secs(5);
-        let is_notified = self.subscriptions.state().is_woken_without_polling(self.number);
+        let is_notified = self.subscriptions.state.lock().is_woken_without_polling(self.number);
         let interval = if is_notified {
             FALLBACK_POLL_INTERVAL.mul_f64(rand::random_range(0.5..1.0))
         } else {
@@ -131,7 +127,7 @@ impl ChangeWaiter for Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        let mut state = self.subscriptions.state();
+        let mut state = self.subscriptions.state.lock();
         let was_relied_on = !state.is_woken_without_polling(self.number);
         let gone = state.waiting.remove(&self.number);
         let Some((Topic::Removal(resource, members), _)) = gone.filter(|_| was_relied_on) else {

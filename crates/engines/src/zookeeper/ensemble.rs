@@ -5,7 +5,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use althing_engine_api::EngineUrl;
-use althing_engine_api::sync::MutexGuard;
 use althing_engine_api::{Error, ErrorKind};
 use futures_util::stream::{self, StreamExt as _};
 use tokio::runtime::{self, Handle};
@@ -94,7 +93,7 @@ impl Ensemble {
 
     /// Sends this runtime's requests through the session of a lease, until that is dropped.
     pub(super) fn share_lease_session(&self, client: &Arc<Client>) {
-        let mut leased = self.lock_lease_sessions();
+        let mut leased = self.leased.lock();
         leased.retain(|(client, _)| client.strong_count() > 0);
         leased.push((Arc::downgrade(client), Handle::current().id()));
         self.close_unleased_session();
@@ -108,13 +107,9 @@ impl Ensemble {
         }
     }
 
-    fn lock_lease_sessions(&self) -> MutexGuard<'_, Vec<LeaseSession>> {
-        self.leased.lock()
-    }
-
     /// Returns the newest live session of a lease on this runtime.
     fn lease_session(&self) -> Option<Client> {
-        let (leased, here) = (self.lock_lease_sessions(), Handle::current().id());
+        let (leased, here) = (self.leased.lock(), Handle::current().id());
         let local = leased.iter().rev().filter(|(_, home)| *home == here);
         let mut clients = local.filter_map(|(client, _)| client.upgrade());
         clients.find(|client| !client.state().is_terminated()).map(Arc::unwrap_or_clone)

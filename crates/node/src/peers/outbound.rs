@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use althing_core::NodeId;
 use althing_core::codec::DecodeError;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
@@ -69,7 +69,7 @@ impl SendQueue {
             self.traffic.send_failures.increment();
             return;
         }
-        let mut frames = self.lock();
+        let mut frames = self.frames.lock();
         if frames.len() < Self::BYTES_MAX {
             write(&mut frames);
         } else {
@@ -78,13 +78,9 @@ impl SendQueue {
     }
 
     pub(super) fn wake_sender(&self) {
-        if !self.lock().is_empty() {
+        if !self.frames.lock().is_empty() {
             self.filled.notify_one();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.frames.lock()
     }
 
     /// Whether the outbound connection is established.
@@ -93,7 +89,7 @@ impl SendQueue {
     }
 
     fn open(&self) {
-        self.lock().clear();
+        self.frames.lock().clear();
         self.is_connected.store(true, Ordering::Relaxed);
         self.traffic.connections.set(1);
     }
@@ -327,7 +323,7 @@ async fn send_frames(
             () = queue.filled.notified() => {}
             end = &mut ended => return end,
         }
-        std::mem::swap(&mut *queue.lock(), &mut sending);
+        std::mem::swap(&mut *queue.frames.lock(), &mut sending);
         if let Err(error) = writer.write_all(&sending).await {
             return error.to_string();
         }

@@ -11,7 +11,6 @@ use althing_engine_api::queue::{
     BATCH_BYTES_MAX, Claimed, ConsumerSettings, LEASE_EXPIRED_REASON, Outcome, Receipt,
     Subscription,
 };
-use althing_engine_api::sync::MutexGuard;
 use althing_engine_api::{Error, clock};
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_api::etcdserverpb::{RangeRequest, RangeResponse};
@@ -65,7 +64,7 @@ impl Subscription for Consumer {
         let lease = self.renew_or_replace_lease().await?;
         let mut local = self.local.lock().await;
         let claimed = self.claim_now(&mut local, lease, limit.min(CLAIM_MAX)).await?;
-        self.delivered().extend(claimed.iter().map(|it| (it.receipt.handle, clock::now())));
+        self.delivered.lock().extend(claimed.iter().map(|it| (it.receipt.handle, clock::now())));
         let pause = (local.pause * 2).clamp(POLL_INTERVAL.0, POLL_INTERVAL.1);
         local.pause = if claimed.is_empty() { pause } else { Duration::ZERO };
         drop(local);
@@ -76,7 +75,7 @@ impl Subscription for Consumer {
     }
 
     async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
-        self.delivered().extend(receipts.iter().map(|it| (it.handle, clock::now())));
+        self.delivered.lock().extend(receipts.iter().map(|it| (it.handle, clock::now())));
         let lease = self.lease.load(Ordering::Relaxed);
         let state = match self.leases.renew(lease).await? {
             true => self.group.state(Vec::new()).await?,
@@ -131,10 +130,6 @@ impl Consumer {
         }
     }
 
-    fn delivered(&self) -> MutexGuard<'_, BTreeMap<u64, Duration>> {
-        self.delivered.lock()
-    }
-
     async fn renew_or_replace_lease(&self) -> Result<i64, Error> {
         let lease = self.lease.load(Ordering::Relaxed);
         if lease != 0 && self.leases.renew(lease).await? {
@@ -158,11 +153,12 @@ impl Consumer {
                 return Ok(Vec::new());
             };
             let live = live_consumers(&found[0]);
-            self.delivered().retain(|position, since| {
+            self.delivered.lock().retain(|position, since| {
                 head.claims.contains_key(position) && clock::since(*since) < self.settings.lease
             });
-            let is_lost =
-                |it: &Claim| it.owner == lease && !self.delivered().contains_key(&it.slot.position);
+            let is_lost = |it: &Claim| {
+                it.owner == lease && !self.delivered.lock().contains_key(&it.slot.position)
+            };
             let free = head.claims.values().filter(|it| !live.contains(&it.owner) || is_lost(it));
             let (exhausted, mut candidates): (Vec<Claim>, Vec<Claim>) =
                 free.partition(|it| it.owner != 0 && it.attempts >= self.settings.attempts_max);

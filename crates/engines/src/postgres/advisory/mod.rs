@@ -75,7 +75,7 @@ use althing_engine_api::engine::{
     Resource, Token, WaitQueues, Wakes, Write, Written,
 };
 use althing_engine_api::queue::MessageQueues;
-use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind, clock};
 use async_trait::async_trait;
 use futures_util::future::{BoxFuture, FutureExt as _, join, join_all, select_all};
@@ -127,12 +127,8 @@ impl Advisory {
         Ok(Self { rows: Database(rows), pool, sessions, claims, leases, guarantees })
     }
 
-    fn leases(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Duration>> {
-        self.leases.lock()
-    }
-
     fn is_lease_valid(&self, lease: &Lease) -> bool {
-        self.leases().get(&lease.id).is_some_and(|end| clock::now() < *end)
+        self.leases.lock().get(&lease.id).is_some_and(|end| clock::now() < *end)
     }
 
     /// Takes the lock if it is free. This is the fast path.
@@ -219,7 +215,7 @@ impl WaitQueues for Advisory {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         let sent = clock::now();
         let lease = self.rows.grant(ttl.min(LEASE_MAX)).await?;
-        let mut leases = self.leases();
+        let mut leases = self.leases.lock();
         leases.retain(|_, end| sent < *end);
         leases.insert(lease.id.clone(), sent + lease.ttl);
         Ok(lease)
@@ -237,15 +233,15 @@ impl WaitQueues for Advisory {
         let pings = join_all(held.iter().map(|session| session.ping()));
         let (renewed, _) = join(self.rows.renew(lease), pings).await;
         if renewed? {
-            self.leases().insert(lease.id.clone(), sent + lease.ttl);
+            self.leases.lock().insert(lease.id.clone(), sent + lease.ttl);
             return Ok(true);
         }
-        self.leases().remove(&lease.id);
+        self.leases.lock().remove(&lease.id);
         Ok(false)
     }
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
-        self.leases().remove(&lease.id);
+        self.leases.lock().remove(&lease.id);
         let claims = self.claims.claims_with_lease(lease);
         // Errors are ignored, because a failed release closes the session.
         join_all(claims.iter().map(|lock_claim| self.release(lock_claim))).await;

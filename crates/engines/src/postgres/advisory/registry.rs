@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use althing_engine_api::clock;
 use althing_engine_api::engine::{Claim, ClaimId, Lease, Member, Resource, Token};
-use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_engine_api::sync::Mutex;
 use tokio::task::AbortHandle;
 
 use super::claim::LockClaim;
@@ -63,7 +63,7 @@ impl LockEntry {
 impl ClaimRegistry {
     /// Registers a claim, or returns the existing one with the same ID.
     pub(super) fn register(&self, claim: &Claim) -> (Arc<LockClaim>, Registration) {
-        let mut all = self.lock();
+        let mut all = self.locks.lock();
         let entry = match all.get_mut(&claim.line) {
             Some(entry) => entry,
             None => all.entry(claim.line.clone()).or_default(),
@@ -83,18 +83,18 @@ impl ClaimRegistry {
 
     /// Records that a try-lock found the lock busy.
     pub(super) fn record_contention(&self, resource: &Resource) {
-        if let Some(entry) = self.lock().get_mut(resource) {
+        if let Some(entry) = self.locks.lock().get_mut(resource) {
             entry.last_contended = Some(clock::now());
         }
     }
 
     pub(super) fn get(&self, claim: &Claim) -> Option<Arc<LockClaim>> {
-        self.lock().get(&claim.line)?.claims.get(&claim.id).cloned()
+        self.locks.lock().get(&claim.line)?.claims.get(&claim.id).cloned()
     }
 
     /// Returns the claims attached to a lease.
     pub(super) fn claims_with_lease(&self, lease: &Lease) -> Vec<Arc<LockClaim>> {
-        all_claims(&self.lock())
+        all_claims(&self.locks.lock())
             .filter(|lock_claim| lock_claim.request().lease.id == lease.id)
             .cloned()
             .collect()
@@ -102,7 +102,7 @@ impl ClaimRegistry {
 
     /// Removes claims that were lost with their sessions, in case they are never released.
     pub(super) fn prune(&self) {
-        self.lock().retain(|_, entry| {
+        self.locks.lock().retain(|_, entry| {
             entry.claims.retain(|_, lock_claim| !lock_claim.is_lost());
             entry.expire_contention_and_is_needed()
         });
@@ -120,7 +120,7 @@ impl ClaimRegistry {
     /// Returns the claims whose wait is unconfirmed. Returns `None` if no claim is acquiring; the
     /// poller must then exit.
     pub(super) fn claims_to_poll(&self) -> Option<Vec<Arc<LockClaim>>> {
-        let mut entry = self.lock();
+        let mut entry = self.locks.lock();
         entry.retain(|_, entry| entry.expire_contention_and_is_needed());
         let to_poll: Vec<_> =
             all_claims(&entry).filter(|lock_claim| lock_claim.needs_polling()).cloned().collect();
@@ -136,12 +136,13 @@ impl ClaimRegistry {
 
     /// Returns whether a request for this lock has been unconfirmed for longer than `age`.
     pub(super) fn has_unconfirmed_request(&self, resource: &Resource, age: Duration) -> bool {
-        claims_of(&self.lock(), resource).any(|lock_claim| lock_claim.unconfirmed_for() > Some(age))
+        claims_of(&self.locks.lock(), resource)
+            .any(|lock_claim| lock_claim.unconfirmed_for() > Some(age))
     }
 
     /// Returns the members in the local queue, oldest first.
     pub(super) fn local_queue_members(&self, resource: &Resource) -> Vec<Member> {
-        let mut members: Vec<_> = claims_of(&self.lock(), resource)
+        let mut members: Vec<_> = claims_of(&self.locks.lock(), resource)
             .filter_map(|lock_claim| lock_claim.local_queue_member())
             .collect();
         members.sort_by_key(|(since, _)| *since);
@@ -150,12 +151,12 @@ impl ClaimRegistry {
 
     /// Returns the claim with this fencing token or waiter ID.
     pub(super) fn find_by_id(&self, resource: &Resource, id: Token) -> Option<Arc<LockClaim>> {
-        claims_of(&self.lock(), resource).find(|lock_claim| lock_claim.has_id(id)).cloned()
+        claims_of(&self.locks.lock(), resource).find(|lock_claim| lock_claim.has_id(id)).cloned()
     }
 
     /// Removes a claim, unless a retry with the same ID has replaced it.
     pub(super) fn remove(&self, lock_claim: &Arc<LockClaim>) {
-        let (mut all, id) = (self.lock(), lock_claim.request().id);
+        let (mut all, id) = (self.locks.lock(), lock_claim.request().id);
         let Some(entry) = all.get_mut(lock_claim.resource()) else { return };
         if entry.claims.get(&id).is_some_and(|known| Arc::ptr_eq(known, lock_claim)) {
             entry.claims.remove(&id);
@@ -163,10 +164,6 @@ impl ClaimRegistry {
         if !entry.is_needed() {
             all.remove(lock_claim.resource());
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Resource, LockEntry>> {
-        self.locks.lock()
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use althing_engine_api::engine::{Claim, Token};
-use althing_engine_api::sync::{Mutex, MutexGuard};
+use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind, boxed, clock};
 use futures_util::future::{BoxFuture, FutureExt as _, join};
 use futures_util::stream::TryStreamExt as _;
@@ -125,11 +125,7 @@ impl Session {
     /// Returns whether an idle session is safe to reuse: less than half of its idle timeout has
     /// passed.
     fn is_fresh(&self) -> bool {
-        !self.is_closed() && clock::since(self.last_request().since) < self.ttl / 2
-    }
-
-    fn last_request(&self) -> MutexGuard<'_, LastNonBlockingRequest> {
-        self.last_request.lock()
+        !self.is_closed() && clock::since(self.last_request.lock().since) < self.ttl / 2
     }
 
     /// Waits until the session is closed by either side.
@@ -287,7 +283,7 @@ struct CloseOnDrop<'a>(Option<&'a Session>);
 
 impl<'a> CloseOnDrop<'a> {
     fn new(session: &'a Session) -> Self {
-        *session.last_request() =
+        *session.last_request.lock() =
             LastNonBlockingRequest { since: clock::now(), has_response: false };
         Self(Some(session))
     }
@@ -295,7 +291,7 @@ impl<'a> CloseOnDrop<'a> {
     /// Records the response and keeps the session open.
     fn disarm(mut self) {
         if let Some(session) = self.0.take() {
-            session.last_request().has_response = true;
+            session.last_request.lock().has_response = true;
         }
     }
 }
@@ -314,7 +310,7 @@ async fn watchdog(session: Weak<Session>) {
         let Some(session) = session.upgrade().filter(|session| !session.is_closed()) else {
             return;
         };
-        let last_request = *session.last_request();
+        let last_request = *session.last_request.lock();
         if !last_request.has_response && clock::since(last_request.since) > REQUEST_TIMEOUT {
             // Prevents a retry, which would time out too.
             session.is_reused.store(false, Ordering::Relaxed);

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use althing_etcd_api::etcdserverpb as pb;
 use althing_etcd_api::mvccpb;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message as _;
 
 use super::watcher::EventFilter;
@@ -31,7 +31,7 @@ pub(super) struct SharedBatch {
 
 impl RecentBatches {
     pub(super) fn find(&self, filter: &EventFilter, from: i64) -> Option<Arc<SharedBatch>> {
-        self.lock().iter().find(|batch| batch.from == from && batch.filter == *filter).cloned()
+        self.0.lock().iter().find(|batch| batch.from == from && batch.filter == *filter).cloned()
     }
 
     pub(super) fn insert(
@@ -43,14 +43,10 @@ impl RecentBatches {
         let response = pb::WatchResponse { events, ..pb::WatchResponse::default() };
         let batch =
             Arc::new(SharedBatch { filter, from, through, response, encoded: OnceLock::new() });
-        let mut batches = self.lock();
+        let mut batches = self.0.lock();
         batches.truncate(BATCHES_MAX - 1);
         batches.push_front(Arc::clone(&batch));
         batch
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<SharedBatch>>> {
-        self.0.lock()
     }
 }
 
