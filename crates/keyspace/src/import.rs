@@ -1,7 +1,6 @@
 //! Builds a keyspace from the writes of another store, with their original revisions.
 
 use std::borrow::Cow;
-use std::fmt;
 use std::sync::Arc;
 
 use althing_core::Index;
@@ -55,21 +54,14 @@ pub struct Imported {
 }
 
 /// A key whose writes cannot come from a consistent store.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the history of key {key:?} is inconsistent at revision {revision}")]
 pub struct InvalidHistory {
     /// The key.
     pub key: Key,
     /// The revision of the first invalid write.
     pub revision: i64,
 }
-
-impl fmt::Display for InvalidHistory {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the history of key {:?} is inconsistent at revision {}", self.key, self.revision)
-    }
-}
-
-impl std::error::Error for InvalidHistory {}
 
 impl Importer {
     /// Starts an import from a store that is compacted at `compacted`, if at all.

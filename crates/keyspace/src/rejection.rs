@@ -1,81 +1,112 @@
 //! The errors with which the keyspace rejects a request.
 
-use std::fmt;
-
 use althing_core::codec::DecodeError;
 
 /// The reason why a request was rejected. The state is unchanged. All nodes reject the same log
 /// entry with the same reason.
 ///
 /// The messages are identical to etcd's, because clients compare them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     /// The key is empty.
+    #[error("etcdserver: key is not provided")]
     KeyNotProvided,
     /// `ignore_value` is set and a value was given.
+    #[error("etcdserver: value is provided")]
     ValueProvided,
     /// `ignore_lease` is set and a lease was given.
+    #[error("etcdserver: lease is provided")]
     LeaseProvided,
     /// `ignore_value` or `ignore_lease` is set and the key does not exist, or an operation of a
     /// transaction is empty.
+    #[error("etcdserver: key not found")]
     KeyNotFound,
     /// A transaction exceeds [`crate::OPERATIONS_MAX`].
+    #[error("etcdserver: too many operations in txn request")]
     TooManyOperations,
     /// A branch of a transaction writes a key twice, or writes and deletes it.
+    #[error("etcdserver: duplicate key given in txn request")]
     DuplicateKey,
     /// The sort order or target is unknown. This is etcd 3.5's error, because etcd 3.4 crashes.
+    #[error("etcdserver: invalid sort option")]
     InvalidSortOption,
     /// The request exceeds the server's size limit.
+    #[error("etcdserver: request is too large")]
     RequestTooLarge,
     /// The requested revision is compacted.
+    #[error("etcdserver: mvcc: required revision has been compacted")]
     Compacted,
     /// The requested revision is greater than the current one.
+    #[error("etcdserver: mvcc: required revision is a future revision")]
     FutureRevision,
     /// The store is over its quota.
+    #[error("etcdserver: mvcc: database space exceeded")]
     NoSpace,
     /// The user exceeded the request rate limit.
+    #[error("etcdserver: too many requests")]
     TooManyRequests,
     /// A corruption alarm is active: the members' data differs.
+    #[error("etcdserver: corrupt cluster")]
     Corrupt,
     /// The lease does not exist.
+    #[error("etcdserver: requested lease not found")]
     LeaseNotFound,
     /// A lease with this ID already exists.
+    #[error("etcdserver: lease already exists")]
     LeaseExists,
     /// The TTL exceeds [`crate::LEASE_SECONDS_MAX`].
+    #[error("etcdserver: too large lease TTL")]
     LeaseTooLong,
     /// The request has no user, or the user name is empty.
+    #[error("etcdserver: user name is empty")]
     UserEmpty,
     /// A user with this name already exists.
+    #[error("etcdserver: user name already exists")]
     UserExists,
     /// The user does not exist.
+    #[error("etcdserver: user name not found")]
     UserNotFound,
     /// The role name is empty.
+    #[error("etcdserver: role name is empty")]
     RoleEmpty,
     /// A role with this name already exists.
+    #[error("etcdserver: role name already exists")]
     RoleExists,
     /// The role does not exist.
+    #[error("etcdserver: role name not found")]
     RoleNotFound,
     /// The user does not have the role.
+    #[error("etcdserver: role is not granted to the user")]
     RoleNotGranted,
     /// The role does not have the permission.
+    #[error("etcdserver: permission is not granted to the role")]
     PermissionNotGranted,
     /// The grant request contains no permission.
+    #[error("etcdserver: permission not given")]
     PermissionNotGiven,
     /// Authentication cannot be enabled without the user `root`.
+    #[error("etcdserver: root user does not exist")]
     RootUserMissing,
     /// Authentication cannot be enabled unless the user `root` has the role `root`.
+    #[error("etcdserver: root user does not have root role")]
     RootRoleMissing,
     /// Authentication is not enabled.
+    #[error("etcdserver: authentication is not enabled")]
     AuthNotEnabled,
     /// The user name or password is wrong.
+    #[error("etcdserver: authentication failed, invalid user ID or password")]
     AuthFailed,
     /// The user and role `root` cannot be removed while authentication is enabled.
+    #[error("etcdserver: invalid auth management")]
     InvalidAuthManagement,
     /// The user lacks the required permission.
+    #[error("etcdserver: permission denied")]
     PermissionDenied,
     /// The token is unknown or no longer valid.
+    #[error("etcdserver: invalid auth token")]
     InvalidAuthToken,
     /// The log entry cannot be decoded as a command.
+    #[error("cannot decode a command in the log: {0}")]
     Malformed(DecodeError),
 }
 
@@ -136,47 +167,3 @@ impl Rejection {
         }
     }
 }
-
-impl fmt::Display for Rejection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::KeyNotProvided => "etcdserver: key is not provided",
-            Self::ValueProvided => "etcdserver: value is provided",
-            Self::LeaseProvided => "etcdserver: lease is provided",
-            Self::KeyNotFound => "etcdserver: key not found",
-            Self::TooManyOperations => "etcdserver: too many operations in txn request",
-            Self::DuplicateKey => "etcdserver: duplicate key given in txn request",
-            Self::InvalidSortOption => "etcdserver: invalid sort option",
-            Self::RequestTooLarge => "etcdserver: request is too large",
-            Self::Compacted => "etcdserver: mvcc: required revision has been compacted",
-            Self::FutureRevision => "etcdserver: mvcc: required revision is a future revision",
-            Self::NoSpace => "etcdserver: mvcc: database space exceeded",
-            Self::TooManyRequests => "etcdserver: too many requests",
-            Self::Corrupt => "etcdserver: corrupt cluster",
-            Self::LeaseNotFound => "etcdserver: requested lease not found",
-            Self::LeaseExists => "etcdserver: lease already exists",
-            Self::LeaseTooLong => "etcdserver: too large lease TTL",
-            Self::UserEmpty => "etcdserver: user name is empty",
-            Self::UserExists => "etcdserver: user name already exists",
-            Self::UserNotFound => "etcdserver: user name not found",
-            Self::RoleEmpty => "etcdserver: role name is empty",
-            Self::RoleExists => "etcdserver: role name already exists",
-            Self::RoleNotFound => "etcdserver: role name not found",
-            Self::RoleNotGranted => "etcdserver: role is not granted to the user",
-            Self::PermissionNotGranted => "etcdserver: permission is not granted to the role",
-            Self::PermissionNotGiven => "etcdserver: permission not given",
-            Self::RootUserMissing => "etcdserver: root user does not exist",
-            Self::RootRoleMissing => "etcdserver: root user does not have root role",
-            Self::AuthNotEnabled => "etcdserver: authentication is not enabled",
-            Self::AuthFailed => "etcdserver: authentication failed, invalid user ID or password",
-            Self::InvalidAuthManagement => "etcdserver: invalid auth management",
-            Self::PermissionDenied => "etcdserver: permission denied",
-            Self::InvalidAuthToken => "etcdserver: invalid auth token",
-            Self::Malformed(error) => {
-                return write!(f, "cannot decode a command in the log: {error}");
-            }
-        })
-    }
-}
-
-impl std::error::Error for Rejection {}

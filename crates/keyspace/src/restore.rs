@@ -1,6 +1,5 @@
 //! Rebuilds and validates a keyspace from a snapshot stream.
 
-use std::fmt;
 use std::sync::Arc;
 
 use althing_core::Entry;
@@ -50,33 +49,24 @@ enum Stage {
 }
 
 /// The reason why a snapshot stream is invalid. None of its data is used.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
     /// The stream is not a snapshot, or its format version is not supported.
+    #[error("not a snapshot, or an unsupported snapshot format")]
     UnknownFormat,
     /// The stream ends before the end record.
+    #[error("the snapshot is truncated")]
     Truncated,
     /// A record cannot be decoded.
+    #[error("cannot decode the snapshot: {0}")]
     Decode(DecodeError),
     /// The records contradict one another.
+    #[error("the snapshot is inconsistent: {0}")]
     Inconsistent(&'static str),
     /// The checksum in the end record does not match the data.
+    #[error("the snapshot is corrupt: checksum mismatch")]
     ChecksumMismatch,
 }
-
-impl fmt::Display for RestoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnknownFormat => f.write_str("not a snapshot, or an unsupported snapshot format"),
-            Self::Truncated => f.write_str("the snapshot is truncated"),
-            Self::Decode(error) => write!(f, "cannot decode the snapshot: {error}"),
-            Self::Inconsistent(what) => write!(f, "the snapshot is inconsistent: {what}"),
-            Self::ChecksumMismatch => f.write_str("the snapshot is corrupt: checksum mismatch"),
-        }
-    }
-}
-
-impl std::error::Error for RestoreError {}
 
 impl From<DecodeError> for RestoreError {
     fn from(error: DecodeError) -> Self {
