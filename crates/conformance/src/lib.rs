@@ -32,7 +32,7 @@ pub use cases::outlast_connections_that_hang;
 pub use context::{CaseContext, connect};
 pub use deployment::Deployment;
 pub use proxy::Proxy;
-pub use runner::run;
+pub use runner::{run, run_on_each};
 
 use std::time::Duration;
 

@@ -4,6 +4,7 @@ use std::panic::resume_unwind;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use althing_testbed::test_binary_name;
 use libtest_mimic::{Arguments, Trial};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
@@ -11,6 +12,7 @@ use tokio::time::timeout;
 
 use crate::cases::{CASES, FAULT_CASES, FaultCase};
 use crate::context::{CaseContext, connect};
+use crate::queue::Engine;
 use crate::{Deployment, TEST_TIMEOUT, holder, table};
 
 /// The name of the test that checks `docs/engines.md`.
@@ -24,24 +26,40 @@ const PARALLEL_CASES: usize = 16;
 ///
 /// Most cases share one deployment. Fault cases run one at a time on a second deployment.
 pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> ExitCode {
-    if let Some(code) = holder::run_if_child() {
-        return code;
-    }
+    holder::run_if_child().unwrap_or_else(|| run_on(&test_binary_name(), "", start))
+}
+
+/// Like [`run`], on each engine in turn. A test is named `ENGINE::CASE`.
+pub fn run_on_each(engines: &[Engine]) -> ExitCode {
+    holder::run_if_child().unwrap_or_else(|| {
+        let codes = engines.iter().map(|(name, start)| run_on(name, &format!("{name}::"), *start));
+        codes.fold(ExitCode::SUCCESS, |all, one| if all == ExitCode::SUCCESS { one } else { all })
+    })
+}
+
+fn run_on(
+    engine: &str,
+    prefix: &str,
+    start: impl Fn() -> Option<Deployment> + Send + Sync + 'static,
+) -> ExitCode {
     let mut arguments = Arguments::from_args();
     arguments.test_threads.get_or_insert(PARALLEL_CASES);
     let names =
         CASES.iter().map(|case| case.name).chain(FAULT_CASES.iter().map(|fault| fault.name));
+    let named = |case: &str| format!("{prefix}{case}");
     let names = names.chain([ENGINE_TABLE_TEST_NAME]);
-    if arguments.list {
-        let trials = names.map(|name| Trial::test(name, || Ok(()))).collect();
-        return libtest_mimic::run(&arguments, trials).exit_code();
+    let listed: Vec<_> = names.map(|name| Trial::test(named(name), || Ok(()))).collect();
+    if listed.iter().all(|trial| arguments.is_filtered_out(trial)) {
+        return ExitCode::SUCCESS;
+    } else if arguments.list {
+        return libtest_mimic::run(&arguments, listed).exit_code();
     }
     let Some(deployment) = start() else { return ExitCode::SUCCESS };
     let url = deployment.url();
     let guarantees = runtime().block_on(async { connect(&url).await.guarantees().clone() });
     let cases = CASES.iter().map(|case| {
         let context = CaseContext::new(&url, case.name, guarantees.clone());
-        Trial::test(case.name, move || {
+        Trial::test(named(case.name), move || {
             run_case((case.run)(context));
             Ok(())
         })
@@ -52,7 +70,7 @@ pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> Ex
     let faults = if deployment.addresses().is_empty() { &[] } else { FAULT_CASES };
     let faults = faults.iter().map(|fault| {
         let (fault_deployment, start) = (fault_deployment.clone(), start.clone());
-        Trial::test(fault.name, move || {
+        Trial::test(named(fault.name), move || {
             let mut fault_deployment = fault_deployment.lock();
             let deployment =
                 fault_deployment.get_or_insert_with(|| start().expect("the engine started before"));
@@ -60,9 +78,9 @@ pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> Ex
             Ok(())
         })
     });
-    let reported = guarantees.clone();
-    let page = Trial::test(ENGINE_TABLE_TEST_NAME, move || {
-        table::assert_row_up_to_date(&althing_testbed::test_binary_name(), &reported);
+    let (engine, reported) = (engine.to_owned(), guarantees.clone());
+    let page = Trial::test(named(ENGINE_TABLE_TEST_NAME), move || {
+        table::assert_row_up_to_date(&engine, &reported);
         Ok(())
     });
     let trials = cases.chain(faults).chain([page]).collect();
