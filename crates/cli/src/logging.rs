@@ -10,14 +10,28 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _, fmt};
 
+use crate::failure::Failure;
 use crate::input;
 use crate::output::uses_colour;
 use crate::traces::Traces;
 
 /// Installs the global logger, which writes to standard error. `ALTHING_LOG` sets the filter, and
-/// `level` is the default. Audit events also go to the `audit` file.
-pub(crate) fn init_logging(level: &str, audit: Option<File>, traces: &Traces) {
-    log_subscriber(level, audit, traces).init();
+/// `level` is the default.
+pub(crate) fn init_logging(level: &str) {
+    log_subscriber(level, None, &Traces::default()).init();
+}
+
+/// Runs `work` with that logger, and exports its traces. Audit events also go to the `audit` file.
+pub(crate) async fn with_logging<T>(
+    level: &str,
+    audit: Option<File>,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let traces = Traces::start()?;
+    log_subscriber(level, audit, &traces).init();
+    let outcome = work.await;
+    traces.shutdown().await;
+    outcome
 }
 
 /// Builds a subscriber that enables only the events and spans that are logged or exported.

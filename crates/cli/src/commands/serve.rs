@@ -6,11 +6,10 @@ use std::path::Path;
 
 use crate::failure::{Failure, Kind};
 use crate::lab_page;
-use crate::logging::init_logging;
+use crate::logging::with_logging;
 use crate::outcome::Outcome;
 use crate::server::{ListenAddresses, bind_all, node_settings, reject_unimported_data, serve};
 use crate::settings::Settings;
-use crate::traces::Traces;
 
 /// Sets up logging and tracing, then runs the node.
 pub(crate) async fn run(settings: Settings) -> Result<Outcome, Failure> {
@@ -29,11 +28,7 @@ pub(crate) async fn run(settings: Settings) -> Result<Outcome, Failure> {
     let node = althing_node::Settings { root_password, ..node_settings(settings, tokens) };
     reject_unimported_data(&node)?;
     let audit = audit_log.as_deref().map(open_audit_log).transpose()?;
-    let traces = Traces::start()?;
-    init_logging("info", audit, &traces);
-    let outcome = serve(node, &addresses).await;
-    traces.shutdown().await;
-    outcome
+    with_logging("info", audit, serve(node, &addresses)).await
 }
 
 /// Opens the audit log for appending. A new file gets mode 0600, because it contains user names.

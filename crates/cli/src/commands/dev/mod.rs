@@ -18,12 +18,11 @@ use self::certificates::Certificates;
 use self::summary::{NodeAddresses, Summary};
 use crate::client::HTTPS;
 use crate::failure::{Failure, Kind};
-use crate::logging::init_logging;
+use crate::logging::with_logging;
 use crate::outcome::Outcome;
 use crate::output::{Format, printable};
 use crate::settings::read_lease;
 use crate::signals::Signals;
-use crate::traces::Traces;
 use crate::{input, lab_page, server};
 
 /// Arguments of `althing dev`.
@@ -109,11 +108,7 @@ struct PreparedNode {
 
 /// Runs the cluster until a shutdown signal arrives or a node fails.
 pub(crate) async fn run(arguments: &DevArguments, format: Format) -> Result<Outcome, Failure> {
-    let traces = Traces::start()?;
-    init_logging("warn", None, &traces);
-    let outcome = run_cluster(arguments, format).await;
-    traces.shutdown().await;
-    outcome
+    with_logging("warn", None, run_cluster(arguments, format)).await
 }
 
 async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome, Failure> {

@@ -24,11 +24,10 @@ use clap::Args;
 
 use self::values::{Request, Values};
 use crate::failure::Failure;
-use crate::logging::init_logging;
+use crate::logging::with_logging;
 use crate::outcome::Outcome;
 use crate::output::{print, printable};
 use crate::server;
-use crate::traces::Traces;
 
 /// Arguments of `althing etcd`.
 #[derive(Args, Debug)]
@@ -60,14 +59,13 @@ pub(crate) async fn run(flags: Vec<OsString>) -> Result<Outcome, Failure> {
         Request::Serve(values) => values,
     };
     let server = convert::server(&values)?;
-    let traces = Traces::start()?;
-    init_logging(server.log_level, None, &traces);
-    for warning in &server.warnings {
-        tracing::warn!("{}", printable(warning.as_bytes()));
-    }
-    let outcome = server::serve(server.node, &server.addresses).await;
-    traces.shutdown().await;
-    outcome.map_err(with_etcd_flag_names)
+    let serve = async {
+        for warning in &server.warnings {
+            tracing::warn!("{}", printable(warning.as_bytes()));
+        }
+        server::serve(server.node, &server.addresses).await.map_err(with_etcd_flag_names)
+    };
+    with_logging(server.log_level, None, serve).await
 }
 
 /// Returns etcd's four lines. Installers read the version from the first.

@@ -28,7 +28,6 @@ use crate::outcome::Outcome;
 use crate::output::{Format, Progress, note, print_json};
 use crate::runtime::blocking;
 use crate::signals::{Signals, exit_code};
-use crate::traces::Traces;
 
 /// The interval at which the progress line reads the job's counters.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -105,7 +104,7 @@ pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: &RunArguments,
 ) -> Result<Outcome, Failure> {
-    init_logging("warn", None, &Traces::default());
+    init_logging("warn");
     let (description, listed) = arguments.split_command()?;
     let template = description.template();
     template.check(arguments.batch.get().into())?;

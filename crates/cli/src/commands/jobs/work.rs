@@ -22,7 +22,6 @@ use crate::logging::init_logging;
 use crate::outcome::Outcome;
 use crate::output::{Format, note, printable, warn};
 use crate::signals::{Signals, exit_code};
-use crate::traces::Traces;
 
 /// The interval at which a worker looks for new jobs.
 const LIST_INTERVAL: Duration = Duration::from_millis(500);
@@ -87,7 +86,7 @@ pub(crate) async fn work(
     if arguments.machine.slots() == 0 {
         return Err(Failure::usage("a worker needs at least one slot"));
     }
-    init_logging("warn", None, &Traces::default());
+    init_logging("warn");
     let althing = arguments.engine.connect(global).await?;
     let mut signals = Signals::listen()?;
     let worker = Worker {

@@ -9,11 +9,10 @@ use crate::duration;
 use crate::engine::EngineArguments;
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
-use crate::logging::init_logging;
+use crate::logging::with_logging;
 use crate::metrics_server::MetricsArguments;
 use crate::output::note;
 use crate::signals::Signals;
-use crate::traces::Traces;
 
 /// Maximum time for leaving the group of relays at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,11 +44,7 @@ pub(super) async fn run(
     global: &GlobalArguments,
     arguments: &RelayArguments,
 ) -> Result<(), Failure> {
-    let traces = Traces::start()?;
-    init_logging("info", None, &traces);
-    let outcome = relay(global, arguments).await;
-    traces.shutdown().await;
-    outcome
+    with_logging("info", None, relay(global, arguments)).await
 }
 
 async fn relay(global: &GlobalArguments, arguments: &RelayArguments) -> Result<(), Failure> {

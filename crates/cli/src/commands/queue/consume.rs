@@ -20,14 +20,13 @@ use super::inspect::message_json;
 use crate::duration;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
-use crate::logging::init_logging;
+use crate::logging::{init_logging, with_logging};
 use crate::metrics_server::MetricsArguments;
 use crate::outcome::Outcome;
 use crate::output::{Format, escaped_json, note, print_unless_closed, printable, warn};
 use crate::runner::{Capture, Runner};
 use crate::runtime::blocking;
 use crate::signals::{Signals, exit_code};
-use crate::traces::Traces;
 
 /// The exit code by which a handler rejects a message: `EX_DATAERR` of `sysexits.h`.
 const REJECT_CODE: i32 = 65;
@@ -99,7 +98,7 @@ pub(super) async fn receive(
     arguments: &ReceiveArguments,
 ) -> Result<Outcome, Failure> {
     let count = if arguments.follow { usize::MAX } else { arguments.count.get() };
-    init_logging("warn", None, &Traces::default());
+    init_logging("warn");
     let queue = arguments.target.open(global).await?;
     // The limit of attempts belongs to the consumers that can fail.
     let consumer = queue.consumer().attempts(u32::MAX).prefetch(count.min(500)).start().await?;
@@ -158,8 +157,10 @@ pub(super) async fn run(
     global: &GlobalArguments,
     arguments: &RunArguments,
 ) -> Result<Outcome, Failure> {
-    let traces = Traces::start()?;
-    init_logging("warn", None, &traces);
+    with_logging("warn", None, consume(global, arguments)).await
+}
+
+async fn consume(global: &GlobalArguments, arguments: &RunArguments) -> Result<Outcome, Failure> {
     arguments.metrics.start().await?;
     let builder = arguments.target.open(global).await?.consumer().lease(arguments.lease);
     let builder = builder.backoff(arguments.backoff, arguments.backoff.saturating_mul(300));
@@ -167,7 +168,6 @@ pub(super) async fn run(
     let consumer = builder.start().await?;
     let outcome = run_handlers(&consumer, arguments, global.format()).await;
     consumer.close().await;
-    traces.shutdown().await;
     outcome
 }
 

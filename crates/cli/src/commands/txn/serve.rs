@@ -12,10 +12,9 @@ use super::{api, monitoring};
 use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
-use crate::logging::init_logging;
+use crate::logging::with_logging;
 use crate::outcome::Outcome;
 use crate::signals::Signals;
-use crate::traces::Traces;
 use crate::{input, metrics_server};
 
 /// Maximum time for resigning as the active coordinator at shutdown.
@@ -54,11 +53,7 @@ pub(super) async fn run(
     global: &GlobalArguments,
     arguments: ServeArguments,
 ) -> Result<Outcome, Failure> {
-    let traces = Traces::start()?;
-    init_logging("info", None, &traces);
-    let outcome = serve(global, arguments).await;
-    traces.shutdown().await;
-    outcome
+    with_logging("info", None, serve(global, arguments)).await
 }
 
 async fn serve(global: &GlobalArguments, arguments: ServeArguments) -> Result<Outcome, Failure> {
