@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 pub(crate) use self::escape::{
     escaped_json, is_unprintable, printable, printable_truncated, shell_quote,
 };
-pub(crate) use self::progress::Progress;
+pub(crate) use self::progress::{Progress, progress_bar};
 pub(crate) use self::redaction::{redact, redact_argument_and_env_secrets, redact_login};
 pub(crate) use self::report::uses_colour;
 pub(crate) use self::table::{tab_separated_row, table, table_text};
@@ -72,16 +72,20 @@ pub(crate) fn print_escaped(text: &str) -> Result<(), Failure> {
     print_line(printable(text.as_bytes()))
 }
 
+/// Writes one line to the standard error. A closed stream must not stop the command.
+pub(crate) fn eprint_line(text: impl std::fmt::Display) {
+    let _ = writeln!(std::io::stderr(), "{text}");
+}
+
 /// Writes a warning to the standard error.
 pub(crate) fn warn(text: &str) {
-    // A closed standard error must not stop the command.
-    let _ = writeln!(std::io::stderr(), "warning: {}", printable(text.as_bytes()));
+    eprint_line(format_args!("warning: {}", printable(text.as_bytes())));
 }
 
 /// Prints a step of long work to standard error. With JSON output, that stream carries errors only.
 pub(crate) fn note(format: Format, text: &str) {
     if format != Format::Json {
-        let _ = writeln!(std::io::stderr(), "{text}");
+        eprint_line(text);
     }
 }
 

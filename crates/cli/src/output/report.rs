@@ -1,6 +1,6 @@
 //! Prints a failure, as text or as JSON.
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 
 use super::{Format, escaped_json, printable, redact_argument_and_env_secrets};
 use crate::failure::Failure;
@@ -16,8 +16,7 @@ impl Failure {
         };
         let text =
             if format == Format::Json { safe.as_json() } else { safe.as_text(uses_colour()) };
-        // A closed standard error leaves no other way to report.
-        let _ = writeln!(std::io::stderr(), "{text}");
+        super::eprint_line(text);
     }
 
     fn as_json(&self) -> String {

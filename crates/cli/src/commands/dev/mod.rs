@@ -20,7 +20,7 @@ use crate::client::HTTPS;
 use crate::failure::{Failure, Kind};
 use crate::logging::with_logging;
 use crate::outcome::Outcome;
-use crate::output::{Format, printable};
+use crate::output::{Format, eprint_line, printable};
 use crate::settings::read_lease;
 use crate::signals::Signals;
 use crate::{input, lab_page, server};
@@ -167,15 +167,9 @@ async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome
         }
     }
     if format != Format::Json {
-        eprint_line(&folder.exit_message());
+        eprint_line(printable(folder.exit_message().as_bytes()));
     }
     Ok(Outcome::Done)
-}
-
-fn eprint_line(text: &str) {
-    use std::io::Write as _;
-    // A closed standard error must not stop the command.
-    let _ = writeln!(std::io::stderr(), "{}", printable(text.as_bytes()));
 }
 
 /// The parent folder of the nodes' data folders.

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use althing_etcd_api::etcdserverpb as pb;
 use clap::Args;
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -14,7 +13,7 @@ use crate::client::{Address, Client, Effect, HTTPS, fetch_status};
 use crate::duration;
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
-use crate::output::{Format, print, print_json, print_line, shell_quote};
+use crate::output::{Format, print, print_json, print_line, progress_bar, shell_quote};
 
 /// Arguments of `althing member add`.
 #[derive(Args, Debug)]
@@ -164,7 +163,7 @@ async fn wait_for_catch_up(
     limit: Duration,
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + limit;
-    let bar = spinner();
+    let bar = progress_bar(None, "{spinner} {msg} ({elapsed})");
     let mut last_progress = "the member has not started".to_owned();
     while Instant::now() < deadline {
         // Keep polling while the cluster is temporarily unavailable.
@@ -218,13 +217,6 @@ async fn fetch_progress(client: &Client, id: u64) -> Result<CatchUpProgress, Fai
         is_caught_up,
         description: format!("the member has applied {applied} of {total} entries"),
     })
-}
-
-fn spinner() -> ProgressBar {
-    // The spinner is hidden if standard error is not a terminal.
-    let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
-    let style = ProgressStyle::with_template("{spinner} {msg} ({elapsed})");
-    bar.with_style(style.expect("the template is valid"))
 }
 
 #[cfg(test)]

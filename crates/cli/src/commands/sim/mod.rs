@@ -14,13 +14,13 @@ use std::time::Duration;
 use althing_sim::stepping::Link;
 use althing_sim::{Consensus, Fault, FaultSet, Options, TraceLevel, minimise};
 use clap::Args;
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::ProgressBar;
 
 use self::report::{Report, cpu_time, show};
 use crate::failure::{Failure, Kind};
 use crate::interruption::Interruption;
 use crate::outcome::Outcome as CommandOutcome;
-use crate::output::Format;
+use crate::output::{Format, eprint_line, progress_bar};
 use crate::{duration, input};
 
 /// Arguments of `althing sim`.
@@ -150,7 +150,8 @@ pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<CommandOut
     };
     let jobs =
         arguments.jobs.or_else(|| thread::available_parallelism().ok()).map_or(1, NonZero::get);
-    let bar = progress_bar(seeds.end() - seeds.start() + 1);
+    let template = "{bar:30} {pos}/{len} runs, {per_sec}, {eta} left";
+    let bar = progress_bar(Some(seeds.end() - seeds.start() + 1), template);
     let interruption = Interruption::listen()?;
     let report = run_seeds(seeds.clone(), &options, jobs, &bar, &interruption);
     bar.finish_and_clear();
@@ -180,13 +181,13 @@ pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<CommandOut
 /// the first one. Returns the failure to report.
 fn report_failures(report: &Report, options: &Options, minimises: bool) -> Failure {
     for outcome in &report.failed_runs {
-        eprintln_ignoring_errors(&outcome.to_string());
+        eprint_line(outcome);
     }
     let (seed, violation) = &report.summary.failed[0];
     if minimises && let Some(minimised) = minimise(*seed, options, MINIMISE_RUNS_MAX) {
         let count = minimised.injected_faults.len();
         let link = Link::to_minimised(&minimised, options);
-        eprintln_ignoring_errors(&format!(
+        eprint_line(format!(
             "\nseed {seed}, minimized to {count} faults:\n{minimised}\n\
              step through it with: althing lab '{link}'"
         ));
@@ -259,19 +260,6 @@ fn run_seeds(
         }
     }
     report
-}
-
-fn progress_bar(count: u64) -> ProgressBar {
-    // The bar is hidden if standard error is not a terminal.
-    let bar = ProgressBar::with_draw_target(Some(count), ProgressDrawTarget::stderr());
-    let style = ProgressStyle::with_template("{bar:30} {pos}/{len} runs, {per_sec}, {eta} left");
-    bar.with_style(style.expect("the template is valid"))
-}
-
-fn eprintln_ignoring_errors(text: &str) {
-    use std::io::Write as _;
-    // A closed standard error must not stop the command.
-    let _ = writeln!(std::io::stderr(), "{text}");
 }
 
 #[cfg(test)]

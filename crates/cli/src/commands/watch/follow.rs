@@ -1,7 +1,6 @@
 //! A watch that reconnects, to another endpoint if necessary, and resumes at the first revision
 //! that it has not delivered.
 
-use std::io::Write as _;
 use std::time::Duration;
 
 use althing::backoff::Backoff;
@@ -19,7 +18,7 @@ use tonic::{Status, Streaming};
 use crate::client::{Client, RESPONSE_BYTES_MAX, rotation_failure, status_failure};
 use crate::commands::kv::show::revision;
 use crate::failure::{Failure, Kind};
-use crate::output::printable;
+use crate::output::{eprint_line, printable};
 
 /// The pauses between reconnection attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
@@ -257,8 +256,7 @@ impl ResumingWatch {
 
     fn log(&self, text: &str) {
         if self.logs_reconnects {
-            // A write error on standard error cannot be reported anywhere.
-            let _ = writeln!(std::io::stderr(), "{}", printable(text.as_bytes()));
+            eprint_line(printable(text.as_bytes()));
         }
     }
 }

@@ -7,14 +7,13 @@ mod show;
 
 use althing_ring::{RapidHash, Ring, RingError, Settings};
 use clap::Args;
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::nodes::NodeArguments;
 use crate::failure::Failure;
 use crate::input::NormalizingParser;
 use crate::interruption::Interruption;
 use crate::outcome::Outcome;
-use crate::output::Format;
+use crate::output::{Format, progress_bar};
 use analysis::Analysis;
 use change::{Change, IndexedName};
 
@@ -78,7 +77,8 @@ pub(crate) fn run(arguments: &PlanArguments, format: Format) -> Result<Outcome, 
     )?;
     let before = ring(&change, arguments.points, |planned| planned.before)?;
     let after = ring(&change, arguments.points, |planned| planned.after)?;
-    let bar = progress_bar(arguments.keys);
+    let bar =
+        progress_bar(Some(arguments.keys), "{bar:30} {human_pos} of {human_len} keys, {eta} left");
     let interruption = Interruption::listen()?;
     let proceed = |done| {
         bar.set_position(done);
@@ -109,12 +109,4 @@ fn ring(
             _ => failure,
         }
     })
-}
-
-fn progress_bar(count: u64) -> ProgressBar {
-    // The bar is hidden if standard error is not a terminal.
-    let bar = ProgressBar::with_draw_target(Some(count), ProgressDrawTarget::stderr());
-    let style =
-        ProgressStyle::with_template("{bar:30} {human_pos} of {human_len} keys, {eta} left");
-    bar.with_style(style.expect("the template is valid"))
 }
