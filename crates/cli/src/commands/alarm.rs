@@ -136,7 +136,7 @@ async fn send_request(
     request: AlarmRequest,
     effect: Effect,
 ) -> Result<Vec<AlarmMember>, Failure> {
-    let call = |channel| async move { MaintenanceClient::new(channel).alarm(request).await };
+    let call = async |channel| MaintenanceClient::new(channel).alarm(request).await;
     Ok(client.call(effect, call).await?.alarms)
 }
 

@@ -50,8 +50,8 @@ pub(crate) async fn run(
     // There is nothing to compact if the store has fewer revisions than `--keep`.
     if revision > 0 {
         let request = CompactionRequest { revision, physical: false };
-        let compacted = client
-            .call(Effect::Write, |channel| async move { kv_stub(channel).compact(request).await });
+        let compacted =
+            client.call(Effect::Write, async |channel| kv_stub(channel).compact(request).await);
         match compacted.await {
             // An earlier compaction already reached this revision, which satisfies `--keep`.
             Err(failure) if arguments.keep.is_some() && failure.message.contains("compacted") => {}
@@ -69,10 +69,7 @@ pub(crate) async fn run(
 /// Returns the store's current revision.
 async fn current_revision(client: &Client) -> Result<i64, Failure> {
     let request = RangeRequest { key: b"\0".to_vec().into(), limit: 1, ..RangeRequest::default() };
-    let send = |channel| {
-        let request = request.clone();
-        async move { kv_stub(channel).range(request).await }
-    };
+    let send = async |channel| kv_stub(channel).range(request.clone()).await;
     let response = client.call(Effect::Read, send).await?;
     Ok(response.header.map_or(0, |header| header.revision))
 }

@@ -58,14 +58,10 @@ impl EndpointHealth {
 
     async fn check(client: &Client) -> Result<&'static str, Failure> {
         let any = RangeRequest { key: b"health".to_vec().into(), ..RangeRequest::default() };
-        let read = |channel| {
-            let any = any.clone();
-            async move { kv_stub(channel).range(any).await }
-        };
+        let read = async |channel| kv_stub(channel).range(any.clone()).await;
         ignore_denial(client.call(Effect::Read, read).await)?;
-        let list = |channel| async move {
-            MaintenanceClient::new(channel).alarm(AlarmRequest::default()).await
-        };
+        let list =
+            async |channel| MaintenanceClient::new(channel).alarm(AlarmRequest::default()).await;
         let names: Vec<String> = match ignore_denial(client.call(Effect::Read, list).await)? {
             Some(response) => {
                 let alarms = response.alarms.iter();

@@ -92,10 +92,7 @@ async fn read_candidates(client: &Client, keys: &KeyRange) -> Result<(Candidates
         range_end: keys.range_end.clone().into(),
         ..RangeRequest::default()
     };
-    let send = |channel| {
-        let request = request.clone();
-        async move { kv_stub(channel).range(request).await }
-    };
+    let send = async |channel| kv_stub(channel).range(request.clone()).await;
     let response = client.call(Effect::Read, send).await?;
     Ok((Candidates::new(&keys.key, response.kvs), revision(response.header.as_ref())))
 }

@@ -39,10 +39,7 @@ pub(crate) async fn run(
         range_end: keys.range_end.into(),
         prev_kv: arguments.prev,
     };
-    let send = |channel| {
-        let request = request.clone();
-        async move { kv_stub(channel).delete_range(request).await }
-    };
+    let send = async |channel| kv_stub(channel).delete_range(request.clone()).await;
     let client = global.client()?;
     let access = if arguments.prev { "read and delete" } else { "delete" };
     let denied = |failure| {

@@ -125,10 +125,7 @@ pub(crate) async fn run(
     arguments: GetArguments,
 ) -> Result<Outcome, Failure> {
     let request = arguments.options.request(&arguments.keys)?;
-    let send = |channel| {
-        let request = request.clone();
-        async move { kv_stub(channel).range(request).await }
-    };
+    let send = async |channel| kv_stub(channel).range(request.clone()).await;
     let client = global.client()?;
     let denied = |failure| {
         client.describe_denial(

@@ -57,10 +57,7 @@ pub(crate) async fn run(
         prev_kv: arguments.prev,
         ..PutRequest::default()
     };
-    let send = |channel| {
-        let request = request.clone();
-        async move { kv_stub(channel).put(request).await }
-    };
+    let send = async |channel| kv_stub(channel).put(request.clone()).await;
     let client = global.client()?;
     let access = if arguments.prev { "read and write" } else { "write" };
     let denied = |failure| client.describe_denial(failure, access, &arguments.key);

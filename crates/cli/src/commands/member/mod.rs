@@ -138,7 +138,7 @@ async fn transfer_leadership(client: &Client, members: &Members, id: u64) -> Res
     };
     let request = pb::MoveLeaderRequest { target_id: id };
     let leader = client.for_endpoint(address);
-    let moved = leader.call(Effect::Write, |channel| async move {
+    let moved = leader.call(Effect::Write, async |channel| {
         MaintenanceClient::new(channel).move_leader(request).await
     });
     moved.await.map(|_| ()).map_err(hint_if_outcome_unknown)

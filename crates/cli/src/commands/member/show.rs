@@ -15,7 +15,7 @@ impl Members {
     /// Fetches the member list with a linearizable read.
     pub(super) async fn fetch(client: &Client) -> Result<Self, Failure> {
         let request = pb::MemberListRequest { linearizable: true };
-        let list = client.call(Effect::Read, |channel| async move {
+        let list = client.call(Effect::Read, async |channel| {
             ClusterClient::new(channel).member_list(request).await
         });
         Ok(Self::new(list.await?.members))

@@ -53,10 +53,7 @@ pub(crate) async fn run(
     let input = read(&arguments)?;
     let request = parse(&input)?;
     let effect = if is_read_only(&request) { Effect::Read } else { Effect::Write };
-    let send = |channel| {
-        let request = request.clone();
-        async move { kv_stub(channel).txn(request).await }
-    };
+    let send = async |channel| kv_stub(channel).txn(request.clone()).await;
     let response = global.client()?.call(effect, send).await?;
     match global.format() {
         Format::Json => print_json(show::txn_json(&response))?,
