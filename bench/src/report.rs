@@ -12,7 +12,6 @@ use crate::system::{Name, System};
 /// Formats the medians over all rounds, and the ratios between the two systems.
 pub(crate) fn table(plan: &Plan, measured: &Measurements) -> String {
     let mut table = Table::new();
-    table.load_style(comfy_table::presets::NOTHING);
     table.set_header([
         "CLIENTS",
         "SYSTEM",
@@ -35,13 +34,17 @@ pub(crate) fn table(plan: &Plan, measured: &Measurements) -> String {
             table.add_row(ratio_row(&ours, &theirs));
         }
     }
-    for column in [0, 2, 3, 4, 5, 6, 7, 8] {
-        let column = table.column_mut(column).expect("the table has nine columns");
+    format!("{}\n{}", align(table, &[1]), describe_conditions(plan, measured))
+}
+
+/// Formats a table without borders. All columns but those of `words` are aligned to the right.
+pub(crate) fn align(mut table: Table, words: &[usize]) -> String {
+    table.load_style(comfy_table::presets::NOTHING);
+    for column in table.column_iter_mut().filter(|column| !words.contains(&column.index)) {
         column.set_cell_alignment(CellAlignment::Right);
     }
     let trim = |line: String| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_owned() + "\n";
-    let body: String = table.lines().map(trim).collect();
-    format!("{body}\n{}", describe_conditions(plan, measured))
+    table.lines().map(trim).collect()
 }
 
 /// Returns every run and every median.

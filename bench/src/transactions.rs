@@ -13,7 +13,7 @@ use althing::transaction::{Postgres, Protocol, Transactions};
 use althing_conformance::{Deployment, TEST_TIMEOUT, servers};
 use anyhow::{Context as _, Result};
 use clap::Args;
-use comfy_table::{CellAlignment, Table};
+use comfy_table::Table;
 use futures_util::future::{BoxFuture, try_join};
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -329,7 +329,6 @@ async fn transfer_with_althing(ours: AlthingHandles, method: CommitMethod) -> Re
 
 fn table(runs: &[Run]) -> String {
     let mut table = Table::new();
-    table.load_style(comfy_table::presets::NOTHING);
     table.set_header(["CLIENTS", "VARIANT", "PER SECOND", "P50 US", "P99 US", "SYNCS"]);
     for run in runs {
         let LatencyStats { per_second, p50_us, p99_us } = run.figures;
@@ -342,12 +341,7 @@ fn table(runs: &[Run]) -> String {
             format!("{:.2}", run.syncs),
         ]);
     }
-    for column in [0, 2, 3, 4, 5] {
-        let column = table.column_mut(column).expect("the table has six columns");
-        column.set_cell_alignment(CellAlignment::Right);
-    }
-    let trim = |line: String| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_owned() + "\n";
-    table.lines().map(trim).collect()
+    crate::report::align(table, &[1])
 }
 
 fn json(runs: &[Run]) -> serde_json::Value {

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use althing_conformance::{Deployment, servers};
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
-use comfy_table::{CellAlignment, Table};
+use comfy_table::Table;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
@@ -115,7 +115,7 @@ impl Engine {
             // Each plain advisory lock uses a connection, and a closed connection lingers briefly.
             Self::Advisory => servers::postgres_with(&["max_connections=500"]),
             Self::Mysql => servers::mysql(),
-            Self::Sqlite => Some(sqlite_deployment()),
+            Self::Sqlite => servers::sqlite(),
             Self::Etcd => servers::etcd(),
             Self::Zookeeper => servers::zookeeper(),
         }
@@ -143,15 +143,8 @@ impl Engine {
     }
 }
 
-fn sqlite_deployment() -> Deployment {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let url = format!("sqlite:{}", folder.path().join("locks.db").display());
-    Deployment::start(folder, Vec::new(), move |_| url.clone())
-}
-
 fn table(runs: &[Run]) -> String {
     let mut table = Table::new();
-    table.load_style(comfy_table::presets::NOTHING);
     table.set_header(["ENGINE", "WAITERS", "LOCK", "PER SECOND", "P50 US", "P99 US"]);
     for run in runs {
         let LatencyStats { per_second, p50_us, p99_us } = run.figures;
@@ -164,12 +157,7 @@ fn table(runs: &[Run]) -> String {
             format!("{p99_us:.0}"),
         ]);
     }
-    for column in [1, 3, 4, 5] {
-        let column = table.column_mut(column).expect("the table has six columns");
-        column.set_cell_alignment(CellAlignment::Right);
-    }
-    let trim = |line: String| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_owned() + "\n";
-    table.lines().map(trim).collect()
+    crate::report::align(table, &[0, 2])
 }
 
 fn json(runs: &[Run]) -> Value {
