@@ -1,14 +1,14 @@
 //! A lock holder in a child process that tests can kill and pause. The child is the current
 //! executable, started with special environment variables.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::Write as _;
 use std::process::{ChildStdin, Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use althing::{Althing, Token};
 use althing_testbed::Process;
 use rustix::process::Signal;
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::timeout;
 
 use crate::TEST_TIMEOUT;
@@ -40,12 +40,7 @@ impl Holder {
                 .stdout(Stdio::piped()),
         );
         let stdin = process.stdin.take();
-        let output = BufReader::new(process.stdout.take().expect("the stream is piped"));
-        let (sender, lines) = unbounded_channel();
-        std::thread::spawn(move || {
-            let mut lines = output.lines().map_while(Result::ok);
-            lines.all(|line| sender.send(line).is_ok())
-        });
+        let lines = crate::output_lines(&mut process);
         Self { process, stdin, lines }
     }
 

@@ -26,6 +26,7 @@ pub mod queue;
 mod runner;
 pub mod servers;
 mod table;
+mod wait;
 
 pub use althing_testbed::{Node, TEST_TIMEOUT, free_port};
 pub use cases::outlast_connections_that_hang;
@@ -33,6 +34,7 @@ pub use context::{CaseContext, connect};
 pub use deployment::Deployment;
 pub use proxy::Proxy;
 pub use runner::{run, run_on_each};
+pub use wait::{eventually, output_lines, retry};
 
 use std::time::Duration;
 

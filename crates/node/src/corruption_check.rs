@@ -110,10 +110,7 @@ impl StateHashMessage {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn node(number: u64) -> NodeId {
-        NodeId::new(number).expect("not zero")
-    }
+    use crate::tests::node;
 
     /// Checks the result when the first nodes of the cluster report `hashes`.
     fn assert_mismatched(members: u64, hashes: &[u64], expected: &[u64]) {

@@ -235,12 +235,9 @@ impl LeaseMessage {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::node;
 
     const TIMEOUT: Duration = Duration::from_secs(1);
-
-    fn node(number: u64) -> NodeId {
-        NodeId::new(number).expect("not zero")
-    }
 
     fn leading() -> Leases {
         let mut leases = Leases::new(TIMEOUT, 0);

@@ -70,3 +70,10 @@ pub use peers::OtherProtocol;
 pub use retention::Retention;
 pub use settings::{MemberAddress, Settings, SettingsError};
 pub use tls::{TlsError, TlsFiles, TlsPolicy};
+
+#[cfg(test)]
+mod tests {
+    pub(crate) fn node(number: u64) -> althing_core::NodeId {
+        althing_core::NodeId::new(number).expect("not zero")
+    }
+}

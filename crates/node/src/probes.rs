@@ -102,10 +102,7 @@ impl Probe {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn node(number: u64) -> NodeId {
-        NodeId::new(number).expect("not zero")
-    }
+    use crate::tests::node;
 
     #[test]
     fn only_the_first_response_to_the_latest_probe_is_measured() {

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use crate::support::{self, Cluster, Server, code, wait_until};
+use crate::support::{self, Cluster, Server, code, prints, wait_until};
 
 /// Returns whether the data folder has been initialized.
 fn is_initialized(data: &Path) -> bool {
@@ -22,12 +22,6 @@ fn copy(from: &Path, to: &Path) {
         let file = file.expect("it can be listed");
         std::fs::copy(file.path(), to.join(file.file_name())).expect("the write succeeds");
     }
-}
-
-fn prints(cluster: &Cluster, arguments: &[&str]) -> String {
-    let output = support::run(&cluster.endpoints(), arguments, b"");
-    assert_eq!(code(&output), Some(0), "{arguments:?}: {output:?}");
-    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 /// Waits until the node's log contains `word`.
@@ -50,16 +44,16 @@ fn a_majority_bootstraps_and_the_last_member_may_start_later() {
     cluster.servers[1].start();
     cluster.servers[0].wait_until_ready();
     cluster.servers[1].wait_until_ready();
-    prints(&cluster, &["kv", "put", "early", "bird"]);
+    prints(&cluster.endpoints(), &["kv", "put", "early", "bird"]);
     cluster.servers[2].start();
     cluster.servers[2].wait_until_ready();
-    assert!(prints(&cluster, &["kv", "get", "early"]).contains("bird"));
+    assert!(prints(&cluster.endpoints(), &["kv", "get", "early"]).contains("bird"));
 }
 
 #[test]
 fn a_member_that_lost_its_data_must_rejoin_as_a_new_member() {
     let mut cluster = Cluster::start(3, &[]);
-    prints(&cluster, &["kv", "put", "key", "value"]);
+    prints(&cluster.endpoints(), &["kv", "put", "key", "value"]);
     cluster.servers[2].kill();
     lose_data(&cluster.servers[2]);
     let refused = cluster.servers[2].run_until_exit();
@@ -70,22 +64,22 @@ fn a_member_that_lost_its_data_must_rejoin_as_a_new_member() {
     }
     assert!(!is_initialized(&cluster.servers[2].data));
 
-    prints(&cluster, &["member", "remove", "n3"]);
+    prints(&cluster.endpoints(), &["member", "remove", "n3"]);
     let removed = cluster.servers[2].run_until_exit();
     assert_eq!(code(&removed), Some(11), "{removed:?}");
     let newcomer = cluster.plan_joining_node("n3", &[]);
     let peer = format!("127.0.0.1:{}", cluster.servers[newcomer].peer);
-    prints(&cluster, &["member", "add", "n3", "--peer", &peer]);
+    prints(&cluster.endpoints(), &["member", "add", "n3", "--peer", &peer]);
     cluster.servers[newcomer].start();
     cluster.servers[newcomer].wait_until_ready();
-    assert!(prints(&cluster, &["kv", "get", "key"]).contains("value"));
+    assert!(prints(&cluster.endpoints(), &["kv", "get", "key"]).contains("value"));
 }
 
 #[test]
 fn a_member_that_lost_a_part_of_its_data_exits_with_11() {
     for lost in ["identity", "log-"] {
         let mut cluster = Cluster::start(1, &[]);
-        prints(&cluster, &["kv", "put", "key", "value"]);
+        prints(&cluster.endpoints(), &["kv", "put", "key", "value"]);
         let server = &mut cluster.servers[0];
         server.kill();
         for file in std::fs::read_dir(&server.data).expect("it exists").flatten() {
@@ -109,7 +103,8 @@ fn members_that_lost_their_data_are_recognized_under_other_settings() {
             server.start();
         }
         cluster.servers.iter().for_each(Server::wait_until_ready);
-        let has_all = || prints(&cluster, &["member", "list"]).matches("http://").count() == 6;
+        let has_all =
+            || prints(&cluster.endpoints(), &["member", "list"]).matches("http://").count() == 6;
         wait_until("all members have published their addresses", has_all);
         cluster.servers[1..].iter_mut().for_each(Server::kill);
         let start = |(server, arguments): (&Server, Vec<String>)| {
@@ -153,7 +148,7 @@ fn an_empty_majority_waits_while_a_listed_peer_has_data_of_another_cluster() {
 #[test]
 fn an_empty_member_waits_until_its_peers_know_whether_it_is_new() {
     let mut cluster = Cluster::start(3, &[]);
-    prints(&cluster, &["kv", "put", "key", "value"]);
+    prints(&cluster.endpoints(), &["kv", "put", "key", "value"]);
     for server in &mut cluster.servers {
         server.kill();
     }
@@ -169,20 +164,20 @@ fn an_empty_member_waits_until_its_peers_know_whether_it_is_new() {
     cluster.servers[1].wait_until_ready();
     wait_for_exit(&mut cluster.servers[2]);
     wait_for_log(&cluster.servers[2], "lost its data");
-    assert!(prints(&cluster, &["kv", "get", "key"]).contains("value"));
+    assert!(prints(&cluster.endpoints(), &["kv", "get", "key"]).contains("value"));
 }
 
 #[test]
 fn a_member_with_a_rolled_back_data_folder_is_rejected() {
     let mut cluster = Cluster::start(3, &[]);
-    prints(&cluster, &["kv", "put", "key", "old"]);
+    prints(&cluster.endpoints(), &["kv", "put", "key", "old"]);
     cluster.servers[2].kill();
     let folder = cluster.servers[2].data.clone();
     let backup = folder.with_extension("backup");
     copy(&folder, &backup);
     cluster.servers[2].start();
     cluster.servers[2].wait_until_ready();
-    prints(&cluster, &["kv", "put", "key", "new"]);
+    prints(&cluster.endpoints(), &["kv", "put", "key", "new"]);
 
     // Peers record a member's log position only once per second. Until they have, they accept the
     // old copy, so retry.
@@ -214,7 +209,7 @@ fn a_member_with_a_rolled_back_data_folder_is_rejected() {
     }
     cluster.servers[2].kill();
 
-    assert!(prints(&cluster, &["kv", "get", "key"]).contains("new"));
+    assert!(prints(&cluster.endpoints(), &["kv", "get", "key"]).contains("new"));
 }
 
 #[test]
@@ -247,10 +242,12 @@ fn later_members_detect_that_the_sole_initial_member_lost_its_data() {
     for name in ["n2", "n3"] {
         let newcomer = cluster.plan_joining_node(name, &[]);
         let peer = format!("127.0.0.1:{}", cluster.servers[newcomer].peer);
-        prints(&cluster, &["member", "add", name, "--peer", &peer]);
+        prints(&cluster.endpoints(), &["member", "add", name, "--peer", &peer]);
         cluster.servers[newcomer].start();
         cluster.servers[newcomer].wait_until_ready();
-        wait_until("it votes", || !prints(&cluster, &["member", "list"]).contains("learner"));
+        wait_until("it votes", || {
+            !prints(&cluster.endpoints(), &["member", "list"]).contains("learner")
+        });
     }
     // The peers can detect the loss only after they have saved its log position.
     let later = &cluster.servers[1..];

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use althing_etcd_api::etcdserverpb as pb;
 use pb::auth_client::AuthClient;
 
-use crate::support::{Cluster, Server, TEST_TIMEOUT};
+use crate::support::{Cluster, Server, TEST_TIMEOUT, eventually};
 
 const LARGE: usize = 120;
 const SMALL: usize = 400;
@@ -55,11 +55,10 @@ async fn a_lagging_follower_catches_up_from_a_snapshot() {
     cluster.servers[away].wait_until_ready();
     let expected = held(&cluster.servers[leader]).await;
     assert_eq!(expected.len(), LARGE + SMALL);
-    let start = Instant::now();
-    while held(&cluster.servers[away]).await != expected {
-        assert!(start.elapsed() < TEST_TIMEOUT, "the follower did not catch up");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually("the follower did not catch up", async || {
+        held(&cluster.servers[away]).await == expected
+    })
+    .await;
     let log = cluster.servers[away].log();
     assert!(log.contains("installed snapshot"), "no snapshot was installed:\n{log}");
 

@@ -26,7 +26,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::support::{Cluster, Link, Server, TEST_TIMEOUT};
+use crate::support::{Cluster, Link, Server, eventually, isolate};
 
 const ROUNDS: usize = 3;
 const WATCHERS: usize = 3;
@@ -305,21 +305,14 @@ async fn wait_for_progress(shared: &Shared) {
         shared.written.load(Ordering::Relaxed) > written + 10
             && shared.grants.load(Ordering::Relaxed) >= grants + LOCKERS
     };
-    let start = Instant::now();
-    while !works() {
-        assert!(start.elapsed() < TEST_TIMEOUT, "writes or locks make no progress");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually("writes or locks make no progress", async || works()).await;
 }
 
 /// Partitions the leader from its peers. It keeps serving clients until its own timer makes it step
 /// down.
 async fn cut_off(cluster: &Cluster, links: &[Link], shared: &Shared) {
     let leader = cluster.wait_for_leader().await;
-    let its = || links.iter().filter(|link| link.from == leader || link.to == leader);
-    its().for_each(Link::cut);
-    tokio::time::sleep(PAUSE).await;
-    its().for_each(Link::heal);
+    isolate(leader, links, tokio::time::sleep(PAUSE)).await;
     wait_for_progress(shared).await;
 }
 
@@ -355,18 +348,9 @@ async fn wait_for_expiries(channels: &Channels) {
         count_only: true,
         ..Default::default()
     };
-    let start = Instant::now();
-    while KvClient::new(channels.turn(0))
-        .range(request.clone())
-        .await
-        .expect("it is up")
-        .get_ref()
-        .count
-        > 0
-    {
-        assert!(start.elapsed() < TEST_TIMEOUT, "abandoned leases do not expire");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let count = async || KvClient::new(channels.turn(0)).range(request.clone()).await;
+    let is_empty = async || count().await.expect("it is up").get_ref().count == 0;
+    eventually("abandoned leases do not expire", is_empty).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,15 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use crate::support::{Cluster, Server, althing, code, http_get, run, wait_until};
+use crate::support::{Cluster, Server, althing, code, http_get, prints, run, wait_until};
 
 const OFTEN: [&str; 2] = ["--corrupt-check-time", "1s"];
-
-fn prints(endpoints: &str, arguments: &[&str]) -> String {
-    let output = run(endpoints, arguments, b"");
-    assert_eq!(code(&output), Some(0), "{arguments:?}: {output:?}");
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
 
 /// Saves a backup of a cluster that holds one key with this value.
 fn backup(file: &Path, value: &str) {

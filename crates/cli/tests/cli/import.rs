@@ -17,7 +17,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::support::{
-    self, Cluster, Server, TEST_TIMEOUT, althing, code, http_get, tool, wait_until,
+    self, Cluster, Server, TEST_TIMEOUT, althing, code, http_get, stderr, tool, wait_until,
 };
 
 const KEYS: usize = 100_000;
@@ -690,8 +690,4 @@ fn succeeds(command: &mut Command) -> Output {
     let output = command.output().expect("the program starts");
     assert!(output.status.success(), "{command:?}: {}", stderr(&output));
     output
-}
-
-fn stderr(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }

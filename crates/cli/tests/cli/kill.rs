@@ -10,7 +10,7 @@ use althing_etcd_api::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 use tonic::transport::Channel;
 
-use crate::support::{self, Cluster, TEST_TIMEOUT};
+use crate::support::{self, Cluster, eventually};
 
 /// Number of rounds. Each kills the leader and then a follower.
 const ROUNDS: usize = 20;
@@ -82,11 +82,10 @@ async fn read(reader: usize, clients: Vec<KvClient<Channel>>, ledger: Arc<Ledger
 /// Waits until another write is acknowledged.
 async fn wait_for_a_write(ledger: &Ledger) {
     let before = ledger.acknowledged.lock().expect("no panic").len();
-    let start = Instant::now();
-    while ledger.acknowledged.lock().expect("no panic").len() <= before {
-        assert!(start.elapsed() < TEST_TIMEOUT, "writes make no progress");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually("writes make no progress", async || {
+        ledger.acknowledged.lock().expect("no panic").len() > before
+    })
+    .await;
 }
 
 async fn kill_leader(cluster: &mut Cluster, ledger: &Ledger) -> Duration {

@@ -20,7 +20,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::support::{self, Cluster, Link, Server, TEST_TIMEOUT, althing, http};
+use crate::support::{
+    self, Cluster, Link, Server, TEST_TIMEOUT, althing, eventually, http, isolate, retry,
+};
 
 const WRITERS: usize = 3;
 /// Number of writes before the first join. The new node must receive them all.
@@ -222,14 +224,9 @@ fn cluster_of(server: &Server) -> ClusterClient<Channel> {
 
 async fn list(server: &Server) -> Vec<pb::Member> {
     let request = pb::MemberListRequest { linearizable: true };
-    let start = Instant::now();
-    loop {
-        if let Some(response) = in_time(cluster_of(server).member_list(request)).await {
-            return response.into_inner().members;
-        }
-        assert!(start.elapsed() < TEST_TIMEOUT, "{} does not list the members", server.name);
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let list = async || in_time(cluster_of(server).member_list(request)).await;
+    let failure = format!("{} does not list the members", server.name);
+    retry(async || list().await.ok_or(&failure)).await.into_inner().members
 }
 
 fn peer_url(server: &Server) -> String {
@@ -272,22 +269,13 @@ async fn remove(via: &Server, id: u64) {
 
 async fn id_of(via: &Server, name: &str) -> u64 {
     // A new member publishes its name after it has caught up, possibly after its promotion.
-    let start = Instant::now();
-    loop {
-        if let Some(member) = list(via).await.iter().find(|member| member.name == name) {
-            return member.id;
-        }
-        assert!(start.elapsed() < TEST_TIMEOUT, "{name} did not publish its name");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let find = async || list(via).await.into_iter().find(|member| member.name == name);
+    retry(async || find().await.ok_or_else(|| format!("{name} did not publish its name"))).await.id
 }
 
 async fn wait_for_promotion(via: &Server, id: u64) {
-    let start = Instant::now();
-    while !list(via).await.iter().any(|member| member.id == id && !member.is_learner) {
-        assert!(start.elapsed() < TEST_TIMEOUT, "{id:x} was not promoted");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let is_voter = |member: &pb::Member| member.id == id && !member.is_learner;
+    eventually("the member is not promoted", async || list(via).await.iter().any(is_voter)).await;
 }
 
 /// Adds a member through `via`, starts it and waits for its promotion. Returns its index.
@@ -447,10 +435,7 @@ async fn a_membership_change_is_atomic_if_the_leader_is_partitioned() {
 /// Waits `milliseconds`, then partitions an initial member from the others for a while.
 async fn cut_off(node: usize, links: &[Link], milliseconds: u64) {
     tokio::time::sleep(Duration::from_millis(milliseconds)).await;
-    let its = || links.iter().filter(|link| link.from == node || link.to == node);
-    its().for_each(Link::cut);
-    tokio::time::sleep(PAUSE).await;
-    its().for_each(Link::heal);
+    isolate(node, links, tokio::time::sleep(PAUSE)).await;
 }
 
 /// Restarts a killed node or resumes a paused one.

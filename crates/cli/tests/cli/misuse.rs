@@ -219,12 +219,7 @@ async fn a_full_disk_stops_one_node_and_loses_nothing() {
     let mut cluster = Cluster::plan(3, &[]);
     let data = disk.path().join("n3");
     cluster.servers[2].move_data(data);
-    for server in &mut cluster.servers {
-        server.start();
-    }
-    for server in &cluster.servers {
-        server.wait_until_ready();
-    }
+    cluster.start_all();
 
     let mut kv = cluster.servers[0].kv();
     let start = Instant::now();

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
-use crate::support::{Cluster, Link, Server, TEST_TIMEOUT};
+use crate::support::{Cluster, Link, Server, TEST_TIMEOUT, eventually, isolate};
 
 const KEY: &str = "number";
 /// Minimum number of rounds. Each partitions a leader and pauses a leader.
@@ -86,23 +86,23 @@ async fn read_on(mut client: KvClient<Channel>, shared: Arc<Shared>) {
 
 async fn wait_for_writes(shared: &Shared) {
     let before = shared.written.load(Ordering::SeqCst);
-    let start = Instant::now();
-    while shared.written.load(Ordering::SeqCst) <= before + 10 {
-        assert!(start.elapsed() < TEST_TIMEOUT, "writes make no progress");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually("writes make no progress", async || {
+        shared.written.load(Ordering::SeqCst) > before + 10
+    })
+    .await;
 }
 
 /// Partitions the leader until another node leads. Returns whether it served a read while
 /// partitioned, which only a lease allows.
 async fn cut_off(cluster: &Cluster, links: &[Link], shared: &Shared) -> bool {
     let leader = cluster.wait_for_leader().await;
-    let its = || links.iter().filter(|link| link.from == leader || link.to == leader);
-    its().for_each(Link::cut);
-    tokio::time::sleep(SETTLED).await;
-    let read_alone = read(&mut cluster.servers[leader].kv(), shared).await.is_some();
-    tokio::time::sleep(PAUSE).await;
-    its().for_each(Link::heal);
+    let read_alone = isolate(leader, links, async {
+        tokio::time::sleep(SETTLED).await;
+        let value = read(&mut cluster.servers[leader].kv(), shared).await;
+        tokio::time::sleep(PAUSE).await;
+        value.is_some()
+    });
+    let read_alone = read_alone.await;
     wait_for_writes(shared).await;
     read_alone
 }

@@ -9,17 +9,7 @@ use althing_etcd_api::etcdserverpb::SnapshotRequest;
 use althing_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, Server, althing, code, http, run, tool, wait_until};
-
-fn prints(endpoint: &str, arguments: &[&str]) -> String {
-    let output = run(endpoint, arguments, b"");
-    assert_eq!(code(&output), Some(0), "{arguments:?}: {output:?}");
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-fn stderr_of(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
-}
+use crate::support::{Cluster, Server, althing, code, http, prints, run, stderr, tool, wait_until};
 
 fn snapshot(arguments: &[&str]) -> Output {
     althing().arg("snapshot").args(arguments).output().expect("the binary starts")
@@ -181,8 +171,8 @@ fn a_damaged_or_truncated_backup_is_rejected() {
         if position.is_multiple_of(100) {
             let output = snapshot(&["status", &wrong.display().to_string()]);
             assert_eq!(code(&output), Some(1), "byte {position}: {output:?}");
-            assert!(stderr_of(&output).contains("cannot use"), "{output:?}");
-            assert!(stderr_of(&output).contains("create a snapshot with"), "{output:?}");
+            assert!(stderr(&output).contains("cannot use"), "{output:?}");
+            assert!(stderr(&output).contains("create a snapshot with"), "{output:?}");
         }
     }
     for length in [0, 10, 31, 32, 33, whole.len() - 1] {
@@ -259,7 +249,7 @@ fn a_restarted_node_without_a_leader_serves_no_stale_state() {
     let data = cluster.servers[0].data.display().to_string();
     let offline_save = ["save", save[2], "--data", &data];
     let output = snapshot(&offline_save);
-    assert!(stderr_of(&output).contains("in use"), "the node is running: {output:?}");
+    assert!(stderr(&output).contains("in use"), "the node is running: {output:?}");
     cluster.servers[0].kill();
     let output = snapshot(&offline_save);
     assert_eq!(code(&output), Some(0), "{output:?}");

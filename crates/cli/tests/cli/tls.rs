@@ -12,7 +12,9 @@ use althing_testbed::free_port;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::support::{Cluster, TEST_TIMEOUT, althing, code, http, http_get, tool, wait_until};
+use crate::support::{
+    Cluster, TEST_TIMEOUT, althing, code, http, http_get, stderr, tool, wait_until, with_endpoints,
+};
 
 /// A folder of certificates.
 struct Certificates(TempDir);
@@ -59,7 +61,7 @@ impl Certificates {
 
     /// Runs a command with the client certificate.
     fn run(&self, endpoints: &str, arguments: &[&str]) -> Output {
-        let mut command = to(endpoints, arguments);
+        let mut command = with_endpoints(endpoints, arguments);
         command.arg("--cacert").arg(self.path("ca.crt"));
         command.arg("--cert").arg(self.path("app.crt")).arg("--key").arg(self.path("app.key"));
         command.output().expect("the binary starts")
@@ -74,12 +76,6 @@ impl Certificates {
     }
 }
 
-fn to(endpoints: &str, arguments: &[&str]) -> Command {
-    let mut command = althing();
-    command.args(["--endpoints", endpoints]).args(arguments);
-    command
-}
-
 fn start(count: usize, arguments: &[String]) -> Cluster {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let mut cluster = Cluster::plan(count, &arguments);
@@ -87,10 +83,6 @@ fn start(count: usize, arguments: &[String]) -> Cluster {
         server.start();
     }
     cluster
-}
-
-fn errors(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 /// Probes and Prometheus need no certificate, and cannot read keys.
@@ -137,28 +129,32 @@ fn a_tls_cluster_requires_a_client_certificate() {
     assert_eq!(String::from_utf8_lossy(&status.stdout).matches("follower").count(), 2);
 
     for command in [&["kv", "get", "a"][..], &["lock", "a", "--no-wait", "--", "true"]] {
-        let none = to(&format!("https://{endpoints}").replace(',', ",https://"), &command[..3])
-            .arg("--cacert")
-            .arg(certificates.path("ca.crt"))
-            .args(&command[3..])
-            .output()
-            .expect("the binary starts");
+        let none = with_endpoints(
+            &format!("https://{endpoints}").replace(',', ",https://"),
+            &command[..3],
+        )
+        .arg("--cacert")
+        .arg(certificates.path("ca.crt"))
+        .args(&command[3..])
+        .output()
+        .expect("the binary starts");
         assert_eq!(code(&none), Some(5), "{none:?}");
-        assert!(errors(&none).contains("--cert FILE"), "{none:?}");
+        assert!(stderr(&none).contains("--cert FILE"), "{none:?}");
     }
 
     let stranger = Certificates::new();
     let misled = stranger.run(&endpoints, &["kv", "get", "a"]);
     assert_eq!(code(&misled), Some(5), "{misled:?}");
-    assert!(errors(&misled).contains("--cacert FILE"), "{misled:?}");
+    assert!(stderr(&misled).contains("--cacert FILE"), "{misled:?}");
     fs::copy(certificates.path("ca.crt"), stranger.path("ca.crt")).expect("writable");
     let refused = stranger.run(&endpoints, &["kv", "put", "a", "c"]);
     assert_eq!(code(&refused), Some(5), "{refused:?}");
-    assert!(errors(&refused).contains("pass a certificate from a CA"), "{refused:?}");
+    assert!(stderr(&refused).contains("pass a certificate from a CA"), "{refused:?}");
 
-    let plain = to(&endpoints, &["kv", "get", "a"]).output().expect("the binary starts");
+    let plain =
+        with_endpoints(&endpoints, &["kv", "get", "a"]).output().expect("the binary starts");
     assert_ne!(code(&plain), Some(0), "{plain:?}");
-    assert!(errors(&plain).contains("https://"), "{plain:?}");
+    assert!(stderr(&plain).contains("https://"), "{plain:?}");
 }
 
 #[test]
@@ -172,7 +168,7 @@ fn a_certificate_identifies_its_user() {
     let cluster = start(3, &arguments);
     let endpoints = cluster.endpoints();
     let run_as = |name: &str, arguments: &[&str]| {
-        let mut command = to(&endpoints, arguments);
+        let mut command = with_endpoints(&endpoints, arguments);
         command.arg("--cacert").arg(certificates.path("ca.crt"));
         command.arg("--cert").arg(certificates.path(&format!("{name}.crt")));
         command.arg("--key").arg(certificates.path(&format!("{name}.key")));
@@ -196,7 +192,7 @@ fn a_certificate_identifies_its_user() {
     assert_eq!(code(&run_as("app", &["kv", "put", "a", "c"])), Some(8));
 
     // A password takes precedence over a certificate.
-    let mut command = to(&endpoints, &["kv", "put", "a", "c", "--user", "root"]);
+    let mut command = with_endpoints(&endpoints, &["kv", "put", "a", "c", "--user", "root"]);
     command.arg("--password-file").arg(&password).arg("--cacert").arg(certificates.path("ca.crt"));
     command.arg("--cert").arg(certificates.path("app.crt"));
     command.arg("--key").arg(certificates.path("app.key"));
@@ -215,16 +211,18 @@ fn no_client_is_served_before_authentication_is_enabled() {
     cluster.servers[0].start();
     let endpoint = cluster.servers[0].endpoint();
     wait_until("it listens", || TcpStream::connect(&endpoint).is_ok());
-    let early = to(&endpoint, &["kv", "get", "a", "--serializable", "--timeout", "500ms"]);
+    let early =
+        with_endpoints(&endpoint, &["kv", "get", "a", "--serializable", "--timeout", "500ms"]);
     let mut early = early;
     assert_ne!(code(&early.output().expect("the binary starts")), Some(0));
     cluster.servers[1].start();
     wait_until("authentication is enabled", || {
-        let mut command = to(&endpoint, &["kv", "put", "a", "b", "--user", "root"]);
+        let mut command = with_endpoints(&endpoint, &["kv", "put", "a", "b", "--user", "root"]);
         command.args(["--password-file", &path]);
         code(&command.output().expect("the binary starts")) == Some(0)
     });
-    let anonymous = to(&endpoint, &["kv", "get", "a"]).output().expect("the binary starts");
+    let anonymous =
+        with_endpoints(&endpoint, &["kv", "get", "a"]).output().expect("the binary starts");
     assert_eq!(code(&anonymous), Some(8), "{anonymous:?}");
 }
 
@@ -241,7 +239,7 @@ fn an_empty_root_password_is_rejected() {
     let output =
         command.arg("--root-password-file").arg(&password).output().expect("the binary starts");
     assert_eq!(code(&output), Some(2), "{output:?}");
-    assert!(errors(&output).contains("is empty"), "{output:?}");
+    assert!(stderr(&output).contains("is empty"), "{output:?}");
 }
 
 #[test]
@@ -361,17 +359,19 @@ fn unusable_files_are_named() {
     cluster.servers[0].set("--tls-key", certificates.text("app.key"));
     let output = cluster.servers[0].run_until_exit();
     assert_eq!(code(&output), Some(1), "{output:?}");
-    assert!(errors(&output).contains("app.key cannot be used together"), "{output:?}");
+    assert!(stderr(&output).contains("app.key cannot be used together"), "{output:?}");
 
     for (arguments, expected) in [
         (&["--cacert", "/no/such/file"][..], "cannot read /no/such/file of --cacert"),
         (&["--cert", &certificates.text("app.crt")], "--key is missing"),
         (&["--cacert", &certificates.text("app.key")], "--cacert holds no certificate"),
     ] {
-        let output =
-            to("127.0.0.1:1", &["status"]).args(arguments).output().expect("the binary starts");
+        let output = with_endpoints("127.0.0.1:1", &["status"])
+            .args(arguments)
+            .output()
+            .expect("the binary starts");
         assert_eq!(code(&output), Some(2), "{output:?}");
-        assert!(errors(&output).contains(expected), "{output:?}");
+        assert!(stderr(&output).contains(expected), "{output:?}");
     }
 }
 
@@ -388,7 +388,7 @@ fn a_ca_is_never_replaced_and_keys_are_private() {
     for arguments in [&["authority"][..], &["client", "app"]] {
         let output = run(arguments);
         assert_eq!(code(&output), Some(2), "{output:?}");
-        assert!(errors(&output).contains("already exists"), "{output:?}");
+        assert!(stderr(&output).contains("already exists"), "{output:?}");
     }
     let before = fs::read(certificates.path("app.crt")).expect("readable");
     assert_eq!(code(&run(&["client", "app", "--replace"])), Some(0));
@@ -413,7 +413,8 @@ async fn an_embedded_member_demands_client_certificates() {
     let get = ["kv", "get", "key", "-o", "raw"];
     assert_eq!(certificates.run(&address, &get).stdout, b"value");
     for options in [&[][..], &["--cacert", &ca]] {
-        let output = to(&address, &get).args(options).output().expect("the binary starts");
+        let output =
+            with_endpoints(&address, &get).args(options).output().expect("the binary starts");
         assert!(!output.status.success(), "{output:?}");
     }
 }

@@ -13,7 +13,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpSocket};
 
-use crate::support::{Cluster, althing, http_get};
+use crate::support::{Cluster, althing, http_get, retry};
 
 /// The effects that a mock service has applied, by transaction and branch. It tolerates reordered
 /// and repeated calls, as a service with a [`Barrier`](althing::transaction::Barrier) does.
@@ -259,17 +259,9 @@ async fn reservations_are_confirmed_or_cancelled_over_http() {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client = reqwest::Client::new();
     let ask = async |path: &str, body: Value| {
-        let began = Instant::now();
-        loop {
-            match client.post(format!("{base}{path}")).json(&body).send().await {
-                Ok(response) => {
-                    let status = response.status().as_u16();
-                    return (status, response.json::<Value>().await.expect("JSON"));
-                }
-                Err(error) => assert!(began.elapsed() < TEST_TIMEOUT, "{error}"),
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let send = async || client.post(format!("{base}{path}")).json(&body).send().await;
+        let response = retry(send).await;
+        (response.status().as_u16(), response.json::<Value>().await.expect("JSON"))
     };
     for (name, decision) in [("trip", "confirm"), ("no-trip", "cancel")] {
         assert_eq!(ask("", json!({ "kind": "tcc", "id": name })).await.0, 201);

@@ -1,7 +1,7 @@
 //! A transaction coordinator in a child process that tests can kill and pause. The child is the
 //! current executable, started with a special environment variable.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -10,7 +10,7 @@ use std::time::Duration;
 use althing::transaction::{MySql, Postgres};
 use althing_testbed::Process;
 use rustix::process::{Signal, WaitOptions, getpid, kill_process, waitpid};
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::timeout;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -54,12 +54,7 @@ impl CoordinatorProcess {
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped()),
         );
-        let output = BufReader::new(process.stdout.take().expect("the stream is piped"));
-        let (sender, lines) = unbounded_channel();
-        std::thread::spawn(move || {
-            let mut lines = output.lines().map_while(Result::ok);
-            lines.all(|line| sender.send(line).is_ok())
-        });
+        let lines = crate::output_lines(&mut process);
         Self { process, lines }
     }
 

@@ -12,6 +12,7 @@ use mysql_async::prelude::Queryable as _;
 use tempfile::TempDir;
 use tokio_postgres::NoTls;
 
+pub use crate::retry;
 pub use coordinator::{CoordinatorProcess, run_coordinator_if_child};
 
 use crate::{Deployment, TEST_TIMEOUT, servers};
@@ -174,21 +175,6 @@ fn transactions_builder(log: &str, postgres: &Postgres, mysql: &MySql) -> Transa
         .database(postgres)
         .database(mysql)
         .sweep_interval(Duration::from_millis(500))
-}
-
-/// Retries `work` until it succeeds, for example while a server starts.
-///
-/// # Panics
-/// Panics if it still fails after [`TEST_TIMEOUT`].
-pub async fn retry<T, E: std::fmt::Display>(work: impl AsyncFn() -> Result<T, E>) -> T {
-    let began = Instant::now();
-    loop {
-        match work().await {
-            Ok(done) => return done,
-            Err(error) => assert!(began.elapsed() < TEST_TIMEOUT, "timed out retrying: {error}"),
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
 }
 
 /// The participant that records the commit decision of a transfer.

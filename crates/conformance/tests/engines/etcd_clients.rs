@@ -1,17 +1,17 @@
 //! The etcd engine together with etcdctl, authentication and TLS.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use althing::{Althing, ErrorKind, Write};
-use althing_conformance::{Deployment, TEST_TIMEOUT, servers};
+use althing_conformance::{Deployment, TEST_TIMEOUT, retry, servers};
 use althing_testbed::{Member, Process};
 use rustix::process::Signal;
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -30,14 +30,7 @@ impl Etcd {
     }
 
     async fn connect(&self) -> Althing {
-        let start = Instant::now();
-        loop {
-            match Althing::connect(&self.deployment.url()).await {
-                Ok(althing) => return althing,
-                Err(error) => assert!(start.elapsed() < TEST_TIMEOUT, "{error}"),
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        retry(async || Althing::connect(&self.deployment.url()).await).await
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
@@ -79,12 +72,7 @@ struct EtcdctlHolder {
 impl EtcdctlHolder {
     fn start(etcd: &Etcd, arguments: &[&str]) -> Self {
         let mut process = Process::spawn(etcd.command(arguments).stdout(Stdio::piped()));
-        let output = BufReader::new(process.stdout.take().expect("the stream is piped"));
-        let (sender, lines) = unbounded_channel();
-        std::thread::spawn(move || {
-            let mut lines = output.lines().map_while(Result::ok);
-            lines.all(|line| sender.send(line).is_ok())
-        });
+        let lines = althing_conformance::output_lines(&mut process);
         Self { process, lines }
     }
 

@@ -2,11 +2,10 @@
 //! there is space again.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use althing::{Althing, ErrorKind};
 use althing_conformance::servers::{self, SmallDisk};
-use althing_conformance::{Deployment, TEST_TIMEOUT, connect};
+use althing_conformance::{Deployment, TEST_TIMEOUT, connect, retry};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn postgres_reports_a_full_disk_and_recovers() {
@@ -51,11 +50,7 @@ async fn check_full_disk(megabytes: u32, start: impl FnOnce(&Path) -> Option<Dep
     assert_eq!(kept, None, "the rejected write was applied");
     held.check().expect("the lease outlasts the full disk");
     disk.clear();
-    let start = Instant::now();
-    while let Err(error) = one.kv().put(&last.to_string(), value).await {
-        assert!(start.elapsed() < TEST_TIMEOUT, "{error}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    retry(async || one.kv().put(&last.to_string(), value).await).await;
     let small = one.kv().get("small").await.expect("a response").expect("nothing is lost");
     assert_eq!(small.value, b"1");
     let taken = other.lock("held").try_acquire().await.expect("a response");

@@ -1,11 +1,13 @@
 //! Known failure modes of locks on MySQL.
 
 use std::future::IntoFuture as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use althing::engine::Kind;
 use althing::{Althing, ErrorKind};
-use althing_conformance::{Deployment, TEST_TIMEOUT, outlast_connections_that_hang, servers};
+use althing_conformance::{
+    Deployment, TEST_TIMEOUT, eventually, outlast_connections_that_hang, retry, servers,
+};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts};
 use tokio::time::timeout;
@@ -13,17 +15,9 @@ use tokio::time::timeout;
 /// Starts a server and opens a root connection to it.
 async fn start(options: &[&str]) -> Option<(Deployment, Conn)> {
     let deployment = servers::mysql_with(options)?;
-    let start = Instant::now();
-    loop {
-        let options = Opts::from_url(&deployment.url()).expect("a URL");
-        match Conn::new(options).await {
-            Ok(administrator) => return Some((deployment, administrator)),
-            Err(error) => {
-                assert!(start.elapsed() < TEST_TIMEOUT, "the server did not start: {error}")
-            }
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let options = Opts::from_url(&deployment.url()).expect("a URL");
+    let administrator = retry(async || Conn::new(options.clone()).await).await;
+    Some((deployment, administrator))
 }
 
 async fn connect(url: &str) -> Althing {
@@ -78,10 +72,8 @@ async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
         administrator.query_drop(statement).await.expect("the procedures are there");
     }
     let waiting = tokio::spawn(althing.lock("lock").acquire().into_future());
-    let start = Instant::now();
-    while althing.list_members(Kind::Lock, "lock").await.expect("a response").len() < 2 {
-        assert!(start.elapsed() < TEST_TIMEOUT, "the waiter never entered the queue");
-    }
+    let members = async || althing.list_members(Kind::Lock, "lock").await.expect("a response");
+    eventually("the waiter is not in the queue", async || members().await.len() >= 2).await;
     // Moving all stored times forward is equivalent to setting the clock back.
     let back = "UPDATE althing_leases SET begins = DATE_ADD(begins, INTERVAL 1 HOUR),
                                           ends = DATE_ADD(ends, INTERVAL 1 HOUR)";

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use althing::engine::{Kind, Wakes};
 use althing::{Althing, ErrorKind};
-use althing_conformance::{Deployment, TEST_TIMEOUT, outlast_connections_that_hang, servers};
+use althing_conformance::{
+    Deployment, TEST_TIMEOUT, eventually, outlast_connections_that_hang, retry, servers,
+};
 use futures_util::future::{join_all, select_all};
 use tokio::runtime::Builder;
 use tokio::time::timeout;
@@ -16,19 +18,10 @@ use tokio_postgres::NoTls;
 async fn administrator(address: &str) -> tokio_postgres::Client {
     let (host, port) = address.rsplit_once(':').expect("an address");
     let settings = format!("host={host} port={port} user=postgres dbname=postgres");
-    let start = Instant::now();
-    loop {
-        match tokio_postgres::connect(&settings, NoTls).await {
-            Ok((client, connection)) => {
-                tokio::spawn(connection);
-                return client;
-            }
-            Err(error) => {
-                assert!(start.elapsed() < TEST_TIMEOUT, "the server did not start: {error}")
-            }
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let (client, connection) =
+        retry(async || tokio_postgres::connect(&settings, NoTls).await).await;
+    tokio::spawn(connection);
+    client
 }
 
 async fn start(settings: &[&str]) -> Option<(Deployment, tokio_postgres::Client)> {
@@ -50,11 +43,8 @@ fn signal(process: i32, name: &str) {
 
 /// Waits until the lock's queue has at least `count` members, including the holder.
 async fn wait_for_queue(althing: &Althing, lock: &str, count: usize) {
-    let start = Instant::now();
-    while althing.list_members(Kind::Lock, lock).await.expect("a response").len() < count {
-        assert!(start.elapsed() < TEST_TIMEOUT, "the queue never reached {count} members");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let members = async || althing.list_members(Kind::Lock, lock).await.expect("a response");
+    eventually("the queue is too short", async || members().await.len() >= count).await;
 }
 
 /// Passes the lock from one client to a waiting one.
@@ -227,14 +217,8 @@ async fn a_cancelled_wait_leaves_no_waiting_session() {
     let guard = one.lock("lock").acquire().await.expect("the lock is free");
     let waiting = "SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
     let wait_until = async |count: usize| {
-        let start = Instant::now();
-        while administrator.query(waiting, &[]).await.expect("a response").len() != count {
-            assert!(
-                start.elapsed() < TEST_TIMEOUT,
-                "the number of waiting sessions never reached {count}"
-            );
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let sessions = async || administrator.query(waiting, &[]).await.expect("a response").len();
+        eventually("another number of sessions waits", async || sessions().await == count).await;
     };
     for _ in 0..5 {
         let lock = other.lock("lock");

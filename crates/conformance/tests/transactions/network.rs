@@ -1,11 +1,11 @@
 //! Lost messages, and coordinators that were replaced without noticing.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use althing::transaction::{Protocol, Transactions};
 use althing::{Error, ErrorKind};
 use althing_conformance::bank::{Bank, CoordinatorProcess, Decider, transfer};
-use althing_conformance::{Proxy, TEST_TIMEOUT, servers};
+use althing_conformance::{Proxy, TEST_TIMEOUT, eventually, servers};
 use tokio::time::timeout;
 
 /// Crash points C9 and C10: a request to PostgreSQL or its response is lost.
@@ -20,7 +20,7 @@ pub(crate) async fn lost_requests_and_responses_are_recovered(mut bank: Bank) {
             proxy.mute();
             coordinator.resume();
             // The commit arrives, but its response does not.
-            until(async || bank.has_transfer(&id).await).await;
+            eventually("the transfer is missing", async || bank.has_transfer(&id).await).await;
         } else {
             proxy.stall();
             coordinator.resume();
@@ -168,12 +168,4 @@ pub(crate) async fn a_paused_coordinator_decides_nothing_after_another_took_over
     let foreign = bank.transactions(&bank.log("other")).await;
     let refused = foreign.outcome(id.parse().expect("a name")).await.expect_err("not its own");
     assert_eq!(refused.kind(), ErrorKind::Input);
-}
-
-async fn until(is_so: impl AsyncFn() -> bool) {
-    let began = Instant::now();
-    while !is_so().await {
-        assert!(began.elapsed() < TEST_TIMEOUT, "timed out waiting for the condition");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }

@@ -231,10 +231,7 @@ mod tests {
 
     use super::*;
     use crate::members::info::address;
-
-    fn node(number: u64) -> NodeId {
-        NodeId::new(number).expect("not zero")
-    }
+    use crate::tests::node;
 
     fn url(number: u64) -> Vec<String> {
         vec![format!("http://n{number}:2380")]

@@ -362,10 +362,7 @@ fn decode_node_id(reader: &mut Reader<'_>) -> Result<NodeId, DecodeError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn node(number: u64) -> NodeId {
-        NodeId::new(number).expect("not zero")
-    }
+    use crate::tests::node;
 
     #[test]
     fn handshakes_round_trip() {

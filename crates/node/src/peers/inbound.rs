@@ -335,10 +335,7 @@ mod tests {
     use althing_core::{Change, ClusterId, Configuration, Index};
 
     use super::*;
-
-    fn node(number: u64) -> NodeId {
-        NodeId::new(number).expect("not zero")
-    }
+    use crate::tests::node;
 
     fn hello(from: u64, committed_index: u64) -> Hello {
         Hello {

@@ -37,6 +37,14 @@ fn status(role: Role, promise: Ballot, commit: u64) -> Status {
     }
 }
 
+fn report(checker: &mut Checker, node: NodeId, status: &Status) {
+    checker.check_role_and_promise(node, status, Time::ZERO, Time::ZERO);
+}
+
+fn elect(checker: &mut Checker, at: u64, round: u64) {
+    report(checker, node(at), &status(Role::Leader, Ballot::new(round, node(at)), 0));
+}
+
 /// Returns the state of a node that restarts without a snapshot.
 fn recovered(promise: Ballot, entries: &[Entry]) -> RecoveredState {
     RecoveredState { promise, entries: entries.to_vec(), ..RecoveredState::default() }
@@ -67,25 +75,10 @@ fn violated(checker: &Checker) -> Vec<Invariant> {
 #[test]
 fn two_leaders_of_one_term() {
     let mut checker = checker();
-    checker.check_role_and_promise(
-        node(1),
-        &status(Role::Leader, Ballot::new(1, node(1)), 0),
-        Time::ZERO,
-        Time::ZERO,
-    );
-    checker.check_role_and_promise(
-        node(2),
-        &status(Role::Leader, Ballot::new(2, node(2)), 0),
-        Time::ZERO,
-        Time::ZERO,
-    );
+    elect(&mut checker, 1, 1);
+    elect(&mut checker, 2, 2);
     assert_eq!(violated(&checker), []);
-    checker.check_role_and_promise(
-        node(3),
-        &status(Role::Leader, Ballot::new(2, node(3)), 0),
-        Time::ZERO,
-        Time::ZERO,
-    );
+    elect(&mut checker, 3, 2);
     assert_eq!(violated(&checker), [Invariant::ElectionSafety]);
 }
 
@@ -93,12 +86,7 @@ fn two_leaders_of_one_term() {
 fn a_leader_that_overwrites() {
     let mut checker = checker();
     write(&mut checker, 1, 1, &[entry(id(1, 2, 1), "a")]);
-    checker.check_role_and_promise(
-        node(1),
-        &status(Role::Leader, Ballot::new(3, node(1)), 0),
-        Time::ZERO,
-        Time::ZERO,
-    );
+    elect(&mut checker, 1, 3);
     write(&mut checker, 1, 2, &[entry(id(3, 1, 2), "b")]);
     assert_eq!(violated(&checker), []);
     write(&mut checker, 1, 3, &[entry(id(3, 1, 1), "c")]);
@@ -153,19 +141,9 @@ fn a_leader_without_a_committed_entry() {
     }
     checker
         .check_commit_and_configuration(node(1), &status(Role::Leader, Ballot::new(1, node(1)), 1));
-    checker.check_role_and_promise(
-        node(2),
-        &status(Role::Leader, Ballot::new(2, node(2)), 0),
-        Time::ZERO,
-        Time::ZERO,
-    );
+    elect(&mut checker, 2, 2);
     assert_eq!(violated(&checker), []);
-    checker.check_role_and_promise(
-        node(3),
-        &status(Role::Leader, Ballot::new(3, node(3)), 0),
-        Time::ZERO,
-        Time::ZERO,
-    );
+    elect(&mut checker, 3, 3);
     assert_eq!(violated(&checker), [Invariant::LeaderCompleteness]);
 }
 
@@ -201,18 +179,8 @@ fn different_commands_or_states_at_one_index() {
 #[test]
 fn a_promise_or_index_that_goes_back_or_skips() {
     let mut checker = checker();
-    checker.check_role_and_promise(
-        node(1),
-        &status(Role::Follower, Ballot::new(2, node(3)), 0),
-        Time::ZERO,
-        Time::ZERO,
-    );
-    checker.check_role_and_promise(
-        node(1),
-        &status(Role::Follower, Ballot::new(2, node(2)), 0),
-        Time::ZERO,
-        Time::ZERO,
-    );
+    report(&mut checker, node(1), &status(Role::Follower, Ballot::new(2, node(3)), 0));
+    report(&mut checker, node(1), &status(Role::Follower, Ballot::new(2, node(2)), 0));
     assert_eq!(violated(&checker), [Invariant::Monotonic]);
     checker.check_commit_and_configuration(node(1), &status(Role::Follower, Ballot::ZERO, 2));
     checker.check_commit_and_configuration(node(1), &status(Role::Follower, Ballot::ZERO, 1));
@@ -300,12 +268,7 @@ fn checker_of_five() -> Checker {
     for node in nodes {
         checker.check_recovery(node, &recovered(Ballot::ZERO, &[]), 0);
     }
-    checker.check_role_and_promise(
-        node(1),
-        &status(Role::Leader, Ballot::new(1, node(1)), 0),
-        Time::ZERO,
-        Time::ZERO,
-    );
+    elect(&mut checker, 1, 1);
     assert_eq!(checker.violations(), []);
     checker
 }

@@ -31,3 +31,12 @@ impl Link {
         self.proxy.heal();
     }
 }
+
+/// Cuts every link of `node` while `meanwhile` runs.
+pub async fn isolate<T>(node: usize, links: &[Link], meanwhile: impl Future<Output = T>) -> T {
+    let its = || links.iter().filter(|link| link.from == node || link.to == node);
+    its().for_each(Link::cut);
+    let result = meanwhile.await;
+    its().for_each(Link::heal);
+    result
+}

@@ -6,10 +6,13 @@ mod link;
 mod site;
 mod system;
 
+pub use althing_conformance::{eventually, retry};
 pub use althing_testbed::{Process, TEST_TIMEOUT, free_port, skip, tool};
-pub use link::Link;
+pub use link::{Link, isolate};
 pub use site::{Site, wait_until_exited};
-pub use system::{Background, System, code, feed, run, systems, wait_until};
+pub use system::{
+    Background, System, code, feed, prints, run, stderr, systems, wait_until, with_endpoints,
+};
 
 use std::io::Write as _;
 use std::ops::Deref;
@@ -52,13 +55,14 @@ impl Cluster {
     /// Starts `count` nodes with extra `arguments`, and waits until all are ready.
     pub fn start(count: usize, arguments: &[&str]) -> Self {
         let mut cluster = Self::plan(count, arguments);
-        for server in &mut cluster.servers {
-            server.start();
-        }
-        for server in &cluster.servers {
-            server.wait_until_ready();
-        }
+        cluster.start_all();
         cluster
+    }
+
+    /// Starts every node, and waits until all are ready.
+    pub fn start_all(&mut self) {
+        self.servers.iter_mut().for_each(Server::start);
+        self.servers.iter().for_each(Server::wait_until_ready);
     }
 
     /// Assigns ports and folders to `count` nodes without starting them.
@@ -141,14 +145,7 @@ impl Cluster {
 
     /// Like [`Self::leader`], but waits until there is one.
     pub async fn wait_for_leader(&self) -> usize {
-        let start = Instant::now();
-        loop {
-            if let Some(leader) = self.leader().await {
-                return leader;
-            }
-            assert!(start.elapsed() < TEST_TIMEOUT, "timed out waiting for a leader");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        retry(async || self.leader().await.ok_or("there is no leader")).await
     }
 }
 

@@ -78,9 +78,7 @@ impl System {
 
     /// Runs a command, asserts success, and returns stdout.
     pub fn prints(&self, arguments: &[&str]) -> String {
-        let output = self.run(arguments);
-        assert_eq!(code(&output), Some(0), "{arguments:?}: {output:?}");
-        String::from_utf8_lossy(&output.stdout).into_owned()
+        prints(&self.endpoint, arguments)
     }
 
     /// Runs a command with JSON output and asserts its exit code. Returns the result or the error.
@@ -234,6 +232,17 @@ pub fn run(endpoints: &str, arguments: &[&str], input: &[u8]) -> Output {
     feed(&mut with_endpoints(endpoints, arguments), input)
 }
 
+/// Runs `althing`, asserts success, and returns stdout.
+pub fn prints(endpoints: &str, arguments: &[&str]) -> String {
+    let output = run(endpoints, arguments, b"");
+    assert_eq!(code(&output), Some(0), "{arguments:?}: {output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+pub fn stderr(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
 /// Runs any command with `input` on stdin, and waits for its exit.
 pub fn feed(command: &mut Command, input: &[u8]) -> Output {
     let mut process = command
@@ -255,7 +264,7 @@ pub fn code(output: &Output) -> Option<i32> {
 }
 
 /// The endpoints go first, because arguments after `--` belong to the child command.
-fn with_endpoints(endpoints: &str, arguments: &[&str]) -> Command {
+pub fn with_endpoints(endpoints: &str, arguments: &[&str]) -> Command {
     let mut command = althing();
     command.args(["--endpoints", endpoints]).args(arguments);
     command
