@@ -18,8 +18,9 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
         for file in files {
             let Some(path) = file.path.strip_prefix(folder) else { continue };
             let module = path.split(['/', '.']).next().unwrap_or(path);
-            let code = file.text.lines().filter(|line| !line.trim_start().starts_with("//"));
-            let used = code.flat_map(|line| line.split(prefix).skip(1)).flat_map(first_names);
+            let places = file.text.match_indices(prefix).map(|(at, _)| file.text.split_at(at));
+            let code = places.filter(|(before, _)| !ends_in_comment(before));
+            let used = code.flat_map(|(_, path)| first_names(&path[prefix.len()..]));
             uses.entry(module).or_default().extend(used.filter(|it| *it != module));
         }
         // What remains after removing the modules at either end of a chain lies on a circle.
@@ -38,10 +39,15 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     findings
 }
 
+fn ends_in_comment(text: &str) -> bool {
+    text.rsplit('\n').next().is_some_and(|line| line.trim_start().starts_with("//"))
+}
+
 /// Returns the first name of the path at the start of `text`, or that of each path in braces.
 fn first_names(text: &str) -> impl Iterator<Item = &str> {
     let count = if text.starts_with('{') { usize::MAX } else { 1 };
-    let paths = text.trim_start_matches('{').split(", ").take(count);
+    let statement = text.trim_start_matches('{').split(';').next().unwrap_or_default();
+    let paths = statement.split(',').map(str::trim_start).take(count);
     paths.filter_map(|path| path.split(|it: char| it != '_' && !it.is_alphanumeric()).next())
 }
 
@@ -52,5 +58,7 @@ fn only_the_modules_of_a_circle_are_named() {
         check(&texts.map(|(name, text)| super::file(&format!("crates/cli/src/{name}.rs"), text)))
     };
     assert_eq!(found("/// See [`crate::b`]."), []);
-    assert!(found("use crate::{d, b::B};")[0].message.starts_with("b, c use each other"));
+    assert!(
+        found("use crate::{\n    d,\n    b::B,\n};")[0].message.starts_with("b, c use each other")
+    );
 }
