@@ -85,7 +85,10 @@ pub(crate) fn build(root: &Path) -> Result<PathBuf> {
         page = page.replacen(&format!("{{{{{name}}}}}"), &content, 1);
     }
     let path = target_dir(root).join("lab/lab.html");
-    fs::write(&path, &page).with_context(|| format!("cannot write {}", path.display()))?;
+    // A test may be reading the page.
+    let next = path.with_extension("next");
+    fs::write(&next, &page).with_context(|| format!("cannot write {}", next.display()))?;
+    fs::rename(next, &path)?;
     let bytes = gzip(&path)?.len();
     println!("{}: {} bytes, {bytes} gzipped", path.display(), page.len());
     Ok(path)

@@ -117,7 +117,7 @@ fn build_release(root: &Path, tools: &Path) -> Result<PathBuf> {
     let mut build = tool(root, &zig, "cargo-zigbuild");
     build.args(["zigbuild", "--locked", "--profile", "dist", "--package", "althing-cli"]);
     build.env("ALTHING_LAB_PAGE", crate::lab::build(root)?);
-    run(build.args(["--target", &format!("{target}.2.{GLIBC}")]))?;
+    run(&mut nice(build.args(["--target", &format!("{target}.2.{GLIBC}")])))?;
     let program = target_dir(root).join(&target).join("dist/althing");
     let platform = format!("manylinux_2_{GLIBC}");
     let options = ["--zig", "--target", &target, "--compatibility", &platform];
