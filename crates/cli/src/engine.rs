@@ -11,6 +11,7 @@ use crate::client::{Client, Effect, PERMISSION_DENIED, fetch_status};
 use crate::failure::{Failure, Kind, root_cause};
 use crate::global::GlobalArguments;
 use crate::lease_id;
+use crate::logging::init_logging;
 use crate::output::{Format, warn};
 
 /// The `--engine` option.
@@ -110,6 +111,8 @@ impl Target {
                 return Err(diagnose_cluster(client, rest).await.unwrap_or(failure));
             }
         };
+        // The library logs an engine's weak settings. With JSON, standard error carries errors only.
+        init_logging(if global.format() == Format::Json { "off" } else { "warn" });
         let althing = connect_with_timeout(url.clone(), limit.min(global.timeout())).await?;
         if althing.guarantees().reach == Reach::Process {
             return Err(Failure::usage(

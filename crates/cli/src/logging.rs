@@ -15,10 +15,10 @@ use crate::input;
 use crate::output::uses_colour;
 use crate::traces::Traces;
 
-/// Installs the global logger, which writes to standard error. `ALTHING_LOG` sets the filter, and
-/// `level` is the default.
+/// Installs the global logger, unless there is one. It writes to standard error. `ALTHING_LOG` sets
+/// the filter, and `level` is the default.
 pub(crate) fn init_logging(level: &str) {
-    log_subscriber(level, None, &Traces::default()).init();
+    let _ = log_subscriber(level, None, &Traces::default()).try_init();
 }
 
 /// Runs `work` with that logger, and exports its traces. Audit events also go to the `audit` file.

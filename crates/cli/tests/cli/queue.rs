@@ -1,9 +1,10 @@
 //! `althing queue` as a user runs it. The conformance suite covers the engines.
 
+use althing_conformance::servers;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::{self, Background, Cluster, Site, althing, code, feed, wait_until};
+use crate::support::{self, Background, Cluster, Site, althing, code, feed, stderr, wait_until};
 
 #[test]
 fn messages_are_sent_received_and_counted() {
@@ -183,4 +184,20 @@ fn a_group_that_lost_a_part_is_not_listed_as_empty() {
         let listed = queue(&["list"]);
         listed.stdout.is_empty() && String::from_utf8_lossy(&listed.stderr).contains("lacks a part")
     });
+}
+
+#[test]
+fn every_command_warns_of_an_engine_that_forgets() {
+    let Some(redis) = servers::redis_with(&["--appendonly", "no"]) else { return };
+    let printed = |line: &str, options: &str| {
+        let mut command = althing();
+        command.args(line.split(' ')).env("ALTHING_ENGINE", redis.url() + options);
+        Some(feed(&mut command, b"")).filter(|it| it.status.success()).map(|it| stderr(&it))
+    };
+    wait_until("Redis answers", || printed("locks", "").is_some());
+    for line in ["lock a -- true", "elect a b -- true", "queue send a b"] {
+        assert!(printed(line, "").expect(line).contains("`appendonly` is off"), "{line}");
+        assert_eq!(printed(line, "?accept=restart").expect(line), "");
+        assert_eq!(printed(&format!("-o json {line}"), "").expect(line), "");
+    }
 }
