@@ -17,9 +17,10 @@ use crate::output::{Format, warn};
 /// The `--engine` option.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct EngineArguments {
-    /// Use this engine instead of the cluster: redis://HOST, postgres://USER@HOST/DB,
-    /// mysql://USER@HOST/DB, zookeeper://A,B,C, etcd://A,B,C or sqlite:FILE. Put a URL with a
-    /// password in the environment: other users can read command lines
+    /// Use this engine instead of the cluster: sqlite:FILE, postgres://USER@HOST/DB,
+    /// mysql://USER@HOST/DB or redis://HOST. Jobs need one of these. Locks and queues also take
+    /// etcd://A,B,C, locks zookeeper://A,B,C, and queues amqp://HOST and nats://HOST. Put a URL
+    /// with a password in the environment: other users can read command lines
     #[arg(long, value_name = "URL", env = "ALTHING_ENGINE", hide_env_values = true)]
     engine: Option<String>,
 }

@@ -125,7 +125,7 @@ fn unknown_scheme(scheme: &str) -> Error {
     if let Some((_, Some(feature))) = SCHEMES.iter().find(|(known, _)| *known == scheme) {
         let message = format!("this build does not include the `{scheme}:` engine");
         return Error::new(ErrorKind::Unsupported, message)
-            .with_hint(format!("enable the feature `{feature}` of the crate `althing`"));
+            .with_hint(format!("enable the feature `{feature}` of `althing` or `althing-cli`"));
     }
     let known: Vec<&str> = SCHEMES.iter().map(|(known, _)| *known).collect();
     Error::new(ErrorKind::Input, format!("unknown engine `{scheme}:`"))

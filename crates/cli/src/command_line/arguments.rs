@@ -36,7 +36,7 @@ use crate::global::GlobalArguments;
 use crate::input;
 use crate::settings::ServeArguments;
 
-/// Distributed locks, elections and transactions, and an etcd-compatible server
+/// Distributed locks, elections, transactions, queues and jobs, and an etcd-compatible server
 #[derive(Debug, Parser)]
 #[command(name = "althing", version, max_term_width = 100)]
 pub(crate) struct Arguments {

@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::{self, Background, Site, code, wait_until};
+use crate::support::{self, Background, Cluster, Site, code, wait_until};
 
 #[test]
 fn results_come_in_order_and_a_second_run_repeats_nothing() {
@@ -165,4 +165,12 @@ fn a_worker_runs_only_what_it_allows_and_stops_its_commands() {
             site.prints("jobs").lines().all(|it| it.split('\t').nth(4) == Some("0"))
         });
     }
+}
+
+#[test]
+fn an_engine_without_jobs_is_refused_with_one_that_has_them() {
+    let cluster = Cluster::start(1, &[]);
+    let output = support::run(&cluster.endpoints(), &["run", "j", "--", "echo", ":::", "a"], b"");
+    assert_eq!(code(&output), Some(2));
+    assert!(support::stderr(&output).contains("--engine sqlite:jobs.db"), "{output:?}");
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use althing::jobs::{Halt, HaltOn, Options, Phase, Status, Threshold};
+use althing::queue::Feature;
 use clap::Args;
 use futures_util::TryStreamExt as _;
 use regex_lite::Regex;
@@ -45,7 +46,7 @@ of the inputs. Exits with 1 if a task failed. After Ctrl-C the job stays, and th
 continues it.
 
 Examples:
-  find . -name '*.png' | althing run thumbs -- convert {} -resize 200 out/{/}
+  find photos -name '*.png' | sort | althing run thumbs -- convert {} -resize 200 out/{/}
   althing run sums --joblog sums.log -- 'sha256sum {} | cut -c1-8' ::: *.iso")]
 pub(crate) struct RunArguments {
     /// Name of the job
@@ -111,6 +112,11 @@ pub(crate) async fn run(
     let inputs =
         inputs::check_ahead(inputs::read(listed, arguments.splitting()), &template).await?;
     let althing = arguments.engine.connect(global).await?;
+    // The submission reports any other error, and retries a transient one.
+    if althing.queue("jobs").guarantees().await.is_ok_and(|it| !it.supports(Feature::Results)) {
+        return Err(Failure::usage("this engine cannot hold jobs, because it keeps no results")
+            .hint("pass `--engine sqlite:jobs.db`, or the URL of PostgreSQL, MySQL or Redis"));
+    }
     if let Some(name) = &arguments.after {
         if *name == arguments.name {
             return Err(Failure::usage("a job cannot run after itself"));
@@ -198,7 +204,10 @@ impl Run<'_> {
             return self.follow().await;
         }
         let name = &self.arguments.name;
-        note(self.format, &format!("`{name}` has {total} tasks; `althing work` runs them"));
+        note(
+            self.format,
+            &format!("`{name}` is submitted; `althing work` runs its tasks ({total})"),
+        );
         if self.format == Format::Json {
             print_json(status_json(&super::require(&self.job, name).await?))?;
         }

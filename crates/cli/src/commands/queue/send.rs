@@ -35,7 +35,7 @@ pub(crate) struct SendArguments {
     /// Send each line of standard input
     #[arg(long)]
     lines: bool,
-    /// Drop the message if the queue already has one with this ID
+    /// Drop the message if the queue already has one with this ID; RabbitMQ and Kafka keep both
     #[arg(long)]
     id: Option<String>,
     /// Deliver it after the earlier messages with this key
