@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::num::NonZero;
+use std::num::{NonZero, ParseIntError};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -31,8 +31,10 @@ const ERROR_PAUSE: Duration = Duration::from_secs(10);
 /// The options of a process that runs tasks.
 #[derive(Args, Debug)]
 pub(super) struct MachineArguments {
-    /// Commands that run here at the same time [default: the number of cores]
+    /// Commands that run here at the same time; `+N` adds to the default [default: the number of
+    /// cores]
     #[arg(short = 'j', long, visible_alias = "jobs", value_name = "COUNT")]
+    #[arg(value_parser = parse_slots)]
     slots: Option<u16>,
     /// Name of this machine in results and for --sticky [default: the host name]
     #[arg(long, value_name = "NAME")]
@@ -41,13 +43,20 @@ pub(super) struct MachineArguments {
 
 impl MachineArguments {
     pub(super) fn slots(&self) -> u32 {
-        let cores = || std::thread::available_parallelism().map_or(1, NonZero::get) as u32;
-        self.slots.map_or_else(cores, u32::from)
+        self.slots.unwrap_or_else(cores).into()
     }
 
     pub(super) fn name(&self) -> Option<&str> {
         self.machine.as_deref()
     }
+}
+
+fn cores() -> u16 {
+    std::thread::available_parallelism().map_or(1, NonZero::get).try_into().unwrap_or(u16::MAX)
+}
+
+fn parse_slots(text: &str) -> Result<u16, ParseIntError> {
+    Ok(text.parse::<u16>()?.saturating_add(if text.starts_with('+') { cores() } else { 0 }))
 }
 
 /// Arguments of `althing work`.
@@ -197,4 +206,9 @@ impl Worker<'_> {
         }
         is_allowed
     }
+}
+
+#[test]
+fn a_plus_sign_counts_from_the_cores() {
+    assert_eq!(["0", "3", "+0", "+3"].map(parse_slots), [0, 3, cores(), cores() + 3].map(Ok));
 }
