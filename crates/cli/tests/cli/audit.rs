@@ -85,7 +85,12 @@ fn denials_are_rate_limited_in_the_audit_log() {
     };
     let count = 6000;
     let start = std::time::Instant::now();
-    (0..count).for_each(|_| refused());
+    // One client alone stays below the limit on a busy machine.
+    std::thread::scope(|scope| {
+        for _ in 0..20 {
+            scope.spawn(|| (0..count / 20).for_each(|_| refused()));
+        }
+    });
     let most = 1000 + 100 * (start.elapsed().as_secs() as usize + 1);
     let written = lines(&file, "Range").len();
     assert!(written <= most.min(count), "{written} lines of {count}, at most {most}");
