@@ -247,7 +247,8 @@ mod tests {
     }
 
     #[test]
-    fn messages_round_trip_and_truncated_ones_fail() {
+    fn messages_round_trip_and_survive_damage() {
+        let mut random = Random::new(1);
         for body in one_of_each() {
             let message = Message { epoch: Ballot::unvoted(7), body };
             let mut bytes = Vec::new();
@@ -259,15 +260,6 @@ mod tests {
                 let decoded = Message::<RaftRules>::decode(&mut Reader::new(&bytes[..cut]));
                 assert!(decoded.is_err(), "{message} cut at {cut}");
             }
-        }
-    }
-
-    #[test]
-    fn damaged_messages_never_panic() {
-        let mut random = Random::new(1);
-        for body in one_of_each() {
-            let mut bytes = Vec::new();
-            Message { epoch: Ballot::unvoted(7), body }.encode(&mut Writer(&mut bytes));
             for _ in 0..2_000 {
                 let mut damaged = bytes.clone();
                 let at = random.below(damaged.len() as u64) as usize;
