@@ -12,6 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::credentials::Credentials;
+use super::grpc::service;
 use super::{Api, convert, wait_queue};
 use crate::metrics::Method;
 use crate::watches::Mailbox;
@@ -156,32 +157,12 @@ fn missing_leader_key_error() -> Status {
     Status::invalid_argument("\"leader\" field must be provided")
 }
 
-#[tonic::async_trait]
-impl pb::election_server::Election for Api {
-    async fn campaign(
-        &self,
-        request: Request<pb::CampaignRequest>,
-    ) -> Result<Response<pb::CampaignResponse>, Status> {
-        self.campaign(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn proclaim(
-        &self,
-        request: Request<pb::ProclaimRequest>,
-    ) -> Result<Response<pb::ProclaimResponse>, Status> {
-        self.proclaim(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn leader(
-        &self,
-        request: Request<pb::LeaderRequest>,
-    ) -> Result<Response<pb::LeaderResponse>, Status> {
-        self.leader(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
-    }
+service! {
+    pb::election_server::Election =>
+    campaign(CampaignRequest) -> CampaignResponse,
+    proclaim(ProclaimRequest) -> ProclaimResponse,
+    leader(LeaderRequest) -> LeaderResponse,
+    resign(ResignRequest) -> ResignResponse;
 
     type ObserveStream = LeaderStream;
 
@@ -190,12 +171,5 @@ impl pb::election_server::Election for Api {
         request: Request<pb::LeaderRequest>,
     ) -> Result<Response<LeaderStream>, Status> {
         Ok(Response::new(self.observe(Credentials::from_grpc(&request), request.into_inner())))
-    }
-
-    async fn resign(
-        &self,
-        request: Request<pb::ResignRequest>,
-    ) -> Result<Response<pb::ResignResponse>, Status> {
-        self.resign(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
     }
 }

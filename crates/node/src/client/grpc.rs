@@ -1,4 +1,4 @@
-//! The KV, Cluster and Maintenance gRPC services, which forward to the `Api` handlers.
+//! Forwards gRPC calls to the `Api` handlers, and lists the KV, Cluster and Maintenance services.
 
 use std::pin::Pin;
 
@@ -15,6 +15,31 @@ use super::credentials::Credentials;
 use super::range_stream::RangeChunks;
 use super::response_memory::LargeResponseMarker;
 
+/// Implements a gRPC service. Each listed method calls the `Api` handler of its name, and `with`
+/// names another function that wraps the response. The methods with streams follow in full.
+macro_rules! service {
+    (@wrap) => { tonic::Response::new };
+    (@wrap $wrap:ident) => { $wrap };
+    (
+        $service:path =>
+        $($name:ident($request:ident) -> $response:ident $(with $wrap:ident)?),+;
+        $($streams:tt)*
+    ) => {
+        #[tonic::async_trait]
+        impl $service for Api {
+            $(async fn $name(
+                &self,
+                request: tonic::Request<pb::$request>,
+            ) -> Result<tonic::Response<pb::$response>, Status> {
+                let message = self.$name(Credentials::from_grpc(&request), request.into_inner());
+                message.await.map(service!(@wrap $($wrap)?))
+            })+
+            $($streams)*
+        }
+    };
+}
+pub(super) use service;
+
 /// Wraps a message in a response, and marks a large one for encoding on a blocking thread.
 fn response_marked_if_large<T: Message>(message: T) -> Response<T> {
     let is_large = LargeResponseMarker::is_large(&message);
@@ -25,16 +50,13 @@ fn response_marked_if_large<T: Message>(message: T) -> Response<T> {
     response
 }
 
-#[tonic::async_trait]
-impl Kv for Api {
-    async fn range(
-        &self,
-        request: Request<pb::RangeRequest>,
-    ) -> Result<Response<pb::RangeResponse>, Status> {
-        self.range(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(response_marked_if_large)
-    }
+service! {
+    Kv =>
+    range(RangeRequest) -> RangeResponse with response_marked_if_large,
+    put(PutRequest) -> PutResponse,
+    delete_range(DeleteRangeRequest) -> DeleteRangeResponse with response_marked_if_large,
+    txn(TxnRequest) -> TxnResponse with response_marked_if_large,
+    compact(CompactionRequest) -> CompactionResponse;
 
     type RangeStreamStream = RangeChunks;
 
@@ -44,130 +66,26 @@ impl Kv for Api {
     ) -> Result<Response<RangeChunks>, Status> {
         Ok(Response::new(self.range_stream(Credentials::from_grpc(&request), request.into_inner())))
     }
-
-    async fn put(
-        &self,
-        request: Request<pb::PutRequest>,
-    ) -> Result<Response<pb::PutResponse>, Status> {
-        self.put(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
-    }
-
-    async fn delete_range(
-        &self,
-        request: Request<pb::DeleteRangeRequest>,
-    ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-        self.delete_range(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(response_marked_if_large)
-    }
-
-    async fn txn(
-        &self,
-        request: Request<pb::TxnRequest>,
-    ) -> Result<Response<pb::TxnResponse>, Status> {
-        self.txn(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(response_marked_if_large)
-    }
-
-    async fn compact(
-        &self,
-        request: Request<pb::CompactionRequest>,
-    ) -> Result<Response<pb::CompactionResponse>, Status> {
-        self.compact(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
 }
 
-#[tonic::async_trait]
-impl Cluster for Api {
-    async fn member_add(
-        &self,
-        request: Request<pb::MemberAddRequest>,
-    ) -> Result<Response<pb::MemberAddResponse>, Status> {
-        self.member_add(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn member_remove(
-        &self,
-        request: Request<pb::MemberRemoveRequest>,
-    ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
-        self.member_remove(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn member_update(
-        &self,
-        request: Request<pb::MemberUpdateRequest>,
-    ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
-        self.member_update(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn member_list(
-        &self,
-        request: Request<pb::MemberListRequest>,
-    ) -> Result<Response<pb::MemberListResponse>, Status> {
-        self.member_list(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn member_promote(
-        &self,
-        request: Request<pb::MemberPromoteRequest>,
-    ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
-        self.member_promote(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
+service! {
+    Cluster =>
+    member_add(MemberAddRequest) -> MemberAddResponse,
+    member_remove(MemberRemoveRequest) -> MemberRemoveResponse,
+    member_update(MemberUpdateRequest) -> MemberUpdateResponse,
+    member_list(MemberListRequest) -> MemberListResponse,
+    member_promote(MemberPromoteRequest) -> MemberPromoteResponse;
 }
 
-#[tonic::async_trait]
-impl Maintenance for Api {
-    async fn alarm(
-        &self,
-        request: Request<pb::AlarmRequest>,
-    ) -> Result<Response<pb::AlarmResponse>, Status> {
-        self.alarm(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
-    }
-
-    async fn status(
-        &self,
-        request: Request<pb::StatusRequest>,
-    ) -> Result<Response<pb::StatusResponse>, Status> {
-        self.status(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
-    }
-
-    async fn defragment(
-        &self,
-        request: Request<pb::DefragmentRequest>,
-    ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        self.defragment(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn hash(
-        &self,
-        request: Request<pb::HashRequest>,
-    ) -> Result<Response<pb::HashResponse>, Status> {
-        self.hash(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
-    }
-
-    async fn hash_kv(
-        &self,
-        request: Request<pb::HashKvRequest>,
-    ) -> Result<Response<pb::HashKvResponse>, Status> {
-        self.hash_kv(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
+service! {
+    Maintenance =>
+    alarm(AlarmRequest) -> AlarmResponse,
+    status(StatusRequest) -> StatusResponse,
+    defragment(DefragmentRequest) -> DefragmentResponse,
+    hash(HashRequest) -> HashResponse,
+    hash_kv(HashKvRequest) -> HashKvResponse,
+    move_leader(MoveLeaderRequest) -> MoveLeaderResponse,
+    downgrade(DowngradeRequest) -> DowngradeResponse;
 
     type SnapshotStream = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
 
@@ -178,23 +96,5 @@ impl Maintenance for Api {
         let format = super::snapshot::requested_format(request.metadata().as_ref());
         let stream = self.snapshot(Credentials::from_grpc(&request), format).await?;
         Ok(Response::new(Box::pin(stream)))
-    }
-
-    async fn move_leader(
-        &self,
-        request: Request<pb::MoveLeaderRequest>,
-    ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        self.move_leader(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn downgrade(
-        &self,
-        request: Request<pb::DowngradeRequest>,
-    ) -> Result<Response<pb::DowngradeResponse>, Status> {
-        self.downgrade(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
     }
 }

@@ -10,6 +10,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::credentials::Credentials;
+use super::grpc::service;
 use super::{Api, status};
 use crate::handle::RequestError;
 use crate::metrics::Method;
@@ -215,25 +216,12 @@ async fn serve_keep_alive_stream(
     Ok(())
 }
 
-#[tonic::async_trait]
-impl pb::lease_server::Lease for Api {
-    async fn lease_grant(
-        &self,
-        request: Request<pb::LeaseGrantRequest>,
-    ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-        self.lease_grant(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn lease_revoke(
-        &self,
-        request: Request<pb::LeaseRevokeRequest>,
-    ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
-        self.lease_revoke(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
+service! {
+    pb::lease_server::Lease =>
+    lease_grant(LeaseGrantRequest) -> LeaseGrantResponse,
+    lease_revoke(LeaseRevokeRequest) -> LeaseRevokeResponse,
+    lease_time_to_live(LeaseTimeToLiveRequest) -> LeaseTimeToLiveResponse,
+    lease_leases(LeaseLeasesRequest) -> LeaseLeasesResponse;
 
     type LeaseKeepAliveStream = KeepAliveResponseStream;
 
@@ -244,23 +232,5 @@ impl pb::lease_server::Lease for Api {
         Ok(Response::new(
             self.lease_keep_alive(Credentials::from_grpc(&request), request.into_inner()),
         ))
-    }
-
-    async fn lease_time_to_live(
-        &self,
-        request: Request<pb::LeaseTimeToLiveRequest>,
-    ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
-        self.lease_time_to_live(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn lease_leases(
-        &self,
-        request: Request<pb::LeaseLeasesRequest>,
-    ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
-        self.lease_leases(Credentials::from_grpc(&request), request.into_inner())
-            .await
-            .map(Response::new)
     }
 }

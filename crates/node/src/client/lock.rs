@@ -2,9 +2,10 @@
 
 use althing_etcd_api::v3lockpb as pb;
 use althing_keyspace::{Command, DeleteRange, Reply, Value};
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use super::credentials::Credentials;
+use super::grpc::service;
 use super::{Api, convert};
 use crate::metrics::Method;
 
@@ -41,19 +42,8 @@ impl Api {
     }
 }
 
-#[tonic::async_trait]
-impl pb::lock_server::Lock for Api {
-    async fn lock(
-        &self,
-        request: Request<pb::LockRequest>,
-    ) -> Result<Response<pb::LockResponse>, Status> {
-        self.lock(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
-    }
-
-    async fn unlock(
-        &self,
-        request: Request<pb::UnlockRequest>,
-    ) -> Result<Response<pb::UnlockResponse>, Status> {
-        self.unlock(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
-    }
+service! {
+    pb::lock_server::Lock =>
+    lock(LockRequest) -> LockResponse,
+    unlock(UnlockRequest) -> UnlockResponse;
 }

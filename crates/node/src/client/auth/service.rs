@@ -9,11 +9,12 @@ use althing_keyspace::{
     SignIn,
 };
 use pb::auth_server::Auth;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 use zeroize::Zeroizing;
 
 use super::super::credentials::Credentials;
 use super::super::{Api, convert, status};
+use crate::client::grpc::service;
 use crate::metrics::Method;
 use crate::tokens::{new_token, unix_seconds};
 
@@ -348,23 +349,8 @@ fn grant_from_proto(permission: authpb::Permission) -> Result<Grant, Rejection> 
     Ok(Grant { key, range_end, access })
 }
 
-/// Implements the gRPC trait by forwarding each method to the `Api` handler of the same name.
-macro_rules! impl_auth_service {
-    ($($name:ident($request:ident) -> $response:ident),* $(,)?) => {
-        #[tonic::async_trait]
-        impl Auth for Api {
-            $(async fn $name(
-                &self,
-                request: Request<pb::$request>,
-            ) -> Result<Response<pb::$response>, Status> {
-                let credentials = Credentials::from_grpc(&request);
-                self.$name(credentials, request.into_inner()).await.map(Response::new)
-            })*
-        }
-    };
-}
-
-impl_auth_service! {
+service! {
+    Auth =>
     auth_enable(AuthEnableRequest) -> AuthEnableResponse,
     auth_disable(AuthDisableRequest) -> AuthDisableResponse,
     auth_status(AuthStatusRequest) -> AuthStatusResponse,
@@ -381,5 +367,5 @@ impl_auth_service! {
     role_list(AuthRoleListRequest) -> AuthRoleListResponse,
     role_delete(AuthRoleDeleteRequest) -> AuthRoleDeleteResponse,
     role_grant_permission(AuthRoleGrantPermissionRequest) -> AuthRoleGrantPermissionResponse,
-    role_revoke_permission(AuthRoleRevokePermissionRequest) -> AuthRoleRevokePermissionResponse,
+    role_revoke_permission(AuthRoleRevokePermissionRequest) -> AuthRoleRevokePermissionResponse;
 }
