@@ -1,6 +1,5 @@
 //! Length-prefixed, checksummed framing for peer connections.
 
-use std::fmt;
 use std::io;
 
 use althing_core::codec::DecodeError;
@@ -20,46 +19,25 @@ pub(super) const PAYLOAD_SIZE_MAX: usize = 32 << 20;
 pub(super) const HEADER_SIZE: usize = 8;
 
 /// An error from reading a frame. The connection must be closed afterwards.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum FrameError {
     /// The connection failed or was closed.
-    Connection(io::Error),
+    #[error("connection closed: {0}")]
+    Connection(#[from] io::Error),
     /// The length exceeds the limit. The sender is not a peer, or the stream is out of sync.
+    #[error("a frame of {0} bytes exceeds the limit of {PAYLOAD_SIZE_MAX}")]
     TooLong(usize),
     /// The checksum does not match.
+    #[error("frame checksum mismatch")]
     Damaged,
     /// The payload is not a valid message.
-    Malformed(DecodeError),
-}
-
-impl fmt::Display for FrameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Connection(error) => write!(f, "connection closed: {error}"),
-            Self::TooLong(length) => {
-                write!(f, "a frame of {length} bytes exceeds the limit of {PAYLOAD_SIZE_MAX}")
-            }
-            Self::Damaged => f.write_str("frame checksum mismatch"),
-            Self::Malformed(error) => write!(f, "malformed message in a frame: {error}"),
-        }
-    }
-}
-
-impl From<io::Error> for FrameError {
-    fn from(error: io::Error) -> Self {
-        Self::Connection(error)
-    }
+    #[error("malformed message in a frame: {0}")]
+    Malformed(#[from] DecodeError),
 }
 
 impl From<Elapsed> for FrameError {
     fn from(elapsed: Elapsed) -> Self {
         Self::Connection(elapsed.into())
-    }
-}
-
-impl From<DecodeError> for FrameError {
-    fn from(error: DecodeError) -> Self {
-        Self::Malformed(error)
     }
 }
 
