@@ -1,6 +1,7 @@
 //! Reports a command line that cannot be parsed.
 
 use std::error::Error as _;
+use std::io::ErrorKind::BrokenPipe;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -21,9 +22,8 @@ pub(crate) fn report(mut error: clap::Error) -> ExitCode {
         failure.report(format);
     } else if error.use_stderr() && format == Format::Json && !is_help {
         Failure::usage(summary(&error)).hint(HINT).report(format);
-    } else {
-        // A closed stream must not change the exit code.
-        let _ = error.print();
+    } else if error.print().is_err_and(|it| it.kind() != BrokenPipe) && !error.use_stderr() {
+        return ExitCode::from(Kind::Other as u8);
     }
     ExitCode::from(if error.use_stderr() { Kind::Usage as u8 } else { 0 })
 }

@@ -218,3 +218,9 @@ fn an_interrupted_computation_prints_its_partial_result() {
         assert!(errors.contains("interrupted"), "{errors}");
     }
 }
+
+#[test]
+fn help_on_a_full_disk_is_a_failure() {
+    let full = std::fs::File::create("/dev/full").expect("the device exists");
+    assert_eq!(althing().arg("--help").stdout(full).status().expect("it runs").code(), Some(1));
+}
