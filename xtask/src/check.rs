@@ -1,5 +1,6 @@
 //! Static checks: everything that needs no running product.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
@@ -12,7 +13,7 @@ use crate::{lab, layering, python, tidy};
 
 /// Runs every check, cheapest first, and continues after a failure. Returns whether all passed.
 pub(crate) fn run(root: &Path) -> Result<bool> {
-    let steps: [(&str, Step); 8] = [
+    let steps: [(&str, Step); 9] = [
         ("layering", layering::check),
         ("tidiness", tidy::check),
         ("dependency policy", check_dependency_policy),
@@ -20,6 +21,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
         ("python", python::check),
         ("lab", lab::check),
         ("clippy", check_clippy),
+        ("beside sqlx", check_beside_sqlx),
         ("documentation", check_documentation),
     ];
     run_steps(root, &steps)
@@ -60,6 +62,22 @@ fn check_clippy(root: &Path) -> Result<bool> {
     let arguments =
         ["clippy", "--quiet", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"];
     succeeds(&mut cargo(root, &arguments))
+}
+
+/// Checks a program whose sqlx forces the oldest SQLite binding that the library accepts.
+fn check_beside_sqlx(root: &Path) -> Result<bool> {
+    let (folder, library) = (tempfile::tempdir()?, root.join("crates/althing"));
+    let manifest = format!(
+        "package = {{ name = 'user', edition = '2024' }}\nlib.path = 'lib.rs'\n[dependencies]\n\
+         althing = {{ path = {library:?}, features = ['sqlite', 'sqlx', 'transactions'] }}\n\
+         sqlx = {{ version = '0.9', default-features = false, features = ['chrono'] }}"
+    );
+    let [path, source, lock] =
+        ["Cargo.toml", "lib.rs", "Cargo.lock"].map(|it| folder.path().join(it));
+    fs::write(&path, manifest).and_then(|()| fs::write(source, ""))?;
+    fs::copy(root.join("Cargo.lock"), lock)?;
+    let mut check = cargo(root, &["check", "--quiet", "--manifest-path"]);
+    succeeds(check.arg(path).arg("--target-dir").arg(target_dir(root)))
 }
 
 fn check_documentation(root: &Path) -> Result<bool> {
