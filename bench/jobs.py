@@ -26,10 +26,12 @@ from celery import Celery
 # Celery's workers import this file.
 app = Celery("jobs", broker=os.environ.get("JOBS_REDIS"), backend=os.environ.get("JOBS_REDIS"))
 app.conf.update(task_acks_late=True, task_reject_on_worker_lost=True)
+# This equals the lease of an Althing worker. The default is one hour.
+app.conf.broker_transport_options = {"visibility_timeout": 15}
 
 EMPTY_TASKS = 10_000
 WAITING_TASKS = 2_000
-GIVE_UP_SECONDS = 70
+GIVE_UP_SECONDS = 130
 QUIET = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
 
 

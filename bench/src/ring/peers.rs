@@ -24,7 +24,7 @@ pub(super) fn visit_all(visitor: &mut impl Visitor) {
     visitor.visit::<Jumphash>();
 }
 
-struct Pingora(pingora_ketama::Continuum);
+pub(super) struct Pingora(pingora_ketama::Continuum);
 
 impl Contestant for Pingora {
     const NAME: &'static str = "pingora-ketama";
@@ -39,6 +39,13 @@ impl Contestant for Pingora {
 
     #[inline(always)]
     fn owner(&self, key: &Key) -> u32 {
+        self.owner_of_bytes(key)
+    }
+}
+
+impl Pingora {
+    #[inline(always)]
+    pub(super) fn owner_of_bytes(&self, key: &[u8]) -> u32 {
         match self.0.node(key) {
             Some(SocketAddr::V4(address)) => address.ip().to_bits(),
             _ => unreachable!("every node has an IPv4 address"),
