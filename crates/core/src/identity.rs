@@ -33,11 +33,7 @@ impl fmt::Display for NodeId {
     }
 }
 
-impl fmt::Debug for NodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+debug_as_display!(NodeId);
 
 /// Identifies a cluster. Nodes reject peers and data folders with another cluster id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -49,11 +45,7 @@ impl fmt::Display for ClusterId {
     }
 }
 
-impl fmt::Debug for ClusterId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+debug_as_display!(ClusterId);
 
 #[cfg(test)]
 mod tests {

@@ -14,6 +14,17 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
+/// Makes `{:?}` print a type's short form, which keeps traces and assertions readable.
+macro_rules! debug_as_display {
+    ($type:ty) => {
+        impl fmt::Debug for $type {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                fmt::Display::fmt(self, f)
+            }
+        }
+    };
+}
+
 mod acceptance;
 mod ballot;
 pub mod codec;

@@ -15,11 +15,7 @@ impl fmt::Display for Op {
     }
 }
 
-impl fmt::Debug for Op {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+debug_as_display!(Op);
 
 /// A message that may have to wait for a write.
 ///

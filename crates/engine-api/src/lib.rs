@@ -15,3 +15,18 @@ mod url;
 
 pub use error::{Error, ErrorKind};
 pub use url::{EngineUrl, Host};
+
+/// Implements `Debug` with only the listed fields, so that a field added later prints no secret.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! debug_fields {
+    ($type:ident $(, $field:ident)*) => {
+        impl std::fmt::Debug for $type {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.debug_struct(stringify!($type))
+                    $(.field(stringify!($field), &self.$field))*
+                    .finish_non_exhaustive()
+            }
+        }
+    };
+}

@@ -17,7 +17,6 @@
 //! `update_in_flight`, a tracked update and an earlier `leave` request each prevent that. With
 //! `enter_may_arrive`, the claim is also removed again after later renewals.
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -357,11 +356,7 @@ async fn leave_with_retries(
 /// Minimum delay before retrying a failed `leave` request.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(1);
 
-impl fmt::Debug for ActiveClaim {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ActiveClaim").field("claim", &self.claim).finish_non_exhaustive()
-    }
-}
+althing_engine_api::debug_fields!(ActiveClaim, claim);
 
 #[cfg(test)]
 mod tests {

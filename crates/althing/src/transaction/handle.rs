@@ -324,11 +324,7 @@ impl<C: 'static> IndexMut<BranchHandle<C>> for Transaction {
     }
 }
 
-impl fmt::Debug for Transaction {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Transaction").field("id", &self.id).finish_non_exhaustive()
-    }
-}
+althing_engine_api::debug_fields!(Transaction, id);
 
 #[cfg(all(test, feature = "sqlite"))]
 mod tests {

@@ -58,11 +58,7 @@ impl fmt::Debug for Keyspace {
     }
 }
 
-impl fmt::Debug for KeyspaceState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cluster").field("name", &self.name).finish_non_exhaustive()
-    }
-}
+althing_engine_api::debug_fields!(KeyspaceState, name);
 
 impl Keys {
     pub(super) const fn new(cluster: Arc<KeyspaceState>) -> Self {

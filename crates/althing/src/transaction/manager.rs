@@ -294,11 +294,7 @@ impl ManagerState {
     }
 }
 
-impl fmt::Debug for ManagerState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shared").field("log", &self.log).finish_non_exhaustive()
-    }
-}
+althing_engine_api::debug_fields!(ManagerState, log);
 
 impl fmt::Debug for TransactionsBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -168,7 +168,7 @@ fn a_relay_moves_rows_to_their_queue_and_reports_the_refused() {
 
 #[test]
 fn a_group_that_lost_a_part_is_not_listed_as_empty() {
-    let Some(server) = althing_conformance::servers::nats() else { return };
+    let Some(server) = servers::nats() else { return };
     let queue = |words: &[&str]| {
         let mut command = althing();
         command.arg("queue").args(words).args(["--engine", &server.url(), "-o", "raw"]);

@@ -1,6 +1,5 @@
 //! Connections to RabbitMQ, and the translation of their errors.
 
-use std::fmt;
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::AsFd as _;
 use std::sync::{Arc, OnceLock};
@@ -95,11 +94,7 @@ impl Endpoints {
     }
 }
 
-impl fmt::Debug for Endpoints {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Endpoints").finish_non_exhaustive()
-    }
-}
+althing_engine_api::debug_fields!(Endpoints);
 
 fn tls_config(url: &mut EngineUrl) -> Result<OwnedTLSConfig, Error> {
     let mut read = |option, label| url.take(option).map(|it| pem::read(&it, option, label));

@@ -26,7 +26,6 @@ mod store;
 mod wait_queues;
 mod watches;
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,11 +61,7 @@ struct Etcd {
     embedded: Option<super::embedded::EmbeddedNode>,
 }
 
-impl fmt::Debug for Etcd {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Etcd").field("guarantees", &self.guarantees).finish_non_exhaustive()
-    }
-}
+althing_engine_api::debug_fields!(Etcd, guarantees);
 
 impl Engine for Etcd {
     fn guarantees(&self) -> &Guarantees {

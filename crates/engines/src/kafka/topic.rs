@@ -91,11 +91,7 @@ impl Client {
     }
 }
 
-impl fmt::Debug for Client {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").finish_non_exhaustive()
-    }
-}
+althing_engine_api::debug_fields!(Client);
 
 /// One topic, with a reader that starts on first use.
 pub(super) struct Topic {

@@ -1,7 +1,6 @@
 //! Connections to NATS, and the requests of the JetStream API.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -121,11 +120,7 @@ impl Connector {
     }
 }
 
-impl fmt::Debug for Connector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Connector").field("servers", &self.servers).finish_non_exhaustive()
-    }
-}
+althing_engine_api::debug_fields!(Connector, servers);
 
 /// One connection.
 pub(super) struct Link {

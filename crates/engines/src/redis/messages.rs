@@ -1,6 +1,5 @@
 //! Message queues on Redis Streams. `messages.lua` has the rules and the key layout.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -142,11 +141,7 @@ struct Consumer {
     listener: Listener,
 }
 
-impl fmt::Debug for Consumer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Consumer").field("group", &self.group).finish_non_exhaustive()
-    }
-}
+althing_engine_api::debug_fields!(Consumer, group);
 
 /// The position, attempt, metadata and body of a claimed message.
 type StoredClaim = (u64, u32, String, Vec<u8>);

@@ -1,6 +1,5 @@
 //! Connections to one Redis server, with timeouts and reconnection.
 
-use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -277,11 +276,7 @@ impl Server {
     }
 }
 
-impl fmt::Debug for Server {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Server").field("address", &self.address).field("root", &self.root).finish()
-    }
-}
+althing_engine_api::debug_fields!(Server, address, root);
 
 /// Builds the Redis client from the URL. Also returns the server's address for messages.
 fn client_from_url(url: &mut EngineUrl) -> Result<(Client, String), Error> {

@@ -1,6 +1,5 @@
 //! Connects to the ZooKeeper servers and maps their errors.
 
-use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -185,12 +184,8 @@ impl Ensemble {
     }
 }
 
-/// Omits the password.
-impl fmt::Debug for Ensemble {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Ensemble").field("addresses", &self.addresses).finish_non_exhaustive()
-    }
-}
+// Omits the password.
+althing_engine_api::debug_fields!(Ensemble, addresses);
 
 /// Awaits a response for at most [`REQUEST_TIMEOUT`].
 pub(super) async fn with_timeout<T>(

@@ -9,7 +9,6 @@ mod group;
 mod layout;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -51,11 +50,7 @@ pub(super) struct Queues {
     leases: Arc<Leases>,
 }
 
-impl fmt::Debug for Queues {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Queues").field("prefix", &self.prefix).finish_non_exhaustive()
-    }
-}
+althing_engine_api::debug_fields!(Queues, prefix);
 
 impl Queues {
     pub(super) fn new(prefix: &str, store: Arc<Store>, leases: Arc<Leases>) -> Self {

@@ -1,6 +1,5 @@
 //! PostgreSQL sessions that each hold or wait for one advisory lock, and a pool of idle ones.
 
-use std::fmt;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -236,11 +235,7 @@ impl Session {
     }
 }
 
-impl fmt::Debug for Session {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Session").field("backend_pid", &self.backend_pid).finish_non_exhaustive()
-    }
-}
+althing_engine_api::debug_fields!(Session, backend_pid);
 
 /// Returns the statement that takes the lock named `$1` and then draws the fencing token. It yields
 /// NULL if it does not wait and the lock is busy.
