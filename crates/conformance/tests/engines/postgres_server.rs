@@ -529,3 +529,19 @@ async fn roles_with_different_search_paths_share_their_locks() {
         assert!(refused.message().contains(r#""Ann's; x" and public"#), "{refused}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_role_without_create_privilege_gets_the_schema_sql() {
+    let Some((deployment, administrator)) = start(&[]).await else { return };
+    administrator.batch_execute("CREATE ROLE app LOGIN").await.expect("the statement succeeds");
+    let url = deployment.url().replace("postgres@", "app@");
+    let refused = Althing::connect(&url).await.expect_err("it may not make tables");
+    assert_eq!(refused.kind(), ErrorKind::Denied, "{refused}");
+    let hint = refused.next_step().expect("it says what to do");
+    let (_, statements) = hint.split_once('\n').expect("statements follow");
+    administrator.batch_execute(statements).await.expect("they can be run as they are");
+    let grant = "GRANT ALL ON ALL TABLES IN SCHEMA public TO app;
+                 GRANT ALL ON ALL SEQUENCES IN SCHEMA public TO app";
+    administrator.batch_execute(grant).await.expect("the statement succeeds");
+    hands_over(&url, "lock").await;
+}

@@ -74,12 +74,15 @@ pub(super) async fn run(
     if found == series.latest() {
         return Ok(());
     }
-    pool.run(script(series, prefix, 0)).await.map(drop).map_err(|error| {
-        match errors::code(&error) {
-            Some("42501" | "3F000") => series.denied(prefix, found, error),
-            _ => error,
-        }
-    })
+    let Err(error) = pool.run(script(series, prefix, 0)).await else { return Ok(()) };
+    if !matches!(errors::code(&error), Some("42501" | "3F000")) {
+        return Err(error);
+    }
+    let denied = series.denied(prefix, found, error);
+    // Programs take the first tables' script from the hint, where it follows the first line.
+    let hint =
+        format!("{}:\n{}", denied.next_step().unwrap_or_default(), script(series, prefix, 0));
+    Err(if (found, series.part) == (0, Part::Locks) { denied.with_hint(hint) } else { denied })
 }
 
 /// Returns the latest known version that the database has, or 0 if it lacks a table.
