@@ -112,7 +112,7 @@ impl Target {
                 return Err(diagnose_cluster(client, rest).await.unwrap_or(failure));
             }
         };
-        // The library logs an engine's weak settings. With JSON, standard error carries errors only.
+        // The library logs an engine's weak settings. With JSON, stderr carries errors only.
         init_logging(if global.format() == Format::Json { "off" } else { "warn" });
         let althing = connect_with_timeout(url.clone(), limit.min(global.timeout())).await?;
         if althing.guarantees().reach == Reach::Process {
