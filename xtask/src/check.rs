@@ -75,7 +75,13 @@ fn check_beside_sqlx(root: &Path) -> Result<bool> {
     let [path, source, lock] =
         ["Cargo.toml", "lib.rs", "Cargo.lock"].map(|it| folder.path().join(it));
     fs::write(&path, manifest).and_then(|()| fs::write(source, ""))?;
-    fs::copy(root.join("Cargo.lock"), lock)?;
+    let locked = fs::read_to_string(root.join("Cargo.lock"))?;
+    let is_binding =
+        |it: &str| it.contains("= \"rusqlite\"") || it.contains("= \"libsqlite3-sys\"");
+    fs::write(
+        lock,
+        locked.split_inclusive("\n\n").filter(|it| !is_binding(it)).collect::<String>(),
+    )?;
     let mut check = cargo(root, &["check", "--quiet", "--manifest-path"]);
     succeeds(check.arg(path).arg("--target-dir").arg(target_dir(root)))
 }

@@ -130,7 +130,8 @@ fn statement_error(error: &rusqlite::Error) -> StatementError {
     let code = match error.sqlite_error() {
         // After an I/O error the write may still have reached the disk.
         Some(error) if error.code == ErrorCode::SystemIoFailure => None,
-        Some(error) => Some((error.extended_code.get() & 0xff).to_string()),
+        // The code is a plain integer in rusqlite 0.43.
+        Some(error) => Some((i32::from(error.extended_code) & 0xff).to_string()),
         None => Some(rusqlite::ffi::SQLITE_ERROR.to_string()),
     };
     StatementError { code, message: error.to_string() }
