@@ -45,6 +45,16 @@ fn results_come_in_order_and_a_second_run_repeats_nothing() {
 }
 
 #[test]
+fn a_run_says_whether_it_waits_for_an_earlier_job_or_for_workers() {
+    let site = Site::new();
+    site.prints("run first --detach -- echo ::: a");
+    let second = Background::of(site.command("run second -j 0 --after first -- echo ::: b", ""));
+    second.wait_for_error("starts when `first` has succeeded");
+    site.prints("work --only first --wait 100ms");
+    second.wait_for_error("waiting for workers");
+}
+
+#[test]
 fn an_input_arrives_as_data_or_nothing_runs() {
     let site = Site::new();
     let run = |options: &str, command: &[&str], input: &str| {

@@ -103,16 +103,17 @@ struct Target {
 }
 
 impl Target {
-    async fn open(&self, global: &GlobalArguments) -> Result<(CommandJob, Status), Failure> {
+    async fn open(&self, global: &GlobalArguments) -> Result<CommandJob, Failure> {
         let job = Connection::open(&self.engine, global).await?.althing.jobs(&self.name);
-        require(&job, &self.name).await.map(|status| (job, status))
+        require(&job, &self.name).await.map(|_| job)
     }
 
-    /// Like [`Self::open`], for a job whose results this command can read.
-    async fn open_commands(&self, global: &GlobalArguments) -> Result<CommandJob, Failure> {
-        let (job, status) = self.open(global).await?;
+    /// Connects, and checks that this command can read the job's results.
+    async fn connect_to_commands(&self, global: &GlobalArguments) -> Result<Althing, Failure> {
+        let althing = Connection::open(&self.engine, global).await?.althing;
+        let status = require(&althing.jobs(&self.name), &self.name).await?;
         let other = || Failure::usage(format!("the tasks of `{}` are not commands", self.name));
-        Description::of(&status).map(|_| job).ok_or_else(other)
+        Description::of(&status).map(|_| althing).ok_or_else(other)
     }
 }
 
@@ -137,10 +138,11 @@ pub(crate) async fn manage(
             workers::drain(&connection.althing, &worker, wait, format).await?;
         }
         JobsCommand::Failed(target) | JobsCommand::Retry { target, dry_run: true } => {
-            list_failed(&target.open_commands(global).await?, format).await?;
+            let althing = target.connect_to_commands(global).await?;
+            list_failed(&althing.jobs(&target.name), format).await?;
         }
         JobsCommand::Retry { target, dry_run: false } => {
-            let count = target.open(global).await?.0.retry().await?;
+            let count = target.open(global).await?.retry().await?;
             note(format, &format!("{count} tasks are open again; `althing work` runs them"));
             if format == Format::Json {
                 print_json(json!({ "retried": count }))?;
@@ -148,23 +150,26 @@ pub(crate) async fn manage(
         }
         JobsCommand::Results { target, follow, tag } => {
             let printer = Printer { tag: tag.then(Label::input), ..Printer::new(format) };
-            let job = target.open_commands(global).await?;
-            return print_results(&job, &target.name, follow, &printer).await;
+            let althing = target.connect_to_commands(global).await?;
+            return print_results(&althing, &target.name, follow, &printer).await;
         }
-        JobsCommand::Cancel(target) => target.open(global).await?.0.cancel().await?,
-        JobsCommand::Delete(target) => target.open(global).await?.0.delete().await?,
+        JobsCommand::Cancel(target) => target.open(global).await?.cancel().await?,
+        JobsCommand::Delete(target) => target.open(global).await?.delete().await?,
     }
     Ok(Outcome::Done)
 }
 
 async fn print_results(
-    job: &CommandJob,
+    althing: &Althing,
     name: &str,
     follow: bool,
     printer: &Printer,
 ) -> Result<Outcome, Failure> {
+    let job: &CommandJob = &althing.jobs(name);
     let (before, mut printed, mut has_failure) = (require(job, name).await?, 0, false);
-    waiting_text(&before).filter(|_| follow).inspect(|text| note(printer.format, text));
+    if follow && let Some(text) = waiting_text(althing, &before).await {
+        note(printer.format, &text);
+    }
     let mut results = if follow { job.results_in_order() } else { job.results_so_far() };
     let print = async {
         while let Some(task) = results.try_next().await? {
@@ -191,11 +196,13 @@ async fn print_results(
     if has_failure { Err(retried(name)) } else { Ok(Outcome::Done) }
 }
 
-/// Says what a job with `--after` needs, if none of its tasks has started.
-fn waiting_text(status: &Status) -> Option<String> {
+/// Says what a job with `--after` still waits for.
+async fn waiting_text(althing: &Althing, status: &Status) -> Option<String> {
     let has_started = status.done + status.failed + status.running > 0;
-    let earlier = status.after.as_ref().filter(|_| !has_started)?;
-    Some(format!("`{}` starts when `{earlier}` has succeeded", status.name))
+    let name = status.after.as_ref().filter(|_| !has_started)?;
+    let earlier: CommandJob = althing.jobs(name);
+    let has_succeeded = earlier.status().await.ok()?.is_some_and(|it| it.has_succeeded());
+    (!has_succeeded).then(|| format!("`{}` starts when `{name}` has succeeded", status.name))
 }
 
 /// The failure of a reader that has printed a failed task, of a job that has then succeeded.

@@ -135,7 +135,7 @@ impl Follower<'_> {
 
     /// Shows the progress. Returns only if the engine fails for good, or no worker can go on.
     async fn watch(&self, mut meter: Meter, id: u32) -> Failure {
-        let mut machines = BTreeSet::new();
+        let (mut machines, althing) = (BTreeSet::new(), &self.run.connection.althing);
         let (mut counts, mut last_activity) = ((0, 0), Instant::now());
         for look in 0_u32.. {
             sleep(WATCH_INTERVAL).await;
@@ -159,11 +159,11 @@ impl Follower<'_> {
             if is_moving || status.running > 0 || status.open == 0 || !machines.is_empty() {
                 last_activity = Instant::now();
             }
-            if let Some(text) = waiting_text(&status)
-                && WATCH_INTERVAL * look > WORKER_WAIT
-                && self.run.format != Format::Json
-            {
-                self.say_once(text).await;
+            if let Some(text) = waiting_text(althing, &status).await {
+                last_activity = Instant::now();
+                if WATCH_INTERVAL * look > WORKER_WAIT && self.run.format != Format::Json {
+                    self.say_once(text).await;
+                }
             }
             let lacks_workers = last_activity.elapsed() > WORKER_WAIT;
             if lacks_workers && let Err(failure) = self.report_no_worker(&status).await {
@@ -228,7 +228,7 @@ impl Follower<'_> {
             Some(_) => format!("waiting for workers; start {work} on a machine"),
             None => format!("waiting for workers, because -j 0 runs nothing here; start {work}"),
         };
-        if self.run.format != Format::Json && waiting_text(status).is_none() {
+        if self.run.format != Format::Json {
             self.say_once(line).await;
         }
         Ok(())
