@@ -10,7 +10,8 @@ const FILES: &str = r"
     printf 'red fox\nblue jay\n' > one.txt; printf 'oak\nelm\n' > names; seq 3 > numbers
     printf 'id\treads\ns1\td/a_R1.fq.gz\n' > table; echo 'echo no line $1' > plain; chmod +x plain";
 
-const SAME: [&str; 37] = [
+const SAME: [&str; 38] = [
+    "@ --header : @@ echo %{URL} %{http_code} 5%{url} ::: url a",
     "@ @@ echo {2}-{1} x{}y ::: a 'b c' :::: names",
     "@ @@ echo {1} {2} {3} {-1} :::: names names ::::+ numbers ::: x y",
     "@ --link @@ echo ::: a b ::: 1 2 3; @ -k @@ echo ::::+ names <(seq 2)",
@@ -82,6 +83,19 @@ const REFUSED: [(&str, &str); 25] = [
     (r#"printf 'a,"b\n' | @ --csv @@ touch ran"#, "not closed"),
 ];
 
+/// These run, and differ. Each has a part of its warning.
+const WARNED: [(&str, &str); 9] = [
+    ("@ @@ true 'view -b' ::: a", "`view -b` is one argument"),
+    ("@ @@ grep -c '' {} ::: names", "`` is one argument"),
+    ("@ @@ true '#c' ::: a", "`#c` is one argument"),
+    (r"@ @@ true '@RG\tID:{}' ::: a", "drop or change it"),
+    ("@ @@ echo '{}   x' ::: a", "drop or change it"),
+    ("@ @@ 'true > {.}.o' ::: a ::: b", "{1}_{2}"),
+    ("@ -n2 @@ 'true > {}.o' ::: a b", "{1}_{2}"),
+    ("@ -C , @@ true {}.fq ::: a,b", "{1}_{2}"),
+    ("@ @@ echo {0} ::: a", "{0} is text"),
+];
+
 /// Returns the output of `line`, followed by the files of its folder.
 fn run(line: &str, program: &str, separator: &str) -> Output {
     let site = Site::new();
@@ -113,6 +127,7 @@ fn everyday_uses_give_the_result_of_gnu_parallel() {
         let text =
             |output: &Output| (code(output), String::from_utf8_lossy(&output.stdout).into_owned());
         assert_eq!(text(&ours), text(&theirs), "{line}: {}", stderr(&ours));
+        assert!(!stderr(&ours).contains("GNU parallel"), "{line}: {}", stderr(&ours));
     }
 }
 
@@ -125,6 +140,14 @@ fn other_uses_are_refused_with_what_to_write() {
             code(&output) == Some(2) && !has_run && stderr(&output).contains(advice),
             "{line}: {output:?}"
         );
+    }
+}
+
+#[test]
+fn a_use_that_runs_and_differs_says_so() {
+    for (line, warning) in WARNED {
+        let output = run_althing(line);
+        assert!(output.status.success() && stderr(&output).contains(warning), "{line}: {output:?}");
     }
 }
 

@@ -5,6 +5,7 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
+use std::iter::repeat_n;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
@@ -181,13 +182,19 @@ fn is_blank(line: &Line, separator: Separator) -> bool {
 
 /// Leaves out the blank lines at the end. One of each run stands for all of it.
 fn without_last(rows: Rows, is_blank: impl Fn(&Line) -> bool + Send + 'static) -> Rows {
-    let (mut blank, mut count) = (None, 0);
-    Box::new(rows.flat_map(move |line| {
-        if is_blank(&line) {
-            (blank, count) = (Some(line), count + 1);
-            return std::iter::repeat_n(None, 0).chain([None]).flatten();
+    let (mut rows, mut blanks, mut after_blanks) = (rows.fuse(), repeat_n(None, 0), None);
+    Box::new(std::iter::from_fn(move || {
+        if after_blanks.is_none() {
+            let (mut blank, mut count) = (None, 0);
+            after_blanks = loop {
+                match rows.next()? {
+                    line if is_blank(&line) => (blank, count) = (Some(line), count + 1),
+                    line => break Some(line),
+                }
+            };
+            blanks = repeat_n(blank, count);
         }
-        std::iter::repeat_n(blank.take(), std::mem::take(&mut count)).chain([Some(line)]).flatten()
+        blanks.next().unwrap_or_else(|| after_blanks.take())
     }))
 }
 

@@ -100,6 +100,13 @@ pub(super) struct Opened {
     has_columns: bool,
 }
 
+impl Opened {
+    /// Returns whether `{}` can stand for several values.
+    pub(super) const fn has_several_values(&self) -> bool {
+        self.has_columns || self.syntax.splits_columns
+    }
+}
+
 impl InputArguments {
     /// Reads the headers, and all lists but the first.
     pub(super) async fn open(&self, sources: Sources) -> Result<Opened, Failure> {

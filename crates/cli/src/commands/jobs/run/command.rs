@@ -9,7 +9,7 @@ use super::arguments::TaskArguments;
 use crate::commands::jobs::needs::{self, exported_function, find_own_program, is_builtin};
 use crate::commands::jobs::stored::{Description, Parameters, Text};
 use crate::commands::jobs::template::{
-    DEFAULT_SHELL, Strings, Syntax, find_loose_word, find_shell_code, has_shell_syntax, to_script,
+    DEFAULT_SHELL, Doubt, Strings, Syntax, find_doubt, has_shell_syntax, to_script,
 };
 use crate::failure::Failure;
 use crate::output::{printable_truncated, shell_quote, warn};
@@ -104,20 +104,40 @@ fn require_plain_words(words: &[Vec<u8>], syntax: &Syntax) -> Result<(), Failure
     let is_command = |name: &[u8]| {
         is_builtin(name) || exported_function(name).is_some() || find_own_program(name).is_some()
     };
-    let Some(index) = find_shell_code(words, syntax, is_command) else {
-        if let Some(index) = find_loose_word(words, syntax) {
-            warn(&format!(
-                "`{}` is one argument here, and GNU parallel would split or drop it; pass -q if \
-                 that is right, or remove its quotes",
-                printable_truncated(&words[index], 80)
-            ));
+    let show = |index: usize| printable_truncated(&words[index], 80);
+    match find_doubt(words, syntax, is_command) {
+        Some(Doubt::Code(index)) => {
+            let script = shell_quote(&String::from_utf8_lossy(&words.join(&b' ')));
+            let hint =
+                format!("for shell code, write one word: {script}; for an argument, pass -q");
+            let message = format!("`{}` could be shell code, or an argument", show(index));
+            return Err(Failure::usage(message).hint(hint));
         }
-        return Ok(());
+        Some(Doubt::Loose(index)) => warn(&format!(
+            "`{}` is one argument here, and GNU parallel would split, drop or change it; pass -q \
+             if that is right, or remove its quotes",
+            show(index)
+        )),
+        None => {}
+    }
+    Ok(())
+}
+
+/// Warns of the replacement strings that GNU parallel fills in another way.
+pub(super) fn warn_of_strings(description: &Description, has_several_values: bool) {
+    if has_several_values && description.template().joins_values() {
+        warn(
+            "the values of {} stay one word here, and GNU parallel would split them; name each, \
+             as in {1}_{2}",
+        );
+    }
+    let has_zero = |word: &Text| {
+        let after_dollar = |at: usize| word.0[..at].ends_with(b"$");
+        word.0.windows(3).enumerate().any(|(at, it)| it == b"{0}" && !after_dollar(at))
     };
-    let word = printable_truncated(&words[index], 80);
-    let script = shell_quote(&String::from_utf8_lossy(&words.join(&b' ')));
-    Err(Failure::usage(format!("`{word}` could be shell code, or an argument"))
-        .hint(format!("for shell code, write one word: {script}; for an argument, pass -q")))
+    if description.syntax.replace.is_none() && description.command.iter().any(has_zero) {
+        warn("{0} is text here, and the input in GNU parallel; write {}, or -I @@ if it is text");
+    }
 }
 
 /// The caller's shell has split `{= s/a/b/ =}` without quotes into three words.

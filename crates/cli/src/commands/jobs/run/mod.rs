@@ -58,6 +58,7 @@ pub(crate) async fn run(
     }
     let opened = arguments.inputs.open(sources).await?;
     let mut description = arguments.tasks.describe(command, opened.syntax.clone())?;
+    command::warn_of_strings(&description, opened.has_several_values());
     let printer = arguments.printer(&description, format)?;
     // Other workers take the place of `-j 0`.
     let slots =

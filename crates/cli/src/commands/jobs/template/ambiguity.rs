@@ -21,17 +21,24 @@ const INTERPRETERS: &str = "awk gawk mawk sed perl jq yq grep egrep fgrep zgrep 
 /// Options whose value is a pattern for names of files.
 const FILE_PATTERN_OPTIONS: &str = "-name -iname -path -ipath -wholename --include --exclude";
 
-/// Returns the index of the first word that could be meant for a shell. `is_command` tells whether
-/// a shell could run a name.
-pub(crate) fn find_shell_code(
+/// A word that GNU parallel's shell would read in its own way, by its index.
+pub(crate) enum Doubt {
+    /// It could be meant for that shell.
+    Code(usize),
+    /// That shell would split, drop or change it, which its author hardly wants.
+    Loose(usize),
+}
+
+/// Returns the worst doubt. `is_command` tells whether a shell could run a name.
+pub(crate) fn find_doubt(
     command: &[Vec<u8>],
     syntax: &Syntax,
     is_command: impl Fn(&[u8]) -> bool,
-) -> Option<usize> {
+) -> Option<Doubt> {
     let texts: Vec<_> = command.iter().map(|it| with_holes(&parse_word(it, syntax))).collect();
     let words: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
     let usages = shells::usages(&words);
-    (1..words.len()).find(|at| {
+    let code = (1..words.len()).find(|at| {
         let (before, word, next) = (&words[..*at], words[*at], words.get(at + 1));
         let is_code_of_a_shell = usages[*at].is_code() && has_space(word);
         match word {
@@ -44,27 +51,9 @@ pub(crate) fn find_shell_code(
             _ if is_escaped(before, word) || reads_exported_variable(word) => true,
             _ => starts_as_code(word) || !is_own_language(before, word) && has_code(before, word),
         }
-    })
-}
-
-/// Returns the index of a word that a shell would split or drop, and that is no code or file.
-pub(crate) fn find_loose_word(command: &[Vec<u8>], syntax: &Syntax) -> Option<usize> {
-    let texts: Vec<_> = command.iter().map(|it| with_holes(&parse_word(it, syntax))).collect();
-    let words: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
-    let usages = shells::usages(&words);
-    (1..words.len()).find(|at| {
-        let (before, word) = (&words[..*at], words[*at]);
-        let takes_text = |it: &&[u8]| is_among(program(it), INTERPRETERS) || *it == b"printf";
-        let is_text = usages[*at].is_code()
-            || before.iter().any(takes_text)
-            || program(before[0]) == b"echo"
-            || is_among(before[at - 1], "-c -e");
-        let start = word.split(|byte| *byte == HOLE).next().unwrap_or_default();
-        let is_file = Path::new(OsStr::from_bytes(start))
-            .ancestors()
-            .any(|it| has_space(it.as_os_str().as_bytes()) && it.exists());
-        (has_space(word) || word.is_empty()) && !is_text && !is_file
-    })
+    });
+    let is_loose = |at: &usize| !usages[*at].is_code() && is_loose(&words[..*at], words[*at]);
+    code.map(Doubt::Code).or_else(|| (1..words.len()).find(is_loose).map(Doubt::Loose))
 }
 
 /// Returns a script that passes the words as they are.
@@ -78,6 +67,21 @@ pub(crate) fn to_script(command: &[Vec<u8>], syntax: &Syntax) -> Vec<u8> {
         quote_text(word)
     };
     command.iter().map(quote).collect::<Vec<_>>().join(&b' ')
+}
+
+fn is_loose(before: &[&[u8]], word: &[u8]) -> bool {
+    let takes_text = |it: &&[u8]| is_among(program(it), INTERPRETERS) || *it == b"printf";
+    let is_text = before.iter().any(takes_text) || is_among(before[before.len() - 1], "-c -e");
+    let start = word.split(|byte| *byte == HOLE).next().unwrap_or_default();
+    let is_file = Path::new(OsStr::from_bytes(start))
+        .ancestors()
+        .any(|it| has_space(it.as_os_str().as_bytes()) && it.exists());
+    let is_split = match program(before[0]) {
+        // It joins its arguments again, with one space.
+        b"echo" => word.windows(2).any(|it| it == b"  ") || word.contains(&b'\t'),
+        _ => has_space(word) && !is_file,
+    };
+    word.is_empty() || !is_text && (is_split || word.starts_with(b"#") || word.contains(&b'\\'))
 }
 
 /// Finds an operator at the start, and a second level of quotes.

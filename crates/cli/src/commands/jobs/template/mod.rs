@@ -19,7 +19,7 @@ mod words;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
-pub(super) use self::ambiguity::{find_loose_word, find_shell_code, to_script};
+pub(super) use self::ambiguity::{Doubt, find_doubt, to_script};
 pub(super) use self::label::Label;
 use self::piece::{Column, Piece, parse_word};
 use self::place::{Accepts, HOLE, Quoting, Refusal, Role};
@@ -173,6 +173,16 @@ impl Template {
         })
     }
 
+    /// Returns whether several values of `{}` stay one word outside of quotes.
+    pub(super) fn joins_values(&self) -> bool {
+        self.words.iter().any(|word| match word {
+            Word::Ordinary(pieces, usage) => {
+                pieces.iter().any(Piece::is_all_columns) && !self.splits(pieces, *usage)
+            }
+            Word::Script(word) => word.joins_values(),
+        })
+    }
+
     /// Fails if no task with `batch` inputs can be built, whatever they are.
     pub(super) fn check(&self, batch: usize) -> Result<(), Failure> {
         // Every place that accepts any input accepts this one.
@@ -233,7 +243,7 @@ impl Template {
         if count > 1 && !usage.repeats {
             return Err(Refusal::NotRepeatable.into());
         }
-        let splits = usage.repeats && (self.splits_columns || pieces.len() == 1);
+        let splits = self.splits(pieces, usage);
         let mut words = Vec::new();
         for row in values.rows.iter().take(count) {
             let mut word: Option<Vec<u8>> = None;
@@ -253,6 +263,10 @@ impl Template {
             words.extend(word);
         }
         Ok(words)
+    }
+
+    fn splits(&self, pieces: &[Piece], usage: Usage) -> bool {
+        usage.repeats && (self.splits_columns || pieces.len() == 1)
     }
 }
 

@@ -45,6 +45,10 @@ impl Piece {
         matches!(self, Self::Input(Column::All | Column::OfInput(_), _))
     }
 
+    pub(super) const fn is_all_columns(&self) -> bool {
+        matches!(self, Self::Input(Column::All, _))
+    }
+
     pub(super) const fn is_text(&self) -> bool {
         matches!(self, Self::Text(_))
     }
@@ -242,7 +246,12 @@ pub(super) fn parse_word(word: &[u8], syntax: &Syntax) -> Vec<Piece> {
         let name = after.strip_prefix(b"#").unwrap_or(after);
         let is_variable =
             text.ends_with(b"$") && matches!(name, [b'_' | b'A'..=b'Z' | b'a'..=b'z', ..]);
-        match Piece::parse_start(rest, syntax).filter(|_| !(is_variable && *first == b'{')) {
+        // In curl's `%{URL}`, only the exact name of a column is one.
+        let is_format = text.ends_with(b"%")
+            && after.first().is_some_and(u8::is_ascii_alphabetic)
+            && !syntax.names.iter().any(|it| after.starts_with(it.as_bytes()));
+        let is_text = *first == b'{' && (is_variable || is_format);
+        match Piece::parse_start(rest, syntax).filter(|_| !is_text) {
             Some((piece, length)) => {
                 pieces.extend((!text.is_empty()).then(|| Piece::Text(std::mem::take(&mut text))));
                 pieces.push(piece);

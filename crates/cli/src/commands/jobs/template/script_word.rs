@@ -71,6 +71,25 @@ impl ScriptWord {
         })
     }
 
+    /// Returns whether several values of `{}` stay one word outside of quotes and `eval`.
+    pub(super) fn joins_values(&self) -> bool {
+        !self.script.text.starts_with(b"eval ")
+            && self.pieces.iter().any(|(at, piece)| {
+                let place = &self.script.places[at];
+                let joins = |role: &Role| *role != Role::Comment && !self.splits(role);
+                piece.is_all_columns()
+                    && place.quoting == Quoting::None
+                    && place.role.as_ref().is_some_and(joins)
+            })
+    }
+
+    fn splits(&self, role: &Role) -> bool {
+        match role {
+            Role::Argument(word) => word.len() == 1 || self.splits_columns,
+            _ => *role == Role::Program,
+        }
+    }
+
     /// Returns the script with the values in it, quoted.
     pub(super) fn show(&self, values: Values<'_>) -> Result<Vec<u8>, Failure> {
         if self.has_other_quoting() {
@@ -161,11 +180,7 @@ impl Writer<'_> {
         if piece.repeats() && values.rows.len() > 1 {
             return Err(Refusal::NotRepeatable.into());
         }
-        let splits = match role {
-            Role::Argument(word) => word.len() == 1 || self.word.splits_columns,
-            _ => *role == Role::Program,
-        };
-        if !splits || place.quoting != Quoting::None {
+        if !self.word.splits(role) || place.quoting != Quoting::None {
             columns = vec![columns.join(&b' ')];
         }
         for (index, value) in columns.into_iter().enumerate() {

@@ -425,7 +425,8 @@ fn an_edit_is_a_substitution_or_refused() {
 fn a_word_passes_only_if_nobody_would_write_it_for_a_shell() {
     let finds = |line: &str| {
         let words: Vec<_> = line.split("  ").collect();
-        find_shell_code(&bytes(&words), &Syntax::default(), |name| name == b"wc").is_some()
+        let doubt = find_doubt(&bytes(&words), &Syntax::default(), |name| name == b"wc");
+        matches!(doubt, Some(Doubt::Code(_)))
     };
     for line in [
         "cat  {}  |  wc",
