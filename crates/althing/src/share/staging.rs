@@ -71,8 +71,9 @@ impl Staging {
     ) -> Result<Vec<u32>, Error> {
         let (Manifest { layout, digests }, mark) = (manifest, self.folder.join("digest"));
         let is_same = fs::read(&mark).is_ok_and(|it| it == digest);
-        // A power loss can have taken files, whose pieces then cannot be read.
-        let found = is_same.then(|| self.root().digests(layout, work).ok()).flatten();
+        // A power loss or another process can have taken, cut or extended files.
+        let is_usable = is_same && self.require_sizes(layout).is_ok();
+        let found = is_usable.then(|| self.root().digests(layout, work).ok()).flatten();
         work.check()?;
         if found.is_none() {
             self.clear().map_err(|error| failed("clear", &self.folder, error))?;
@@ -97,8 +98,7 @@ impl Staging {
 
     /// Makes the content durable. Fails if another process has removed or cut a file.
     pub(super) fn sync(&self, layout: &Layout) -> Result<(), Error> {
-        let mut files = layout.entries().iter().filter(|it| matches!(it.kind, Kind::File { .. }));
-        files.try_for_each(|entry| self.root().require_size(entry))?;
+        self.require_sizes(layout)?;
         #[cfg(target_os = "linux")]
         if layout.entries().len() > SYNCS_MAX {
             let synced = rustix::fs::syncfs(&self.lock);
@@ -140,6 +140,11 @@ impl Staging {
             );
         }
         Ok(())
+    }
+
+    fn require_sizes(&self, layout: &Layout) -> Result<(), Error> {
+        let mut files = layout.entries().iter().filter(|it| matches!(it.kind, Kind::File { .. }));
+        files.try_for_each(|entry| self.root().require_size(entry))
     }
 
     fn clear(&self) -> io::Result<()> {

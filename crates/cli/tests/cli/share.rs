@@ -13,13 +13,6 @@ use crate::support::{Background, Site, code, stderr, tool, wait_until};
 /// Several pieces, of which the last is short.
 const BYTES: usize = 6_000_000;
 
-fn bash(site: &Site, script: &str) -> String {
-    let output = Command::new("bash").args(["-ec", script]).current_dir(site.path("")).output();
-    let output = output.expect("bash starts");
-    assert!(output.status.success(), "{script}: {output:?}");
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
 fn random_file(site: &Site, name: &str) -> Vec<u8> {
     let mut bytes = vec![0; BYTES];
     rand::rng().fill(&mut bytes[..]);
@@ -42,27 +35,26 @@ fn damage(site: &Site, name: &str) {
 #[test]
 fn a_folder_arrives_whole_and_replaces_another_only_on_request() {
     let site = Site::new();
-    bash(
-        &site,
+    site.bash(
         r"mkdir -p app/{empty,lib,'a b'}; touch app/none $'app/\377'; echo a > app/run
         seq 99999 > app/lib/big; for n in $(seq 300); do echo $n > app/lib/$n; done
         chmod +x app/run; chmod 600 app/none; ln -s ../run app/lib/link",
     );
-    let list = |folder| bash(&site, &format!("cd {folder}; find app -printf '%p %M %l\\n' | sort"));
+    let list = |folder| site.bash(&format!("cd {folder}; find app -printf '%p %M %l\\n' | sort"));
     let mut source = serving(&site, "share app app");
-    bash(&site, "mkdir -p to/app");
+    site.bash("mkdir -p to/app");
     assert_eq!(site.prints("fetch app to"), "to/app\n");
     assert_eq!(list("to"), list("."));
-    assert_eq!(bash(&site, "diff -r app to/app; ls -A to"), "app\n");
+    assert_eq!(site.bash("diff -r app to/app; ls -A to"), "app\n");
     assert_eq!(site.json("fetch app to")["received"], 0);
 
-    bash(&site, "touch to/app/own");
+    site.bash("touch to/app/own");
     let refused = site.feed("fetch app to", "");
     assert!(stderr(&refused).contains("at \"to/app/own\""), "{refused:?}");
     assert!(code(&refused) == Some(2) && site.path("to/app/own").exists());
-    bash(&site, "chmod a-w to/app/lib");
+    site.bash("chmod a-w to/app/lib");
     site.prints("fetch app to --replace");
-    assert_eq!(bash(&site, "diff -r app to/app; ls -A to"), "app\n");
+    assert_eq!(site.bash("diff -r app to/app; ls -A to"), "app\n");
     source.signal(Signal::TERM);
     assert_eq!((source.ended().0, site.prints("locks")), (Some(0), String::new()));
 }
@@ -100,11 +92,18 @@ fn a_source_that_changes_fails_by_name_and_the_fetch_continues_later() {
     assert!(!site.path("to/model").exists());
 
     // All pieces are stored now, but the damaged one.
-    bash(&site, "cp model to/.althing-*/content");
+    site.bash("cp model to/.althing-*/content; cp -a to cut; cp -a to grown");
     fs::write(site.path("model"), &bytes).expect("writable");
     let _source = serving(&site, "share model model");
     assert_eq!(site.json("fetch model to")["received"], 256 << 10);
     assert!(fs::read(site.path("to/model")).is_ok_and(|it| it == bytes));
+
+    // Another process has cut or extended the files of a fetch that has stopped.
+    for (folder, size) in [("cut", "-9"), ("grown", "+9")] {
+        site.bash(&format!("truncate -s {size} {folder}/.althing-*/content"));
+        site.prints(&format!("fetch model {folder}"));
+        assert!(fs::read(site.path(folder).join("model")).is_ok_and(|it| it == bytes));
+    }
 }
 
 #[test]
@@ -112,10 +111,10 @@ fn a_fetch_waits_for_its_source_and_garbage_harms_neither() {
     let site = Site::new();
     let mut early = Background::of(site.command("fetch note to --seed", ""));
     early.wait_for_error("waiting for a source");
-    bash(&site, "echo hello > note");
+    site.bash("echo hello > note");
     let source = Background::of(site.command("share note note -o json", ""));
     let address = source.json()["address"].as_str().expect("text").replace(':', "/");
-    bash(&site, &format!("head -c 999 /dev/urandom > /dev/tcp/{address}"));
+    site.bash(&format!("head -c 999 /dev/urandom > /dev/tcp/{address}"));
     wait_until("the file appears", || site.file("to/note") == "hello\n");
     assert_eq!(early.line(), "to/note");
     early.signal(Signal::INT);
@@ -126,7 +125,7 @@ fn a_fetch_waits_for_its_source_and_garbage_harms_neither() {
 #[test]
 fn what_cannot_be_shared_or_stored_is_named() {
     let site = Site::new();
-    bash(&site, "mkdir out special; ln -s ../engine.db out/link; mkfifo special/pipe; touch file");
+    site.bash("mkdir out special; ln -s ../engine.db out/link; mkfifo special/pipe; touch file");
     let _source = serving(&site, "share file file");
     for (line, cause) in [
         ("share a out", "\"out/link\" is a link that can lead out"),
@@ -144,7 +143,7 @@ fn what_cannot_be_shared_or_stored_is_named() {
 #[test]
 fn the_newest_source_restores_a_name_that_the_engine_has_lost_or_rolled_back() {
     let site = Site::new();
-    bash(&site, "mkdir one two; echo one > one/m; echo two > two/m");
+    site.bash("mkdir one two; echo one > one/m; echo two > two/m");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let url = format!("sqlite:{}", site.path("engine.db").display());
     let kv = runtime.block_on(althing::Althing::connect(&url)).expect("it opens").kv();
@@ -165,7 +164,7 @@ fn a_mount_is_not_replaced_and_a_full_disk_is_named() {
     let test = "a_mount_is_not_replaced_and_a_full_disk_is_named";
     let Some(unshare) = tool(test, "unshare", "util-linux") else { return };
     let site = Site::new();
-    bash(&site, "mkdir -p app kept small to/app/data; touch kept/file");
+    site.bash("mkdir -p app kept small to/app/data; touch kept/file");
     random_file(&site, "app/model");
     let _source = serving(&site, "share app app");
     let script = r#"mount --bind kept to/app/data; mount -t tmpfs -o size=1m none small

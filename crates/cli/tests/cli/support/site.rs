@@ -47,6 +47,14 @@ impl Site {
         feed(self.command(line, "").args(["--", script]), input.as_bytes())
     }
 
+    /// Runs a script in the folder, and returns what it prints.
+    pub fn bash(&self, script: &str) -> String {
+        let output = Command::new("bash").args(["-ec", script]).current_dir(self.path("")).output();
+        let output = output.expect("bash starts");
+        assert!(output.status.success(), "{script}: {output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
     pub fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
