@@ -23,7 +23,7 @@ pub use log::log;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 12] = [
+pub const TARGETS: [Target; 13] = [
     ("raft_message", raft_message),
     ("paxos_message", paxos_message),
     ("record", record),
@@ -32,6 +32,7 @@ pub const TARGETS: [Target; 12] = [
     ("state", state),
     ("snapshot", snapshot),
     ("log", log),
+    ("gossip", gossip),
     ("share_manifest", share_manifest),
     ("share_message", share_message),
     ("raft_simulation", raft_simulation),
@@ -87,6 +88,22 @@ pub fn share_manifest(bytes: &[u8]) {
 /// A decoded message does not round-trip.
 pub fn share_message(bytes: &[u8]) {
     assert_round_trip(bytes, althing_swarm::Message::decode, althing_swarm::Message::encode);
+}
+
+/// Fuzzes the decoders of gossip, and gives what they accept to a node that has one other member.
+///
+/// # Panics
+/// A decoded message does not round-trip, or the node fails.
+pub fn gossip(bytes: &[u8]) {
+    use althing_gossip::{Datagram, Member, State};
+    assert_round_trip(bytes, Datagram::decode, Datagram::encode);
+    assert_round_trip(bytes, State::decode, State::encode);
+    assert_round_trip(bytes, Member::decode, Member::encode);
+    let ([mut node, _], now) = (seeds::gossip_nodes(), althing_core::Time::ZERO);
+    Datagram::decode(&mut Reader::new(bytes)).into_iter().for_each(|it| node.receive(it, now));
+    State::decode(&mut Reader::new(bytes)).iter().for_each(|it| node.merge(it, now));
+    (0..50).for_each(|_| node.tick(now));
+    assert!(!node.members(now).is_empty());
 }
 
 /// Fuzzes the decoder of keyspace commands.

@@ -42,6 +42,7 @@ pub fn for_target(target: &str) -> Vec<Vec<u8>> {
             let all = configurations();
             all.iter().map(|members| encode_to_vec(|writer| members.encode(writer))).collect()
         }
+        "gossip" => gossip_messages(),
         "share_manifest" => vec![share_manifest()],
         "share_message" => share_messages(),
         "command" => commands().iter().map(encode_command).collect(),
@@ -221,4 +222,38 @@ fn share_messages() -> Vec<Vec<u8>> {
     let want = Message::Want(Pieces::new(20, 0).known().clone());
     let messages = [Message::Hello([7; 32]), want, Message::Offer(3), Message::Data(9)];
     messages.map(|message| encode_to_vec(|writer| message.encode(writer))).into()
+}
+
+/// Returns two nodes that know each other.
+pub(crate) fn gossip_nodes() -> [althing_gossip::Node; 2] {
+    use althing_core::{Random, Time};
+    use althing_gossip::{Name, Node, Start, Tags};
+    let [mut a, mut b] = [("a", "10.0.0.1:1"), ("b", "[::1]:2")].map(|(name, address)| {
+        let start = Start {
+            name: Name::new(name).expect("it is valid"),
+            address: address.parse().expect("it is valid"),
+            tags: Tags::default().changed([("role", Some(name))]).expect("it is valid"),
+            unix_millis: 7,
+            random: Random::new(7),
+        };
+        Node::new(start, Time::ZERO)
+    });
+    a.merge(&b.state(Time::ZERO), Time::ZERO);
+    b.merge(&a.state(Time::ZERO), Time::ZERO);
+    [a, b]
+}
+
+/// Returns a state, and a datagram of each size that a node sends to a silent one.
+fn gossip_messages() -> Vec<Vec<u8>> {
+    let ([_, mut node], now) = (gossip_nodes(), althing_core::Time::ZERO);
+    let mut messages = vec![encode_to_vec(|writer| node.state(now).encode(writer))];
+    (0..50).for_each(|_| node.tick(now));
+    for output in node.outputs() {
+        if let althing_gossip::Output::Send(_, datagram) = output {
+            messages.push(encode_to_vec(|writer| datagram.encode(writer)));
+        }
+    }
+    messages.sort_by_key(Vec::len);
+    messages.dedup_by_key(|it| it.len());
+    messages
 }

@@ -21,6 +21,7 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
             "althing-keyspace",
             "althing-storage",
             "althing-swarm",
+            "althing-gossip",
         ],
     ),
     (
@@ -31,6 +32,7 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
             "althing-keyspace",
             "althing-storage",
             "althing-swarm",
+            "althing-gossip",
         ],
         &["althing-sim", "althing-node"],
     ),

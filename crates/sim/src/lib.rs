@@ -23,6 +23,7 @@
 //! several seeds in parallel.
 
 pub mod commitment;
+pub mod gossip;
 pub mod linearizability;
 #[cfg(feature = "planted-bugs")]
 pub mod mutants;

@@ -1,0 +1,72 @@
+//! What a node makes of the entries and beliefs of others.
+
+use std::cmp::Ordering;
+
+use althing_core::Time;
+
+use super::{Node, Output};
+use crate::message::{Entry, Record};
+use crate::swim::Belief;
+use crate::{MEMBERS_MAX, Status};
+
+impl Node {
+    pub(super) fn pass_on(&mut self, entry: &Entry, now: Time) {
+        if self.learn(entry, now) {
+            self.rumours.add(entry.id.address, self.table.len());
+        }
+    }
+
+    /// Returns whether the entry is news.
+    pub(super) fn learn(&mut self, entry: &Entry, now: Time) -> bool {
+        let id = &entry.id;
+        if id.address == self.address() {
+            self.correct(entry, now);
+            return false;
+        }
+        let known = self.table.get(id.address).map(|it| (it.id.generation, it.ended.is_some()));
+        let is_new_life = entry.status() == Status::Alive
+            && known.map_or(self.table.len() < MEMBERS_MAX, |it| it.0 < id.generation);
+        match (entry.status(), known) {
+            _ if is_new_life => self.swim.apply(Belief::alive(*id)),
+            // Those that have ended stay unknown, or nobody could ever forget them.
+            (_, None) => return false,
+            (_, Some((generation, _))) if generation > id.generation => {}
+            (Status::Left, _) => self.swim.apply(Belief::down(*id)),
+            (Status::Failed, Some((_, false))) => self.doubts.raise(id.address),
+            (Status::Alive, Some((_, true))) if self.is_failed(id.address) => self.check(*id),
+            _ => {}
+        }
+        self.follow_swim(now);
+        self.table.store(entry, now) || is_new_life
+    }
+
+    /// Outdoes what an earlier node at this address has said, or what others believe of this one.
+    fn correct(&mut self, entry: &Entry, now: Time) {
+        let is_down = entry.status() != Status::Alive;
+        self.refute(&if is_down { Belief::down(entry.id) } else { Belief::alive(entry.id) }, now);
+        let Entry { record, age, .. } = self.own_entry(now);
+        if entry.record.version >= record.version && entry.record != record {
+            self.publish(Record { version: entry.record.version + 1, ..record }, age, now);
+        }
+    }
+
+    pub(super) fn refute(&mut self, belief: &Belief, now: Time) {
+        match belief.id().generation.cmp(&self.swim.id().generation) {
+            Ordering::Greater => self.swim.outlive(belief.id().generation),
+            Ordering::Equal => self.swim.apply(belief.clone()),
+            Ordering::Less => {}
+        }
+        self.follow_swim(now);
+    }
+
+    pub(super) fn take_answer(&mut self, entry: &Entry, belief: &Belief, now: Time) {
+        self.pass_on(entry, now);
+        if *belief.id() == entry.id && belief.state() == foca::State::Suspect {
+            let refuted = belief.incarnation().saturating_add(1);
+            self.swim.apply(Belief::new(entry.id, refuted, foca::State::Alive));
+        }
+        if self.is_earlier_namesake(entry.id.address, &entry.record) {
+            self.outputs.push(Output::NameTaken(entry.id.address));
+        }
+    }
+}
