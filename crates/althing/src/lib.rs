@@ -8,8 +8,12 @@ mod client;
 mod last_error;
 mod locks;
 mod observe;
+#[cfg(any(feature = "gossip", feature = "share"))]
+mod route;
 mod shutdown;
 
+#[cfg(feature = "gossip")]
+pub mod gossip;
 #[cfg(feature = "jobs")]
 pub mod jobs;
 pub mod kv;
@@ -38,6 +42,8 @@ pub use althing::Althing;
 #[expect(deprecated, reason = "the former name stays available")]
 pub use engine::Place;
 pub use engine::{Kind, Member, Resource, Token};
+#[cfg(feature = "gossip")]
+pub use gossip::Gossip;
 pub use kv::{Kv, KvWatch};
 pub use locks::{
     Acquire, Arrive, Barrier, Election, Group, Guard, Lock, Loss, Observer, RwLock, Semaphore,

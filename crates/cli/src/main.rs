@@ -96,6 +96,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Jobs(arguments) => block_on_all_cores(jobs::manage(global, arguments)),
         Command::Share(arguments) => block_on_all_cores(commands::share::share(global, &arguments)),
         Command::Fetch(arguments) => block_on_all_cores(commands::share::fetch(global, &arguments)),
+        Command::Gossip(command) => block_on_all_cores(commands::gossip::run(global, command)),
         Command::Txn(command) => block_on(txn::run(global, command)),
         Command::Health(arguments) => block_on(health::run(global, arguments)),
         Command::Alarm(command) => block_on(alarm::run(global, command)),

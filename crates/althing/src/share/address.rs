@@ -2,10 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use tokio::net::{TcpListener, UdpSocket, lookup_host};
+use tokio::net::{TcpListener, lookup_host};
 
 use super::Share;
-use crate::{Error, ErrorKind};
+use crate::{Error, ErrorKind, route};
 
 /// Returns the listener, and its `HOST:PORT` for others.
 pub(super) async fn bind(share: &Share) -> Result<(TcpListener, String), Error> {
@@ -48,21 +48,8 @@ pub(super) async fn bind(share: &Share) -> Result<(TcpListener, String), Error> 
     Ok((listener, address))
 }
 
-/// Returns the address from which this machine reaches `host`. No packet goes there.
 async fn route_to(host: Option<&str>) -> Option<IpAddr> {
-    for target in lookup_host((host?, 1)).await.ok()? {
-        let any: IpAddr = if target.is_ipv4() {
-            Ipv4Addr::UNSPECIFIED.into()
-        } else {
-            Ipv6Addr::UNSPECIFIED.into()
-        };
-        if let Ok(socket) = UdpSocket::bind((any, 0)).await
-            && socket.connect(target).await.is_ok()
-        {
-            return Some(socket.local_addr().ok()?.ip());
-        }
-    }
-    None
+    lookup_host((host?, 1)).await.ok()?.find_map(route::own_address)
 }
 
 fn split(text: &str) -> Result<(&str, Option<u16>), Error> {

@@ -11,6 +11,7 @@ use crate::commands::compact::CompactArguments;
 use crate::commands::dev::DevArguments;
 use crate::commands::elect::ElectArguments;
 use crate::commands::etcd::EtcdArguments;
+use crate::commands::gossip::GossipCommand;
 use crate::commands::health::HealthArguments;
 use crate::commands::import::ImportArguments;
 use crate::commands::jobs::{JobsArguments, RunArguments, WorkArguments};
@@ -88,6 +89,9 @@ pub(crate) enum Command {
     Share(ShareArguments),
     /// Get a shared file or folder, and serve it to the other receivers meanwhile
     Fetch(FetchArguments),
+    /// Know who is alive and which tags they have, without a server
+    #[command(subcommand)]
+    Gossip(GossipCommand),
     /// Run and recover transactions across services and databases
     #[command(subcommand)]
     Txn(TxnCommand),

@@ -10,6 +10,7 @@ pub(crate) mod compact;
 pub(crate) mod dev;
 pub(crate) mod elect;
 pub(crate) mod etcd;
+pub(crate) mod gossip;
 pub(crate) mod health;
 pub(crate) mod import;
 pub(crate) mod jobs;

@@ -14,6 +14,7 @@ mod dev;
 mod elect;
 mod etcd_command;
 mod etcdctl;
+mod gossip;
 mod import;
 mod jobs;
 mod kill;

@@ -1,0 +1,147 @@
+//! Chooses the sockets of a node and the address that it announces, and looks up its seeds.
+
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::net::{TcpListener, lookup_host};
+use tokio::time::timeout;
+
+use crate::{Error, ErrorKind, route};
+
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of addresses of seeds in use at a time.
+const SEEDS_MAX: usize = 16;
+/// A free TCP port can be taken for UDP.
+const BIND_TRIES: usize = 20;
+
+pub(super) struct Sockets {
+    pub(super) tcp: TcpListener,
+    pub(super) receiver: tokio::net::UdpSocket,
+    /// The same socket, for sending without a wait.
+    pub(super) sender: UdpSocket,
+    /// Where others reach them.
+    pub(super) address: SocketAddr,
+}
+
+/// The seeds as the user has named them.
+#[derive(Clone)]
+pub(super) struct Seeds {
+    names: Vec<String>,
+    own: SocketAddr,
+}
+
+pub(super) async fn bind(
+    listen: &str,
+    advertise: Option<&str>,
+    seeds: &[String],
+    has_key: bool,
+) -> Result<Sockets, Error> {
+    seeds.iter().try_for_each(|seed| require_port(seed))?;
+    let wanted = first_address(listen).await?;
+    let found = join_all(seeds.iter().map(|it| resolve(it))).await.into_iter().flatten().flatten();
+    let remote_seeds = Vec::from_iter(found.filter(|it| !it.ip().is_loopback()));
+    let mut address = match advertise {
+        Some(text) => first_address(text).await?,
+        None => wanted,
+    };
+    let is_local = wanted.ip().is_loopback() && address.ip().is_loopback();
+    let needs_key = !is_local || !remote_seeds.is_empty();
+    if needs_key && !has_key {
+        return Err(input("gossip beyond loopback needs a key").with_hint(super::keys::HINT));
+    }
+    if address.ip().is_unspecified() {
+        let seeds = remote_seeds.iter().filter(|it| it.is_ipv4() || wanted.is_ipv6());
+        address.set_ip(seeds.copied().find_map(route::own_address).ok_or_else(|| {
+            input(format!("other nodes cannot connect to {address}"))
+                .with_hint("listen on this machine's address, or advertise it")
+        })?);
+    }
+    if let Some(seed) = remote_seeds.first().filter(|_| address.ip().is_loopback()) {
+        return Err(input(format!("the seed {seed} cannot reach this node at {address}"))
+            .with_hint("listen on this machine's address, or on 0.0.0.0"));
+    }
+    open(wanted, address).await.map_err(|error| {
+        input(format!("cannot listen on {wanted}"))
+            .with_source(error)
+            .with_hint("choose an address of this machine, and a port that is free for TCP and UDP")
+    })
+}
+
+async fn open(wanted: SocketAddr, mut address: SocketAddr) -> io::Result<Sockets> {
+    let mut tries = 1..BIND_TRIES;
+    let (tcp, sender) = loop {
+        let tcp = TcpListener::bind(wanted).await?;
+        match UdpSocket::bind(tcp.local_addr()?) {
+            Err(_) if wanted.port() == 0 && tries.next().is_some() => {}
+            udp => break (tcp, udp?),
+        }
+    };
+    if address.port() == 0 {
+        address.set_port(tcp.local_addr()?.port());
+    }
+    sender.set_nonblocking(true)?;
+    let receiver = tokio::net::UdpSocket::from_std(sender.try_clone()?)?;
+    Ok(Sockets { tcp, receiver, sender, address })
+}
+
+impl Seeds {
+    pub(super) const fn new(names: Vec<String>, own: SocketAddr) -> Self {
+        Self { names, own }
+    }
+
+    /// Returns the addresses that this node can reach, and why one name has none.
+    pub(super) async fn resolve(&self) -> (Vec<SocketAddr>, Option<Error>) {
+        let usable = async |name: &String| {
+            let mut found = resolve(name).await?;
+            let is_local = self.own.ip().is_loopback();
+            found.retain(|it| {
+                it.is_ipv4() == self.own.is_ipv4() && (it.ip().is_loopback() || !is_local)
+            });
+            match found.is_empty() {
+                true => Err(input(format!("{name} has no address that {} can reach", self.own))),
+                false => Ok(found),
+            }
+        };
+        let results = join_all(self.names.iter().map(usable)).await;
+        let problem = results.iter().find_map(|it| it.clone().err());
+        let mut all = Vec::from_iter(results.into_iter().flatten().flatten());
+        all.retain(|it| *it != self.own);
+        rand::seq::SliceRandom::shuffle(&mut all[..], &mut rand::rng());
+        all.truncate(SEEDS_MAX);
+        (all, problem)
+    }
+}
+
+/// Returns at least one address, those of IPv4 first.
+pub(super) async fn resolve(text: &str) -> Result<Vec<SocketAddr>, Error> {
+    require_port(text)?;
+    let found =
+        timeout(LOOKUP_TIMEOUT, lookup_host(text)).await.unwrap_or_else(|it| Err(it.into()));
+    let unknown = || Error::new(ErrorKind::Unreachable, format!("cannot look up {text:?}"));
+    let mut found = Vec::from_iter(found.map_err(|error| unknown().with_source(error))?);
+    found.sort_by_key(SocketAddr::is_ipv6);
+    if found.is_empty() { Err(unknown()) } else { Ok(found) }
+}
+
+async fn first_address(text: &str) -> Result<SocketAddr, Error> {
+    Ok(resolve(text).await?[0])
+}
+
+fn require_port(text: &str) -> Result<(), Error> {
+    let is_host = |it: &str| {
+        !it.is_empty() && it.bytes().all(|it| it.is_ascii_alphanumeric() || b".-_".contains(&it))
+    };
+    let is_named =
+        text.split_once(':').is_some_and(|it| is_host(it.0) && it.1.parse::<u16>().is_ok());
+    if is_named || text.parse::<SocketAddr>().is_ok() {
+        return Ok(());
+    }
+    Err(input(format!("{text:?} is no address"))
+        .with_hint("write HOST:PORT, with an IPv6 address in brackets"))
+}
+
+fn input(message: impl Into<String>) -> Error {
+    Error::new(ErrorKind::Input, message)
+}

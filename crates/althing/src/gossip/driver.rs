@@ -1,0 +1,246 @@
+//! Runs the state machine of a node on real sockets and a real clock.
+
+use std::convert::Infallible;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_core::Time;
+use althing_core::codec::Reader;
+use althing_engine_api::sync::Mutex;
+use althing_gossip::{Datagram, Invalid, Node, Output, Start, State, TICKS_PER_PROBE};
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+
+use super::address::{Seeds, Sockets};
+use super::keys::OVERHEAD;
+use super::link::{Link, PROTOCOL, Request, TIMEOUT, encoded, within};
+use super::{Keys, Member, serve};
+use crate::{Error, ErrorKind, clock};
+
+/// The number of exchanges that run at a time. Further ones are left to a later round.
+const EXCHANGES_MAX: usize = 8;
+/// The number of waiting datagrams that are read before a tick.
+const DRAIN_MAX: usize = 1024;
+/// The probe intervals between two lookups of the seeds.
+const LOOKUP_PROBES: u32 = 5;
+/// The ticks among members, without any datagram, after which the node warns.
+const DEAF_TICKS: u32 = 10 * TICKS_PER_PROBE;
+/// The least time between two warnings about senders without the key.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) struct Driver {
+    pub(super) address: SocketAddr,
+    pub(super) keys: Mutex<Keys>,
+    /// That of the node, or `u64::MAX` once it has stopped.
+    pub(super) revision: watch::Sender<u64>,
+    node: Mutex<Node>,
+    /// It is closed with the node, although watches can keep the driver.
+    sender: Mutex<Option<UdpSocket>>,
+    exchanges: mpsc::Sender<SocketAddr>,
+    failure: watch::Sender<Option<Error>>,
+    last_warning: Mutex<Option<Instant>>,
+}
+
+const STOPPED: u64 = u64::MAX;
+
+/// Marks the node as stopped, also if its task is aborted.
+struct Running(Arc<Driver>);
+
+impl Driver {
+    pub(super) fn spawn(
+        start: Start,
+        Sockets { tcp, receiver, sender, address }: Sockets,
+        seeds: Seeds,
+        keys: Keys,
+        probe_interval: Duration,
+    ) -> (Arc<Self>, JoinHandle<()>) {
+        let (exchanges, wanted) = mpsc::channel(1);
+        let driver = Arc::new(Self {
+            address,
+            keys: Mutex::new(keys),
+            revision: watch::Sender::new(0),
+            node: Mutex::new(Node::new(start, now())),
+            sender: Mutex::new(Some(sender)),
+            exchanges,
+            failure: watch::Sender::new(None),
+            last_warning: Mutex::new(None),
+        });
+        let running = Running(driver.clone());
+        let task = tokio::spawn(async move {
+            let driver = &running.0;
+            tokio::select! {
+                () = driver.run(receiver, probe_interval / TICKS_PER_PROBE) => {}
+                () = driver.run_exchanges(wanted) => {}
+                never = driver.follow_seeds(seeds, probe_interval * LOOKUP_PROBES) => match never {},
+                never = serve::accept(driver, tcp) => match never {},
+            }
+        });
+        (driver, task)
+    }
+
+    /// Calls the node, and does what it asks for.
+    pub(super) fn call<T>(&self, call: impl FnOnce(&mut Node, Time) -> T) -> T {
+        let mut node = self.node.lock();
+        let value = call(&mut node, now());
+        for output in node.outputs() {
+            match output {
+                Output::Send(to, datagram) => self.send(to, &datagram),
+                Output::Exchange(to) => _ = self.exchanges.try_send(to),
+                Output::NameTaken(by) => {
+                    let message = format!("the node at {by} already has this name");
+                    let error =
+                        Error::new(ErrorKind::Busy, message).with_hint("choose another one");
+                    self.failure.send_replace(Some(error));
+                    node.leave(now());
+                }
+            }
+        }
+        let advance = |it: &mut u64| {
+            *it < node.revision() && {
+                *it = node.revision();
+                true
+            }
+        };
+        self.revision.send_if_modified(advance);
+        value
+    }
+
+    pub(super) fn members(&self) -> Vec<Member> {
+        let has_stopped = *self.revision.borrow() == STOPPED;
+        if has_stopped { Vec::new() } else { self.node.lock().members(now()) }
+    }
+
+    /// Returns the members now and after each change, until the node stops.
+    pub(super) fn lists(self: &Arc<Self>) -> BoxStream<'static, Vec<Member>> {
+        let mut revision = self.revision.subscribe();
+        revision.mark_changed();
+        let next = |(driver, mut revision): (Arc<Self>, watch::Receiver<u64>)| async move {
+            revision.changed().await.ok()?;
+            Some((Some(driver.members()).filter(|it| !it.is_empty())?, (driver, revision)))
+        };
+        stream::unfold((self.clone(), revision), next).fuse().boxed()
+    }
+
+    /// Returns the own member afterwards.
+    pub(super) fn change_tags(&self, changes: &[(&str, Option<&str>)]) -> Result<Member, Invalid> {
+        self.call(|node, now| {
+            node.set_tags(node.tags().changed(changes.iter().copied())?, now);
+            Ok(node.own_member(now))
+        })
+    }
+
+    pub(super) async fn exchange(&self, peer: SocketAddr) -> Result<(), Error> {
+        let keys = self.keys.lock().clone();
+        let exchange = async {
+            let mut link = Link::call(peer, keys, &Request::Exchange).await?;
+            let state = link.receive(State::decode).await?;
+            let own = self.call(|node, now| {
+                node.merge(&state, now);
+                node.state(now)
+            });
+            link.send(|writer| own.encode(writer)).await
+        };
+        within(TIMEOUT, peer, exchange).await
+    }
+
+    /// Waits until the node has stopped by itself, and has told the others.
+    pub(super) async fn failure(&self) -> Error {
+        let _ = self.revision.subscribe().wait_for(|it| *it == STOPPED).await;
+        let stopped = || Error::new(ErrorKind::Lost, "the runtime of this node has shut down");
+        self.failure.borrow().clone().unwrap_or_else(stopped)
+    }
+
+    pub(super) fn note_stranger(&self, peer: SocketAddr) {
+        let mut last = self.last_warning.lock();
+        if last.is_none_or(|it| it.elapsed() > WARNING_INTERVAL) {
+            *last = Some(Instant::now());
+            tracing::warn!("ignoring {peer}: it has another key or version, or is no gossip node");
+        }
+    }
+
+    /// Passes datagrams and ticks to the node until it has left.
+    async fn run(&self, socket: tokio::net::UdpSocket, tick: Duration) {
+        let (mut ticks, mut deaf_ticks) = (interval(tick), 0_u32);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut buffer = [0; Datagram::BYTES_MAX + OVERHEAD];
+        while !self.node.lock().has_left() {
+            let is_tick = tokio::select! {
+                _ = ticks.tick() => true,
+                _ = socket.readable() => false,
+            };
+            // After a pause, the answers in the socket count before the time does.
+            let received = std::iter::from_fn(|| {
+                let (length, source) = socket.try_recv_from(&mut buffer).ok()?;
+                Some(self.receive(&buffer[..length], source))
+            });
+            if received.take(DRAIN_MAX).filter(|is_valid| *is_valid).count() > 0 {
+                deaf_ticks = 0;
+            }
+            if is_tick {
+                self.call(Node::tick);
+                deaf_ticks = deaf_ticks.saturating_add((!self.node.lock().is_alone()).into());
+                if deaf_ticks == DEAF_TICKS {
+                    deaf_ticks += 1;
+                    tracing::warn!("no datagram arrives; check that UDP reaches {}", self.address);
+                }
+            }
+            tokio::task::consume_budget().await;
+        }
+        self.failure.borrow().iter().for_each(|error| tracing::warn!("this node stops: {error}"));
+    }
+
+    /// Returns whether the bytes are a datagram of this cluster.
+    fn receive(&self, bytes: &[u8], source: SocketAddr) -> bool {
+        let opened = self.keys.lock().open(PROTOCOL, bytes);
+        let datagram = opened.and_then(|it| Datagram::decode(&mut Reader::new(&it.0)).ok());
+        let Some(datagram) = datagram else {
+            self.note_stranger(source);
+            return false;
+        };
+        self.call(|node, now| node.receive(datagram, now));
+        true
+    }
+
+    /// A datagram that cannot leave is lost like any other.
+    fn send(&self, to: SocketAddr, datagram: &Datagram) {
+        let sealed = self.keys.lock().seal(PROTOCOL, encoded(|writer| datagram.encode(writer)));
+        let _ = self.sender.lock().as_ref().map(|socket| socket.send_to(&sealed, to));
+    }
+
+    async fn run_exchanges(&self, mut wanted: mpsc::Receiver<SocketAddr>) {
+        let exchange = |peer| async move {
+            match self.exchange(peer).await {
+                Err(error) if error.kind() == ErrorKind::Denied => self.note_stranger(peer),
+                Err(error) => tracing::debug!("cannot exchange the members: {error}"),
+                Ok(()) => {}
+            }
+        };
+        let wanted = stream::poll_fn(|context| wanted.poll_recv(context));
+        wanted.map(exchange).buffer_unordered(EXCHANGES_MAX).count().await;
+    }
+
+    async fn follow_seeds(&self, seeds: Seeds, pause: Duration) -> Infallible {
+        loop {
+            // While the name server is down, the last addresses are the best guess.
+            match seeds.resolve().await {
+                (found, Some(_)) if found.is_empty() => {}
+                (found, _) => self.call(|node, _| node.set_seeds(found)),
+            }
+            sleep(pause).await;
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.sender.lock().take();
+        self.0.revision.send_replace(STOPPED);
+    }
+}
+
+fn now() -> Time {
+    Time::from_nanos(clock::now().as_nanos() as u64)
+}

@@ -1,0 +1,106 @@
+//! Answers the TCP connections of other nodes and of [`Remote`](super::Remote).
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_gossip::State;
+use futures_util::StreamExt as _;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+
+use super::Member;
+use super::driver::Driver;
+use super::link::{Link, Request, TIMEOUT, within};
+use crate::{Error, ErrorKind};
+
+/// Of the connections that have shown no key yet, a further one ends the oldest.
+const STRANGERS_MAX: usize = 128;
+/// Maximum number of requests in progress, which are mostly watches.
+const REQUESTS_MAX: usize = 256;
+/// The least time between two lists for one watch, and between two failed accepts.
+const PAUSE: Duration = Duration::from_millis(50);
+
+pub(super) async fn accept(driver: &Arc<Driver>, listener: TcpListener) -> Infallible {
+    let (mut strangers, mut requests) = (JoinSet::new(), JoinSet::new());
+    let mut oldest_first = VecDeque::<AbortHandle>::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept() => match accepted {
+                Ok(connection) => {
+                    oldest_first.retain(|it| !it.is_finished());
+                    if oldest_first.len() >= STRANGERS_MAX {
+                        oldest_first.pop_front().inspect(|it| it.abort());
+                    }
+                    oldest_first.push_back(strangers.spawn(admit(driver.clone(), connection)));
+                }
+                Err(_) => sleep(PAUSE).await,
+            },
+            Some(admitted) = strangers.join_next() => {
+                if let (Ok(Some(call)), ..REQUESTS_MAX) = (admitted, requests.len()) {
+                    requests.spawn(answer(driver.clone(), call));
+                }
+            }
+            Some(_) = requests.join_next() => {}
+        }
+    }
+}
+
+type Call = (Link, Request, SocketAddr);
+
+async fn admit(driver: Arc<Driver>, connection: (TcpStream, SocketAddr)) -> Option<Call> {
+    let (peer, keys) = (connection.1, driver.keys.lock().clone());
+    let answered = within(TIMEOUT, peer, Link::answer(connection, keys)).await;
+    if answered.as_ref().is_err_and(|it| it.kind() == ErrorKind::Denied) {
+        driver.note_stranger(peer);
+    }
+    answered.ok().map(|(link, request)| (link, request, peer))
+}
+
+async fn answer(driver: Arc<Driver>, (mut link, request, peer): Call) -> Result<(), Error> {
+    match request {
+        Request::Exchange => {
+            let exchange = async {
+                let own = driver.call(|node, now| node.state(now));
+                link.send(|writer| own.encode(writer)).await?;
+                link.receive(State::decode).await
+            };
+            let state = within(TIMEOUT, peer, exchange).await?;
+            driver.call(|node, now| node.merge(&state, now));
+            Ok(())
+        }
+        Request::Members => send_members(&mut link, peer, driver.members()).await,
+        Request::Watch => {
+            let mut lists = driver.lists();
+            let quiet = |_| Some(driver.members());
+            while let Some(list) = timeout(TIMEOUT, lists.next()).await.unwrap_or_else(quiet) {
+                send_members(&mut link, peer, list).await?;
+                sleep(PAUSE).await;
+            }
+            Ok(())
+        }
+        Request::ChangeTags(changes) => {
+            let changes = Vec::from_iter(changes.iter().map(|it| (&*it.0, it.1.as_deref())));
+            let result = driver.change_tags(&changes);
+            let send = link.send(|writer| {
+                writer.bool(result.is_ok());
+                match &result {
+                    Ok(member) => member.encode(writer),
+                    Err(reason) => writer.bytes(reason.to_string().as_bytes()),
+                }
+            });
+            within(TIMEOUT, peer, send).await
+        }
+    }
+}
+
+async fn send_members(link: &mut Link, peer: SocketAddr, list: Vec<Member>) -> Result<(), Error> {
+    // An empty list is that of a node that has stopped, and says nothing about the others.
+    if list.is_empty() {
+        return Err(Error::new(ErrorKind::Lost, "the node has stopped"));
+    }
+    within(TIMEOUT, peer, link.send(|writer| list.iter().for_each(|it| it.encode(writer)))).await
+}
