@@ -21,6 +21,7 @@ mod outcome;
 mod output;
 #[cfg(test)]
 mod pages;
+mod peer;
 mod process_group;
 mod runner;
 mod runtime;

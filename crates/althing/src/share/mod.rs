@@ -36,7 +36,8 @@ use std::time::Duration;
 
 pub use peer::{Complete, Peer, Phase, Progress};
 
-use crate::Althing;
+use crate::kv::Write;
+use crate::{Althing, Error};
 
 /// A named file or folder, and the settings of this machine. [`Althing::share`] creates it.
 #[derive(Clone, Debug)]
@@ -47,13 +48,15 @@ pub struct Share {
     listen: Option<SocketAddr>,
     advertise: Option<String>,
     replaces: bool,
+    is_versioned: bool,
     wait: Duration,
 }
 
 impl Share {
     pub(crate) fn new(althing: &Althing, name: &str) -> Self {
         let (althing, name, wait) = (althing.clone(), name.to_owned(), Duration::from_secs(60));
-        Self { althing, name, listen: None, advertise: None, replaces: false, wait }
+        let (replaces, is_versioned) = (false, false);
+        Self { althing, name, listen: None, advertise: None, replaces, is_versioned, wait }
     }
 
     /// Sets where this peer listens. The default is a free port on the address by which this
@@ -75,6 +78,20 @@ impl Share {
     /// Sets how long a fetch waits while no peer sends anything. The default is a minute.
     pub fn wait(self, wait: Duration) -> Self {
         Self { wait, ..self }
+    }
+
+    /// Makes [`Self::serve`] use the name `NAME/DIGEST`, with the [digest](Complete::digest) of the
+    /// content. Such a name never gets other content.
+    pub fn versioned(self) -> Self {
+        Self { is_versioned: true, ..self }
+    }
+
+    /// Removes the name from the engine. A source that still runs writes it again.
+    ///
+    /// # Errors
+    /// The engine fails.
+    pub async fn delete(self) -> Result<(), Error> {
+        self.althing.kv().write(Write::delete(self.key()?)).await.map(drop)
     }
 
     /// Makes `path` the content of this name, and serves it in the background. Fetches that have

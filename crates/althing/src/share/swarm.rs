@@ -58,7 +58,7 @@ struct Start {
 }
 
 pub(super) async fn serve(
-    share: Share,
+    mut share: Share,
     path: PathBuf,
     report: Arc<Report>,
 ) -> Result<Infallible, Error> {
@@ -78,7 +78,11 @@ pub(super) async fn serve(
         return Err(Error::new(ErrorKind::Input, "the list of files exceeds 128 MiB")
             .with_hint("share an archive of the folder"));
     }
-    let record = share.publish(digest(&encoded)).await?;
+    let digest = digest(&encoded);
+    if share.is_versioned {
+        share.name = format!("{}/{}", share.name, hex(&digest));
+    }
+    let record = share.publish(digest).await?;
     let stored = (0..manifest.layout.piece_count()).collect();
     let start = Start { record, manifest, encoded, root, stored, role: Role::Source };
     Swarm::new(share, start, address, report).run(listener, None).await

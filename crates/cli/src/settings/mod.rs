@@ -10,7 +10,7 @@ mod page;
 pub(crate) mod read_lease;
 mod retention;
 mod security;
-mod size;
+pub(crate) mod size;
 mod suggest;
 mod table;
 pub(crate) mod tokens;

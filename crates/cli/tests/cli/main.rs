@@ -36,6 +36,7 @@ mod ring_nginx;
 mod ring_owner;
 mod ring_plan;
 mod sagas;
+mod send;
 mod share;
 mod snapshot;
 mod support;

@@ -4,6 +4,7 @@ mod connection;
 mod inputs;
 mod needs;
 mod run;
+mod sent;
 mod show;
 mod spool;
 mod stored;
@@ -154,7 +155,13 @@ pub(crate) async fn manage(
             return print_results(&althing, &target.name, follow, &printer).await;
         }
         JobsCommand::Cancel(target) => target.open(global).await?.cancel().await?,
-        JobsCommand::Delete(target) => target.open(global).await?.delete().await?,
+        JobsCommand::Delete(Target { name, engine }) => {
+            let althing = Connection::open(&engine, global).await?.althing;
+            let job: CommandJob = althing.jobs(&name);
+            let description = Description::of(&require(&job, &name).await?).unwrap_or_default();
+            job.delete().await?;
+            sent::forget(&althing, &name, &description.sent).await?;
+        }
     }
     Ok(Outcome::Done)
 }

@@ -35,6 +35,19 @@ pub(super) struct Description {
     /// The variables of `--env`, and the exported functions that the command names.
     #[serde(default)]
     pub(super) environment: BTreeMap<String, Text>,
+    /// The paths of `--send`. The tasks then run in a copy of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) sent: Vec<Sent>,
+}
+
+/// A file or folder that travels to the workers as a share.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Sent {
+    pub(super) name: Text,
+    pub(super) digest: String,
+    pub(super) is_folder: bool,
+    /// About the room that it takes on a disk.
+    pub(super) bytes: u64,
 }
 
 /// How a job's tasks run. A second run can change it.

@@ -36,7 +36,7 @@ const ERROR_PAUSE: Duration = Duration::from_secs(10);
 Anyone who can write to the engine can make this process run commands as its user. --only and
 --allow limit that. --allow compares the program exactly as the job names it, and does not limit its
 arguments. With it, commands run in this process's working folder, and a job that sets variables
-is skipped. A quoted command needs `sh`.
+or sends files is skipped. A quoted command needs `sh`.
 
 SIGTERM and Ctrl-C end the running commands and hand their tasks back. After `althing jobs drain`,
 the worker finishes them and exits.
@@ -75,7 +75,7 @@ pub(crate) async fn work(
     let worker = Worker {
         althing: connection.althing.clone(),
         arguments,
-        machine: Machine::new(&arguments.machine)?,
+        machine: Machine::new(&connection.althing, &arguments.machine)?,
         is_stopping: watch::Sender::new(false),
         format: global.format(),
     };
@@ -198,6 +198,7 @@ impl Worker<'_> {
         let is_script = template.is_one_script();
         let reason = match description.environment.keys().next() {
             _ if allowed.is_empty() => return true,
+            _ if !description.sent.is_empty() => "it sends files, which can be any program".into(),
             _ if is_script && (names(DEFAULT_SHELL.as_bytes()) || program.is_some_and(names)) => {
                 return true;
             }

@@ -27,7 +27,7 @@ const ADVICE: [(&str, &str); 14] = [
     ),
     (
         "--transfer --transferfile --return --trc --basefile --bf --cleanup",
-        "put the files into a folder that all machines share",
+        "write --send PATH; files come back only through a shared folder or standard output",
     ),
     ("-t", "write -v, or --dry-run"),
     ("--trim", r"write {= s/^\s+//; s/\s+$// =} for the input; --colsep trims each column"),
@@ -95,6 +95,10 @@ pub(crate) struct RunArguments {
     /// Run inputs with the same key on the same machine; KEY has replacement strings, as in {//}
     #[arg(long, value_name = "KEY")]
     pub(super) sticky: Option<OsString>,
+    /// Bring this folder to each worker, and run the tasks in it; files, or several paths, are put
+    /// side by side
+    #[arg(long, value_name = "PATH")]
+    pub(super) send: Vec<PathBuf>,
     /// Time until the tasks of a dead worker start elsewhere
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = duration::parse)]
     pub(super) lease: Duration,

@@ -35,8 +35,8 @@ impl TaskArguments {
         };
         let folder =
             Text(std::env::current_dir().unwrap_or_default().into_os_string().into_encoded_bytes());
-        let mut description =
-            Description { command, folder, shell, syntax, environment: self.environment()? };
+        let (environment, sent) = (self.environment()?, Vec::new());
+        let mut description = Description { command, folder, shell, syntax, environment, sent };
         needs::add_functions(&mut description);
         match needs::variable_of_parallel(&description) {
             Some(name) => Err(Failure::usage(format!("Althing does not set ${name}"))

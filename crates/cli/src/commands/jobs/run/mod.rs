@@ -7,6 +7,7 @@ mod progress;
 mod summary;
 
 use std::cell::Cell;
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use self::arguments::HaltOption;
 pub(crate) use self::arguments::{RunArguments, advice_for};
 use super::connection::Connection;
 use super::inputs::{Inputs, Sources};
+use super::sent::{self, Offer};
 use super::show::{Folder, JobLog, Printer, counts_text, status_json};
 use super::stored::{CommandJob, Description, Input, Parameters, rows};
 use super::template::{Label, Strings, Syntax, Template, Values};
@@ -48,6 +50,7 @@ pub(crate) async fn run(
     let format = global.format();
     let words: Vec<_> = arguments.command.iter().map(|it| it.as_encoded_bytes().to_vec()).collect();
     let (command, sources) = Sources::split(&words, &arguments.inputs.arg_file)?;
+    command.first().map(|word| sent::require_program(word, &arguments.send)).transpose()?;
     let is_typed = sources.reads_stdin() && io::stdin().is_terminal();
     if is_typed {
         let what = if command.is_empty() { "commands" } else { "inputs" };
@@ -57,7 +60,7 @@ pub(crate) async fn run(
         );
     }
     let opened = arguments.inputs.open(sources).await?;
-    let mut description = arguments.tasks.describe(command, opened.syntax.clone())?;
+    let description = arguments.tasks.describe(command, opened.syntax.clone())?;
     command::warn_of_strings(&description, opened.has_several_values());
     let printer = arguments.printer(&description, format)?;
     // Other workers take the place of `-j 0`.
@@ -69,41 +72,12 @@ pub(crate) async fn run(
     }
 
     let connection = Connection::open(&arguments.engine, global).await?;
-    if connection.is_new
-        || arguments.detach
-        || arguments.machine.slots() == 0
-        || io::stderr().is_terminal()
-    {
-        connection.default_note().inspect(|text| note(format, text));
-    }
-    let job = connection.althing.jobs(&arguments.name);
-    let before = prepare(&connection, arguments, &mut description, format).await?;
-    let parameters = arguments.tasks.parameters(&description);
-    let signals = Signals::listen()?;
-    let works = !arguments.detach && arguments.machine.slots() > 0;
-    let run = Run {
-        job,
-        arguments,
-        stored: before
-            .as_ref()
-            .map_or_else(|| description.to_json(&parameters), |it| it.description.clone()),
-        description,
-        parameters,
-        // An existing job looks finished until its submission is accepted.
-        stage: watch::Sender::new(if before.is_some() { Stage::Comparing } else { Stage::Working }),
-        before,
-        machine: works.then(|| Machine::new(&arguments.machine)).transpose()?,
-        live: arguments
-            .output
-            .line_buffer
-            .then(|| Arc::new(Live::new(arguments.output.keep_order))),
-        connection,
-        format,
-        is_typed,
-        is_submitted: Cell::new(false),
+    let outcome = async {
+        let run = Run::new(&connection, arguments, description, format, is_typed).await?;
+        run.run_until_signal(inputs, printer, Signals::listen()?).await
     };
-    let outcome = run.run_until_signal(inputs, printer, signals).await;
-    run.connection.close().await;
+    let outcome = outcome.await;
+    connection.close().await;
     outcome
 }
 
@@ -116,7 +90,8 @@ enum Stage {
 }
 
 struct Run<'a> {
-    connection: Connection,
+    connection: &'a Connection,
+    offer: Offer,
     job: CommandJob,
     arguments: &'a RunArguments,
     description: Description,
@@ -192,11 +167,16 @@ async fn prepare(
         return Ok(None);
     };
     let exists = format!("the job `{}` exists ({})", status.name, counts_text(&status));
+    let found = Description::of(&status).unwrap_or_default();
+    let forget = async |lost: &Description, kept: &Description| {
+        let unused = lost.sent.iter().filter(|it| !kept.sent.contains(it));
+        sent::forget(&connection.althing, &arguments.name, unused).await
+    };
     if arguments.replace {
         note(format, &format!("{exists}; deleting it with its results"));
-        return Ok(job.delete().await.map(|()| None)?);
+        job.delete().await?;
+        return Ok(forget(&found, description).await.map(|()| None)?);
     }
-    let found = Description::of(&status).unwrap_or_default();
     if found.command == description.command {
         description.shell.clone_from(&found.shell);
     }
@@ -204,12 +184,14 @@ async fn prepare(
         _ if status.phase == Phase::Cancelled => Some("it is cancelled"),
         found if found.command != description.command => Some("it has another command"),
         found if found.folder != description.folder => Some("it has another working folder"),
+        found if found.sent != description.sent => Some("it has sent other files"),
         found if found.environment != description.environment => {
             Some("it has other variables or functions")
         }
         found => (found != description).then_some("it has other options for its inputs"),
     };
     if let Some(cause) = difference {
+        forget(description, &found).await?;
         return Err(Failure::usage(exists).cause(cause).hint(REPLACE_HINT));
     }
     note(
@@ -223,7 +205,51 @@ async fn prepare(
     Ok(Some(status))
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    async fn new(
+        connection: &'a Connection,
+        arguments: &'a RunArguments,
+        mut description: Description,
+        format: Format,
+        is_typed: bool,
+    ) -> Result<Self, Failure> {
+        let RunArguments { name, machine, send, output, .. } = arguments;
+        let (althing, works) = (&connection.althing, !arguments.detach && machine.slots() > 0);
+        if connection.is_new || !works || io::stderr().is_terminal() {
+            connection.default_note().inspect(|text| note(format, text));
+        }
+        let offer =
+            Offer::new((althing, name), &machine.files, send, &mut description, format).await?;
+        if connection.default_note().is_none() {
+            offer.note_if_local(format);
+        }
+        let before = prepare(connection, arguments, &mut description, format).await?;
+        let parameters = arguments.tasks.parameters(&description);
+        Ok(Self {
+            job: althing.jobs(name),
+            arguments,
+            stored: before
+                .as_ref()
+                .map_or_else(|| description.to_json(&parameters), |it| it.description.clone()),
+            description,
+            parameters,
+            // An existing job looks finished until its submission is accepted.
+            stage: watch::Sender::new(if before.is_some() {
+                Stage::Comparing
+            } else {
+                Stage::Working
+            }),
+            before,
+            machine: works.then(|| Machine::new(althing, machine)).transpose()?,
+            live: output.line_buffer.then(|| Arc::new(Live::new(output.keep_order))),
+            connection,
+            offer,
+            format,
+            is_typed,
+            is_submitted: Cell::new(false),
+        })
+    }
+
     async fn run_until_signal(
         &self,
         inputs: Inputs,
@@ -233,6 +259,7 @@ impl Run<'_> {
         let leading = async {
             let outcome = tokio::select! {
                 outcome = self.submit_and_follow(inputs, printer) => outcome,
+                never = self.warn_if_source_fails() => match never {},
                 signal = signals.received() => {
                     self.say_what_goes_on();
                     Ok(Outcome::Exit(exit_code(signal)))
@@ -242,6 +269,13 @@ impl Run<'_> {
             Ok(outcome)
         };
         tokio::try_join!(leading, self.work()).and_then(|(outcome, ())| outcome)
+    }
+
+    /// The copies of the workers serve the job as well.
+    async fn warn_if_source_fails(&self) -> Infallible {
+        let Failure { message, .. } = self.offer.failed().await;
+        warn(&format!("{message}; the job keeps its first files, if a worker has them"));
+        std::future::pending().await
     }
 
     async fn submit_and_follow(
@@ -266,9 +300,10 @@ impl Run<'_> {
             return tokio::try_join!(submit, follow).map(|(_, outcome)| outcome);
         }
         let (total, name) = (submit.await?.total, &self.arguments.name);
-        let status = super::require(&self.job, name).await?;
+        let (status, work) =
+            (super::require(&self.job, name).await?, self.connection.command("work"));
+        self.offer.hand_over(&self.job, &work, self.format).await?;
         if !self.warn_if_nothing_ran(&status, None) {
-            let work = self.connection.command("work");
             note(self.format, &format!("`{name}` is submitted; {work} runs its tasks ({total})"));
         }
         if self.format == Format::Json {

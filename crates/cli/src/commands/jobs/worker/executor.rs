@@ -72,6 +72,7 @@ impl Executor {
         machine: &Arc<Machine>,
         job: &CommandJob,
         (status, description): (&Status, &Description),
+        copy: Option<&Path>,
         terms: Terms,
     ) -> Result<Arc<Self>, Error> {
         let parameters = Parameters::of(status);
@@ -84,7 +85,7 @@ impl Executor {
             );
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
-        let wanted = Path::new(OsStr::from_bytes(&description.folder.0));
+        let wanted = copy.unwrap_or_else(|| Path::new(OsStr::from_bytes(&description.folder.0)));
         let own = std::env::current_dir().unwrap_or_default();
         let folder = (!terms.keeps_folder && wanted.is_dir()).then(|| wanted.to_owned());
         let warning = (folder.is_none() && !terms.keeps_folder).then(|| {

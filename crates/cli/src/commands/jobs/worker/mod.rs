@@ -7,12 +7,13 @@ pub(super) mod roster;
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use althing::jobs::{Slots, Status};
-use althing::{Error, ErrorKind};
+use althing::{Althing, Error, ErrorKind};
 use clap::Args;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -20,6 +21,7 @@ use tokio::sync::oneshot;
 use self::executor::Executor;
 pub(super) use self::live::{Lines, Live};
 use self::roster::{Engagement, Entry};
+use super::sent::{Copy, FileArguments};
 use super::stored::{CommandJob, Description};
 use crate::failure::Failure;
 use crate::output::warn;
@@ -40,6 +42,8 @@ pub(super) struct MachineArguments {
     /// Name of this machine in results and for --sticky [default: the host name]
     #[arg(long, value_name = "NAME")]
     machine: Option<String>,
+    #[command(flatten)]
+    pub(super) files: FileArguments,
 }
 
 impl MachineArguments {
@@ -69,6 +73,8 @@ pub(super) struct Machine {
     pub(super) name: String,
     pub(super) slots: Slots,
     slot_count: u32,
+    althing: Althing,
+    files: FileArguments,
     runner: Runner,
     /// The number of commands that run.
     commands: AtomicU32,
@@ -87,12 +93,17 @@ pub(super) struct Terms {
 }
 
 impl Machine {
-    pub(super) fn new(arguments: &MachineArguments) -> Result<Arc<Self>, Failure> {
+    pub(super) fn new(
+        althing: &Althing,
+        arguments: &MachineArguments,
+    ) -> Result<Arc<Self>, Failure> {
         let host = || rustix::system::uname().nodename().to_string_lossy().into_owned();
         Ok(Arc::new(Self {
             name: arguments.machine.clone().unwrap_or_else(host),
             slots: arguments.slots().into(),
             slot_count: arguments.slots(),
+            althing: althing.clone(),
+            files: arguments.files.clone(),
             runner: Runner::new()?,
             commands: AtomicU32::new(0),
             tasks: Mutex::default(),
@@ -111,8 +122,17 @@ impl Machine {
     ) -> Result<(), Error> {
         let name = &status.name;
         self.jobs.lock().insert(name.clone(), Engagement::new(status));
+        let (mut stop, mut copy) = (pin!(stop), None);
         let result = async {
-            let executor = Executor::new(self, job, (status, description), terms)?;
+            if !description.sent.is_empty() {
+                copy = tokio::select! {
+                    copy = Copy::get(&self.althing, &self.files, name, &description.sent) => Some(copy?),
+                    () = self.needs_no_files(job, status.id) => return Ok(()),
+                    () = &mut stop => return Ok(()),
+                };
+            }
+            let folder = copy.as_ref().map(|it| &*it.folder);
+            let executor = Executor::new(self, job, (status, description), folder, terms)?;
             let worker = job.worker().only(status.id).slots(self.slots.clone()).machine(&self.name);
             let worker = worker.grace(GRACE + Duration::from_secs(1));
             // On the thread of the tasks, the end of one starts the next without a wake-up.
@@ -129,7 +149,13 @@ impl Machine {
             };
             joined.expect("the worker does not panic")
         };
-        match result.await {
+        let result = result.await;
+        if let Some(copy) = copy
+            && let Some(path) = copy.release().await
+        {
+            warn(&format!("a task of `{name}` has written to {path:?}, which is not kept"));
+        }
+        match result {
             Err(error) if error.kind() == ErrorKind::Unsupported => {
                 warn(&format!("{} leaves the job `{name}`: {}", self.name, error.message()));
                 self.update(name, |it| it.left = Some(error.message().to_owned()));
@@ -139,6 +165,15 @@ impl Machine {
                 self.jobs.lock().remove(name);
                 result
             }
+        }
+    }
+
+    /// Waits until other machines have done the job, or this one drains.
+    async fn needs_no_files(&self, job: &CommandJob, id: u32) {
+        let is_open =
+            |it: Option<Status>| it.is_some_and(|it| it.id == id && !it.phase.has_stopped());
+        while !self.slots.is_draining() && job.status().await.map_or(true, is_open) {
+            tokio::time::sleep(Duration::from_millis(500)).await;
         }
     }
 

@@ -1,0 +1,157 @@
+//! The folder in which a machine keeps the files of jobs. Its calls block.
+//!
+//! ```text
+//! althing/sent/                locked while a place is chosen
+//!     DIGESTS.BYTES.NUMBER/    locked by the one process that uses it; its time is the last use
+//!         files/               what was sent
+//! ```
+
+use std::fs::{self, DirBuilder, File, Metadata};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use crate::commands::jobs::stored::Sent;
+use crate::failure::{Failure, Kind};
+use crate::output::format_size;
+
+/// The folder for one copy. No other process uses or removes it until this is dropped.
+pub(super) struct Place {
+    pub(super) folder: PathBuf,
+    _lock: File,
+    /// The time of the last change in it, once it is sealed.
+    sealed: (i64, i64),
+}
+
+/// A place that exists.
+struct Kept {
+    used: SystemTime,
+    path: PathBuf,
+    bytes: u64,
+    /// `None` if it is in use.
+    lock: Option<File>,
+}
+
+impl Place {
+    /// Takes a free place with this content, or makes room for one within `limit` bytes.
+    pub(super) fn take(sent: &[Sent], limit: u64) -> Result<Self, Failure> {
+        let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
+        let cache = cache.filter(|it| it.is_absolute());
+        let cache = cache.or_else(|| Some(std::env::home_dir()?.join(".cache")));
+        let root = cache.unwrap_or_default().join("althing/sent");
+        let bytes = sent.iter().fold(0, |sum: u64, it| sum.saturating_add(it.bytes));
+        let digits = sent.iter().flat_map(|it| it.digest.chars().take(20));
+        let key = format!("{}.{bytes}.", String::from_iter(digits.filter(char::is_ascii_hexdigit)));
+        let full = || {
+            let [bytes, limit] = [bytes, limit].map(format_size);
+            Failure::new(Kind::Other, format!("{bytes} do not fit into the cache of {limit}"))
+                .hint("raise --cache-size")
+        };
+        take(&root, &key, bytes, limit).map_err(|error| unusable(&root, error))?.ok_or_else(full)
+    }
+
+    /// Makes the copy read-only. Results do not travel back, so a task must not leave any here.
+    pub(super) fn seal(mut self) -> Result<Self, Failure> {
+        let seal = |path: &Path, found: &Metadata| {
+            fs::set_permissions(path, fs::Permissions::from_mode(found.mode() & 0o555))
+        };
+        walk(&self.folder, seal).map_err(|error| unusable(&self.folder, error))?;
+        self.sealed = self.last_change().map(|it| it.0).unwrap_or_default();
+        Ok(self)
+    }
+
+    pub(super) fn changed_path(&self) -> Option<PathBuf> {
+        self.last_change().filter(|it| it.0 > self.sealed).map(|it| it.1)
+    }
+
+    /// Of two with the same time, the file comes after its folder.
+    fn last_change(&self) -> Option<((i64, i64), PathBuf)> {
+        let mut last = None;
+        let _ = walk(&self.folder, |path, found| {
+            last = last.take().max(Some(((found.ctime(), found.ctime_nsec()), path.to_owned())));
+            Ok(())
+        });
+        last
+    }
+}
+
+/// Returns `None` if the places in use leave no room.
+fn take(root: &Path, key: &str, bytes: u64, limit: u64) -> io::Result<Option<Place>> {
+    DirBuilder::new().recursive(true).mode(0o700).create(root)?;
+    let choosing = File::open(root)?;
+    choosing.lock()?;
+    let mut kept = Vec::from_iter(fs::read_dir(root)?.filter_map(|it| Kept::open(it.ok()?.path())));
+    kept.sort_by_key(|it| it.used);
+    let has_key =
+        |it: &Kept| it.path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(key));
+    let own =
+        kept.iter().rposition(|it| it.lock.is_some() && has_key(it)).map(|at| kept.remove(at));
+    let sum = |places: &mut dyn Iterator<Item = &Kept>| {
+        places.fold(bytes, |sum, it| sum.saturating_add(it.bytes))
+    };
+    if sum(&mut kept.iter().filter(|it| it.lock.is_none())) > limit {
+        return Ok(None);
+    }
+    let mut total = sum(&mut kept.iter());
+    let is_disk_full = || {
+        let disk = rustix::fs::fstatvfs(&choosing).ok().filter(|it| it.f_blocks > 0);
+        own.is_none() && disk.is_some_and(|it| it.f_bavail.saturating_mul(it.f_frsize) < bytes)
+    };
+    for oldest in kept.iter().filter(|it| it.lock.is_some()) {
+        if total > limit || is_disk_full() {
+            unseal(&oldest.path).and_then(|()| fs::remove_dir_all(&oldest.path))?;
+            total -= oldest.bytes;
+        }
+    }
+    let own = match own {
+        Some(own) => own,
+        None => {
+            let mut paths = (0..=kept.len()).map(|number| root.join(format!("{key}{number}")));
+            let path = paths.find(|it| !it.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
+            fs::create_dir(&path)?;
+            Kept::open(path).ok_or(io::ErrorKind::NotFound)?
+        }
+    };
+    let (lock, folder) = (own.lock.ok_or(io::ErrorKind::WouldBlock)?, own.path.join("files"));
+    fs::create_dir_all(&folder).and_then(|()| unseal(&folder))?;
+    lock.set_modified(SystemTime::now())?;
+    Ok(Some(Place { folder, _lock: lock, sealed: (0, 0) }))
+}
+
+impl Kept {
+    fn open(path: PathBuf) -> Option<Self> {
+        let bytes = path.file_name()?.to_str()?.split('.').nth(1)?.parse().ok()?;
+        let folder = File::open(&path).ok()?;
+        let used = folder.metadata().and_then(|it| it.modified()).ok()?;
+        Some(Self { used, path, bytes, lock: folder.try_lock().is_ok().then_some(folder) })
+    }
+}
+
+fn unseal(folder: &Path) -> io::Result<()> {
+    walk(folder, |path, found| match found.is_dir() {
+        true => fs::set_permissions(path, fs::Permissions::from_mode(found.mode() | 0o700)),
+        false => Ok(()),
+    })
+}
+
+/// Visits all but links, and a folder before its content.
+fn walk(root: &Path, mut visit: impl FnMut(&Path, &Metadata) -> io::Result<()>) -> io::Result<()> {
+    let mut unread = vec![root.to_owned()];
+    while let Some(path) = unread.pop() {
+        let found = path.symlink_metadata()?;
+        if !found.is_symlink() {
+            visit(&path, &found)?;
+        }
+        if found.is_dir() {
+            unread.extend(path.read_dir()?.flatten().map(|it| it.path()));
+        }
+    }
+    Ok(())
+}
+
+fn unusable(path: &Path, error: io::Error) -> Failure {
+    Failure::new(Kind::Other, format!("cannot use {path:?}"))
+        .cause(error)
+        .hint("set XDG_CACHE_HOME to a folder with room")
+}

@@ -1,0 +1,143 @@
+//! `althing run --send`: brings files to the workers of a job, from peer to peer.
+//!
+//! Each path is the share `job/NAME/DIGEST`. The submitter's own tasks run in a copy too, so that
+//! all machines behave alike, and no task changes the source.
+
+mod cache;
+mod offer;
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+
+use althing::share::{Complete, Peer};
+use althing::{Althing, Error, ErrorKind};
+use clap::Args;
+use futures_util::future::try_join_all;
+
+use self::cache::Place;
+pub(super) use self::offer::{Offer, require_program};
+use super::stored::Sent;
+use crate::failure::Failure;
+use crate::peer::PeerAddress;
+use crate::runtime::blocking;
+
+/// The options of a process that gives or gets the files of jobs.
+#[derive(Args, Clone, Debug)]
+pub(super) struct FileArguments {
+    #[command(flatten)]
+    address: PeerAddress,
+    /// Room for the files of --send, in althing/sent under XDG_CACHE_HOME or ~/.cache
+    #[arg(long, value_name = "SIZE", default_value = "50GiB", env = "ALTHING_CACHE_SIZE")]
+    #[arg(value_parser = crate::settings::size::parse)]
+    cache_size: u64,
+}
+
+/// This machine's copy of a job's files. It serves them until it is dropped.
+pub(super) struct Copy {
+    /// Where the tasks run.
+    pub(super) folder: PathBuf,
+    _peers: Vec<Peer>,
+    place: Place,
+}
+
+impl Copy {
+    /// Fails with [`ErrorKind::Unsupported`], because other machines may still run the job.
+    pub(super) async fn get(
+        althing: &Althing,
+        arguments: &FileArguments,
+        job: &str,
+        sent: &[Sent],
+    ) -> Result<Self, Error> {
+        let get = async {
+            let (wanted, limit) = (sent.to_vec(), arguments.cache_size);
+            let place = blocking(move || Place::take(&wanted, limit)).await?;
+            let get = |sent| get_one(althing, &arguments.address, job, sent, &place.folder);
+            let (peers, paths): (_, Vec<_>) =
+                try_join_all(sent.iter().map(get)).await?.into_iter().unzip();
+            let folder = match (sent, &paths[..]) {
+                ([Sent { is_folder: true, .. }], [path]) => path.clone(),
+                _ => place.folder.clone(),
+            };
+            let place = blocking(move || place.seal()).await?;
+            Ok(Self { folder, _peers: peers, place })
+        };
+        get.await.map_err(|Failure { message, cause, hint, .. }| {
+            let parts = Vec::from_iter([Some(message), cause].into_iter().flatten());
+            let hint = hint.map(|it| format!("; {it}")).unwrap_or_default();
+            let message = format!("cannot get its files: {}{hint}", parts.join(": "));
+            Error::new(ErrorKind::Unsupported, message)
+        })
+    }
+
+    /// Returns a path that a task has written in spite of its mode, as root can.
+    pub(super) async fn release(self) -> Option<PathBuf> {
+        let place = self.place;
+        blocking(move || place.changed_path()).await
+    }
+}
+
+/// Returns the peer that serves the copy, and its path.
+async fn get_one(
+    althing: &Althing,
+    address: &PeerAddress,
+    job: &str,
+    sent: &Sent,
+    folder: &Path,
+) -> Result<(Peer, PathBuf), Failure> {
+    // As a source, a kept copy needs no other peer.
+    let name = Path::new(OsStr::from_bytes(&sent.name.0)).file_name();
+    if let Some(path) = name.map(|it| folder.join(it)).filter(|it| it.exists()) {
+        let serve = |at: &PeerAddress| at.share(althing, &prefix(job)).versioned().serve(&path);
+        match complete(address, serve).await {
+            Ok((peer, found)) if found.digest == sent.digest => return Ok((peer, path)),
+            Ok((peer, found)) => {
+                drop(peer);
+                althing.share(&share_name(job, &found.digest)).delete().await?;
+            }
+            Err(_) => {}
+        }
+    }
+    let name = share_name(job, &sent.digest);
+    match complete(address, |at| at.share(althing, &name).replace(true).fetch(folder)).await {
+        Ok((peer, copy)) => Ok((peer, copy.path)),
+        Err(error) if error.kind() == ErrorKind::Unreachable => Err(Failure::from(error)
+            .hint("repeat `althing run`, with a --listen address that this machine reaches")),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// A fixed port can be that of another path or job. A peer that nobody reaches still gets its copy.
+async fn complete(
+    address: &PeerAddress,
+    start: impl Fn(&PeerAddress) -> Peer,
+) -> Result<(Peer, Complete), Error> {
+    let is_taken = |error: &Error| {
+        let source = std::error::Error::source(error).and_then(|it| it.downcast_ref());
+        source.is_some_and(|it: &io::Error| it.kind() == io::ErrorKind::AddrInUse)
+    };
+    let mut peer = start(address);
+    if peer.complete().await.is_err_and(|it| is_taken(&it)) {
+        peer = start(&address.with_free_port());
+    }
+    peer.complete().await.map(|complete| (peer, complete))
+}
+
+/// Removes the names of a job's files from the engine.
+pub(super) async fn forget(
+    althing: &Althing,
+    job: &str,
+    sent: impl IntoIterator<Item = &Sent>,
+) -> Result<(), Error> {
+    let delete = |sent: &Sent| althing.share(&share_name(job, &sent.digest)).delete();
+    try_join_all(sent.into_iter().map(delete)).await.map(drop)
+}
+
+fn prefix(job: &str) -> String {
+    format!("job/{job}")
+}
+
+fn share_name(job: &str, digest: &str) -> String {
+    format!("{}/{digest}", prefix(job))
+}

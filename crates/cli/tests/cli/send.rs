@@ -1,0 +1,99 @@
+//! `althing run --send`, with workers that have neither the program nor the data.
+
+use std::process::Command;
+
+use rustix::process::Signal;
+
+use crate::support::{self, Background, Site, code, stderr, wait_until};
+
+fn site_with_app() -> Site {
+    let site = Site::new();
+    site.bash(
+        r#"mkdir -p app/data; echo one > app/data/a; echo two > app/data/b
+        printf '#!/bin/sh\ntr a-z A-Z < "$1"\n' > app/upper; chmod +x app/upper"#,
+    );
+    site
+}
+
+/// Each machine has its own cache.
+fn on(machine: &str, site: &Site, line: &str) -> Command {
+    let mut command = site.command(line, "");
+    command.env("XDG_CACHE_HOME", site.path(machine));
+    command
+}
+
+fn prints(mut command: Command) -> String {
+    let output = support::feed(&mut command, b"");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+#[test]
+fn a_detached_job_outlives_its_submitter_its_files_and_a_restart_of_its_worker() {
+    let site = site_with_app();
+    site.prints("run first --detach -- true ::: a");
+    let line = "run up --detach --after first --send app -- ./upper {} ::: data/a data/b";
+    let mut submitter = Background::of(on("here", &site, line));
+    submitter.wait_for_error("waiting until a worker has the files");
+    let mut worker = Background::of(on("one", &site, "work --only up"));
+    assert_eq!(submitter.ended().0, Some(0));
+    worker.signal(Signal::KILL);
+    worker.ended();
+    site.bash("rm -r app");
+
+    // Only the cache of `one` has the files now.
+    let _workers = ["one", "two"].map(|it| Background::of(on(it, &site, "work --only up")));
+    let copies = || site.bash("find two -name upper -not -path '*/.althing-*' | wc -l");
+    wait_until("the new worker has a copy", || copies() == "1\n");
+    site.prints("work --only first --wait 100ms");
+    assert_eq!(site.prints("jobs results up --follow"), "ONE\nTWO\n");
+}
+
+#[test]
+fn the_own_tasks_run_in_a_read_only_copy_and_other_files_need_another_job() {
+    let site = site_with_app();
+    let port = format!("--listen 127.0.0.1:{}", althing_testbed::free_port());
+    let line = format!("run up {port} --send app/upper -- ls -l ::: upper");
+    assert!(prints(on("here", &site, &line)).starts_with("-r-x"));
+    let line = "run two --send app/upper --send app/data -- ./upper data/{} ::: a";
+    assert_eq!(prints(on("here", &site, line)), "ONE\n");
+    site.bash("echo new > app/data/a");
+    for (line, cause) in [
+        (line, "it has sent other files"),
+        ("run x --send app -- ./app/upper ::: a", "write paths from there"),
+        ("run x --send app/data/a -- ./upper ::: a", "a further --send"),
+        ("run x --send app --cache-size 1KB -- true ::: a", "raise --cache-size"),
+        ("run y --send app -- chmod u+w ::: upper", "which is not kept"),
+    ] {
+        let output = support::feed(&mut on("here", &site, line), b"");
+        assert!(stderr(&output).contains(cause), "{line}: {output:?}");
+        assert_eq!(code(&output) == Some(0), line.contains("chmod"), "{line}: {output:?}");
+    }
+    assert_eq!(prints(on("here", &site, &line.replace("two", "two --replace"))), "NEW\n");
+
+    ["up", "two", "x", "y"].iter().for_each(|job| _ = site.prints(&format!("jobs delete {job}")));
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let url = format!("sqlite:{}", site.path("engine.db").display());
+    let kv = runtime.block_on(althing::Althing::connect(&url)).expect("it opens").kv();
+    assert_eq!(runtime.block_on(kv.list("althing/shares/")).expect("readable").len(), 0);
+}
+
+#[test]
+fn the_cache_drops_the_copy_that_was_used_least_recently() {
+    let site = Site::new();
+    site.bash("for name in a b c; do head -c 400000 /dev/urandom > $name; done");
+    for name in ["a", "b", "a", "c"] {
+        let line = format!("run j --replace --cache-size 1MB --send {name} -- wc -c ::: {name}");
+        assert_eq!(prints(on("here", &site, &line)), format!("400000 {name}\n"));
+    }
+    assert_eq!(site.bash("find here -type f -printf '%f\\n' | sort"), "a\nc\n");
+}
+
+#[test]
+fn a_worker_that_allows_only_some_programs_takes_no_files() {
+    let site = site_with_app();
+    let _submitter = Background::of(on("here", &site, "run up -j 0 --send app -- ./upper ::: a"));
+    let worker = Background::of(on("one", &site, "work --allow ./upper --allow sh"));
+    worker.wait_for_error("it sends files");
+    assert!(!site.path("one").exists());
+}
