@@ -59,7 +59,7 @@ fn every_corpus_contains_the_current_seed_inputs() {
 fn mutated_seed_inputs_pass() {
     for (name, target) in TARGETS {
         // Each mutation of a simulation input is a full run, so test only a sample.
-        let step = if name.ends_with("_life") { 61 } else { 1 };
+        let step = if name.ends_with("_simulation") { 61 } else { 1 };
         for seed in seeds::for_target(name) {
             for position in (0..seed.len().min(400)).step_by(step) {
                 target(&seed[..position]);
