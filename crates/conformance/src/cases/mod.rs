@@ -81,6 +81,7 @@ pub(crate) const CASES: &[Case] = cases! {
         permits_of_a_dead_holder_come_back
         observers_see_each_leader
         a_group_tracks_its_members
+        a_share_outlives_its_source
         a_barrier_opens_when_all_parties_arrive;
     wait_queues:
         entering_twice_creates_one_member

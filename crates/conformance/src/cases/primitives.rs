@@ -1,4 +1,4 @@
-//! Cases for read-write locks, semaphores, elections, groups and barriers.
+//! Cases for read-write locks, semaphores, elections, groups, shares and barriers.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -161,6 +161,22 @@ pub(super) async fn observers_see_each_leader(context: CaseContext) {
         }
     }
     assert_eq!(one.leader().await.expect("a response").expect("ben leads").payload, b"ben");
+}
+
+pub(super) async fn a_share_outlives_its_source(context: CaseContext) {
+    if context.refuses(Kind::Group).await {
+        return;
+    }
+    let (folder, name) = (tempfile::tempdir().expect("a folder"), context.name("file"));
+    let path = |name| folder.path().join(name);
+    std::fs::write(path("file"), "content").expect("writable");
+    let mut last = context.connect().await.share(&name).serve(path("file"));
+    for place in ["first", "second"] {
+        let receiver = context.connect().await.share(&name).fetch(path(place));
+        let copy = receiver.complete().await.expect("it arrives");
+        assert_eq!(std::fs::read(copy.path).expect("readable"), b"content");
+        drop(std::mem::replace(&mut last, receiver));
+    }
 }
 
 pub(super) async fn a_group_tracks_its_members(context: CaseContext) {
