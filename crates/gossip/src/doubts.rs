@@ -10,7 +10,7 @@ use crate::TICKS_PER_PROBE;
 const VERDICT: u32 = 5 * TICKS_PER_PROBE;
 /// A refutation has mostly arrived by then, which saves the checks of all nodes.
 const FIRST_CHECK: u32 = 2 * TICKS_PER_PROBE;
-const CHECK_INTERVAL: u32 = 2;
+const CHECK_INTERVAL: u32 = 3;
 /// How much longer a node waits while it may be at fault itself.
 const PATIENCE: u64 = 6;
 
@@ -20,7 +20,7 @@ pub(crate) struct Doubts(BTreeMap<SocketAddr, Doubt>);
 
 struct Doubt {
     ticks: u32,
-    /// Whether it ends with SWIM's suspicion. Any other ends only if the member speaks.
+    /// Whether it ends with SWIM's suspicion. Any other ends only if the member answers.
     is_suspicion: bool,
 }
 
@@ -55,7 +55,7 @@ impl Doubts {
             doubt.ticks += 1;
             match doubt.ticks {
                 VERDICT.. => Some((*member, Step::Verdict)),
-                FIRST_CHECK.. if doubt.ticks.is_multiple_of(CHECK_INTERVAL) => {
+                FIRST_CHECK.. if (doubt.ticks - FIRST_CHECK).is_multiple_of(CHECK_INTERVAL) => {
                     Some((*member, Step::Check))
                 }
                 _ => None,

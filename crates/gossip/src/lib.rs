@@ -36,5 +36,5 @@ const FANOUT: usize = 3;
 
 /// Returns how often a node sends one piece of news. It then reaches all with high probability.
 const fn transmissions(members: usize) -> u8 {
-    3 + (members + 1).ilog2() as u8
+    5 + (members + 1).ilog2() as u8
 }

@@ -1,5 +1,6 @@
 //! What nodes say to each other.
 
+use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -50,6 +51,8 @@ pub(crate) struct Record {
     pub(crate) version: u64,
     /// Its [`Start::unix_millis`](crate::Start::unix_millis).
     pub(crate) started: u64,
+    /// Its place among the holders of its name, from 1. It is 0 until it has the name.
+    pub(crate) term: u64,
     pub(crate) has_left: bool,
     pub(crate) name: Name,
     pub(crate) tags: Tags,
@@ -130,7 +133,7 @@ impl State {
 
 impl Entry {
     /// The size of all but the texts, with an IPv6 address.
-    const FIXED_MAX: usize = 61;
+    const FIXED_MAX: usize = 69;
 
     pub(crate) fn status(&self) -> Status {
         self.record.status(self.has_failed)
@@ -148,23 +151,35 @@ impl Entry {
     }
 
     fn encode(&self, writer: &mut Writer<'_>) {
-        let Record { version, started, has_left, name, tags } = &self.record;
+        let Record { version, started, term, has_left, name, tags } = &self.record;
         self.id.encode(writer);
         [self.has_failed, *has_left].into_iter().for_each(|it| writer.bool(it));
-        [*version, *started, self.age].into_iter().for_each(|it| writer.u64(it));
+        [*version, *started, *term, self.age].into_iter().for_each(|it| writer.u64(it));
         name.encode(writer);
         tags.encode(writer);
     }
 
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let (id, has_failed, has_left) = (Id::decode(reader)?, reader.bool()?, reader.bool()?);
-        let (version, started, age) = (reader.counter()?, reader.counter()?, reader.counter()?);
+        let (version, started) = (reader.counter()?, reader.counter()?);
+        let (term, age) = (reader.counter()?, reader.counter()?);
         let (name, tags) = (Name::decode(reader)?, Tags::decode(reader)?);
-        Ok(Self { id, has_failed, record: Record { version, started, has_left, name, tags }, age })
+        Ok(Self {
+            id,
+            has_failed,
+            record: Record { version, started, term, has_left, name, tags },
+            age,
+        })
     }
 }
 
 impl Record {
+    /// Of the living nodes with one name, the lowest has it: the last to take it over, or else the
+    /// first to start.
+    pub(crate) const fn rank(&self) -> (Reverse<u64>, u64) {
+        (Reverse(self.term), self.started)
+    }
+
     pub(crate) const fn status(&self, has_failed: bool) -> Status {
         match (self.has_left, has_failed) {
             (true, _) => Status::Left,

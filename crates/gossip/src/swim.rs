@@ -116,7 +116,7 @@ fn config(members: usize) -> Config {
         probe_period: Duration::from_secs(TICKS_PER_PROBE.into()),
         probe_rtt: Duration::from_secs(DIRECT_TICKS),
         num_indirect_probes: fanout,
-        max_transmissions: NonZero::new(transmissions(members)).expect("it is at least 3"),
+        max_transmissions: NonZero::new(transmissions(members)).expect("it is at least 5"),
         remove_down_after: None,
         max_packet_size: const { NonZero::new(Datagram::CONTENT_MAX).unwrap() },
         notify_down_members: true,

@@ -92,13 +92,10 @@ impl Table {
         parts.fold(0, |digest, part| Random::new(digest ^ part).next_u64())
     }
 
-    /// Returns one member for each name: the living one that started first, or else the last one.
+    /// Returns one member for each name: the living one that has it, or else the last holder.
     pub(crate) fn members(&self, now: Time) -> Vec<Member> {
         let mut entries = Vec::from_iter(self.rows().filter_map(|row| row.entry(now)));
-        let rank = |entry: &Entry| match entry.status() {
-            Status::Alive => (false, entry.record.started),
-            _ => (true, u64::MAX - entry.record.started),
-        };
+        let rank = |entry: &Entry| (entry.status() != Status::Alive, entry.record.rank());
         entries.sort_by(|a, b| (&a.record.name, rank(a)).cmp(&(&b.record.name, rank(b))));
         entries.dedup_by(|a, b| a.record.name == b.record.name);
         entries.into_iter().map(Entry::into_member).collect()

@@ -62,7 +62,7 @@ impl Tags {
     /// Returns these tags with each key set to its value, or removed for `None`.
     ///
     /// # Errors
-    /// A key is empty or has a space or `=`, there is a control character, or the result is too
+    /// A key is empty or has a space, `,` or `=`, there is a control character, or the result is too
     /// large.
     pub fn changed<'a>(
         &'a self,
@@ -70,8 +70,10 @@ impl Tags {
     ) -> Result<Self, Invalid> {
         let mut tags = BTreeMap::from_iter(self.iter());
         for (key, value) in changes {
-            if !is_word(key) || key.contains('=') {
-                return Err(Invalid(format!("the tag {key:?} needs a key without spaces or `=`")));
+            if !is_word(key) || key.contains(['=', ',']) {
+                return Err(Invalid(format!(
+                    "the tag {key:?} needs a key without spaces, `,` or `=`"
+                )));
             }
             match value {
                 Some(value) if value.contains(char::is_control) => {
@@ -84,7 +86,9 @@ impl Tags {
         let text: String = tags.iter().flat_map(|(key, value)| [key, "=", value, "\n"]).collect();
         match text.len() {
             ..=Self::BYTES_MAX => Ok(Self(text.into())),
-            size => Err(Invalid(format!("the tags have {size} bytes, and the limit is 512"))),
+            size => Err(Invalid(format!(
+                "the tags take {size} bytes with 2 for each, and the limit is 512"
+            ))),
         }
     }
 

@@ -1,16 +1,19 @@
 //! Chooses the sockets of a node and the address that it announces, and looks up its seeds.
 
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::net::{TcpListener, lookup_host};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
+use super::Keys;
+use super::link::{Link, Request};
 use crate::{Error, ErrorKind, route};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+const OWN_CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of addresses of seeds in use at a time.
 const SEEDS_MAX: usize = 16;
 /// A free TCP port can be taken for UDP.
@@ -51,11 +54,15 @@ pub(super) async fn bind(
     if needs_key && !has_key {
         return Err(input("gossip beyond loopback needs a key").with_hint(super::keys::HINT));
     }
+    if address.is_ipv4() != wanted.is_ipv4() && wanted.ip() != Ipv6Addr::UNSPECIFIED {
+        return Err(input(format!("{wanted} and {address} are of different IP versions")));
+    }
     if address.ip().is_unspecified() {
         let seeds = remote_seeds.iter().filter(|it| it.is_ipv4() || wanted.is_ipv6());
         address.set_ip(seeds.copied().find_map(route::own_address).ok_or_else(|| {
-            input(format!("other nodes cannot connect to {address}"))
-                .with_hint("listen on this machine's address, or advertise it")
+            input(format!("other nodes cannot connect to {address}")).with_hint(
+                "no seed beyond loopback shows its address; listen on it, or advertise it",
+            )
         })?);
     }
     if let Some(seed) = remote_seeds.first().filter(|_| address.ip().is_loopback()) {
@@ -84,6 +91,26 @@ async fn open(wanted: SocketAddr, mut address: SocketAddr) -> io::Result<Sockets
     sender.set_nonblocking(true)?;
     let receiver = tokio::net::UdpSocket::from_std(sender.try_clone()?)?;
     Ok(Sockets { tcp, receiver, sender, address })
+}
+
+impl Sockets {
+    /// Fails if somebody else answers at the announced address, whose place this node would take.
+    pub(super) async fn require_own_address(&self, keys: &Keys) -> Result<(), Error> {
+        let answer = tokio::select! {
+            _ = self.tcp.accept() => return Ok(()),
+            // Not every port mapping works from the inside.
+            () = sleep(OWN_CALL_TIMEOUT) => return Ok(()),
+            answer = Link::call(self.address, keys.clone(), &Request::Members) => answer,
+        };
+        match answer {
+            Err(error) if error.kind() == ErrorKind::Unreachable => {
+                tracing::warn!("the advertised address may be wrong: {}", error.message());
+                Ok(())
+            }
+            _ => Err(input(format!("another program answers at {}", self.address))
+                .with_hint("advertise the address at which others reach this node")),
+        }
+    }
 }
 
 impl Seeds {

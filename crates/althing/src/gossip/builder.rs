@@ -86,6 +86,9 @@ impl Builder {
         let random = Random::new(rand::random());
         let start = Start { name: name.clone(), address, tags, unix_millis, random };
         let keys = keys.unwrap_or_else(Keys::none);
+        if advertise.is_some() {
+            sockets.require_own_address(&keys).await?;
+        }
         let (driver, task) = Driver::spawn(start, sockets, seeds.clone(), keys, probe_interval);
         let gossip = Gossip { driver, task, ring: Mutex::new(None) };
         gossip.meet(&seeds).await?;

@@ -39,7 +39,9 @@ impl Keys {
             _ if words.iter().any(|it| it.contains(['"', '\'', '[', ']'])) => {
                 "a key has quotes or brackets"
             }
-            _ if words.iter().any(|it| it.len() < KEY_BYTES_MIN) => "a key has fewer than 16 bytes",
+            _ if words.iter().any(|it| it.len() < KEY_BYTES_MIN) => {
+                "a key has fewer than 16 bytes; each word and line is one"
+            }
             _ => return Ok(Self(words.into_iter().map(derive).collect())),
         };
         Err(Error::new(ErrorKind::Input, problem).with_hint(HINT))

@@ -117,8 +117,8 @@ impl Link {
         read.await.map_err(|error| broken(peer, error))?;
         let opened = self.keys.open(&next_context(&mut self.receiving), &sealed);
         let (bytes, key) = opened.ok_or_else(|| {
-            Error::new(ErrorKind::Denied, format!("{peer} has another key")).with_hint(
-                "the first key in ALTHING_GOSSIP_KEY or --key-file must be one that it has",
+            Error::new(ErrorKind::Denied, format!("{peer} does not have the same key")).with_hint(
+                "set ALTHING_GOSSIP_KEY or --key-file as for that node; the first key counts",
             )
         })?;
         self.keys = key;

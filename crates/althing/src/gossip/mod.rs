@@ -100,7 +100,7 @@ impl Gossip {
     /// changes or none.
     ///
     /// # Errors
-    /// A key is empty or has a space or `=`, there is a control character, or the tags exceed 512
+    /// A key is empty or has a space, `,` or `=`, there is a control character, or the tags exceed 512
     /// bytes.
     pub fn change_tags<'a>(
         &self,
@@ -114,7 +114,7 @@ impl Gossip {
         *self.driver.keys.lock() = keys;
     }
 
-    /// Waits until the node has stopped by itself, because an earlier one has its name.
+    /// Waits until the node has stopped by itself, because another one has its name.
     pub async fn failed(&self) -> Error {
         self.driver.failure().await
     }

@@ -129,6 +129,8 @@ fn a_setting_that_cannot_work_is_refused() {
         ("join --listen 127.0.0.1", "write HOST:PORT"),
         ("join --listen 127.0.0.1:0 --tag a=1 --tag a=2", "given twice"),
         (&format!("join --listen {seed}"), "cannot listen"),
+        (&format!("join --listen 127.0.0.1:0 --advertise {seed}"), "another program answers"),
+        ("join --listen 127.0.0.1:0 --advertise [::1]:1", "different IP versions"),
         (&format!("members --seed {seed} --key-file {OLD}"), "cannot read the key file"),
         (&format!("tag --seed {seed} more={}", "x".repeat(200)), "the limit is 512"),
     ] {

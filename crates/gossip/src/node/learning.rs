@@ -7,6 +7,7 @@ use althing_core::Time;
 use super::{Node, Output};
 use crate::message::{Entry, Record};
 use crate::swim::Belief;
+use crate::table::Row;
 use crate::{MEMBERS_MAX, Status};
 
 impl Node {
@@ -16,9 +17,32 @@ impl Node {
         }
     }
 
+    /// An exchange can work where datagrams do not, so it brings no member back to life.
+    pub(super) fn merge_entry(&mut self, entry: &Entry, now: Time) {
+        let ended = self.table.get(entry.id.address).filter(|it| it.ended.is_some());
+        match ended.filter(|_| entry.status() == Status::Alive) {
+            Some(_) => self.check(entry.id),
+            None => _ = self.learn(entry, now),
+        }
+    }
+
+    /// Takes the name once this node has company, and no living member has a better claim.
+    pub(super) fn claim_name(&mut self, now: Time) {
+        let has_rival = |row: &Row| row.record().is_none_or(|it| self.is_rival(row.id.address, it));
+        if self.record().term > 0 || self.is_alone() || self.others().any(has_rival) {
+            return;
+        }
+        let Entry { record, age, .. } = self.own_entry(now);
+        let term = self.last_term + 1;
+        self.publish(Record { version: record.version + 1, term, ..record }, age, now);
+    }
+
     /// Returns whether the entry is news.
-    pub(super) fn learn(&mut self, entry: &Entry, now: Time) -> bool {
+    fn learn(&mut self, entry: &Entry, now: Time) -> bool {
         let id = &entry.id;
+        if entry.record.name == self.record().name {
+            self.last_term = self.last_term.max(entry.record.term);
+        }
         if id.address == self.address() {
             self.correct(entry, now);
             return false;
@@ -40,10 +64,9 @@ impl Node {
         self.table.store(entry, now) || is_new_life
     }
 
-    /// Outdoes what an earlier node at this address has said, or what others believe of this one.
+    /// Outdoes what an earlier node at this address has said.
     fn correct(&mut self, entry: &Entry, now: Time) {
-        let is_down = entry.status() != Status::Alive;
-        self.refute(&if is_down { Belief::down(entry.id) } else { Belief::alive(entry.id) }, now);
+        self.refute(&Belief::alive(entry.id), now);
         let Entry { record, age, .. } = self.own_entry(now);
         if entry.record.version >= record.version && entry.record != record {
             self.publish(Record { version: entry.record.version + 1, ..record }, age, now);
@@ -60,12 +83,14 @@ impl Node {
     }
 
     pub(super) fn take_answer(&mut self, entry: &Entry, belief: &Belief, now: Time) {
+        // Only this shows that datagrams get through in both directions.
+        self.doubts.clear(entry.id.address);
         self.pass_on(entry, now);
         if *belief.id() == entry.id && belief.state() == foca::State::Suspect {
             let refuted = belief.incarnation().saturating_add(1);
             self.swim.apply(Belief::new(entry.id, refuted, foca::State::Alive));
         }
-        if self.is_earlier_namesake(entry.id.address, &entry.record) {
+        if self.is_rival(entry.id.address, &entry.record) {
             self.outputs.push(Output::NameTaken(entry.id.address));
         }
     }

@@ -17,7 +17,7 @@ use crate::{Datagram, Member, Name, State, TICKS_PER_PROBE, Tags};
 /// What a node is when it starts.
 #[derive(Clone, Debug)]
 pub struct Start {
-    /// If two living nodes have the same one, the later gets [`Output::NameTaken`].
+    /// If two living nodes have the same one, one gets [`Output::NameTaken`].
     pub name: Name,
     /// Where others reach it.
     pub address: SocketAddr,
@@ -36,7 +36,7 @@ pub enum Output {
     Send(SocketAddr, Datagram),
     /// Let both nodes [merge](Node::merge) the [state](Node::state) of the other.
     Exchange(SocketAddr),
-    /// Stop: an earlier node with the same name answers at this address.
+    /// Stop: the node that has this name answers at this address.
     NameTaken(SocketAddr),
 }
 
@@ -51,6 +51,8 @@ pub struct Node {
     tick: u64,
     /// The tick from which a differing digest starts an exchange again.
     next_exchange: u64,
+    /// The highest term of its name that it has heard of.
+    last_term: u64,
     outputs: Vec<Output>,
 }
 
@@ -68,10 +70,15 @@ impl Node {
             tick: random.below(1 << 16),
             random,
             next_exchange: 0,
+            last_term: 0,
             outputs: Vec::new(),
         };
         node.table.set(node.swim.id(), false, now);
-        node.publish(Record { version: started, started, has_left: false, name, tags }, 0, now);
+        node.publish(
+            Record { version: started, started, term: 0, has_left: false, name, tags },
+            0,
+            now,
+        );
         node
     }
 
@@ -147,7 +154,10 @@ impl Node {
         if self.record().has_left || from == self.address() {
             return;
         }
-        self.doubts.clear(from);
+        // After a restart, the cluster may know this node while it knows nobody.
+        if self.table.len() == 1 {
+            self.start_exchange(from);
+        }
         match body {
             Body::Swim(packet) => self.swim.receive(&packet),
             Body::Rumours(entries) => entries.iter().for_each(|entry| self.pass_on(entry, now)),
@@ -158,10 +168,7 @@ impl Node {
             Body::Answer(entry, belief) if entry.id.address == from => {
                 self.take_answer(&entry, &belief, now);
             }
-            Body::Digest(it) if self.tick >= self.next_exchange && it != self.table.digest() => {
-                self.next_exchange = self.tick + u64::from(TICKS_PER_PROBE);
-                self.outputs.push(Output::Exchange(from));
-            }
+            Body::Digest(digest) if digest != self.table.digest() => self.start_exchange(from),
             _ => {}
         }
         self.follow_swim(now);
@@ -175,14 +182,25 @@ impl Node {
     /// Takes what another node knows. Its verdicts count only as reasons to check.
     pub fn merge(&mut self, state: &State, now: Time) {
         if !self.record().has_left {
-            state.0.iter().for_each(|entry| _ = self.learn(entry, now));
+            state.0.iter().for_each(|entry| self.merge_entry(entry, now));
+            self.claim_name(now);
         }
     }
 
-    /// Asks a member for its entry. If it counts as failed, it answers with a new generation.
+    fn start_exchange(&mut self, with: SocketAddr) {
+        if self.tick >= self.next_exchange {
+            self.next_exchange = self.tick + u64::from(TICKS_PER_PROBE);
+            self.outputs.push(Output::Exchange(with));
+        }
+    }
+
+    /// Asks a member for its entry. If that life counts as failed, it answers with a new one.
     fn check(&mut self, id: Id) {
-        let has_ended = self.table.get(id.address).is_some_and(|it| it.ended.is_some());
-        let belief = if has_ended { Belief::down(id) } else { Belief::alive(id) };
+        let has_ended = |row: &Row| row.ended.is_some() && row.id.generation >= id.generation;
+        let belief = match self.table.get(id.address).filter(|it| has_ended(it)) {
+            Some(row) => Belief::down(row.id),
+            None => Belief::alive(id),
+        };
         self.send(id.address, Body::Check(belief));
     }
 
@@ -223,9 +241,10 @@ impl Node {
         self.table.get(address).is_some_and(|it| it.ended.is_some() && !has_left(it))
     }
 
-    fn is_earlier_namesake(&self, address: SocketAddr, other: &Record) -> bool {
+    /// Returns whether the node at `address` has the better claim to this one's name.
+    fn is_rival(&self, address: SocketAddr, other: &Record) -> bool {
         let own = self.record();
-        other.name == own.name && (other.started, address) < (own.started, self.address())
+        other.name == own.name && (other.rank(), address) < (own.rank(), self.address())
     }
 
     const fn address(&self) -> SocketAddr {

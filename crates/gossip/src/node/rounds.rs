@@ -50,8 +50,9 @@ impl Node {
     }
 
     pub(super) fn repair(&mut self, probe: u64, now: Time) {
+        self.claim_name(now);
         let needs_check =
-            |row: &&Row| row.record().is_none_or(|it| self.is_earlier_namesake(row.id.address, it));
+            |row: &&Row| row.record().is_none_or(|it| self.is_rival(row.id.address, it));
         let unclear =
             Vec::from_iter(self.others().filter(needs_check).take(FANOUT).map(|it| it.id));
         unclear.into_iter().for_each(|id| self.check(id));

@@ -42,6 +42,8 @@ pub struct Machine {
     pub side: u8,
     /// Its process does nothing, while its socket fills.
     pub is_paused: bool,
+    /// It gets no datagram, as behind a firewall that lets only TCP in.
+    pub is_deaf: bool,
     /// The delay of all that it receives.
     pub delay: Duration,
     /// What its clock shows when the run starts.
@@ -165,6 +167,7 @@ impl Cluster {
                 }
             }
             Event::Datagram(to, datagram) => match &mut self.machines[to] {
+                Machine { is_deaf: true, .. } => {}
                 Machine { is_paused: false, .. } => {
                     self.call(to, |node, now| node.receive(datagram, now));
                 }

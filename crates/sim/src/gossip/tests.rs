@@ -131,10 +131,39 @@ fn a_name_moves_to_a_new_address_only_if_its_node_is_gone() {
     run_without_verdict(&mut cluster, 0..5, 15 * SECOND);
     assert!(cluster.members(5).is_none());
 
-    cluster.kill(3);
+    // The node that was refused does not stand for the name afterwards.
+    cluster.machine(3).is_paused = true;
+    cluster.run(15 * SECOND);
+    assert_eq!(status_at_seed(&cluster, "n3"), Some((Status::Failed, 3)));
+
     start(&mut cluster, 5, 3);
+    cluster.run(5 * SECOND);
+    cluster.machine(3).is_paused = false;
+    cluster.run(15 * SECOND);
+    assert!(cluster.agrees() && cluster.members(3).is_none());
+
+    cluster.kill(5);
+    start(&mut cluster, 3, 3);
     agree(&mut cluster, 1);
-    assert_eq!(status_at_seed(&cluster, "n3"), Some((Status::Alive, 5)));
+    assert_eq!(status_at_seed(&cluster, "n3"), Some((Status::Alive, 3)));
+}
+
+#[test]
+fn a_node_that_gets_no_datagrams_fails_once_and_for_all_until_it_does() {
+    for seed in 0..10 {
+        let mut cluster = settled(seed, 4);
+        cluster.machine(3).is_deaf = true;
+        run_without_verdict(&mut cluster, 0..3, MINUTE);
+        for _ in 0..120 {
+            run_without_verdict(&mut cluster, 0..3, SECOND);
+            let living = |it| {
+                cluster.members(it).into_iter().flatten().filter(|it| it.status == Status::Alive)
+            };
+            assert_eq!([0, 1, 2, 3].map(|it| living(it).count()), [3, 3, 3, 1], "seed {seed}");
+        }
+        cluster.machine(3).is_deaf = false;
+        agree(&mut cluster, seed);
+    }
 }
 
 #[test]
@@ -176,4 +205,19 @@ fn many_nodes_agree_on_members_and_tags() {
     cluster.call(5, |node, now| node.set_tags(tags("db"), now));
     (0..count / 10).for_each(|index| cluster.machine(index).side = 0);
     println!("a partition of a tenth, with loss: {:?}", agree(&mut cluster, 1));
+}
+
+#[test]
+fn a_kill_is_known_everywhere_within_about_seven_probes() {
+    let (mut cluster, mut times) = (settled(1, 32), Vec::new());
+    for index in (1..32).cycle().take(300) {
+        cluster.kill(index);
+        times.push(agree(&mut cluster, 1));
+        cluster.run(5 * SECOND);
+        start(&mut cluster, index, index);
+        cluster.run(5 * SECOND);
+    }
+    times.sort();
+    println!("{:?}", [150, 270, 285, 290, 295, 297, 299].map(|it| times[it]));
+    assert!(times[150] <= 7 * SECOND && times[294] <= 10 * SECOND, "{times:?}");
 }

@@ -112,14 +112,19 @@ impl Nodes {
         global: &GlobalArguments,
         ask: impl AsyncFn(&Remote) -> Result<T, althing::Error>,
     ) -> Result<T, Failure> {
-        let mut result = Err(Failure::usage("--seed names no node"));
+        let mut problem: Option<althing::Error> = None;
         for seed in split_seeds(&self.seed) {
             match ask(&remote(seed, &self.keys, global)?).await {
-                Err(error) if error.kind() == ErrorKind::Unreachable => result = Err(error.into()),
-                answer => return Ok(answer?),
+                Ok(answer) => return Ok(answer),
+                Err(error) if error.kind() == ErrorKind::Input => return Err(error.into()),
+                // A refusal tells more than silence does.
+                Err(error) => {
+                    problem =
+                        problem.filter(|it| it.kind() != ErrorKind::Unreachable).or(Some(error));
+                }
             }
         }
-        result
+        Err(problem.map_or_else(|| Failure::usage("--seed names no node"), Into::into))
     }
 }
 
@@ -141,7 +146,7 @@ fn require_distinct<'a>(keys: impl Iterator<Item = &'a String>) -> Result<(), Fa
     let mut seen = std::collections::BTreeSet::new();
     keys.into_iter().find(|key| !seen.insert(*key)).map_or(Ok(()), |key| {
         Err(Failure::usage(format!("the tag {key:?} is given twice"))
-            .hint("a tag has one value; write a list as in role=web,db"))
+            .hint("a tag has one value; for several roles, write web=yes db=yes"))
     })
 }
 
@@ -171,7 +176,9 @@ fn event_line(Event { change, member, .. }: &Event, format: Format) -> String {
 }
 
 fn cells(member: &Member, format: Format) -> [String; 5] {
-    let tags = Vec::from_iter(member.tags.iter().map(|(key, value)| format!("{key}={value}")));
+    let quote =
+        |it: &str| if it.contains([' ', '\'']) { output::shell_quote(it) } else { it.into() };
+    let tags = Vec::from_iter(member.tags.iter().map(|(key, it)| format!("{key}={}", quote(it))));
     let age = match format {
         Format::Table => format!("{:#}", HumanDuration(member.age)),
         _ => member.age.as_secs().to_string(),
