@@ -63,19 +63,42 @@ fn the_own_tasks_run_in_a_read_only_copy_and_other_files_need_another_job() {
         ("run x --send app -- ./app/upper ::: a", "write paths from there"),
         ("run x --send app/data/a -- ./upper ::: a", "a further --send"),
         ("run x --send app --cache-size 1KB -- true ::: a", "raise --cache-size"),
-        ("run y --send app -- chmod u+w ::: upper", "which is not kept"),
+        ("run z --send app --joblog app/log -- true ::: a", "would change the sent files"),
+        ("run w --send app -- cat ::: app/data/a", "\"app/data/a\" is not among the sent"),
     ] {
         let output = support::feed(&mut on("here", &site, line), b"");
         assert!(stderr(&output).contains(cause), "{line}: {output:?}");
-        assert_eq!(code(&output) == Some(0), line.contains("chmod"), "{line}: {output:?}");
+        assert_ne!(code(&output), Some(0), "{line}");
     }
     assert_eq!(prints(on("here", &site, &line.replace("two", "two --replace"))), "NEW\n");
 
-    ["up", "two", "x", "y"].iter().for_each(|job| _ = site.prints(&format!("jobs delete {job}")));
+    ["up", "two", "x", "w"].iter().for_each(|job| _ = site.prints(&format!("jobs delete {job}")));
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let url = format!("sqlite:{}", site.path("engine.db").display());
     let kv = runtime.block_on(althing::Althing::connect(&url)).expect("it opens").kv();
     assert_eq!(runtime.block_on(kv.list("althing/shares/")).expect("readable").len(), 0);
+}
+
+#[test]
+fn no_result_counts_after_the_copy_has_changed() {
+    let site = site_with_app();
+    for script in ["echo {} >> data/a", "rm data/{}", "touch data/{}.out"] {
+        let mut run = on("here", &site, "run j --replace -j 1 --send app --");
+        let output = support::feed(run.arg(format!("chmod -R u+w .; cat data/a; {script}")), b"b");
+        assert!(stderr(&output).contains("were changed"), "{script}: {output:?}");
+        assert_eq!((code(&output), output.stdout), (Some(1), Vec::new()));
+    }
+}
+
+#[test]
+fn a_source_that_changes_before_any_worker_has_it_fails_the_run() {
+    let site = site_with_app();
+    let mut run = Background::of(on("here", &site, "run j -j 0 --send app -- true ::: a"));
+    run.wait_for_error("sending");
+    site.bash("echo new > app/data/a");
+    let _worker = Background::of(on("one", &site, "work"));
+    let (exit, message) = run.ended();
+    assert!(exit == Some(1) && message.contains("--replace"), "{message}");
 }
 
 #[test]
@@ -87,6 +110,21 @@ fn the_cache_drops_the_copy_that_was_used_least_recently() {
         assert_eq!(prints(on("here", &site, &line)), format!("400000 {name}\n"));
     }
     assert_eq!(site.bash("find here -type f -printf '%f\\n' | sort"), "a\nc\n");
+
+    // A copy in use stays, and the next job waits for it.
+    let run = |name: &str, command: &str| {
+        let line = format!("run {name} --cache-size 500KB --send {name} --");
+        let mut run = on("here", &site, &line);
+        run.args([command, ":::", name]);
+        Background::of(run)
+    };
+    let (started, go) = (site.path("started"), site.path("go"));
+    let _first = run("a", &format!("touch {started:?}; until [ -e {go:?} ]; do sleep .1; done; :"));
+    wait_until("the first job runs", || started.exists());
+    let second = run("b", "wc -c");
+    second.wait_for_error("waits for room");
+    site.bash("touch go");
+    assert_eq!(second.line(), "400000 b");
 }
 
 #[test]

@@ -205,11 +205,10 @@ impl Follower<'_> {
         for (_, worker) in roster::list(&self.run.connection.althing).await.unwrap_or_default() {
             let Some(job) = worker.jobs.iter().find(|it| it.id == status.id) else { continue };
             machines.extend(job.left.is_none().then(|| worker.machine.clone()));
-            let left =
-                job.left.as_ref().map(|why| format!("{} has left the job: {why}", worker.machine));
-            let warning = job.warning.as_ref().map(|text| format!("{}: {text}", worker.machine));
-            for text in left.into_iter().chain(warning).filter(|_| own != Some(worker.name())) {
-                self.say_once(format!("warning: {text}")).await;
+            for text in
+                worker.warnings(status.id).into_iter().filter(|_| own != Some(worker.name()))
+            {
+                self.say_once(text).await;
             }
         }
         machines

@@ -7,9 +7,9 @@ mod progress;
 mod summary;
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use self::arguments::HaltOption;
 pub(crate) use self::arguments::{RunArguments, advice_for};
 use super::connection::Connection;
 use super::inputs::{Inputs, Sources};
-use super::sent::{self, Offer};
+use super::sent::{self, Offer, Paths};
 use super::show::{Folder, JobLog, Printer, counts_text, status_json};
 use super::stored::{CommandJob, Description, Input, Parameters, rows};
 use super::template::{Label, Strings, Syntax, Template, Values};
@@ -50,7 +50,7 @@ pub(crate) async fn run(
     let format = global.format();
     let words: Vec<_> = arguments.command.iter().map(|it| it.as_encoded_bytes().to_vec()).collect();
     let (command, sources) = Sources::split(&words, &arguments.inputs.arg_file)?;
-    command.first().map(|word| sent::require_program(word, &arguments.send)).transpose()?;
+    let sent = arguments.sent_paths(&command)?;
     let is_typed = sources.reads_stdin() && io::stdin().is_terminal();
     if is_typed {
         let what = if command.is_empty() { "commands" } else { "inputs" };
@@ -67,6 +67,7 @@ pub(crate) async fn run(
     let slots =
         Some(arguments.machine.slots()).filter(|it| *it > 0).unwrap_or_else(|| cores().into());
     let inputs = arguments.inputs.read(opened, &description.template(), slots).await?;
+    let inputs = sent.into_iter().fold(inputs, |inputs, paths| paths.check_inputs(inputs));
     if arguments.dry_run {
         return dry_run(inputs, &description.template(), slots, &printer).await;
     }
@@ -259,7 +260,7 @@ impl<'a> Run<'a> {
         let leading = async {
             let outcome = tokio::select! {
                 outcome = self.submit_and_follow(inputs, printer) => outcome,
-                never = self.warn_if_source_fails() => match never {},
+                failure = self.offer.failed() => Err(failure),
                 signal = signals.received() => {
                     self.say_what_goes_on();
                     Ok(Outcome::Exit(exit_code(signal)))
@@ -269,13 +270,6 @@ impl<'a> Run<'a> {
             Ok(outcome)
         };
         tokio::try_join!(leading, self.work()).and_then(|(outcome, ())| outcome)
-    }
-
-    /// The copies of the workers serve the job as well.
-    async fn warn_if_source_fails(&self) -> Infallible {
-        let Failure { message, .. } = self.offer.failed().await;
-        warn(&format!("{message}; the job keeps its first files, if a worker has them"));
-        std::future::pending().await
     }
 
     async fn submit_and_follow(
@@ -302,7 +296,7 @@ impl<'a> Run<'a> {
         let (total, name) = (submit.await?.total, &self.arguments.name);
         let (status, work) =
             (super::require(&self.job, name).await?, self.connection.command("work"));
-        self.offer.hand_over(&self.job, &work, self.format).await?;
+        self.offer.hand_over(self.connection, &self.job, self.format).await?;
         if !self.warn_if_nothing_ran(&status, None) {
             note(self.format, &format!("`{name}` is submitted; {work} runs its tasks ({total})"));
         }
@@ -393,6 +387,15 @@ fn label_syntax(description: &Description) -> Syntax {
 }
 
 impl RunArguments {
+    fn sent_paths(&self, command: &[Vec<u8>]) -> Result<Option<Paths>, Failure> {
+        let Some(paths) = Paths::new(&self.send) else { return Ok(None) };
+        command.first().map(|word| paths.require_program(word)).transpose()?;
+        let log = self.output.joblog.as_deref().and_then(Path::to_str);
+        let log = log.map(|it| Path::new(it.trim_start_matches('+'))).filter(|it| *it != "-");
+        paths.require_apart(log.into_iter().chain(self.output.results.iter().map(Path::new)))?;
+        Ok(Some(paths))
+    }
+
     fn printer(&self, description: &Description, format: Format) -> Result<Printer, Failure> {
         let (output, syntax) = (&self.output, label_syntax(description));
         if output.line_buffer && format == Format::Json {

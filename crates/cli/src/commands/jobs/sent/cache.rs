@@ -20,8 +20,6 @@ use crate::output::format_size;
 pub(super) struct Place {
     pub(super) folder: PathBuf,
     _lock: File,
-    /// The time of the last change in it, once it is sealed.
-    sealed: (i64, i64),
 }
 
 /// A place that exists.
@@ -34,49 +32,37 @@ struct Kept {
 }
 
 impl Place {
-    /// Takes a free place with this content, or makes room for one within `limit` bytes.
-    pub(super) fn take(sent: &[Sent], limit: u64) -> Result<Self, Failure> {
-        let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
-        let cache = cache.filter(|it| it.is_absolute());
-        let cache = cache.or_else(|| Some(std::env::home_dir()?.join(".cache")));
-        let root = cache.unwrap_or_default().join("althing/sent");
+    /// Takes a free place with this content, or makes room for one within `limit` bytes. Returns
+    /// `None` while the places in use leave no room.
+    pub(super) fn take(sent: &[Sent], limit: u64) -> Result<Option<Self>, Failure> {
         let bytes = sent.iter().fold(0, |sum: u64, it| sum.saturating_add(it.bytes));
+        if bytes > limit {
+            let [bytes, limit] = [bytes, limit].map(format_size);
+            let message = format!("{bytes} do not fit into the cache of {limit}");
+            return Err(Failure::new(Kind::Other, message).hint("raise --cache-size"));
+        }
         let digits = sent.iter().flat_map(|it| it.digest.chars().take(20));
         let key = format!("{}.{bytes}.", String::from_iter(digits.filter(char::is_ascii_hexdigit)));
-        let full = || {
-            let [bytes, limit] = [bytes, limit].map(format_size);
-            Failure::new(Kind::Other, format!("{bytes} do not fit into the cache of {limit}"))
-                .hint("raise --cache-size")
-        };
-        take(&root, &key, bytes, limit).map_err(|error| unusable(&root, error))?.ok_or_else(full)
+        take(&root(), &key, bytes, limit).map_err(|error| unusable(&root(), error))
     }
 
     /// Makes the copy read-only. Results do not travel back, so a task must not leave any here.
-    pub(super) fn seal(mut self) -> Result<Self, Failure> {
+    pub(super) fn seal(&self) -> Result<(), Failure> {
         let seal = |path: &Path, found: &Metadata| {
             fs::set_permissions(path, fs::Permissions::from_mode(found.mode() & 0o555))
         };
-        walk(&self.folder, seal).map_err(|error| unusable(&self.folder, error))?;
-        self.sealed = self.last_change().map(|it| it.0).unwrap_or_default();
-        Ok(self)
-    }
-
-    pub(super) fn changed_path(&self) -> Option<PathBuf> {
-        self.last_change().filter(|it| it.0 > self.sealed).map(|it| it.1)
-    }
-
-    /// Of two with the same time, the file comes after its folder.
-    fn last_change(&self) -> Option<((i64, i64), PathBuf)> {
-        let mut last = None;
-        let _ = walk(&self.folder, |path, found| {
-            last = last.take().max(Some(((found.ctime(), found.ctime_nsec()), path.to_owned())));
-            Ok(())
-        });
-        last
+        walk(&self.folder, seal).map_err(|error| unusable(&self.folder, error))
     }
 }
 
-/// Returns `None` if the places in use leave no room.
+pub(super) fn root() -> PathBuf {
+    let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|it| it.is_absolute());
+    cache
+        .or_else(|| Some(std::env::home_dir()?.join(".cache")))
+        .unwrap_or_default()
+        .join("althing/sent")
+}
+
 fn take(root: &Path, key: &str, bytes: u64, limit: u64) -> io::Result<Option<Place>> {
     DirBuilder::new().recursive(true).mode(0o700).create(root)?;
     let choosing = File::open(root)?;
@@ -104,6 +90,9 @@ fn take(root: &Path, key: &str, bytes: u64, limit: u64) -> io::Result<Option<Pla
             total -= oldest.bytes;
         }
     }
+    if is_disk_full() && kept.iter().any(|it| it.lock.is_none()) {
+        return Ok(None);
+    }
     let own = match own {
         Some(own) => own,
         None => {
@@ -116,7 +105,7 @@ fn take(root: &Path, key: &str, bytes: u64, limit: u64) -> io::Result<Option<Pla
     let (lock, folder) = (own.lock.ok_or(io::ErrorKind::WouldBlock)?, own.path.join("files"));
     fs::create_dir_all(&folder).and_then(|()| unseal(&folder))?;
     lock.set_modified(SystemTime::now())?;
-    Ok(Some(Place { folder, _lock: lock, sealed: (0, 0) }))
+    Ok(Some(Place { folder, _lock: lock }))
 }
 
 impl Kept {
@@ -136,7 +125,10 @@ fn unseal(folder: &Path) -> io::Result<()> {
 }
 
 /// Visits all but links, and a folder before its content.
-fn walk(root: &Path, mut visit: impl FnMut(&Path, &Metadata) -> io::Result<()>) -> io::Result<()> {
+pub(super) fn walk(
+    root: &Path,
+    mut visit: impl FnMut(&Path, &Metadata) -> io::Result<()>,
+) -> io::Result<()> {
     let mut unread = vec![root.to_owned()];
     while let Some(path) = unread.pop() {
         let found = path.symlink_metadata()?;

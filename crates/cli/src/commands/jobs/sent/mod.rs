@@ -4,12 +4,16 @@
 //! all machines behave alike, and no task changes the source.
 
 mod cache;
+mod guard;
 mod offer;
+mod paths;
 
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use althing::share::{Complete, Peer};
 use althing::{Althing, Error, ErrorKind};
@@ -17,11 +21,16 @@ use clap::Args;
 use futures_util::future::try_join_all;
 
 use self::cache::Place;
-pub(super) use self::offer::{Offer, require_program};
+pub(super) use self::guard::Guard;
+pub(super) use self::offer::Offer;
+pub(super) use self::paths::Paths;
 use super::stored::Sent;
 use crate::failure::Failure;
 use crate::peer::PeerAddress;
 use crate::runtime::blocking;
+
+/// The pause before a full cache is tried again.
+const ROOM_PAUSE: Duration = Duration::from_millis(500);
 
 /// The options of a process that gives or gets the files of jobs.
 #[derive(Args, Clone, Debug)]
@@ -36,23 +45,30 @@ pub(super) struct FileArguments {
 
 /// This machine's copy of a job's files. It serves them until it is dropped.
 pub(super) struct Copy {
-    /// Where the tasks run.
-    pub(super) folder: PathBuf,
+    /// It has the folder in which the tasks run.
+    pub(super) guard: Arc<Guard>,
     _peers: Vec<Peer>,
-    place: Place,
+    _place: Place,
 }
 
 impl Copy {
     /// Fails with [`ErrorKind::Unsupported`], because other machines may still run the job.
     pub(super) async fn get(
-        althing: &Althing,
+        (althing, job): (&Althing, &str),
         arguments: &FileArguments,
-        job: &str,
         sent: &[Sent],
+        on_wait: impl FnOnce(),
     ) -> Result<Self, Error> {
         let get = async {
-            let (wanted, limit) = (sent.to_vec(), arguments.cache_size);
-            let place = blocking(move || Place::take(&wanted, limit)).await?;
+            let mut on_wait = Some(on_wait);
+            let place = loop {
+                let (wanted, limit) = (sent.to_vec(), arguments.cache_size);
+                match blocking(move || Place::take(&wanted, limit)).await? {
+                    Some(place) => break place,
+                    None => on_wait.take().into_iter().for_each(|tell| tell()),
+                }
+                tokio::time::sleep(ROOM_PAUSE).await;
+            };
             let get = |sent| get_one(althing, &arguments.address, job, sent, &place.folder);
             let (peers, paths): (_, Vec<_>) =
                 try_join_all(sent.iter().map(get)).await?.into_iter().unzip();
@@ -60,8 +76,9 @@ impl Copy {
                 ([Sent { is_folder: true, .. }], [path]) => path.clone(),
                 _ => place.folder.clone(),
             };
-            let place = blocking(move || place.seal()).await?;
-            Ok(Self { folder, _peers: peers, place })
+            let seal = move || place.seal().map(|()| (Arc::new(Guard::new(folder)), place));
+            let (guard, place) = blocking(seal).await?;
+            Ok(Self { guard, _peers: peers, _place: place })
         };
         get.await.map_err(|Failure { message, cause, hint, .. }| {
             let parts = Vec::from_iter([Some(message), cause].into_iter().flatten());
@@ -69,12 +86,6 @@ impl Copy {
             let message = format!("cannot get its files: {}{hint}", parts.join(": "));
             Error::new(ErrorKind::Unsupported, message)
         })
-    }
-
-    /// Returns a path that a task has written in spite of its mode, as root can.
-    pub(super) async fn release(self) -> Option<PathBuf> {
-        let place = self.place;
-        blocking(move || place.changed_path()).await
     }
 }
 

@@ -1,25 +1,27 @@
 //! The submitter's side of `--send`.
 
-use std::ffi::OsStr;
+use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use althing::Althing;
-use althing::share::Peer;
+use althing::share::{Peer, Progress};
 use futures_util::future::select_all;
 
 use super::{FileArguments, prefix};
+use crate::commands::jobs::connection::Connection;
 use crate::commands::jobs::stored::{CommandJob, Description, Sent, Text};
+use crate::commands::jobs::worker::roster;
 use crate::failure::Failure;
-use crate::output::{Format, format_size, note};
+use crate::output::{Format, format_size, note, printable, warn};
 use crate::peer::{note_if_local, with_progress};
 
 /// Each takes a port, and a part of the name of the copy.
 const PATHS_MAX: usize = 8;
 /// What a file takes on a disk beyond its size, at most.
 const BLOCK_BYTES: u64 = 4096;
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The sources of a job's files. They serve until this is dropped.
 pub(crate) struct Offer(Vec<Peer>);
@@ -61,56 +63,49 @@ impl Offer {
         self.0.first().inspect(|peer| note_if_local(peer, format));
     }
 
-    /// Waits until a source has stopped, as when its files have changed.
+    /// Waits until a source has stopped before any worker has its files, as when they change.
     pub(crate) async fn failed(&self) -> Failure {
-        if self.0.is_empty() {
-            return std::future::pending().await;
+        let failure = async |peer: &Peer| {
+            let error = peer.failed().await;
+            if is_copied(peer) {
+                warn(&format!("{}; the job goes on with its first files", error.message()));
+                std::future::pending::<()>().await;
+            }
+            Failure::from(error).hint("repeat the command with --replace")
+        };
+        match self.0.is_empty() {
+            true => std::future::pending().await,
+            false => select_all(self.0.iter().map(|it| Box::pin(failure(it)))).await.0,
         }
-        select_all(self.0.iter().map(|peer| Box::pin(peer.failed()))).await.0.into()
     }
 
-    /// Waits until the job no longer depends on this process. `work` is the command of a worker.
+    /// Waits until the job no longer depends on this process.
     pub(in crate::commands::jobs) async fn hand_over(
         &self,
+        connection: &Connection,
         job: &CommandJob,
-        work: &str,
         format: Format,
     ) -> Result<(), Failure> {
-        let is_copied =
-            |peer: &Peer| Some(peer.progress()).is_some_and(|it| it.peers > it.fetching);
-        let mut text = Some(format!("waiting until a worker has the files; {work} starts one"));
+        let work = connection.command("work");
+        let (waiting, mut said) =
+            (format!("waiting until a worker has the files; {work} starts one"), BTreeSet::new());
         while !self.0.iter().all(is_copied)
-            && job.status().await?.is_some_and(|it| !it.phase.has_stopped())
+            && let Some(status) = job.status().await?.filter(|it| !it.phase.has_stopped())
         {
-            text.take().inspect(|text| note(format, text));
-            tokio::select! {
-                failure = self.failed() => return Err(failure),
-                () = tokio::time::sleep(LOOK_INTERVAL) => {}
+            let workers = roster::list(&connection.althing).await.unwrap_or_default();
+            let warnings = workers.iter().flat_map(|(_, worker)| worker.warnings(status.id));
+            for line in [waiting.clone()].into_iter().chain(warnings) {
+                if said.insert(line.clone()) {
+                    note(format, &printable(line.as_bytes()));
+                }
             }
+            tokio::time::sleep(LOOK_INTERVAL).await;
         }
         Ok(())
     }
 }
 
-/// Fails if the command starts with a relative path that the copy of `paths` lacks.
-pub(crate) fn require_program(first_word: &[u8], paths: &[PathBuf]) -> Result<(), Failure> {
-    let word = first_word.split(u8::is_ascii_whitespace).next().unwrap_or_default();
-    let is_plain = word.iter().all(|it| it.is_ascii_alphanumeric() || b"./_-+".contains(it));
-    let program = Path::new(OsStr::from_bytes(word));
-    if paths.is_empty() || !is_plain || !word.contains(&b'/') || program.is_absolute() {
-        return Ok(());
-    }
-    let inside = program.strip_prefix(".").unwrap_or(program);
-    let (is_sent, hint) = match paths {
-        [folder] if folder.is_dir() => (
-            folder.join(inside).exists(),
-            format!("the tasks run inside a copy of {folder:?}; write paths from there"),
-        ),
-        _ => {
-            let has = |path: &PathBuf| path.file_name().is_none_or(|name| inside.starts_with(name));
-            (paths.iter().any(has), "add it with a further --send".to_owned())
-        }
-    };
-    let absent = || Failure::usage(format!("{program:?} is not among the sent files")).hint(hint);
-    is_sent.then_some(()).ok_or_else(absent)
+fn is_copied(source: &Peer) -> bool {
+    let Progress { peers, fetching, .. } = source.progress();
+    peers > fetching
 }

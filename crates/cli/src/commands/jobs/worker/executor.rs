@@ -20,11 +20,13 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::recording::{Fault, Recording};
 use super::{Live, Machine, Terms};
 use crate::commands::jobs::needs::find_program;
+use crate::commands::jobs::sent::Guard;
 use crate::commands::jobs::stored::{CommandJob, Description, Input, Output, Parameters, rows};
 use crate::commands::jobs::template::{Expanded, Template, Values};
 use crate::duration;
 use crate::output::printable;
 use crate::runner::{Capture, Finished};
+use crate::runtime::blocking;
 
 /// The number of last bytes of standard error that explain a failure.
 const STDERR_TAIL: usize = 8 << 10;
@@ -48,6 +50,7 @@ pub(super) struct Executor {
     environment: Vec<(String, OsString)>,
     /// `None` is this process's folder.
     folder: Option<PathBuf>,
+    copy: Option<Arc<Guard>>,
     warning: Option<String>,
     /// The programs that the submitter has, and this machine lacks.
     missing: Vec<String>,
@@ -72,7 +75,7 @@ impl Executor {
         machine: &Arc<Machine>,
         job: &CommandJob,
         (status, description): (&Status, &Description),
-        copy: Option<&Path>,
+        copy: Option<Arc<Guard>>,
         terms: Terms,
     ) -> Result<Arc<Self>, Error> {
         let parameters = Parameters::of(status);
@@ -85,7 +88,8 @@ impl Executor {
             );
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
-        let wanted = copy.unwrap_or_else(|| Path::new(OsStr::from_bytes(&description.folder.0)));
+        let submitters = Path::new(OsStr::from_bytes(&description.folder.0));
+        let wanted = copy.as_ref().map_or(submitters, |it| &it.folder);
         let own = std::env::current_dir().unwrap_or_default();
         let folder = (!terms.keeps_folder && wanted.is_dir()).then(|| wanted.to_owned());
         let warning = (folder.is_none() && !terms.keeps_folder).then(|| {
@@ -108,6 +112,7 @@ impl Executor {
             missing: parameters.programs.iter().filter(is_missing).cloned().collect(),
             parameters,
             folder,
+            copy,
             warning,
             limits: OnceCell::new(),
             live: terms.live,
@@ -124,7 +129,9 @@ impl Executor {
         let mut tries_left = self.parameters.tries.unwrap_or(1);
         let Try { mut output, recording, mut failure } = loop {
             self.wait_for_turn(&task).await?;
-            let done = self.try_once(&mut command, &task, limits).await?;
+            let done = self.try_once(&mut command, &task, limits).await;
+            self.require_same_copy().await?;
+            let done = done?;
             tries_left = tries_left.saturating_sub(1);
             if done.failure.is_none() || tries_left == 0 {
                 break done;
@@ -137,6 +144,20 @@ impl Executor {
         match failure {
             None => Ok(output),
             Some(reason) => Err(Failed::with_output(reason, output)),
+        }
+    }
+
+    /// After a change, a task may have read wrong files, or has written a result that would be lost.
+    async fn require_same_copy(&self) -> Outcome<()> {
+        let Some(copy) = self.copy.clone().filter(|it| !it.is_quiet()) else { return Ok(()) };
+        let reason = format!(
+            "the sent files in {:?} were changed; a task must write elsewhere, as into `mktemp -d`",
+            copy.folder
+        );
+        if blocking(move || copy.has_changed()).await {
+            Err(Failed::hand_back(reason))
+        } else {
+            Ok(())
         }
     }
 
@@ -157,6 +178,10 @@ impl Executor {
             ("PARALLEL_SEQ", sequence.to_string()),
             ("PARALLEL_JOBSLOT", slot.to_string()),
         ]);
+        if self.copy.is_some() {
+            // As root, Python would put its cache beside each module that it imports.
+            command.env("PYTHONDONTWRITEBYTECODE", "1");
+        }
         if let Some(folder) = &self.folder {
             command.current_dir(folder);
         }

@@ -122,17 +122,20 @@ impl Machine {
     ) -> Result<(), Error> {
         let name = &status.name;
         self.jobs.lock().insert(name.clone(), Engagement::new(status));
-        let (mut stop, mut copy) = (pin!(stop), None);
+        let mut stop = pin!(stop);
         let result = async {
-            if !description.sent.is_empty() {
-                copy = tokio::select! {
-                    copy = Copy::get(&self.althing, &self.files, name, &description.sent) => Some(copy?),
+            let on_wait = || self.warn(name, format!("`{name}` waits for room in the cache"));
+            let get = Copy::get((&self.althing, name), &self.files, &description.sent, on_wait);
+            let copy = match description.sent.is_empty() {
+                true => None,
+                false => tokio::select! {
+                    copy = get => Some(copy?),
                     () = self.needs_no_files(job, status.id) => return Ok(()),
                     () = &mut stop => return Ok(()),
-                };
-            }
-            let folder = copy.as_ref().map(|it| &*it.folder);
-            let executor = Executor::new(self, job, (status, description), folder, terms)?;
+                },
+            };
+            let guard = copy.as_ref().map(|it| it.guard.clone());
+            let executor = Executor::new(self, job, (status, description), guard, terms)?;
             let worker = job.worker().only(status.id).slots(self.slots.clone()).machine(&self.name);
             let worker = worker.grace(GRACE + Duration::from_secs(1));
             // On the thread of the tasks, the end of one starts the next without a wake-up.
@@ -149,13 +152,7 @@ impl Machine {
             };
             joined.expect("the worker does not panic")
         };
-        let result = result.await;
-        if let Some(copy) = copy
-            && let Some(path) = copy.release().await
-        {
-            warn(&format!("a task of `{name}` has written to {path:?}, which is not kept"));
-        }
-        match result {
+        match result.await {
             Err(error) if error.kind() == ErrorKind::Unsupported => {
                 warn(&format!("{} leaves the job `{name}`: {}", self.name, error.message()));
                 self.update(name, |it| it.left = Some(error.message().to_owned()));

@@ -47,6 +47,14 @@ pub(crate) struct Engagement {
 }
 
 impl Entry {
+    /// Returns what the submitter of the job with this `id` should know of this worker.
+    pub(crate) fn warnings(&self, id: u32) -> Vec<String> {
+        let Some(job) = self.jobs.iter().find(|it| it.id == id) else { return Vec::new() };
+        let left = job.left.iter().map(|why| format!(" has left the job: {why}"));
+        let texts = left.chain(job.warning.iter().map(|text| format!(": {text}")));
+        texts.map(|text| format!("warning: {}{text}", self.machine)).collect()
+    }
+
     /// Returns `MACHINE:PID`.
     pub(crate) fn name(&self) -> String {
         format!("{}:{}", self.machine, self.pid)
