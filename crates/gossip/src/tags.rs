@@ -62,8 +62,8 @@ impl Tags {
     /// Returns these tags with each key set to its value, or removed for `None`.
     ///
     /// # Errors
-    /// A key is empty or has a space, `,` or `=`, there is a control character, or the result is too
-    /// large.
+    /// A key is empty or has a space, `,` or `=`, there is a control character, or the result
+    /// is too large.
     pub fn changed<'a>(
         &'a self,
         changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,

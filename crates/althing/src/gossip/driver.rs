@@ -68,13 +68,13 @@ impl Driver {
             failure: watch::Sender::new(None),
             last_warning: Mutex::new(None),
         });
-        let running = Running(driver.clone());
+        let (running, lookup_pause) = (Running(driver.clone()), probe_interval * LOOKUP_PROBES);
         let task = tokio::spawn(async move {
             let driver = &running.0;
             tokio::select! {
                 () = driver.run(receiver, probe_interval / TICKS_PER_PROBE) => {}
                 () = driver.run_exchanges(wanted) => {}
-                never = driver.follow_seeds(seeds, probe_interval * LOOKUP_PROBES) => match never {},
+                never = driver.follow_seeds(seeds, lookup_pause) => match never {},
                 never = serve::accept(driver, tcp) => match never {},
             }
         });

@@ -8,8 +8,8 @@ use ring::digest::{SHA256, digest};
 
 use crate::{Error, ErrorKind};
 
-pub(super) const HINT: &str = "make one with `head -c 32 /dev/urandom | base64`, and give it to each \
-                               node in ALTHING_GOSSIP_KEY or --key-file";
+pub(super) const HINT: &str = "make one with `head -c 32 /dev/urandom | base64`, and give it to \
+                               each node in ALTHING_GOSSIP_KEY or --key-file";
 /// What sealing adds: a nonce and a tag.
 pub(super) const OVERHEAD: usize = NONCE_LEN + 16;
 const KEY_BYTES_MIN: usize = 16;

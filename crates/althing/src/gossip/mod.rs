@@ -100,8 +100,8 @@ impl Gossip {
     /// changes or none.
     ///
     /// # Errors
-    /// A key is empty or has a space, `,` or `=`, there is a control character, or the tags exceed 512
-    /// bytes.
+    /// A key is empty or has a space, `,` or `=`, there is a control character, or the tags
+    /// exceed 512 bytes.
     pub fn change_tags<'a>(
         &self,
         changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,

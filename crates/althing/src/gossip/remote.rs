@@ -19,7 +19,7 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// Names the node at `HOST:PORT`. Of several addresses of a name, the first that answers counts.
+    /// Names the node at `HOST:PORT`. Of a name's addresses, the first that answers counts.
     pub fn new(address: impl Into<String>) -> Self {
         Self { address: address.into(), keys: Keys::none(), timeout: TIMEOUT }
     }

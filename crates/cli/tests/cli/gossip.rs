@@ -15,7 +15,7 @@ const IN_USE: &str = "the keys of the file are in use";
 /// Returns the node and its address.
 fn join(site: &Site, options: &str) -> (Background, String) {
     let listen = if options.contains("--listen") { "" } else { "--listen 127.0.0.1:0 " };
-    let line = format!("gossip join -o json --probe-interval 250ms {listen}{options}");
+    let line = format!("gossip join -o json {listen}{options}");
     let node = Background::of(site.command(&line, ""));
     let address = node.json()["address"].as_str().expect("text").to_owned();
     (node, address)
@@ -36,7 +36,7 @@ fn wait_for(site: &Site, options: &str, expected: &str) {
 #[test]
 fn nodes_join_change_tags_fail_return_and_leave() {
     let site = Site::new();
-    let (_a, seed) = join(&site, "--name a --tag role=web");
+    let (_a, seed) = join(&site, "--name a --tag role=web --probe-interval 500ms");
     let watch = Background::of(site.command(&format!("gossip watch -o json --seed {seed}"), ""));
     let (b, at_b) = join(&site, &format!("--name b --seed {seed} --tag old=1"));
     let (mut c, at_c) = join(&site, &format!("--name c --seed {at_b},{seed}"));

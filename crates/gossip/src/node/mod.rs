@@ -36,7 +36,7 @@ pub enum Output {
     Send(SocketAddr, Datagram),
     /// Let both nodes [merge](Node::merge) the [state](Node::state) of the other.
     Exchange(SocketAddr),
-    /// Stop: the node that has this name answers at this address.
+    /// Stop: the node that has this name lives at this address.
     NameTaken(SocketAddr),
 }
 
@@ -53,6 +53,8 @@ pub struct Node {
     next_exchange: u64,
     /// The highest term of its name that it has heard of.
     last_term: u64,
+    /// The probe intervals for which a rival for its name has been alive.
+    rival_probes: u32,
     outputs: Vec<Output>,
 }
 
@@ -71,14 +73,12 @@ impl Node {
             random,
             next_exchange: 0,
             last_term: 0,
+            rival_probes: 0,
             outputs: Vec::new(),
         };
         node.table.set(node.swim.id(), false, now);
-        node.publish(
-            Record { version: started, started, term: 0, has_left: false, name, tags },
-            0,
-            now,
-        );
+        let record = Record { version: started, started, term: 0, has_left: false, name, tags };
+        node.publish(record, 0, now);
         node
     }
 

@@ -16,6 +16,8 @@ use crate::table::Row;
 const REPAIR_PROBES: u64 = 5;
 /// A larger cluster compares less often, so that the exchanges of a node keep their bandwidth.
 const MEMBERS_PER_REPAIR: usize = 200;
+/// The probe intervals after which a dead rival would have failed.
+const RIVAL_PROBES: u32 = 25;
 
 impl Node {
     pub(super) fn spread(&mut self, now: Time) {
@@ -36,8 +38,7 @@ impl Node {
     pub(super) fn judge(&mut self, now: Time) {
         let suspects =
             BTreeMap::from_iter(self.swim.suspects().map(|it| (it.id().address, it.clone())));
-        let may_be_at_fault =
-            self.swim.effects.failed_probes >= 2 && self.others().nth(1).is_some();
+        let may_be_at_fault = self.may_be_at_fault();
         for (address, step) in self.doubts.tick(self.tick, &suspects, may_be_at_fault) {
             let Some(id) = self.table.get(address).map(|it| it.id) else { continue };
             match (step, suspects.get(&address)) {
@@ -51,6 +52,7 @@ impl Node {
 
     pub(super) fn repair(&mut self, probe: u64, now: Time) {
         self.claim_name(now);
+        self.outwait_rival();
         let needs_check =
             |row: &&Row| row.record().is_none_or(|it| self.is_rival(row.id.address, it));
         let unclear =
@@ -69,13 +71,31 @@ impl Node {
             let failed = self.table.rows().map(|it| it.id).filter(|it| self.is_failed(it.address));
             self.choose(failed.collect()).into_iter().for_each(|id| self.check(id));
         }
-        if probe
-            .is_multiple_of(REPAIR_PROBES * self.table.len().div_ceil(MEMBERS_PER_REPAIR) as u64)
-        {
+        let scale = self.table.len().div_ceil(MEMBERS_PER_REPAIR) as u64;
+        if probe.is_multiple_of(REPAIR_PROBES * scale) {
             let partner = self.choose(self.others().map(|it| it.id.address).collect());
             partner.into_iter().for_each(|to| self.send(to, Body::Digest(self.table.digest())));
             self.table.forget(now).into_iter().for_each(|id| self.swim.forget(id));
         }
+    }
+
+    /// A rival that only others reach never answers, and never fails.
+    fn outwait_rival(&mut self) {
+        let is_rival =
+            |row: &&Row| row.record().is_some_and(|it| self.is_rival(row.id.address, it));
+        let Some(rival) = self.others().find(is_rival).map(|it| it.id.address) else {
+            self.rival_probes = 0;
+            return;
+        };
+        self.rival_probes += u32::from(!self.may_be_at_fault());
+        if self.rival_probes >= RIVAL_PROBES {
+            self.outputs.push(Output::NameTaken(rival));
+        }
+    }
+
+    /// With one other member, a node cannot tell its own fault from that one's.
+    fn may_be_at_fault(&self) -> bool {
+        self.swim.effects.failed_probes >= 2 && self.others().nth(1).is_some()
     }
 
     fn choose<T>(&mut self, mut all: Vec<T>) -> Option<T> {

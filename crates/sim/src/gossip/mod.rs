@@ -44,6 +44,8 @@ pub struct Machine {
     pub is_paused: bool,
     /// It gets no datagram, as behind a firewall that lets only TCP in.
     pub is_deaf: bool,
+    /// The one machine from which nothing reaches it.
+    pub blocked: Option<usize>,
     /// The delay of all that it receives.
     pub delay: Duration,
     /// What its clock shows when the run starts.
@@ -189,7 +191,11 @@ impl Cluster {
     }
 
     fn transmit(&mut self, from: usize, to: usize, event: Event) {
-        if self.machines[from].side == self.machines[to].side && !self.random.chance(self.loss) {
+        let Machine { side, blocked, .. } = self.machines[to];
+        if self.machines[from].side == side
+            && blocked != Some(from)
+            && !self.random.chance(self.loss)
+        {
             let latency = self.random.duration(LATENCY.0, LATENCY.1) + self.machines[to].delay;
             self.events.push(self.now + latency, event);
         }

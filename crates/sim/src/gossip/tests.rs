@@ -131,6 +131,12 @@ fn a_name_moves_to_a_new_address_only_if_its_node_is_gone() {
     run_without_verdict(&mut cluster, 0..5, 15 * SECOND);
     assert!(cluster.members(5).is_none());
 
+    cluster.machine(5).blocked = Some(3);
+    start(&mut cluster, 5, 3);
+    run_without_verdict(&mut cluster, 0..5, 30 * SECOND);
+    assert!(cluster.members(5).is_none());
+    cluster.machine(5).blocked = None;
+
     // The node that was refused does not stand for the name afterwards.
     cluster.machine(3).is_paused = true;
     cluster.run(15 * SECOND);

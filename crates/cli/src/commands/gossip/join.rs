@@ -21,7 +21,7 @@ use crate::signals::Signals;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Beyond loopback, all nodes need the same key in ALTHING_GOSSIP_KEY or --key-file. The node goes on
-calling its seeds, so they can start later. On SIGTERM and Ctrl-C it tells the others that it leaves.
+calling its seeds, so they can start later. On SIGTERM and Ctrl-C it says that it leaves.
 
 Example:
   althing gossip join --listen 10.0.0.7:7946 --seed 10.0.0.5:7946 --tag role=web")]

@@ -45,7 +45,8 @@ pub(crate) enum GossipCommand {
     )]
     Tag {
         /// Tags to set
-        #[arg(value_name = "KEY=VALUE", value_parser = parse_tag, required_unless_present = "unset")]
+        #[arg(value_name = "KEY=VALUE", value_parser = parse_tag)]
+        #[arg(required_unless_present = "unset")]
         set: Vec<(String, String)>,
         /// Tag to remove; can be repeated
         #[arg(long, value_name = "KEY")]
