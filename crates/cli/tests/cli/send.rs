@@ -43,7 +43,7 @@ fn a_detached_job_outlives_its_submitter_its_files_and_a_restart_of_its_worker()
 
     // Only the cache of `one` has the files now.
     let _workers = ["one", "two"].map(|it| Background::of(on(it, &site, "work --only up")));
-    let copies = || site.bash("find two -name upper -not -path '*/.althing-*' | wc -l");
+    let copies = || site.bash("ls two/*/*/*/files/app/upper | wc -l");
     wait_until("the new worker has a copy", || copies() == "1\n");
     site.prints("work --only first --wait 100ms");
     assert_eq!(site.prints("jobs results up --follow"), "ONE\nTWO\n");
@@ -82,12 +82,18 @@ fn the_own_tasks_run_in_a_read_only_copy_and_other_files_need_another_job() {
 #[test]
 fn no_result_counts_after_the_copy_has_changed() {
     let site = site_with_app();
-    for script in ["echo {} >> data/a", "rm data/{}", "touch data/{}.out"] {
+    for script in
+        ["echo {} >> data/a", "rm data/{}", "touch data/{}.out", "chmod u+w ..; touch ../{}"]
+    {
         let mut run = on("here", &site, "run j --replace -j 1 --send app --");
         let output = support::feed(run.arg(format!("chmod -R u+w .; cat data/a; {script}")), b"b");
-        assert!(stderr(&output).contains("were changed"), "{script}: {output:?}");
+        assert!(stderr(&output).contains("has changed the sent"), "{script}: {output:?}");
         assert_eq!((code(&output), output.stdout), (Some(1), Vec::new()));
     }
+    assert_eq!(prints(on("here", &site, "run k --send app -- ls ::: ..")), "app\n");
+    assert!(
+        prints(on("here", &site, "run l --send app -- printenv ::: PWD")).ends_with("/files/app\n")
+    );
 }
 
 #[test]
@@ -125,6 +131,19 @@ fn the_cache_drops_the_copy_that_was_used_least_recently() {
     second.wait_for_error("waits for room");
     site.bash("touch go");
     assert_eq!(second.line(), "400000 b");
+}
+
+#[test]
+fn a_job_that_is_held_back_leaves_the_room_to_the_earlier_one() {
+    let site = Site::new();
+    site.bash("for name in a b; do head -c 400000 /dev/urandom > $name; done");
+    let _earlier = Background::of(on("here", &site, "run earlier -j 0 --send a -- true ::: a"));
+    wait_until("it is submitted", || site.prints("jobs").contains("earlier"));
+    let line = "run later --cache-size 500KB --after earlier --send b -- wc -c ::: b";
+    let later = Background::of(on("one", &site, line));
+    wait_until("it has its copy", || !site.bash("ls one/*/*/*/files/b || true").is_empty());
+    prints(on("one", &site, "work --only earlier --cache-size 500KB --wait 100ms"));
+    assert_eq!(later.line(), "400000 b");
 }
 
 #[test]

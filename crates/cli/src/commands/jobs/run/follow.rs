@@ -220,7 +220,8 @@ impl Follower<'_> {
         if let Some(reason) = self.run.machine.as_ref().and_then(|it| it.reason_for_leaving(name)) {
             let message = format!("no worker can run `{name}`, so {} tasks stay open", status.open);
             return Err(Failure::new(Kind::Other, message).cause(reason).hint(format!(
-                "correct the command and add --replace, or start {work} where it can run"
+                "remove the cause and repeat, with --replace if the command changes, or start \
+                 {work} where it can run"
             )));
         }
         let line = match self.run.machine {

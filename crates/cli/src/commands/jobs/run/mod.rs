@@ -2,6 +2,8 @@
 
 mod arguments;
 mod command;
+mod dry_run;
+mod existing;
 mod follow;
 mod progress;
 mod summary;
@@ -13,8 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing::jobs::{Options, Phase, Status};
-use futures_util::TryStreamExt as _;
+use althing::jobs::{Options, Status};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -22,8 +23,8 @@ use self::arguments::HaltOption;
 pub(crate) use self::arguments::{RunArguments, advice_for};
 use super::connection::Connection;
 use super::inputs::{Inputs, Sources};
-use super::sent::{self, Offer, Paths};
-use super::show::{Folder, JobLog, Printer, counts_text, status_json};
+use super::sent::{Offer, Paths};
+use super::show::{Folder, Printer, status_json};
 use super::stored::{CommandJob, Description, Input, Parameters, rows};
 use super::template::{Label, Strings, Syntax, Template, Values};
 use super::worker::{Live, Machine, Terms, cores, roster};
@@ -31,9 +32,7 @@ use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::logging::init_logging;
 use crate::outcome::Outcome;
-use crate::output::{
-    Format, escaped_json, json_bytes, note, print_json, print_unless_closed, printable, warn,
-};
+use crate::output::{Format, note, print_json, warn};
 use crate::signals::{Signals, exit_code};
 
 const REPLACE_HINT: &str = "use another name, or --replace to delete that job";
@@ -69,7 +68,7 @@ pub(crate) async fn run(
     let inputs = arguments.inputs.read(opened, &description.template(), slots).await?;
     let inputs = sent.into_iter().fold(inputs, |inputs, paths| paths.check_inputs(inputs));
     if arguments.dry_run {
-        return dry_run(inputs, &description.template(), slots, &printer).await;
+        return dry_run::dry_run(inputs, &description.template(), slots, &printer).await;
     }
 
     let connection = Connection::open(&arguments.engine, global).await?;
@@ -111,101 +110,6 @@ struct Run<'a> {
     is_submitted: Cell<bool>,
 }
 
-async fn dry_run(
-    mut inputs: Inputs,
-    template: &Template,
-    slots: u32,
-    Printer { format, tag, .. }: &Printer,
-) -> Result<Outcome, Failure> {
-    let (mut sequence, is_terminal) = (0, io::stdout().is_terminal());
-    while let Some(input) = inputs.try_next().await? {
-        let slot = (sequence % u64::from(slots)) as u32 + 1;
-        sequence += 1;
-        let rows = rows(&input);
-        let values = Values::new(&rows, sequence, slot);
-        let command = template.show(values)?;
-        let shown = |text: Vec<u8>| if is_terminal { printable(&text).into() } else { text };
-        let mut line = match format {
-            Format::Json => {
-                escaped_json(json!({ "seq": sequence, "command": json_bytes(&command) })).into()
-            }
-            _ => {
-                let columns = tag.iter().map(|it| it.fill(values)).chain([command]);
-                columns.map(shown).collect::<Vec<_>>().join(&b'\t')
-            }
-        };
-        line.push(b'\n');
-        if !print_unless_closed(&line)? {
-            break;
-        }
-    }
-    Ok(Outcome::Done)
-}
-
-/// Says what happens to an existing job, and returns it if this run continues it. The job keeps its
-/// shell.
-async fn prepare(
-    connection: &Connection,
-    arguments: &RunArguments,
-    description: &mut Description,
-    format: Format,
-) -> Result<Option<Status>, Failure> {
-    if let Some(name) = &arguments.after {
-        if *name == arguments.name {
-            return Err(Failure::usage("a job cannot run after itself"));
-        }
-        super::require(&connection.althing.jobs(name), name).await?;
-    }
-    let job: CommandJob = connection.althing.jobs(&arguments.name);
-    let Some(mut status) = job.status().await? else {
-        let has_log = arguments.output.joblog.as_deref().is_some_and(JobLog::has_tasks);
-        let has_results = arguments.output.results.as_deref().is_some_and(Folder::has_files);
-        if (has_log || has_results) && (arguments.resume || arguments.resume_failed) {
-            return Err(Failure::usage(format!("there is no job `{}` to resume", arguments.name))
-                .cause("Althing resumes from its engine, and not from --joblog or --results")
-                .hint("pass only the inputs that are left, or remove those files to run all"));
-        }
-        return Ok(None);
-    };
-    let exists = format!("the job `{}` exists ({})", status.name, counts_text(&status));
-    let found = Description::of(&status).unwrap_or_default();
-    let forget = async |lost: &Description, kept: &Description| {
-        let unused = lost.sent.iter().filter(|it| !kept.sent.contains(it));
-        sent::forget(&connection.althing, &arguments.name, unused).await
-    };
-    if arguments.replace {
-        note(format, &format!("{exists}; deleting it with its results"));
-        job.delete().await?;
-        return Ok(forget(&found, description).await.map(|()| None)?);
-    }
-    if found.command == description.command {
-        description.shell.clone_from(&found.shell);
-    }
-    let difference = match &found {
-        _ if status.phase == Phase::Cancelled => Some("it is cancelled"),
-        found if found.command != description.command => Some("it has another command"),
-        found if found.folder != description.folder => Some("it has another working folder"),
-        found if found.sent != description.sent => Some("it has sent other files"),
-        found if found.environment != description.environment => {
-            Some("it has other variables or functions")
-        }
-        found => (found != description).then_some("it has other options for its inputs"),
-    };
-    if let Some(cause) = difference {
-        forget(description, &found).await?;
-        return Err(Failure::usage(exists).cause(cause).hint(REPLACE_HINT));
-    }
-    note(
-        format,
-        &format!("{exists}; its inputs must be the same; only open tasks and further inputs run"),
-    );
-    if arguments.resume_failed && status.failed > 0 {
-        job.retry().await?;
-        status = super::require(&job, &arguments.name).await?;
-    }
-    Ok(Some(status))
-}
-
 impl<'a> Run<'a> {
     async fn new(
         connection: &'a Connection,
@@ -224,7 +128,7 @@ impl<'a> Run<'a> {
         if connection.default_note().is_none() {
             offer.note_if_local(format);
         }
-        let before = prepare(connection, arguments, &mut description, format).await?;
+        let before = existing::prepare(connection, arguments, &mut description, format).await?;
         let parameters = arguments.tasks.parameters(&description);
         Ok(Self {
             job: althing.jobs(name),

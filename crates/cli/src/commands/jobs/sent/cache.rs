@@ -46,12 +46,22 @@ impl Place {
         take(&root(), &key, bytes, limit).map_err(|error| unusable(&root(), error))
     }
 
-    /// Makes the copy read-only. Results do not travel back, so a task must not leave any here.
-    pub(super) fn seal(&self) -> Result<(), Failure> {
+    /// Removes all but `paths`, and makes them read-only. Results do not travel back, so a task
+    /// must not leave any here.
+    pub(super) fn seal(&self, paths: &[PathBuf]) -> Result<(), Failure> {
+        let tidy = || {
+            let found = self.folder.read_dir()?.flatten().filter(|it| !paths.contains(&it.path()));
+            found.into_iter().try_for_each(|it| match it.file_type()?.is_dir() {
+                true => fs::remove_dir_all(it.path()),
+                false => fs::remove_file(it.path()),
+            })
+        };
         let seal = |path: &Path, found: &Metadata| {
             fs::set_permissions(path, fs::Permissions::from_mode(found.mode() & 0o555))
         };
-        walk(&self.folder, seal).map_err(|error| unusable(&self.folder, error))
+        tidy()
+            .and_then(|()| walk(&self.folder, seal))
+            .map_err(|error| unusable(&self.folder, error))
     }
 }
 

@@ -4,7 +4,7 @@
 //! all machines behave alike, and no task changes the source.
 
 mod cache;
-mod guard;
+mod change_watch;
 mod offer;
 mod paths;
 
@@ -21,7 +21,7 @@ use clap::Args;
 use futures_util::future::try_join_all;
 
 use self::cache::Place;
-pub(super) use self::guard::Guard;
+pub(super) use self::change_watch::ChangeWatch;
 pub(super) use self::offer::Offer;
 pub(super) use self::paths::Paths;
 use super::stored::Sent;
@@ -44,14 +44,13 @@ pub(super) struct FileArguments {
 }
 
 /// This machine's copy of a job's files. It serves them until it is dropped.
-pub(super) struct Copy {
-    /// It has the folder in which the tasks run.
-    pub(super) guard: Arc<Guard>,
-    _peers: Vec<Peer>,
+pub(super) struct LocalCopy {
+    pub(super) changes: Arc<ChangeWatch>,
+    peers: Vec<Peer>,
     _place: Place,
 }
 
-impl Copy {
+impl LocalCopy {
     /// Fails with [`ErrorKind::Unsupported`], because other machines may still run the job.
     pub(super) async fn get(
         (althing, job): (&Althing, &str),
@@ -76,9 +75,12 @@ impl Copy {
                 ([Sent { is_folder: true, .. }], [path]) => path.clone(),
                 _ => place.folder.clone(),
             };
-            let seal = move || place.seal().map(|()| (Arc::new(Guard::new(folder)), place));
-            let (guard, place) = blocking(seal).await?;
-            Ok(Self { guard, _peers: peers, _place: place })
+            let seal = move || {
+                place.seal(&paths)?;
+                Ok::<_, Failure>((Arc::new(ChangeWatch::new(place.folder.clone(), folder)), place))
+            };
+            let (changes, place) = blocking(seal).await?;
+            Ok(Self { changes, peers, _place: place })
         };
         get.await.map_err(|Failure { message, cause, hint, .. }| {
             let parts = Vec::from_iter([Some(message), cause].into_iter().flatten());
@@ -86,6 +88,11 @@ impl Copy {
             let message = format!("cannot get its files: {}{hint}", parts.join(": "));
             Error::new(ErrorKind::Unsupported, message)
         })
+    }
+
+    /// Goes on serving, but lets other jobs take the room if they need it.
+    pub(super) fn into_peers(self) -> Vec<Peer> {
+        self.peers
     }
 }
 

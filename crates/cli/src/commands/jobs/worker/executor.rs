@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::recording::{Fault, Recording};
 use super::{Live, Machine, Terms};
 use crate::commands::jobs::needs::find_program;
-use crate::commands::jobs::sent::Guard;
+use crate::commands::jobs::sent::ChangeWatch;
 use crate::commands::jobs::stored::{CommandJob, Description, Input, Output, Parameters, rows};
 use crate::commands::jobs::template::{Expanded, Template, Values};
 use crate::duration;
@@ -50,7 +50,7 @@ pub(super) struct Executor {
     environment: Vec<(String, OsString)>,
     /// `None` is this process's folder.
     folder: Option<PathBuf>,
-    copy: Option<Arc<Guard>>,
+    copy: Option<Arc<ChangeWatch>>,
     warning: Option<String>,
     /// The programs that the submitter has, and this machine lacks.
     missing: Vec<String>,
@@ -75,7 +75,7 @@ impl Executor {
         machine: &Arc<Machine>,
         job: &CommandJob,
         (status, description): (&Status, &Description),
-        copy: Option<Arc<Guard>>,
+        copy: Option<Arc<ChangeWatch>>,
         terms: Terms,
     ) -> Result<Arc<Self>, Error> {
         let parameters = Parameters::of(status);
@@ -97,6 +97,8 @@ impl Executor {
             format!("there is no folder {wanted}, so `{name}` runs in {own}")
         });
         warning.iter().for_each(|text| machine.warn(&status.name, text.clone()));
+        // The own PWD stays, because it can have the links by which the user has come here.
+        let folder = folder.filter(|it| *it != own);
         let (start, path) = (folder.as_ref().unwrap_or(&own), description.environment.get("PATH"));
         let is_missing = |name: &&String| find_program(name.as_bytes(), start, path).is_none();
         let environment = description.environment.iter();
@@ -147,18 +149,14 @@ impl Executor {
         }
     }
 
-    /// After a change, a task may have read wrong files, or has written a result that would be lost.
+    /// After a change, a task may have read wrong files, or written a result that would be lost.
     async fn require_same_copy(&self) -> Outcome<()> {
         let Some(copy) = self.copy.clone().filter(|it| !it.is_quiet()) else { return Ok(()) };
-        let reason = format!(
-            "the sent files in {:?} were changed; a task must write elsewhere, as into `mktemp -d`",
-            copy.folder
-        );
-        if blocking(move || copy.has_changed()).await {
-            Err(Failed::hand_back(reason))
-        } else {
-            Ok(())
-        }
+        let Some(path) = blocking(move || copy.last_change()).await else { return Ok(()) };
+        Err(Failed::hand_back(format!(
+            "a task or another program has changed the sent files at {path:?}; tasks must write \
+             elsewhere, as into `mktemp -d`"
+        )))
     }
 
     fn command(&self, task: &Task<Input>, slot: u32) -> Result<Command, String> {
@@ -183,7 +181,7 @@ impl Executor {
             command.env("PYTHONDONTWRITEBYTECODE", "1");
         }
         if let Some(folder) = &self.folder {
-            command.current_dir(folder);
+            command.current_dir(folder).env("PWD", folder);
         }
         Ok(command)
     }

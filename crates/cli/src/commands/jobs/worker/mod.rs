@@ -5,7 +5,7 @@ mod live;
 mod recording;
 pub(super) mod roster;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZero;
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use self::executor::Executor;
 pub(super) use self::live::{Lines, Live};
 use self::roster::{Engagement, Entry};
-use super::sent::{Copy, FileArguments};
+use super::sent::{FileArguments, LocalCopy};
 use super::stored::{CommandJob, Description};
 use crate::failure::Failure;
 use crate::output::warn;
@@ -29,6 +29,8 @@ use crate::runner::{GRACE, Runner};
 
 /// The number of running tasks that the list of workers shows for one job.
 const LISTED_TASKS_MAX: usize = 16;
+/// The interval at which a job is looked at while this machine waits with its files.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The options of a process that runs tasks.
 #[derive(Args, Debug)]
@@ -124,18 +126,16 @@ impl Machine {
         self.jobs.lock().insert(name.clone(), Engagement::new(status));
         let mut stop = pin!(stop);
         let result = async {
-            let on_wait = || self.warn(name, format!("`{name}` waits for room in the cache"));
-            let get = Copy::get((&self.althing, name), &self.files, &description.sent, on_wait);
             let copy = match description.sent.is_empty() {
                 true => None,
                 false => tokio::select! {
-                    copy = get => Some(copy?),
+                    copy = self.get_files(status, description) => Some(copy?),
                     () = self.needs_no_files(job, status.id) => return Ok(()),
                     () = &mut stop => return Ok(()),
                 },
             };
-            let guard = copy.as_ref().map(|it| it.guard.clone());
-            let executor = Executor::new(self, job, (status, description), guard, terms)?;
+            let changes = copy.as_ref().map(|it| it.changes.clone());
+            let executor = Executor::new(self, job, (status, description), changes, terms)?;
             let worker = job.worker().only(status.id).slots(self.slots.clone()).machine(&self.name);
             let worker = worker.grace(GRACE + Duration::from_secs(1));
             // On the thread of the tasks, the end of one starts the next without a wake-up.
@@ -165,12 +165,45 @@ impl Machine {
         }
     }
 
+    async fn get_files(
+        &self,
+        status: &Status,
+        description: &Description,
+    ) -> Result<LocalCopy, Error> {
+        let name = &*status.name;
+        let get = || {
+            let on_wait = || self.warn(name, format!("`{name}` waits for room in the cache"));
+            LocalCopy::get((&self.althing, name), &self.files, &description.sent, on_wait)
+        };
+        if self.is_held_back(status).await {
+            // The submitter may wait for this copy, and the earlier job for its room.
+            let _serving = get().await?.into_peers();
+            while self.is_held_back(status).await {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+            }
+        }
+        get().await
+    }
+
+    /// Returns whether the job waits for an earlier one that can still succeed.
+    async fn is_held_back(&self, status: &Status) -> bool {
+        let (mut earlier, mut seen) = (status.after.clone(), BTreeSet::new());
+        while let Some(name) = earlier.take().filter(|it| seen.insert(it.clone())) {
+            match self.althing.jobs::<(), ()>(&name).status().await {
+                Ok(Some(it)) if it.has_succeeded() => return seen.len() > 1,
+                Ok(Some(it)) if !it.phase.has_stopped() => earlier = it.after,
+                _ => return false,
+            }
+        }
+        !seen.is_empty()
+    }
+
     /// Waits until other machines have done the job, or this one drains.
     async fn needs_no_files(&self, job: &CommandJob, id: u32) {
         let is_open =
             |it: Option<Status>| it.is_some_and(|it| it.id == id && !it.phase.has_stopped());
         while !self.slots.is_draining() && job.status().await.map_or(true, is_open) {
-            tokio::time::sleep(Duration::from_millis(500)).await;
+            tokio::time::sleep(LOOK_INTERVAL).await;
         }
     }
 

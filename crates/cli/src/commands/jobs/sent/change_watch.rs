@@ -7,33 +7,42 @@ use std::path::{Path, PathBuf};
 use super::cache::walk;
 
 /// Its calls block.
-pub(crate) struct Guard {
+pub(crate) struct ChangeWatch {
+    /// The folder in which the tasks run.
     pub(crate) folder: PathBuf,
-    /// The number of entries, and the time of the last change.
-    state: (u64, (i64, i64)),
+    /// It is that folder, or the one above it.
+    root: PathBuf,
+    state: State,
     /// It becomes readable at the first change. Without it, each look reads all entries.
     events: Option<OwnedFd>,
 }
 
-impl Guard {
-    pub(super) fn new(folder: PathBuf) -> Self {
-        Self { events: watch(&folder), state: state(&folder), folder }
+/// The number of entries, and the time and place of the last change.
+type State = (u64, ((i64, i64), PathBuf));
+
+impl ChangeWatch {
+    pub(super) fn new(root: PathBuf, folder: PathBuf) -> Self {
+        Self { events: watch(&root), state: state(&root), root, folder }
     }
 
-    /// Returns `true` at once if nothing has happened. Otherwise [`Self::has_changed`] tells.
+    /// Returns `true` at once if nothing has happened. Otherwise [`Self::last_change`] tells.
     pub(crate) fn is_quiet(&self) -> bool {
         self.events.as_ref().is_some_and(|it| rustix::io::ioctl_fionread(it) == Ok(0))
     }
 
-    pub(crate) fn has_changed(&self) -> bool {
-        state(&self.folder) != self.state
+    pub(crate) fn last_change(&self) -> Option<PathBuf> {
+        Some(state(&self.root)).filter(|it| *it != self.state).map(|(_, (_, path))| path)
     }
 }
 
-fn state(folder: &Path) -> (u64, (i64, i64)) {
-    let (mut count, mut last) = (0, (0, 0));
-    let _ = walk(folder, |_, found| {
-        (count, last) = (count + 1, last.max((found.mtime(), found.mtime_nsec())));
+fn state(root: &Path) -> State {
+    let (mut count, mut last) = (0, ((0, 0), root.to_owned()));
+    let _ = walk(root, |path, found| {
+        let time = (found.mtime(), found.mtime_nsec());
+        count += 1;
+        if (time, path) > (last.0, &last.1) {
+            last = (time, path.to_owned());
+        }
         Ok(())
     });
     (count, last)

@@ -1,0 +1,75 @@
+//! Decides whether a run continues, replaces or refuses the job that has its name.
+
+use althing::jobs::{Phase, Status};
+
+use super::{REPLACE_HINT, RunArguments};
+use crate::commands::jobs::connection::Connection;
+use crate::commands::jobs::show::{Folder, JobLog, counts_text};
+use crate::commands::jobs::stored::{CommandJob, Description};
+use crate::commands::jobs::{require, sent};
+use crate::failure::Failure;
+use crate::output::{Format, note};
+
+/// Says what happens to an existing job, and returns it if this run continues it. The job keeps its
+/// shell.
+pub(super) async fn prepare(
+    connection: &Connection,
+    arguments: &RunArguments,
+    description: &mut Description,
+    format: Format,
+) -> Result<Option<Status>, Failure> {
+    if let Some(name) = &arguments.after {
+        if *name == arguments.name {
+            return Err(Failure::usage("a job cannot run after itself"));
+        }
+        require(&connection.althing.jobs(name), name).await?;
+    }
+    let job: CommandJob = connection.althing.jobs(&arguments.name);
+    let Some(mut status) = job.status().await? else {
+        let has_log = arguments.output.joblog.as_deref().is_some_and(JobLog::has_tasks);
+        let has_results = arguments.output.results.as_deref().is_some_and(Folder::has_files);
+        if (has_log || has_results) && (arguments.resume || arguments.resume_failed) {
+            return Err(Failure::usage(format!("there is no job `{}` to resume", arguments.name))
+                .cause("Althing resumes from its engine, and not from --joblog or --results")
+                .hint("pass only the inputs that are left, or remove those files to run all"));
+        }
+        return Ok(None);
+    };
+    let exists = format!("the job `{}` exists ({})", status.name, counts_text(&status));
+    let found = Description::of(&status).unwrap_or_default();
+    let forget = async |lost: &Description, kept: &Description| {
+        let unused = lost.sent.iter().filter(|it| !kept.sent.contains(it));
+        sent::forget(&connection.althing, &arguments.name, unused).await
+    };
+    if arguments.replace {
+        note(format, &format!("{exists}; deleting it with its results"));
+        job.delete().await?;
+        return Ok(forget(&found, description).await.map(|()| None)?);
+    }
+    if found.command == description.command {
+        description.shell.clone_from(&found.shell);
+    }
+    let difference = match &found {
+        _ if status.phase == Phase::Cancelled => Some("it is cancelled"),
+        found if found.command != description.command => Some("it has another command"),
+        found if found.folder != description.folder => Some("it has another working folder"),
+        found if found.sent != description.sent => Some("it has sent other files"),
+        found if found.environment != description.environment => {
+            Some("it has other variables or functions")
+        }
+        found => (found != description).then_some("it has other options for its inputs"),
+    };
+    if let Some(cause) = difference {
+        forget(description, &found).await?;
+        return Err(Failure::usage(exists).cause(cause).hint(REPLACE_HINT));
+    }
+    note(
+        format,
+        &format!("{exists}; its inputs must be the same; only open tasks and further inputs run"),
+    );
+    if arguments.resume_failed && status.failed > 0 {
+        job.retry().await?;
+        status = require(&job, &arguments.name).await?;
+    }
+    Ok(Some(status))
+}
