@@ -1,6 +1,6 @@
 """Compares `althing share` with aria2's BitTorrent and with plain HTTP, in turn.
 
-    python3 bench/share.py target/release swarm|single
+    python3 bench/share.py target/release swarm|single|faults
 
 It needs root for network namespaces. PATH must have aria2c, mktorrent, nginx, curl, redis-server,
 ip, tc and GNU time.
@@ -11,6 +11,7 @@ import filecmp
 import json
 import os
 import shutil
+import signal
 import socket
 import statistics
 import subprocess
@@ -18,13 +19,14 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
+from namespaces import HUB, bridge
+
 ROUNDS = 3
-HUB = "10.77.0.254"
 SOURCE = "10.77.0.1"
 ENGINE = f"--engine=redis://{HUB}"
 ARIA2 = (
@@ -60,35 +62,12 @@ class Site:
         return int(json.loads(subprocess.check_output(words))[0]["stats64"]["tx"]["bytes"])
 
 
-def ip(line: str) -> None:
-    subprocess.run(["ip", *line.split()], check=True)
-
-
-@contextmanager
-def network(site: Site, rate: str | None) -> Iterator[None]:
-    with ExitStack() as namespaces:
-        for name in [site.hub, *site.machines]:
-            ip(f"netns add {name}")
-            namespaces.callback(ip, f"netns delete {name}")
-        ip(f"-n {site.hub} link add bridge0 up type bridge")
-        ip(f"-n {site.hub} addr add {HUB}/24 dev bridge0")
-        for number, name in enumerate(site.machines, 1):
-            ip(f"-n {site.hub} link add v{number} type veth peer name eth0 netns {name}")
-            ip(f"-n {site.hub} link set v{number} master bridge0 up")
-            ip(f"-n {name} addr add 10.77.0.{number}/24 dev eth0")
-            ip(f"-n {name} link set eth0 up")
-            if rate:
-                limit = f"tbf rate {rate} burst 64kb latency 50ms"
-                ip(f"netns exec {name} tc qdisc add dev eth0 root {limit}")
-        yield
-
-
 # Each method starts its servers, and returns the call that starts the receivers. That one returns
 # the files whose existence shows that they are done.
 Start = Callable[[], list[Path]]
 
 
-def althing(site: Site) -> Start:
+def althing_source(site: Site) -> "subprocess.Popen[bytes]":
     options = ["--protected-mode", "no", "--appendonly", "yes", "--appendfsync", "always"]
     site.spawn(site.hub, "redis-server", "--dir", tempfile.mkdtemp(dir=site.folder), *options)
     time.sleep(0.5)
@@ -96,6 +75,11 @@ def althing(site: Site) -> Start:
         site.machines[0], site.althing, "share", "data", site.file, ENGINE, "-ojson"
     )
     assert source.stdout and source.stdout.readline(), "the source has failed"
+    return source
+
+
+def althing(site: Site) -> Start:
+    althing_source(site)
 
     def start() -> list[Path]:
         for machine, copy in site.receivers():
@@ -174,6 +158,45 @@ def measure(site: Site, method: Callable[[Site], Start]) -> tuple[float, float]:
     return seconds, sent / site.file.stat().st_size
 
 
+def faults(site: Site) -> None:
+    """Kills three receivers, pauses one, kills the source once the rest has every piece, and then
+    starts a further receiver."""
+    data, piece = site.file.read_bytes(), 256 << 10
+    *first, late = site.receivers()
+
+    def fetch(machine: str, copy: Path) -> "subprocess.Popen[bytes]":
+        return site.spawn(machine, site.althing, "fetch", "data", copy.parent, ENGINE, "--seed")
+
+    def held(copy: Path) -> set[int]:
+        try:
+            stored = next(copy.parent.glob(".althing-*/content"), copy).read_bytes()
+        except FileNotFoundError:
+            return set()
+        starts = range(0, len(data), piece)
+        return {at for at in starts if stored[at : at + piece] == data[at : at + piece]}
+
+    with site.processes:
+        source, began = althing_source(site), time.monotonic()
+        peers = [fetch(*receiver) for receiver in first]
+        time.sleep(3)
+        for peer, kind in zip(peers, [*3 * [signal.SIGKILL], signal.SIGSTOP], strict=False):
+            peer.send_signal(kind)
+        site.processes.callback(peers[3].send_signal, signal.SIGCONT)
+        while len(set().union(*map(held, site.copies[4:]))) < len(data) // piece:
+            assert time.monotonic() - began < 300, "the source is stuck"
+        source.kill()
+        counts = [len(held(copy)) for copy in site.copies[3:]]
+        print(f"the source is killed at {time.monotonic() - began:.1f} s; pieces: {counts}")
+        fetch(*late)
+        for copies in (site.copies[4:], site.copies[3:4]):
+            while not all(copy.exists() for copy in copies):
+                assert time.monotonic() - began < 300, "a receiver is stuck"
+                time.sleep(0.01)
+            assert all(copy.read_bytes() == data for copy in copies)
+            print(f"{len(copies)} have the right bytes at {time.monotonic() - began:.1f} s")
+            peers[3].send_signal(signal.SIGCONT)
+
+
 class Tracker(BaseHTTPRequestHandler):
     """Tells each BitTorrent peer of all others."""
 
@@ -192,23 +215,26 @@ class Tracker(BaseHTTPRequestHandler):
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", type=Path, help="the folder of `althing`")
-    parser.add_argument("kind", choices=["swarm", "single", "tracker"])
+    parser.add_argument("kind", choices=["swarm", "single", "faults", "tracker"])
     options = parser.parse_args()
     if options.kind == "tracker":
         HTTPServer((HUB, 6969), Tracker).serve_forever()
-    is_swarm = options.kind == "swarm"
+    is_swarm = options.kind != "single"
     methods: list[Callable[[Site], Start]] = [althing, aria2 if is_swarm else http_and_sync, http]
     with tempfile.TemporaryDirectory() as folder:
         site = Site(options.programs, Path(folder), 8 if is_swarm else 1)
         site.file.parent.mkdir()
         with site.file.open("wb") as file:
             file.writelines(os.urandom(1 << 20) for _ in range(32 if is_swarm else 1908))
-        with network(site, "40mbit" if is_swarm else None):
+        with bridge(site.hub, site.machines, "40mbit" if is_swarm else None):
+            if options.kind == "faults":
+                return faults(site)
             rounds = [[measure(site, method) for method in methods] for _ in range(ROUNDS)]
     for method, results in zip(methods, zip(*rounds, strict=True), strict=True):
         seconds, copies = (statistics.median(column) for column in zip(*results, strict=True))
         each = ", ".join(f"{result[0]:.2f}" for result in results)
         print(f"{method.__name__}: {seconds:.2f} s ({each}), {copies:.2f} copies from the source")
+    return None
 
 
 if __name__ == "__main__":
