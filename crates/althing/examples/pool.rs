@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use althing::Gossip;
-use althing::gossip::Change;
 use futures_util::StreamExt as _;
 
 #[tokio::main]
@@ -23,17 +22,13 @@ async fn main() -> Result<(), althing::Error> {
         println!("owners of the keys 0 to 19: {}", (0..20).map(owner).collect::<String>());
     };
 
-    let (mut events, mut b) = (c.watch(), Some(b));
-    while let Some(event) = events.next().await {
-        println!("{} {}", event.member.name, event.change.name());
-        if event.change == Change::Failed {
-            break;
-        }
-        if c.members().len() == 3 && event.member.name.as_str() == "b" {
-            show();
-            drop(b.take());
-        }
+    let mut events = c.watch();
+    for _ in 0..3 {
+        events.next().await.inspect(|it| println!("{} {}", it.member.name, it.change.name()));
     }
+    show();
+    drop(b);
+    events.next().await.inspect(|it| println!("{} {}", it.member.name, it.change.name()));
     // Only the keys of `b` have moved.
     show();
     c.leave().await;
