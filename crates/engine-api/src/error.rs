@@ -43,6 +43,8 @@ pub enum ErrorKind {
     Aborted,
     /// The server failed, for example with a full disk, a missing table or an incompatible version.
     Server,
+    /// The named queue or group does not exist. Nothing was done.
+    NotFound,
 }
 
 impl Error {

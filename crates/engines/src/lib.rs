@@ -7,12 +7,22 @@
 mod amqp;
 #[cfg(any(feature = "amqp", feature = "kafka", feature = "nats"))]
 mod broker;
+mod consuming;
+mod cursor;
 #[cfg(feature = "embedded")]
 mod embedded;
 #[cfg(feature = "etcd")]
 pub mod etcd;
 #[cfg(any(feature = "amqp", feature = "etcd", feature = "kafka", feature = "nats"))]
 mod hash;
+#[cfg(any(
+    feature = "etcd",
+    feature = "mysql",
+    feature = "postgres",
+    feature = "redis",
+    feature = "sqlite"
+))]
+mod idle;
 #[cfg(feature = "kafka")]
 mod kafka;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]

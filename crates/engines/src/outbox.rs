@@ -5,7 +5,10 @@ use std::sync::Arc;
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 
 use crate::sql::outbox::Statements;
-pub use crate::sql::outbox::{Backlog, Dialect, Pending, Share, Table};
+pub use crate::sql::outbox::{
+    Backlog, CHANNEL, Dialect, Notifications, Pending, Selection, Share, Table,
+};
+pub use crate::sql::outbox_row::encode_headers;
 
 impl Table {
     /// Prepares connections to the database of an engine URL.

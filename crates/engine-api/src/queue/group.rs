@@ -75,7 +75,8 @@ pub struct Counts {
     pub purged: u64,
     /// The messages that were dropped because of their ID. They are not part of `sent`.
     pub duplicates: u64,
-    /// How long the next ready message has been waiting, if there is one and the engine knows.
+    /// How long the oldest ready message has been waiting, also behind an earlier one with its key.
+    /// `None` if there is none or the engine does not know.
     pub oldest: Option<Duration>,
 }
 

@@ -38,6 +38,12 @@ pub enum Feature {
     ListGroups,
     /// Purging messages that a consumer holds.
     PurgeLeased,
+    /// Listing unfinished messages without taking them.
+    Peek,
+    /// Deleting one message.
+    Cancel,
+    /// Pausing a group, storing its policy, and limiting its running messages.
+    Control,
 }
 
 impl Feature {
@@ -51,6 +57,9 @@ impl Feature {
             Self::Results => "results",
             Self::ListGroups => "listing queues",
             Self::PurgeLeased => "purging leased messages",
+            Self::Peek => "peeking",
+            Self::Cancel => "cancelling",
+            Self::Control => "pausing and policies",
         }
     }
 }

@@ -13,7 +13,8 @@ use crate::{Error, ErrorKind};
 pub struct Message {
     /// The content, which Althing does not interpret.
     pub body: Vec<u8>,
-    /// Identifies the message in its queue. A second message with the same ID is dropped.
+    /// Identifies the message in its queue. A second message with the same ID is dropped. Sending
+    /// [generates](Message::is_generated_id) one if there is none.
     pub id: Option<String>,
     /// Messages with the same key are delivered one at a time, in the order of sending.
     pub key: Option<String>,
@@ -30,6 +31,8 @@ impl Message {
     pub const HEADERS_BYTES_MAX: usize = 16 << 10;
     /// Maximum delay.
     pub const DELAY_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+    /// The start of every generated ID.
+    pub const GENERATED_ID_PREFIX: &str = "auto~";
 
     /// Creates a message with this body.
     pub fn new(body: impl Into<Vec<u8>>) -> Self {
@@ -59,6 +62,17 @@ impl Message {
     #[must_use]
     pub fn delay(self, delay: Duration) -> Self {
         Self { delay, ..self }
+    }
+
+    /// Returns whether sending has generated this ID. Such an ID only names its message. It is not
+    /// kept after the message is done, and a message that is sent again gets a new one.
+    pub fn is_generated_id(id: &str) -> bool {
+        id.starts_with(Self::GENERATED_ID_PREFIX)
+    }
+
+    /// Returns the ID that drops duplicates, which is one that the sender has chosen.
+    pub fn chosen_id(&self) -> Option<&str> {
+        self.id.as_deref().filter(|id| !Self::is_generated_id(id))
     }
 
     /// Returns the total size of the body, ID, key and headers in bytes.

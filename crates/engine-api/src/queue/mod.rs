@@ -13,22 +13,27 @@
 //! An engine only answers requests. The `althing` crate validates messages, batches requests,
 //! renews leases, computes back-off and retries after errors, for all engines.
 
+mod control;
 mod group;
 mod guarantees;
 mod message;
+mod peek;
 
+pub use control::{Control, Policy};
 pub use group::{Counts, GroupName, Listing, Purge, Record, State};
 pub use guarantees::{Feature, QueueGuarantees};
 pub use message::Message;
+pub use peek::{Peeked, Stage};
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 
-use crate::Error;
 use crate::engine::Token;
+use crate::{Error, ErrorKind};
 
 /// The message queues of one engine.
 ///
@@ -89,6 +94,42 @@ pub trait MessageQueues: fmt::Debug + Send + Sync + 'static {
 
     /// Deletes messages, forgets their IDs, and returns their number.
     async fn purge(&self, group: &GroupName, what: Purge) -> Result<u64, Error>;
+
+    /// Returns up to `limit` messages in `stage`, after the one with the [`Peeked::cursor`]
+    /// `after`. Returns fewer if they exceed [`BATCH_BYTES_MAX`], but none only at the end.
+    async fn peek(
+        &self,
+        _group: &GroupName,
+        _stage: Stage,
+        _after: Option<&str>,
+        _limit: usize,
+    ) -> Result<Vec<Peeked>, Error> {
+        Err(lacks(Feature::Peek))
+    }
+
+    /// Purges the unfinished or dead message with this ID. Returns whether there was one.
+    async fn cancel(&self, _group: &GroupName, _id: &str) -> Result<bool, Error> {
+        Err(lacks(Feature::Cancel))
+    }
+
+    /// Returns what the group stores for its consumers, or `None` if it does not exist.
+    async fn control(&self, group: &GroupName) -> Result<Option<Control>, Error> {
+        Ok(self.has_group(group).await?.then(Control::default))
+    }
+
+    /// Sets whether claims find no messages. Returns whether the group exists.
+    async fn set_paused(&self, _group: &GroupName, _is_paused: bool) -> Result<bool, Error> {
+        Err(lacks(Feature::Control))
+    }
+
+    /// Replaces the policy, which only the consumers apply. Returns whether the group exists.
+    async fn set_policy(&self, _group: &GroupName, _policy: &Policy) -> Result<bool, Error> {
+        Err(lacks(Feature::Control))
+    }
+}
+
+fn lacks(feature: Feature) -> Error {
+    Error::new(ErrorKind::Unsupported, format!("this engine does not support {}", feature.name()))
 }
 
 /// Maximum number of messages in one request or response.
@@ -107,6 +148,23 @@ pub trait Subscription: fmt::Debug + Send + Sync + 'static {
     /// A message whose lease expired on its last attempt becomes dead instead, with
     /// [`LEASE_EXPIRED_REASON`]. Each lease runs from no earlier than the start of this call.
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error>;
+
+    /// Like [`Self::claim`], with settings that can change between claims. An engine that has
+    /// [`Self::idle`] does not wait here.
+    async fn claim_with(
+        &self,
+        limit: usize,
+        wait: Duration,
+        _options: ClaimOptions,
+    ) -> Result<Vec<Claimed>, Error> {
+        self.claim(limit, wait).await
+    }
+
+    /// Returns a wait until the next claim can find a message, after one that has found none. It
+    /// may be cancelled. An engine whose claims wait on the server returns `None`.
+    fn idle(&self, _options: ClaimOptions) -> Option<BoxFuture<'_, ()>> {
+        None
+    }
 
     /// Restarts leases, from no earlier than this call. Returns for each whether it is still held.
     async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error>;
@@ -135,6 +193,25 @@ pub struct ConsumerSettings {
     pub retention: Duration,
 }
 
+/// The settings of one claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClaimOptions {
+    /// Replaces [`ConsumerSettings::attempts_max`] on an engine with [`Feature::Control`].
+    pub attempts_max: u32,
+    /// The claim leaves the group with at most this many leased messages.
+    pub running_max: Option<u32>,
+    /// Replaces the engine's longest interval between two requests of an idle consumer.
+    pub poll: Option<Duration>,
+}
+
+impl ClaimOptions {
+    /// Returns the options that change nothing about `settings`.
+    pub const fn new(settings: &ConsumerSettings) -> Self {
+        Self { attempts_max: settings.attempts_max, running_max: None, poll: None }
+    }
+}
+
 /// A leased message.
 #[derive(Clone, Debug)]
 pub struct Claimed {
@@ -159,7 +236,7 @@ pub struct Receipt {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The message is done. With a result, it stays listed for the retention. Without one, only its
-    /// ID is kept.
+    /// [chosen ID](Message::chosen_id) is kept.
     Done {
         /// The result, at most [`QueueGuarantees::message_bytes_max`] bytes.
         result: Option<Vec<u8>>,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing_engine_api::queue::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Record};
+use althing_engine_api::queue::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX};
 use althing_engine_api::{Error, ErrorKind};
 use tokio::sync::Notify;
 
@@ -20,7 +20,7 @@ pub(super) async fn list(
     group: &Group,
     after: u64,
     limit: usize,
-) -> Result<Vec<Record>, Error> {
+) -> Result<Vec<(u64, Envelope)>, Error> {
     let mut scan = Scan::start(link, group, false).await?;
     let (mut page, mut bytes, mut end) = (BTreeMap::new(), 0, u64::MAX);
     while let Some((tag, envelope)) = scan.next().await? {
@@ -28,14 +28,14 @@ pub(super) async fn list(
         let cursor = if envelope.serial == 0 { tag } else { envelope.serial };
         if after < cursor && cursor < end {
             bytes += envelope.message.size();
-            page.insert(cursor, envelope.into_record(cursor));
+            page.insert(cursor, envelope);
         }
         while page.len() > limit || bytes > BATCH_BYTES_MAX && page.len() > 1 {
-            let (cursor, record) = page.pop_last().expect("the page is not empty");
-            (bytes, end) = (bytes - record.message.size(), cursor);
+            let (cursor, last) = page.pop_last().expect("the page is not empty");
+            (bytes, end) = (bytes - last.message.size(), cursor);
         }
     }
-    scan.finish().await.map(|()| page.into_values().collect())
+    scan.finish().await.map(|()| page.into_iter().collect())
 }
 
 /// Makes all dead messages ready, or those with `id`. Returns their number.

@@ -22,6 +22,7 @@ use super::session::Budget;
 use super::takeover::Takeovers;
 use super::topology::{Group, KEYED, STATE};
 use crate::broker::{Entry, Envelope, Window, after, now_ms};
+use crate::consuming::log_burial;
 
 /// The number of messages that the active consumer has. It must be the same in all consumers:
 /// messages that return from a smaller window would line up behind later ones.
@@ -78,7 +79,12 @@ impl Keyed {
         let entries = offered.iter().map(|index| self.window.0[*index]);
         let dead = Outcome::Dead { reason: LEASE_EXPIRED_REASON.to_owned(), result: None };
         let exhausted = entries.filter(|entry| entry.is_exhausted(self.attempts_max));
-        let exhausted: Vec<_> = exhausted.map(|entry| (entry.number, &dead)).collect();
+        let bury = |entry: Entry| {
+            let id = self.envelopes.get(&entry.number).and_then(|it| it.message.id.as_deref());
+            log_burial(&self.group.0, id, entry.attempts);
+            (entry.number, &dead)
+        };
+        let exhausted: Vec<_> = exhausted.map(bury).collect();
         self.settle(&exhausted).await?;
         Ok(offered.len() - exhausted.len())
     }

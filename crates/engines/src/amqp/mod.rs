@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use althing_engine_api::engine::{Engine, Wakes};
 use althing_engine_api::queue::{
-    ConsumerSettings, Counts, Feature, GroupName, Listing, Message, MessageQueues, Purge,
-    QueueGuarantees, Record, Subscription,
+    ConsumerSettings, Counts, Feature, GroupName, Listing, Message, MessageQueues, Peeked, Purge,
+    QueueGuarantees, Record, Stage, Subscription,
 };
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use async_trait::async_trait;
@@ -45,13 +45,16 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     let lease_max = Duration::from_secs(2) * link.connection.configuration().heartbeat().into();
     let guarantees = QueueGuarantees {
         lease: (LEASE_MIN.min(lease_max), lease_max),
-        refused: vec![
+        refused: [
             (Feature::Deduplication, "RabbitMQ does not remember message IDs"),
             (Feature::Totals, "AMQP does not count finished messages"),
             (Feature::Results, broker::NO_RESULTS),
             (Feature::ListGroups, "AMQP has no request that lists queues"),
             (Feature::PurgeLeased, "RabbitMQ cannot recall a delivered message"),
-        ],
+        ]
+        .into_iter()
+        .chain(broker::REFUSED)
+        .collect(),
         ..QueueGuarantees::complete(Wakes::Told)
     };
     let (shared, sends) = (Mutex::new(Shared::new(link)), Semaphore::new(SENDS_MAX));
@@ -183,6 +186,17 @@ impl RabbitMq {
         let (shared, group) = (self.shared().await?, Group(name.clone()));
         Ok(broker::look_twice(|| shared.has(&group)).await?.then_some((shared, group)))
     }
+
+    /// Returns the dead messages after the cursor `after`, each with its own.
+    async fn dead(
+        &self,
+        name: &GroupName,
+        after: u64,
+        limit: usize,
+    ) -> Result<Vec<(u64, Envelope)>, Error> {
+        let Some((shared, group)) = self.find(name).await? else { return Ok(Vec::new()) };
+        dead::list(&shared.link, &group, after, limit).await
+    }
 }
 
 #[async_trait]
@@ -236,7 +250,7 @@ impl MessageQueues for RabbitMq {
 
     async fn list(
         &self,
-        group: &GroupName,
+        name: &GroupName,
         listing: Listing,
         after: u64,
         limit: usize,
@@ -244,8 +258,20 @@ impl MessageQueues for RabbitMq {
         if listing != Listing::Dead {
             self.guarantees.require(Feature::Results)?;
         }
-        let Some((shared, group)) = self.find(group).await? else { return Ok(Vec::new()) };
-        dead::list(&shared.link, &group, after, limit).await
+        let dead = self.dead(name, after, limit).await?.into_iter();
+        Ok(dead.map(|(cursor, envelope)| envelope.into_record(cursor)).collect())
+    }
+
+    async fn peek(
+        &self,
+        name: &GroupName,
+        stage: Stage,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<Peeked>, Error> {
+        let after = broker::dead_after(&self.guarantees, stage, after)?;
+        let dead = self.dead(name, after, limit).await?.into_iter();
+        Ok(dead.map(|(cursor, envelope)| envelope.into_peeked(cursor)).collect())
     }
 
     async fn replay(&self, group: &GroupName, id: Option<&str>) -> Result<u64, Error> {

@@ -33,6 +33,7 @@ use super::session::{Budget, IDLE_MAX};
 use super::takeover::Takeovers;
 use super::topology::{Group, READY};
 use crate::broker::{Entry, Envelope, after, now_ms};
+use crate::consuming::log_burial;
 
 /// Maximum number of AMQP consumers on the channel. Hosted brokers allow as few as ten.
 const CONSUMERS_MAX: usize = 8;
@@ -245,6 +246,7 @@ impl Unkeyed {
             // original comes back beside its copy, it has no attempt left.
             let can_stay = !self.is_last_attempt(&envelope) && self.taken.len() < TAKEN_MAX;
             if crashes > 0 && envelope.attempts >= self.attempts_max {
+                log_burial(&self.group.0, envelope.message.id.as_deref(), envelope.attempts);
                 moves.extend([(tag, envelope.into_dead(LEASE_EXPIRED_REASON))]);
             } else if envelope.due <= now {
                 self.offer(tag, envelope);

@@ -2,10 +2,13 @@
 //!
 //! A message needs no header, so other clients can send and read it.
 
-use althing_engine_api::queue::{Message, Record, State};
+use std::time::{Duration, SystemTime};
+
+use althing_engine_api::queue::{Message, Peeked, Record, State};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
-use super::after;
+use super::{after, now_ms};
+use crate::cursor::Cursor;
 
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 
@@ -14,7 +17,7 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 pub(crate) struct Envelope {
     /// Its delay is zero.
     pub(crate) message: Message,
-    /// When it is ready, by [`now_ms`](super::now_ms).
+    /// When it is ready, by [`now_ms`].
     pub(crate) due: u64,
     /// The attempts of earlier copies.
     pub(crate) attempts: u32,
@@ -24,6 +27,8 @@ pub(crate) struct Envelope {
     pub(crate) serial: u64,
     /// Why it is dead.
     pub(crate) reason: Option<String>,
+    /// When it died, by [`now_ms`]. An older client stores zero.
+    pub(crate) died: u64,
     /// The only group that receives it, if it was replayed into a log that all groups read.
     pub(crate) group: Option<String>,
 }
@@ -50,6 +55,7 @@ impl Envelope {
                 "althing-reason" => envelope.reason = Some(text()),
                 "althing-group" => envelope.group = Some(text()),
                 "althing-due" => envelope.due = number(),
+                "althing-died" => envelope.died = number(),
                 "althing-token" => envelope.token = number(),
                 "althing-serial" => envelope.serial = number(),
                 "althing-attempts" => envelope.attempts = value.parse().unwrap_or(0),
@@ -87,6 +93,7 @@ impl Envelope {
         }
         for (name, number) in [
             ("althing-due", self.due),
+            ("althing-died", self.died),
             ("althing-token", self.token),
             ("althing-serial", self.serial),
             ("althing-attempts", self.attempts.into()),
@@ -98,7 +105,7 @@ impl Envelope {
 
     /// Returns the dead copy of this message.
     pub(crate) fn into_dead(self, reason: &str) -> Self {
-        Self { reason: Some(reason.to_owned()), due: 0, group: None, ..self }
+        Self { reason: Some(reason.to_owned()), died: now_ms(), due: 0, group: None, ..self }
     }
 
     /// Returns the copy that replays this dead message.
@@ -110,6 +117,16 @@ impl Envelope {
     pub(crate) fn into_record(self, cursor: u64) -> Record {
         let state = State::Dead { reason: self.reason.unwrap_or_default() };
         Record { cursor, message: self.message, attempts: self.attempts, state, result: None }
+    }
+
+    /// Like [`Self::into_record`], with the time of death.
+    pub(crate) fn into_peeked(self, position: u64) -> Peeked {
+        let died =
+            (self.died > 0).then(|| SystemTime::UNIX_EPOCH + Duration::from_millis(self.died));
+        let cursor = Cursor { time: 0, position }.encode();
+        let mut peeked = Peeked::new(cursor, self.message, self.attempts, died);
+        peeked.reason = Some(self.reason.unwrap_or_default());
+        peeked
     }
 }
 
@@ -133,7 +150,10 @@ mod tests {
         let envelope = Envelope::new(&message.header("padded", " ü ")).into_dead("a\nb");
         let headers = envelope.headers();
         let names: Vec<_> = headers.iter().map(|(name, _)| name).collect();
-        assert_eq!(names, ["plain", "althing-id", "althing-reason", "althing-headers"]);
+        assert_eq!(
+            names,
+            ["plain", "althing-id", "althing-reason", "althing-headers", "althing-died"]
+        );
         let headers = headers.iter().map(|(name, value)| (&**name, &**value));
         assert_eq!(Envelope::parse(b"body".to_vec(), headers), envelope);
     }

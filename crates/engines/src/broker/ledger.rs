@@ -19,6 +19,7 @@ use async_trait::async_trait;
 use tokio::sync::Mutex;
 
 use super::{Entry, Envelope, Window, after, now_ms};
+use crate::consuming::log_burial;
 
 /// Maximum number of messages in the window. Later ones wait for room.
 const WINDOW_MAX: usize = 2000;
@@ -96,7 +97,7 @@ impl State {
 #[derive(Debug)]
 pub(crate) struct Ledger<L> {
     pub(crate) log: L,
-    name: GroupName,
+    pub(crate) name: GroupName,
     /// The lock also keeps this client's changes from conflicting with each other.
     cache: Mutex<Cache>,
 }
@@ -401,6 +402,9 @@ impl<L: Log> Ledger<L> {
             let copies = numbers.drain(..fetched).filter_map(|number| {
                 let (Entry { attempts, token, .. }, reason) = dead[&number];
                 let envelope = cache.bodies.remove(&number)?.into_dead(reason);
+                if reason == LEASE_EXPIRED_REASON {
+                    log_burial(&self.name, envelope.message.id.as_deref(), attempts);
+                }
                 Some((number, Envelope { attempts, token, ..envelope }))
             });
             let copies = copies.collect();

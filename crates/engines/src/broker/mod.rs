@@ -14,12 +14,34 @@ pub(crate) use window::{Entry, Window};
 use std::time::{Duration, SystemTime};
 
 use althing_engine_api::Error;
+use althing_engine_api::queue::{Feature, QueueGuarantees, Stage};
+
+use crate::cursor::Cursor;
 
 /// Maximum wait for a broker's response.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why no broker stores results.
 pub(crate) const NO_RESULTS: &str = "a broker does not keep finished messages";
+
+/// What no broker can do.
+pub(crate) const REFUSED: [(Feature, &str); 3] = [
+    (Feature::Peek, "a broker shows a group its unfinished messages only by delivering them"),
+    (Feature::Cancel, "a broker cannot find a group's message by its ID"),
+    (Feature::Control, "a broker keeps no settings that all consumers of a group obey"),
+];
+
+/// Returns the position after which a broker lists its dead messages for `peek`.
+pub(crate) fn dead_after(
+    guarantees: &QueueGuarantees,
+    stage: Stage,
+    after: Option<&str>,
+) -> Result<u64, Error> {
+    if stage != Stage::Dead {
+        guarantees.require(Feature::Peek)?;
+    }
+    Ok(Cursor::decode(after)?.position)
+}
 
 /// Returns whether `look` finds a group. A node that starts or stops can miss one for a moment, so
 /// a miss counts only if it repeats a second later.

@@ -254,22 +254,28 @@ impl Subscription {
         mut self,
         is_relevant: impl Fn(&Event) -> bool + Send + Sync,
     ) -> bool {
-        let relevant = async {
-            loop {
-                if self.buffered.drain(..).any(|response| response.events.iter().any(&is_relevant))
-                {
-                    return true;
-                }
-                match self.responses.recv().await {
-                    Some(response) if !response.canceled => self.buffered.push(response),
-                    _ => {
-                        tokio::time::sleep(CANCEL_PAUSE).await;
-                        return false;
-                    }
+        timeout(WAIT_MAX, self.next(is_relevant)).await.unwrap_or(false)
+    }
+
+    /// Like [`Self::wait_for`], without a limit. The watches stay, also if this call is cancelled.
+    pub(super) async fn next(
+        &mut self,
+        is_relevant: impl Fn(&Event) -> bool + Send + Sync,
+    ) -> bool {
+        loop {
+            if self.buffered.drain(..).any(|response| response.events.iter().any(&is_relevant)) {
+                return true;
+            }
+            match self.responses.recv().await {
+                Some(response) if !response.canceled => self.buffered.push(response),
+                // An overflow is no reason to pause.
+                None if self.shared.is_open() => return false,
+                _ => {
+                    tokio::time::sleep(CANCEL_PAUSE).await;
+                    return false;
                 }
             }
-        };
-        timeout(WAIT_MAX, relevant).await.unwrap_or(false)
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use althing_engine_api::engine::{Engine, Wakes};
 use althing_engine_api::queue::{
     BATCH_MESSAGES_MAX, Claimed, ConsumerSettings, Counts, Feature, GroupName, Listing, Message,
-    MessageQueues, Outcome, Purge, QueueGuarantees, Receipt, Record, Subscription,
+    MessageQueues, Outcome, Peeked, Purge, QueueGuarantees, Receipt, Record, Stage, Subscription,
 };
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use async_trait::async_trait;
@@ -38,12 +38,15 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
         lease: (Duration::from_secs(1), complete.lease.1),
         // Kafka's default limit is a million bytes, including the encoded headers.
         message_bytes_max: 896 << 10,
-        refused: vec![
+        refused: [
             (Feature::Delay, "a waiting message would hold up the log behind it"),
             (Feature::Deduplication, "Kafka does not remember message IDs"),
             (Feature::Totals, "Kafka's groups share one log, which also holds their replays"),
             (Feature::Results, broker::NO_RESULTS),
-        ],
+        ]
+        .into_iter()
+        .chain(broker::REFUSED)
+        .collect(),
         ..complete
     };
     let cluster = Arc::new(Cluster { client, registers: Default::default() });
@@ -57,6 +60,26 @@ struct Kafka {
 }
 
 impl Kafka {
+    /// Returns the dead messages after the cursor `after`, each with its own.
+    async fn dead(
+        &self,
+        name: &GroupName,
+        mut after: u64,
+        limit: usize,
+    ) -> Result<Vec<(u64, Envelope)>, Error> {
+        let group = Group::new(&self.cluster, name);
+        let (dead, mut records) = (group.dead().await?, Vec::new());
+        // A cursor is an offset plus one.
+        while records.is_empty() && limit > 0 && dead.offsets(after).next().is_some() {
+            let offsets: Vec<u64> = dead.offsets(after).take(limit).collect();
+            for (offset, envelope) in offsets.iter().zip(group.dead.read(offsets.clone()).await?) {
+                after = offset + 1;
+                records.extend(envelope.map(|envelope| (after, envelope)));
+            }
+        }
+        Ok(records)
+    }
+
     fn ledger(&self, name: &GroupName) -> Ledger<Group> {
         Ledger::new(Group::new(&self.cluster, name), name)
     }
@@ -161,23 +184,26 @@ impl MessageQueues for Kafka {
         &self,
         name: &GroupName,
         listing: Listing,
-        mut after: u64,
+        after: u64,
         limit: usize,
     ) -> Result<Vec<Record>, Error> {
         if listing != Listing::Dead {
             self.guarantees.require(Feature::Results)?;
         }
-        let group = Group::new(&self.cluster, name);
-        let (dead, mut records) = (group.dead().await?, Vec::new());
-        // A cursor is an offset plus one.
-        while records.is_empty() && limit > 0 && dead.offsets(after).next().is_some() {
-            let offsets: Vec<u64> = dead.offsets(after).take(limit).collect();
-            for (offset, envelope) in offsets.iter().zip(group.dead.read(offsets.clone()).await?) {
-                after = offset + 1;
-                records.extend(envelope.map(|envelope| envelope.into_record(after)));
-            }
-        }
-        Ok(records)
+        let dead = self.dead(name, after, limit).await?.into_iter();
+        Ok(dead.map(|(cursor, envelope)| envelope.into_record(cursor)).collect())
+    }
+
+    async fn peek(
+        &self,
+        name: &GroupName,
+        stage: Stage,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<Peeked>, Error> {
+        let after = broker::dead_after(&self.guarantees, stage, after)?;
+        let dead = self.dead(name, after, limit).await?.into_iter();
+        Ok(dead.map(|(cursor, envelope)| envelope.into_peeked(cursor)).collect())
     }
 
     async fn replay(&self, name: &GroupName, id: Option<&str>) -> Result<u64, Error> {

@@ -2,13 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use althing_engine_api::engine::Token;
 use althing_engine_api::queue::{
-    BATCH_BYTES_MAX, Claimed, ConsumerSettings, Counts, LEASE_EXPIRED_REASON, Listing, Message,
-    Outcome, Purge, Receipt, Record, State,
+    BATCH_BYTES_MAX, ClaimOptions, Claimed, Control, Counts, GroupName, LEASE_EXPIRED_REASON,
+    Listing, Message, Outcome, Peeked, Purge, Receipt, Record, Stage, State,
 };
+
+use crate::consuming::log_burial;
+use crate::cursor::Cursor;
 
 /// A message's position in its group, from 1.
 type Position = u64;
@@ -19,6 +22,7 @@ static NEXT_TOKEN: AtomicU64 = AtomicU64::new(1);
 /// One group. Times are readings of the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct Group {
+    pub(super) control: Control,
     /// Only `sent`, `done`, `purged` and `duplicates` are kept here.
     totals: Counts,
     last_completion: u64,
@@ -31,11 +35,12 @@ pub(super) struct Group {
     leased: BTreeSet<(Duration, Position)>,
     /// The blocked messages of each key that has an unfinished message.
     keys: BTreeMap<String, BTreeSet<Position>>,
-    ids: BTreeSet<String>,
+    ids: BTreeMap<String, Position>,
     /// The dead messages and the results. Their cursor is their completion number.
     finished: BTreeMap<Position, Record>,
     by_completion: BTreeMap<u64, Position>,
-    dead: BTreeSet<Position>,
+    /// The dead messages with their times of death.
+    dead: BTreeMap<Position, SystemTime>,
     /// The done messages by the end of their retention, each with its ID.
     retained: BTreeMap<(Duration, Position), Option<String>>,
 }
@@ -53,22 +58,25 @@ impl Group {
     /// Stores a message, unless its ID is known. Returns whether it did.
     pub(super) fn send(&mut self, message: &Message, now: Duration) -> bool {
         self.forget_expired(now);
-        if message.id.as_ref().is_some_and(|id| !self.ids.insert(id.clone())) {
+        if message.id.as_ref().is_some_and(|id| self.ids.contains_key(id)) {
             self.totals.duplicates += 1;
             return false;
         }
         self.totals.sent += 1;
+        self.ids.extend(message.id.clone().map(|id| (id, self.totals.sent)));
         self.insert(self.totals.sent, message.clone().delay(Duration::ZERO), now + message.delay);
         true
     }
 
     pub(super) fn claim(
         &mut self,
+        name: &GroupName,
         limit: usize,
-        settings: &ConsumerSettings,
+        (lease, options): (Duration, ClaimOptions),
         now: Duration,
     ) -> Vec<Claimed> {
         let (mut claimed, mut bytes) = (Vec::new(), 0);
+        let limit = limit.min(self.room(options, now));
         while claimed.len() < limit {
             let due = |set: &BTreeSet<(Duration, Position)>| {
                 set.first().filter(|it| it.0 <= now).copied()
@@ -83,15 +91,16 @@ impl Group {
                 break;
             }
             self.waiting.remove(&next);
-            if self.leased.remove(&next) && entry.attempts >= settings.attempts_max {
+            if self.leased.remove(&next) && entry.attempts >= options.attempts_max {
+                log_burial(name, entry.message.id.as_deref(), entry.attempts);
                 self.finish(position, State::Dead { reason: LEASE_EXPIRED_REASON.into() }, None);
                 continue;
             }
             let token =
                 Token::new(NEXT_TOKEN.fetch_add(1, Ordering::Relaxed)).expect("it is positive");
             entry.attempts += 1;
-            entry.lease = Some((token, now + settings.lease));
-            self.leased.insert((now + settings.lease, position));
+            entry.lease = Some((token, now + lease));
+            self.leased.insert((now + lease, position));
             let receipt = Receipt { handle: position, token };
             claimed.push(Claimed {
                 message: entry.message.clone(),
@@ -102,9 +111,16 @@ impl Group {
         claimed
     }
 
-    /// Returns the next time at which a message becomes claimable without a call.
-    pub(super) fn next_due(&self) -> Option<Duration> {
-        self.leased.first().into_iter().chain(self.waiting.first()).map(|(time, _)| *time).min()
+    /// Returns how many more messages may be leased.
+    fn room(&self, options: ClaimOptions, now: Duration) -> usize {
+        let free = |max: u32| (max as usize).saturating_sub(count_later(&self.leased, now));
+        if self.control.is_paused { 0 } else { options.running_max.map_or(usize::MAX, free) }
+    }
+
+    /// Returns the next time after `now` at which a delay or a lease ends.
+    pub(super) fn next_due(&self, now: Duration) -> Option<Duration> {
+        let sets = [&self.leased, &self.waiting].into_iter();
+        sets.filter_map(|set| Some(set.range((now, Position::MAX)..).next()?.0)).min()
     }
 
     pub(super) fn renew(&mut self, receipt: Receipt, until: Duration) -> bool {
@@ -134,8 +150,10 @@ impl Group {
             }
             Outcome::Done { result } => {
                 let id = entry.message.id.clone();
-                if id.is_some() || result.is_some() {
+                if entry.message.chosen_id().is_some() || result.is_some() {
                     self.retained.insert((now + retention, position), id);
+                } else if let Some(id) = id {
+                    self.ids.remove(&id);
                 }
                 self.finish(position, State::Done, result);
             }
@@ -147,14 +165,15 @@ impl Group {
     }
 
     pub(super) fn counts(&self, now: Duration) -> Counts {
-        let later = |set: &BTreeSet<_>| set.range((now, Position::MAX)..).count() as u64;
+        let later = |set| count_later(set, now) as u64;
+        let firsts = [&self.leased, &self.waiting, &self.blocked].map(BTreeSet::first);
         let (leased, delayed) = (later(&self.leased), later(&self.waiting) + later(&self.blocked));
         Counts {
             ready: self.unfinished.len() as u64 - leased - delayed,
             leased,
             delayed,
             dead: self.dead.len() as u64,
-            oldest: self.next_due().and_then(|due| now.checked_sub(due)),
+            oldest: firsts.into_iter().filter_map(|it| now.checked_sub(it?.0)).max(),
             ..self.totals
         }
     }
@@ -169,7 +188,7 @@ impl Group {
         self.forget_expired(now);
         let later = after.saturating_add(1)..;
         let cursors: Box<dyn Iterator<Item = (&u64, &Position)>> = match listing {
-            Listing::Dead => Box::new(self.dead.range(later).map(|it| (it, it))),
+            Listing::Dead => Box::new(self.dead.range(later).map(|(it, _)| (it, it))),
             Listing::ResultsByPosition => {
                 Box::new(self.finished.range(later).map(|(it, _)| (it, it)))
             }
@@ -187,10 +206,69 @@ impl Group {
         records
     }
 
+    pub(super) fn peek(
+        &self,
+        stage: Stage,
+        after: Cursor,
+        limit: usize,
+        now: Duration,
+    ) -> Vec<Peeked> {
+        let position = after.position.saturating_add(1);
+        let first = (Duration::from_nanos(after.time), position);
+        let later = first.max((now, Position::MAX));
+        let (sets, first, last): (&[_], _, _) = match stage {
+            Stage::Ready => (&[&self.waiting, &self.blocked, &self.leased], first, now),
+            Stage::Delayed => (&[&self.waiting, &self.blocked], later, Duration::MAX),
+            Stage::Leased => (&[&self.leased], later, Duration::MAX),
+            Stage::Dead => {
+                return page(self.dead.range(position..).map(|it| self.peek_dead(it)), limit);
+            }
+        };
+        let found = sets.iter().flat_map(|set| set.range(first..).take(limit));
+        let found: BTreeSet<_> = found.filter(|it| it.0 <= last).collect();
+        let peeked = found.into_iter().map(|indexed @ &(time, position)| {
+            let Unfinished { message, attempts, .. } = &self.unfinished[&position];
+            let cursor = Cursor { time: time.as_nanos() as u64, position }.encode();
+            let time = SystemTime::now() + time - now;
+            let mut peeked = Peeked::new(cursor, message.clone(), *attempts, Some(time));
+            peeked.is_blocked = self.blocked.contains(indexed);
+            peeked
+        });
+        page(peeked, limit)
+    }
+
+    fn peek_dead(&self, (&position, &time): (&Position, &SystemTime)) -> Peeked {
+        let Record { message, attempts, state, .. } = self.finished[&position].clone();
+        let cursor = Cursor { time: 0, position }.encode();
+        let mut peeked = Peeked::new(cursor, message, attempts, Some(time));
+        peeked.reason = if let State::Dead { reason } = state { Some(reason) } else { None };
+        peeked
+    }
+
+    pub(super) fn cancel(&mut self, id: &str) -> bool {
+        let Some(&position) = self.ids.get(id) else { return false };
+        if self.dead.contains_key(&position) {
+            self.remove_finished(position);
+        } else {
+            let Some(entry) = self.unfinished.remove(&position) else { return false };
+            let indexed = (entry.lease.map_or(entry.ready_at, |(_, until)| until), position);
+            let is_offered = self.waiting.remove(&indexed) | self.leased.remove(&indexed);
+            self.blocked.remove(&indexed);
+            match entry.message.key {
+                Some(key) if is_offered => self.unblock_next(&key),
+                Some(key) => _ = self.keys.get_mut(&key).map(|it| it.remove(&position)),
+                None => {}
+            }
+        }
+        self.ids.remove(id);
+        self.totals.purged += 1;
+        true
+    }
+
     pub(super) fn replay(&mut self, id: Option<&str>, now: Duration) -> u64 {
         let has_id =
             |it: &&Position| id.is_none() || self.finished[*it].message.id.as_deref() == id;
-        let positions: Vec<Position> = self.dead.iter().filter(has_id).copied().collect();
+        let positions: Vec<Position> = self.dead.keys().filter(has_id).copied().collect();
         for position in &positions {
             let record = self.remove_finished(*position).expect("a dead message is listed");
             self.insert(*position, record.message, now);
@@ -201,7 +279,7 @@ impl Group {
     pub(super) fn purge(&mut self, what: Purge) -> u64 {
         let messages: Vec<Message> = match what {
             Purge::Dead => {
-                let dead = self.dead.clone().into_iter();
+                let dead = self.dead.clone().into_keys();
                 dead.filter_map(|it| Some(self.remove_finished(it)?.message)).collect()
             }
             Purge::Unfinished => {
@@ -251,7 +329,7 @@ impl Group {
                 return;
             }
         } else {
-            self.dead.insert(position);
+            self.dead.insert(position, SystemTime::now());
         }
         self.last_completion += 1;
         let cursor = self.last_completion;
@@ -286,4 +364,17 @@ impl Group {
             }
         }
     }
+}
+
+fn count_later(set: &BTreeSet<(Duration, Position)>, now: Duration) -> usize {
+    set.range((now, Position::MAX)..).count()
+}
+
+fn page(messages: impl Iterator<Item = Peeked>, limit: usize) -> Vec<Peeked> {
+    let mut bytes = 0;
+    let fits = |it: &Peeked| {
+        bytes += it.message.size();
+        bytes <= BATCH_BYTES_MAX
+    };
+    messages.take(limit).take_while(fits).collect()
 }

@@ -6,16 +6,20 @@ use std::time::Duration;
 
 use althing_engine_api::engine::Wakes;
 use althing_engine_api::queue::{
-    Claimed, ConsumerSettings, Counts, GroupName, Listing, Message, MessageQueues, Outcome, Purge,
-    QueueGuarantees, Receipt, Record, Subscription,
+    ClaimOptions, Claimed, ConsumerSettings, Control, Counts, GroupName, Listing, Message,
+    MessageQueues, Outcome, Peeked, Policy, Purge, QueueGuarantees, Receipt, Record, Stage,
+    Subscription,
 };
 use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_engine_api::{Error, clock};
 use async_trait::async_trait;
-use tokio::sync::Notify;
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
 use tokio::task::coop;
 
 use super::group::Group;
+use crate::consuming::claim_or_wait;
+use crate::cursor::Cursor;
 
 static GUARANTEES: QueueGuarantees = QueueGuarantees::complete(Wakes::Told);
 
@@ -23,7 +27,7 @@ static GUARANTEES: QueueGuarantees = QueueGuarantees::complete(Wakes::Told);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queues {
     groups: Arc<Mutex<BTreeMap<GroupName, Group>>>,
-    changed: Arc<Notify>,
+    changed: watch::Sender<()>,
 }
 
 impl Queues {
@@ -41,6 +45,17 @@ impl Queues {
     ) -> Option<T> {
         self.groups_mut().await.get_mut(name).map(|group| action(group, clock::now()))
     }
+
+    /// Like [`Self::with`], and wakes the consumers.
+    async fn change<T>(
+        &self,
+        name: &GroupName,
+        action: impl FnOnce(&mut Group, Duration) -> T,
+    ) -> Option<T> {
+        let result = self.with(name, action).await;
+        self.changed.send_replace(());
+        result
+    }
 }
 
 #[async_trait]
@@ -56,6 +71,7 @@ impl MessageQueues for Queues {
 
     async fn delete_group(&self, group: &GroupName) -> Result<(), Error> {
         self.groups_mut().await.remove(group);
+        self.changed.send_replace(());
         Ok(())
     }
 
@@ -74,7 +90,7 @@ impl MessageQueues for Queues {
                 *is_stored |= group.send(message, now);
             }
         }
-        self.changed.notify_waiters();
+        self.changed.send_replace(());
         Ok(is_stored.iter().filter(|is_stored| !**is_stored).count() as u64)
     }
 
@@ -85,7 +101,7 @@ impl MessageQueues for Queues {
     ) -> Result<Arc<dyn Subscription>, Error> {
         self.create_group(group).await?;
         let (queues, name, settings) = (self.clone(), group.clone(), settings.clone());
-        Ok(Arc::new(Consumer { queues, name, settings }))
+        Ok(Arc::new(Consumer { queues, name, settings, outlook: Mutex::default() }))
     }
 
     async fn counts(&self, group: &GroupName) -> Result<Option<Counts>, Error> {
@@ -104,13 +120,39 @@ impl MessageQueues for Queues {
     }
 
     async fn replay(&self, group: &GroupName, id: Option<&str>) -> Result<u64, Error> {
-        let count = self.with(group, |group, now| group.replay(id, now)).await;
-        self.changed.notify_waiters();
-        Ok(count.unwrap_or(0))
+        Ok(self.change(group, |group, now| group.replay(id, now)).await.unwrap_or(0))
     }
 
     async fn purge(&self, group: &GroupName, what: Purge) -> Result<u64, Error> {
         Ok(self.with(group, |group, _| group.purge(what)).await.unwrap_or(0))
+    }
+
+    async fn peek(
+        &self,
+        group: &GroupName,
+        stage: Stage,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<Peeked>, Error> {
+        let after = Cursor::decode(after)?;
+        let page = self.with(group, |group, now| group.peek(stage, after, limit, now)).await;
+        Ok(page.unwrap_or_default())
+    }
+
+    async fn cancel(&self, group: &GroupName, id: &str) -> Result<bool, Error> {
+        Ok(self.change(group, |group, _| group.cancel(id)).await.unwrap_or(false))
+    }
+
+    async fn control(&self, group: &GroupName) -> Result<Option<Control>, Error> {
+        Ok(self.with(group, |group, _| group.control).await)
+    }
+
+    async fn set_paused(&self, group: &GroupName, is_paused: bool) -> Result<bool, Error> {
+        Ok(self.change(group, |group, _| group.control.is_paused = is_paused).await.is_some())
+    }
+
+    async fn set_policy(&self, group: &GroupName, policy: &Policy) -> Result<bool, Error> {
+        Ok(self.change(group, |group, _| group.control.policy = *policy).await.is_some())
     }
 }
 
@@ -119,22 +161,41 @@ struct Consumer {
     queues: Queues,
     name: GroupName,
     settings: ConsumerSettings,
+    /// The changes since the last claim, and when a delay or a lease ends next.
+    outlook: Mutex<Option<(watch::Receiver<()>, Option<Duration>)>>,
 }
 
 #[async_trait]
 impl Subscription for Consumer {
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
-        let changed = self.queues.changed.notified();
-        let claim =
-            |group: &mut Group, now| (group.claim(limit, &self.settings, now), group.next_due());
+        claim_or_wait(self, &self.settings, limit, wait).await
+    }
+
+    async fn claim_with(
+        &self,
+        limit: usize,
+        _: Duration,
+        options: ClaimOptions,
+    ) -> Result<Vec<Claimed>, Error> {
+        let (changes, terms) = (self.queues.changed.subscribe(), (self.settings.lease, options));
+        let claim = |group: &mut Group, now| {
+            (group.claim(&self.name, limit, terms, now), group.next_due(now))
+        };
         let (claimed, due) = self.queues.with(&self.name, claim).await.unwrap_or_default();
-        if claimed.is_empty() {
-            tokio::select! {
-                () = changed => {}
-                () = clock::wait_until(due.unwrap_or(Duration::MAX).min(clock::now() + wait)) => {}
-            }
-        }
+        *self.outlook.lock() = Some((changes, due));
         Ok(claimed)
+    }
+
+    fn idle(&self, _: ClaimOptions) -> Option<BoxFuture<'_, ()>> {
+        let (mut changes, due) = self.outlook.lock().clone()?;
+        // The caller checks its group between two waits.
+        let until = due.unwrap_or(Duration::MAX).min(clock::now() + Duration::from_secs(1));
+        Some(Box::pin(async move {
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = clock::wait_until(until) => {}
+            }
+        }))
     }
 
     async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
@@ -148,8 +209,7 @@ impl Subscription for Consumer {
         let settle = |group: &mut Group, now| {
             outcomes.iter().map(|it| group.settle(it, self.settings.retention, now)).collect()
         };
-        let settled = self.queues.with(&self.name, settle).await;
-        self.queues.changed.notify_waiters();
+        let settled = self.queues.change(&self.name, settle).await;
         Ok(settled.unwrap_or_else(|| vec![false; outcomes.len()]))
     }
 }

@@ -1,4 +1,4 @@
-//! Installs and calls the procedures of message queues, which are in `messages.sql`.
+//! Installs and calls the procedures of message queues, which are in `messages*.sql`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,9 +11,9 @@ use async_trait::async_trait;
 use super::driver::MySql;
 use super::{StoredProcedures, migrations};
 use crate::sql::message_requests::Request;
-use crate::sql::messages::{self, MessageRoutines};
+use crate::sql::messages::{self, LocalWakeups, MessageRoutines};
 use crate::sql::migrations::Part;
-use crate::sql::{Pool, Row, Value};
+use crate::sql::{Lane, Pool, Row, Value};
 
 /// Creates or migrates the tables and procedures.
 pub(super) async fn open(server: &StoredProcedures) -> Result<Arc<dyn MessageQueues>, Error> {
@@ -25,7 +25,10 @@ pub(super) async fn open(server: &StoredProcedures) -> Result<Arc<dyn MessageQue
         return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
     migrations::run(pool, prefix, &migrations::series(Part::Queues)).await?;
-    Ok(messages::open(Procedures { pool: pool.clone(), prefix: prefix.clone() }))
+    Ok(messages::open(
+        Procedures { pool: pool.clone(), prefix: prefix.clone() },
+        LocalWakeups::default(),
+    ))
 }
 
 #[derive(Debug)]
@@ -44,8 +47,10 @@ impl MessageRoutines for Procedures {
             arguments.extend(pack(&lists, length));
         }
         let placeholders = vec!["?"; arguments.len()].join(",");
-        let query = format!("CALL {}_{routine}({placeholders})", self.prefix);
-        self.pool.query(query, arguments, routine == "queue_renew").await
+        let is_changed = matches!(routine, "queue_counts" | "queue_send" | "queue_settle");
+        let version = if is_changed { "_2" } else { "" };
+        let query = format!("CALL {}_{routine}{version}({placeholders})", self.prefix);
+        self.pool.query(query, arguments, Lane::of(routine)).await
     }
 }
 

@@ -1,5 +1,6 @@
 //! MySQL's migrations. Each statement commits, so a lock of the session orders concurrent clients.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,10 @@ use crate::sql::outbox::Dialect;
 use crate::sql::{Driver as _, Pool, REQUEST_TIMEOUT};
 
 const LOCKS: &[Migration] = &[Migration { version: 2, statements: include_str!("schema.sql") }];
-const QUEUES: &[Migration] = &[Migration { version: 1, statements: include_str!("messages.sql") }];
+const QUEUES: &[Migration] = &[
+    Migration { version: 1, statements: include_str!("messages.sql") },
+    Migration { version: 2, statements: include_str!("messages_2.sql") },
+];
 
 /// Maximum wait for the migrations of another client.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -123,17 +127,20 @@ async fn lock(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<Conn, Error> {
     Ok(session)
 }
 
-/// Splits the migrations into statements. A procedure replaces that of an earlier version.
+/// Splits the migrations into statements. A procedure replaces that of an earlier version. Only
+/// that needs the right to drop one.
 fn statements(series: &Series, prefix: &str, after: u32) -> Vec<String> {
-    let mut statements = Vec::new();
-    for (index, migration) in series.after(after).enumerate() {
+    let (mut statements, mut names) = (Vec::new(), BTreeSet::new());
+    for migration in series.after(0) {
         let text = migration.expand(prefix);
         for statement in text.split("$$").map(str::trim).filter(|it| !it.is_empty()) {
-            let created =
-                statement.split_once("CREATE PROCEDURE ").filter(|_| after > 0 || index > 0);
+            let created = statement.split_once("CREATE PROCEDURE ");
             let name = created.and_then(|(_, rest)| rest.split('(').next());
-            statements.extend(name.map(|name| format!("DROP PROCEDURE IF EXISTS {name}")));
-            statements.push(statement.to_owned());
+            let replaced = name.filter(|name| !names.insert((*name).to_owned()));
+            if migration.version > after {
+                statements.extend(replaced.map(|name| format!("DROP PROCEDURE IF EXISTS {name}")));
+                statements.push(statement.to_owned());
+            }
         }
     }
     statements

@@ -102,7 +102,7 @@ impl Server for StoredProcedures {
         let (routine, arguments) = request.encode();
         let placeholders = vec!["?"; arguments.len()].join(",");
         let query = format!("CALL {}_{routine}({placeholders})", self.prefix);
-        self.pool.query(query, arguments, routine == "renew").await
+        self.pool.query(query, arguments, crate::sql::Lane::of(routine)).await
     }
 
     async fn queues(&self) -> Result<Arc<dyn MessageQueues>, Error> {

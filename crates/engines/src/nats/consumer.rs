@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use althing_engine_api::queue::{
-    BATCH_MESSAGES_MAX, Claimed, ConsumerSettings, LEASE_EXPIRED_REASON, Outcome, Receipt,
-    Subscription,
+    BATCH_MESSAGES_MAX, ClaimOptions, Claimed, ConsumerSettings, LEASE_EXPIRED_REASON, Outcome,
+    Receipt, Subscription,
 };
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, clock};
@@ -27,6 +27,7 @@ use super::pull::{Pulled, pull};
 use super::streams::{self, AGAIN, DEAD, Group, WAIT};
 use crate::broker::ledger::Ledger;
 use crate::broker::{Entry, Envelope, after, now_ms};
+use crate::consuming::log_burial;
 
 /// The interval at which an idle consumer looks for keyed, delayed and retried messages.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -134,6 +135,7 @@ impl Consumer {
                 continue;
             }
             if is_due && entry.is_exhausted(self.settings.attempts_max) {
+                log_burial(&self.keyed.name, pulled.envelope.message.id.as_deref(), entry.attempts);
                 pulled.envelope = pulled.envelope.into_dead(LEASE_EXPIRED_REASON);
             }
             moves.push(pulled);
@@ -233,26 +235,41 @@ impl Consumer {
 #[async_trait]
 impl Subscription for Consumer {
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
+        self.claim_with(limit, wait, ClaimOptions::new(&self.settings)).await
+    }
+
+    async fn claim_with(
+        &self,
+        limit: usize,
+        wait: Duration,
+        options: ClaimOptions,
+    ) -> Result<Vec<Claimed>, Error> {
         let link = self.keyed.log.connector.link().await?;
+        let poll = options.poll.unwrap_or(POLL_INTERVAL);
         let is_recent = |time: Option<Duration>, age| time.is_some_and(|it| clock::since(it) < age);
-        let (skips_others, expects_others) = {
+        let (skips_keyed, has_missed, expects_others) = {
             let mut state = self.state.lock();
             let now = clock::now();
             state.held.retain(|_, (_, deadline)| now < *deadline);
-            let skips_keyed = std::mem::take(&mut state.skips_keyed);
-            let skips = skips_keyed || is_recent(state.missed_at, POLL_INTERVAL / 2);
-            (skips, is_recent(state.found_at, 10 * POLL_INTERVAL))
+            let expects_others = is_recent(state.found_at, 10 * POLL_INTERVAL);
+            (
+                std::mem::take(&mut state.skips_keyed),
+                is_recent(state.missed_at, poll / 2),
+                expects_others,
+            )
         };
-        let (main, wait) = (|| self.group().main_consumer(), wait.min(POLL_INTERVAL));
-        if skips_others {
+        let (main, wait) = (|| self.group().main_consumer(), wait.min(poll));
+        if skips_keyed || has_missed && expects_others {
             let claimed = link.limit(self.pull(&link, main(), limit, Duration::ZERO)).await?;
             if !claimed.is_empty() {
                 return Ok(claimed);
             }
         }
-        let claimed = self.claim_others(&link, limit).await?;
-        if !claimed.is_empty() {
-            return Ok(claimed);
+        if !has_missed || expects_others {
+            let claimed = self.claim_others(&link, limit).await?;
+            if !claimed.is_empty() {
+                return Ok(claimed);
+            }
         }
         // A wait on the server cannot end early when an outcome frees the next message of a key.
         let (start, on_server) = (clock::now(), if expects_others { Duration::ZERO } else { wait });

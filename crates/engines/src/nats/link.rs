@@ -214,7 +214,8 @@ impl Link {
     ) -> Result<bool, Error> {
         let mut headers = envelope.headers();
         let own = || Some(headers.iter().find(|(name, _)| name == "althing-id")?.1.clone());
-        let id = id.or_else(own);
+        // The server keeps each ID in memory for an hour, which a generated one does not need.
+        let id = id.or_else(|| envelope.message.chosen_id().and_then(|_| own()));
         headers.extend(id.map(|id| ("Nats-Msg-Id".to_owned(), id)));
         let start = clock::now();
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_secs(1));

@@ -13,7 +13,7 @@ use std::time::Duration;
 use althing_engine_api::engine::{Engine, Wakes, Weakness};
 use althing_engine_api::queue::{
     BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ConsumerSettings, Counts, Feature, GroupName, Listing,
-    Message, MessageQueues, Purge, QueueGuarantees, Record, Subscription,
+    Message, MessageQueues, Peeked, Purge, QueueGuarantees, Record, Stage, Subscription,
 };
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use async_trait::async_trait;
@@ -47,11 +47,14 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     let guarantees = QueueGuarantees {
         lease: (LEASE_MIN, complete.lease.1),
         message_bytes_max: complete.message_bytes_max.min(bytes_max),
-        refused: vec![
+        refused: [
             (Feature::Totals, "JetStream does not count a consumer's finished messages"),
             (Feature::Results, broker::NO_RESULTS),
             (Feature::PurgeLeased, "JetStream cannot recall a delivered message"),
-        ],
+        ]
+        .into_iter()
+        .chain(broker::REFUSED)
+        .collect(),
         weaknesses: vec![fsync_weakness()],
         ..complete
     };
@@ -117,6 +120,27 @@ impl Nats {
         link.limit(group.create_streams(link, self.replicas)).await?;
         ledger.create(is_established).await?;
         link.limit(streams::create_consumer(link, &consumer, None)).await
+    }
+
+    /// Returns the dead messages after the cursor `after`, each with its own.
+    async fn dead(
+        &self,
+        name: &GroupName,
+        mut after: u64,
+        limit: usize,
+    ) -> Result<Vec<(u64, Envelope)>, Error> {
+        let (link, group) = (self.connector.link().await?, Group::new(name));
+        let (mut records, mut bytes) = (Vec::new(), 0);
+        while records.len() < limit
+            && let Some(dead) = next_dead(&link, &group, after).await?
+        {
+            (after, bytes) = (dead.sequence, bytes + dead.envelope.message.size());
+            if bytes > BATCH_BYTES_MAX && !records.is_empty() {
+                break;
+            }
+            records.push((after, dead.envelope));
+        }
+        Ok(records)
     }
 }
 
@@ -227,24 +251,26 @@ impl MessageQueues for Nats {
         &self,
         name: &GroupName,
         listing: Listing,
-        mut after: u64,
+        after: u64,
         limit: usize,
     ) -> Result<Vec<Record>, Error> {
         if listing != Listing::Dead {
             self.guarantees.require(Feature::Results)?;
         }
-        let (link, group) = (self.connector.link().await?, Group::new(name));
-        let (mut records, mut bytes) = (Vec::new(), 0);
-        while records.len() < limit
-            && let Some(dead) = next_dead(&link, &group, after).await?
-        {
-            (after, bytes) = (dead.sequence, bytes + dead.envelope.message.size());
-            if bytes > BATCH_BYTES_MAX && !records.is_empty() {
-                break;
-            }
-            records.push(dead.envelope.into_record(after));
-        }
-        Ok(records)
+        let dead = self.dead(name, after, limit).await?.into_iter();
+        Ok(dead.map(|(cursor, envelope)| envelope.into_record(cursor)).collect())
+    }
+
+    async fn peek(
+        &self,
+        name: &GroupName,
+        stage: Stage,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<Peeked>, Error> {
+        let after = broker::dead_after(&self.guarantees, stage, after)?;
+        let dead = self.dead(name, after, limit).await?.into_iter();
+        Ok(dead.map(|(cursor, envelope)| envelope.into_peeked(cursor)).collect())
     }
 
     async fn replay(&self, name: &GroupName, id: Option<&str>) -> Result<u64, Error> {

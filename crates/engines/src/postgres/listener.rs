@@ -48,6 +48,16 @@ impl Listener {
         }
         subscription
     }
+
+    /// Returns whether it can listen at all.
+    pub(super) const fn has_channel(&self) -> bool {
+        self.channel.is_some()
+    }
+
+    /// Wakes the waiters of this process as a notification with this payload would.
+    pub(super) fn wake(&self, payload: &str) {
+        self.subscriptions.wake(|topic| matches_topic(payload, topic));
+    }
 }
 
 impl Drop for Listener {
@@ -108,10 +118,12 @@ async fn receive_notifications(
 }
 
 /// Returns whether a notification matches a topic. The payload is the token of a removed member (or
-/// 0), a space, and the resource or key that changed.
+/// 0), a space, and the resource, key or queue that changed.
 fn matches_topic(payload: &str, topic: &Topic) -> bool {
-    let Some((token, subject)) = payload.split_once(' ') else { return false };
+    let (token, subject) = payload.split_once(' ').unwrap_or_default();
     match topic {
+        Topic::Any => true,
+        Topic::Queue(name) => subject.strip_prefix("queue/") == Some(name),
         Topic::Removal(_, places) => places.iter().any(|place| token == place.to_string()),
         Topic::Resource(line) => subject
             .split_once('/')

@@ -1,4 +1,4 @@
-//! Installs and calls the functions of message queues, which are in `messages.sql`.
+//! Installs and calls the functions of message queues, which are in `messages*.sql`.
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use althing_engine_api::queue::MessageQueues;
 use async_trait::async_trait;
 
 use super::migrations;
+use super::notifier::Notifier;
 use super::schema::Schema;
 use crate::sql::message_requests::Request;
 use crate::sql::messages::{self, MessageRoutines};
@@ -17,9 +18,12 @@ use crate::sql::{Row, Value};
 const BODY_COLUMN: usize = 6;
 
 /// Creates or migrates the tables and functions, beside those of locks.
-pub(super) async fn open(schema: Arc<Schema>) -> Result<Arc<dyn MessageQueues>, Error> {
+pub(super) async fn open(
+    schema: Arc<Schema>,
+    notifier: Notifier,
+) -> Result<Arc<dyn MessageQueues>, Error> {
     schema.migrate(&migrations::series(Part::Queues)).await?;
-    Ok(messages::open(Functions(schema)))
+    Ok(messages::open(Functions(schema), notifier))
 }
 
 #[derive(Debug)]
@@ -31,7 +35,7 @@ impl MessageRoutines for Functions {
         let (routine, arguments) = request.encode();
         let rows = self.0.call(routine, arguments).await?;
         match rows.first() {
-            Some(first) if routine == "queue_claim" && first.is_null(BODY_COLUMN) => {
+            Some(first) if routine == "queue_take" && first.is_null(BODY_COLUMN) => {
                 let handles = rows.iter().map(|row| row.number(0)).collect::<Result<_, _>>()?;
                 let arguments = vec![first.number(1)?.into(), Value::Numbers(handles)];
                 self.0.call("queue_read", arguments).await

@@ -12,7 +12,10 @@ use crate::sql::migrations::{Migration, Part, Series};
 use crate::sql::outbox::Dialect;
 
 const LOCKS: &[Migration] = &[Migration { version: 5, statements: include_str!("schema.sql") }];
-const QUEUES: &[Migration] = &[Migration { version: 1, statements: include_str!("messages.sql") }];
+const QUEUES: &[Migration] = &[
+    Migration { version: 1, statements: include_str!("messages.sql") },
+    Migration { version: 2, statements: include_str!("messages_2.sql") },
+];
 
 /// Leaves the planner only index scans, and plans each query once per session. Without `jit = off`,
 /// the penalty for an unavoidable sort would start the compiler in every call.

@@ -22,6 +22,7 @@ mod errors;
 mod listener;
 mod messages;
 pub(crate) mod migrations;
+mod notifier;
 mod release_batch;
 mod schema;
 mod tls;
@@ -38,10 +39,11 @@ use futures_util::future::BoxFuture;
 use tokio_postgres::Client;
 
 use super::sql::migrations::Series;
-use super::sql::outbox::Statements;
-use super::sql::{Database, Pool, Request, Row, Server, Subscription, Topic, take_prefix};
+use super::sql::outbox::{CHANNEL, Statements};
+use super::sql::{Database, Pool, Request, Row, Server, Subscription, Topic, Value, take_prefix};
 use advisory::Advisory;
 use listener::Listener;
+use notifier::Notifier;
 use release_batch::ReleaseBatch;
 use schema::Schema;
 
@@ -50,7 +52,7 @@ use schema::Schema;
 struct StoredFunctions {
     pool: Arc<Pool<driver::Postgres>>,
     schema: Arc<Schema>,
-    listener: Listener,
+    listener: Arc<Listener>,
     releases: ReleaseBatch,
     guarantees: Guarantees,
 }
@@ -64,7 +66,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     let guarantees = checks::check_server(&pool, &address, is_advisory).await?;
     let schema = Arc::new(Schema::open(pool.clone(), prefix).await?);
     let channel = (guarantees.wakes == Wakes::Told).then_some(schema.prefix());
-    let listener = Listener::new(pool.clone(), channel);
+    let listener = Arc::new(Listener::new(pool.clone(), channel));
     let releases = ReleaseBatch::new(schema.clone());
     let functions = StoredFunctions { pool, schema, listener, releases, guarantees };
     if is_advisory {
@@ -92,7 +94,25 @@ pub(crate) async fn migrate(url: &mut EngineUrl, series: &Series) -> Result<(), 
 
 /// Returns a pool for the statements of an outbox. Does not connect.
 pub(crate) fn statements(url: &mut EngineUrl) -> Result<Arc<dyn Statements>, Error> {
-    Ok(Arc::new(Pool::new(driver_from_url(url)?.0)))
+    let pool = Pool::new(driver_from_url(url)?.0);
+    Ok(Arc::new(OutboxConnections { listener: Listener::new(pool.clone(), Some(CHANNEL)), pool }))
+}
+
+#[derive(Debug)]
+struct OutboxConnections {
+    pool: Arc<Pool<driver::Postgres>>,
+    listener: Listener,
+}
+
+#[async_trait]
+impl Statements for OutboxConnections {
+    async fn run(&self, statement: String, arguments: Vec<Value>) -> Result<Vec<Row>, Error> {
+        Statements::run(&self.pool, statement, arguments).await
+    }
+
+    fn listen(&self) -> Option<Subscription> {
+        Some(self.listener.subscribe(Topic::Any))
+    }
 }
 
 /// Parses a URL into a connection factory and its address for messages. Does not connect.
@@ -140,7 +160,8 @@ impl Server for StoredFunctions {
     }
 
     async fn queues(&self) -> Result<Arc<dyn MessageQueues>, Error> {
-        messages::open(self.schema.clone()).await
+        let notifier = Notifier::new(&self.pool, self.schema.prefix(), &self.listener);
+        messages::open(self.schema.clone(), notifier).await
     }
 
     fn listen(&self, topic: Topic) -> Subscription {

@@ -2,10 +2,10 @@ CREATE TABLE IF NOT EXISTS althing_outbox (
   seq bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
   queue text NOT NULL,
   body bytea NOT NULL,
-  id text NOT NULL DEFAULT md5(random()::text || clock_timestamp()::text),
+  id text DEFAULT md5(random()::text || clock_timestamp()::text),
   order_key text,
   headers text,
-  delay_ms bigint NOT NULL DEFAULT 0,
+  delay_ms bigint DEFAULT 0,
   created_at timestamptz NOT NULL DEFAULT clock_timestamp(),
   refusal text
 ) WITH (

@@ -10,7 +10,7 @@ use althing_engine_api::{Error, ErrorKind};
 use super::driver::Postgres;
 use super::migrations;
 use crate::sql::migrations::{Part, Series};
-use crate::sql::{Pool, Row, Value};
+use crate::sql::{Lane, Pool, Row, Value};
 
 /// The tables and functions of one prefix.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl Schema {
             query += &format!(" AND (SELECT count(*) FROM {}) <= 1", lease_tables_sql(prefix));
         }
         arguments.push(self.search_path().into());
-        let rows = pool.query(query, arguments, matches!(routine, "renew" | "queue_renew")).await?;
+        let rows = pool.query(query, arguments, Lane::of(routine)).await?;
         if routine == "grant" && rows.is_empty() {
             locate(pool, prefix).await?;
         }

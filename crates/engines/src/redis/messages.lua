@@ -5,7 +5,7 @@
 -- nor keys. Members are positions of 15 digits, so equal scores sort by position.
 --
 --   :queues          all groups, as `QUEUE/GROUP`, sorted by name
---   :q:QUEUE/GROUP   the totals, and these suffixes:
+--   :q:QUEUE/GROUP   the totals, `paused` and `policy`, and these suffixes:
 --     :stream        the messages: `m` (delay, ID, key and headers, a line each) and `b` (body)
 --     :waiting       unleased messages that no earlier one blocks, by the time they are ready
 --     :blocked       messages behind an earlier one with their key, by the same time
@@ -16,7 +16,8 @@
 --     :ids           ID -> position
 --     :active        the keys that have an unfinished message
 --     :behind        `KEY\nPOSITION` of each blocked message
---     :outcomes      position -> attempts, a line feed, and `+` for done or `-` and the reason
+--     :outcomes      position -> attempts, a line feed, and `+` for done or `-` and the reason;
+--                    position and `t` -> time of death
 --     :results       position -> result
 --     :finished, :completed, :dead   the outcomes by position, by completion, and the dead ones
 --     :retained      done messages by the end of their retention
@@ -31,6 +32,8 @@ local BATCH = 1000
 local BATCH_BYTES = 4 * 1024 * 1024
 -- A message up to this size has no entry in `:sizes`. A full batch of them is within BATCH_BYTES.
 local SMALL = 4096
+-- Matches a generated ID, which is unique and is not kept after its message is done.
+local GENERATED = '^auto~'
 
 local name = ARGV[2]
 local group = root .. 'q:' .. (name or '')
@@ -84,6 +87,11 @@ local function drop_outcomes(positions)
   for _, suffix in ipairs({ ':finished', ':completed', ':dead' }) do
     bulk('ZREM', suffix, positions)
   end
+  local deaths = {}
+  for index, position in ipairs(positions) do
+    deaths[index] = position .. 't'
+  end
+  bulk('HDEL', ':outcomes', deaths)
   bulk('HDEL', ':outcomes', positions)
   bulk('HDEL', ':results', positions)
 end
@@ -133,6 +141,7 @@ local function record(position, attempts, state, result)
   call('ZADD', group .. ':completed', add('completions', 1), position)
   if state ~= '+' then
     call('ZADD', group .. ':dead', position, position)
+    call('HSET', group .. ':outcomes', position .. 't', text(now))
   end
 end
 
@@ -166,18 +175,24 @@ end
 local function store(is_stored)
   forget_expired()
   local sent = tonumber(call('HGET', group, 'sent'))
-  local before, waiting, immediately = sent, {}, text(now)
+  local before, waiting, generated, names, immediately = sent, {}, {}, {}, text(now)
   for index = 3, #ARGV, 2 do
     local meta, body, position = ARGV[index], ARGV[index + 1], member(sent + 1)
     local delay, id, key = string.match(meta, '^(%d+)\n([^\n]*)\n([^\n]*)\n')
-    if not id or id == '' or call('HSETNX', group .. ':ids', id, position) == 1 then
+    local is_generated = id and string.find(id, GENERATED)
+    if is_generated then
+      generated[#generated + 1] = id
+      generated[#generated + 1] = position
+    end
+    if not id or id == '' or is_generated or call('HSETNX', group .. ':ids', id, position) == 1 then
       sent, is_stored[index] = sent + 1, true
       call('XADD', group .. ':stream', position, 'm', meta, 'b', body)
       if #meta + #body > SMALL then
         call('HSET', group .. ':sizes', position, #meta + #body)
       end
       if id and (id ~= '' or key ~= '') then
-        call('HSET', group .. ':names', position, id .. '\n' .. key)
+        names[#names + 1] = position
+        names[#names + 1] = id .. '\n' .. key
       end
       local ready_at = delay and delay ~= '0' and text(now + delay) or immediately
       if not block(position, key, ready_at) then
@@ -186,6 +201,8 @@ local function store(is_stored)
       end
     end
   end
+  bulk('HSET', ':ids', generated)
+  bulk('HSET', ':names', names)
   bulk('ZADD', ':waiting', waiting)
   add('sent', sent - before)
   add('duplicates', (#ARGV - 2) / 2 - (sent - before))
@@ -193,8 +210,8 @@ local function store(is_stored)
 end
 
 -- Returns the positions to claim: expired leases, then ready messages. Also returns the time at
--- which each of the latter became ready.
-local function due_messages(limit, attempts_max, reason)
+-- which each of the latter became ready. Adds the ID and attempts of those that die to `buried`.
+local function due_messages(limit, attempts_max, reason, buried)
   local positions, ready_at, moment = {}, {}, text(now)
   local expired = call('ZRANGEBYSCORE', group .. ':leased', 0, moment, 'LIMIT', 0, limit)
   for index, claim in ipairs(bulk('HMGET', ':claims', expired)) do
@@ -205,7 +222,9 @@ local function due_messages(limit, attempts_max, reason)
       call('ZREM', group .. ':leased', position)
       call('HDEL', group .. ':claims', position)
       record(position, attempts, '-' .. reason)
-      unblock_next(select(2, names_of({ position }))[1])
+      local ids, keys = names_of({ position })
+      unblock_next(keys[1])
+      buried[#buried + 1] = { ids[1] or '', tonumber(attempts) }
     end
   end
   local ready = call('ZRANGEBYSCORE', group .. ':waiting', 0, moment, 'WITHSCORES', 'LIMIT', 0,
@@ -226,14 +245,27 @@ local function due_messages(limit, attempts_max, reason)
   return positions, ready_at
 end
 
--- Returns the microseconds until a message becomes claimable without a call, or false.
-local function next_due()
+-- Returns the microseconds from now until the first time in these indexes after `since`, or false.
+local function next_due(suffixes, since)
   local due = math.huge
-  for _, suffix in ipairs({ ':leased', ':waiting' }) do
-    local score = call('ZRANGE', group .. suffix, 0, 0, 'WITHSCORES')[2]
-    due = math.min(due, tonumber(score) or due)
+  for _, suffix in ipairs(suffixes) do
+    local first = call('ZRANGEBYSCORE', group .. suffix, since, '+inf', 'WITHSCORES', 'LIMIT', 0, 1)
+    due = math.min(due, tonumber(first[2]) or due)
   end
   return due < math.huge and due - now or false
+end
+
+local function count_later(suffix)
+  return call('ZCOUNT', group .. suffix, '(' .. text(now), '+inf')
+end
+
+-- Deletes all that is stored about messages that no index lists.
+local function erase(positions)
+  bulk('HDEL', ':claims', positions)
+  forget_ids(positions)
+  drop_outcomes(positions)
+  drop_messages(positions)
+  add('purged', #positions)
 end
 
 -- Returns the position and the attempts of each receipt in ARGV that names the current delivery.
@@ -285,13 +317,20 @@ function operations.send()
   return duplicates
 end
 
--- GROUP LIMIT LEASE ATTEMPTS_MAX REASON. Returns the token and the position, attempt, metadata and
--- body of each message. Without messages, it returns the microseconds until the next one instead.
+-- GROUP LIMIT LEASE ATTEMPTS_MAX REASON [RUNNING_MAX]. Returns the token, the position, attempt,
+-- metadata and body of each message, and the messages that have died. Without messages, the first
+-- is the microseconds until a delay or a lease ends.
 function operations.claim()
-  local positions, ready_at = due_messages(tonumber(ARGV[3]), tonumber(ARGV[5]), ARGV[6])
+  local limit, positions, ready_at, buried = tonumber(ARGV[3]), {}, {}, {}
+  if ARGV[7] then
+    limit = math.min(limit, ARGV[7] - count_later(':leased'))
+  end
+  if limit > 0 and not call('HGET', group, 'paused') then
+    positions, ready_at = due_messages(limit, tonumber(ARGV[5]), ARGV[6], buried)
+  end
   if #positions == 0 then
     forget_expired()
-    return { math.max(next_due() or 2 ^ 50, 0), {} }
+    return { next_due({ ':leased', ':waiting' }, '(' .. text(now)) or 2 ^ 50, {}, buried }
   end
   -- A removal is the first write, so a server that is out of memory still lets consumers drain it.
   bulk('ZREM', ':waiting', positions)
@@ -311,7 +350,7 @@ function operations.claim()
   end)
   bulk('ZADD', ':leased', leased)
   bulk('HSET', ':claims', claims)
-  return { token, messages }
+  return { token, messages, buried }
 end
 
 -- GROUP LEASE, then the position and token of each delivery. Returns a `1` or `0` for each.
@@ -333,6 +372,7 @@ function operations.settle()
   local positions, attempts, ready_at = current(4, 4)
   local ids, keys = names_of(positions)
   local is_stored, ended, finished, dropped, unnamed, done = {}, {}, {}, {}, {}, 0
+  local generated, has_keys = {}, false
   for index, position in ipairs(positions) do
     is_stored[index] = attempts[index] and '1' or '0'
     ended[#ended + 1] = attempts[index] and position or nil
@@ -343,6 +383,7 @@ function operations.settle()
     result = result ~= '' and string.sub(result, 2)
     if outcome == '+' or string.byte(outcome) == string.byte('-') then
       finished[#finished + 1] = position
+      has_keys = has_keys or (keys[index] or '') ~= ''
       unblock_next(keys[index])
       if result or outcome ~= '+' then
         record(position, count, outcome, result)
@@ -357,7 +398,9 @@ function operations.settle()
     end
     if outcome == '+' then
       done = done + 1
-      if result or (ids[index] or '') ~= '' then
+      if not result and string.find(ids[index] or '', GENERATED) then
+        generated[#generated + 1], unnamed[#unnamed + 1] = ids[index], position
+      elseif result or (ids[index] or '') ~= '' then
         call('ZADD', group .. ':retained', text(now + ARGV[3]), position)
       elseif keys[index] then
         unnamed[#unnamed + 1] = position
@@ -366,12 +409,19 @@ function operations.settle()
   end
   bulk('HDEL', ':claims', finished)
   bulk('HDEL', ':names', unnamed)
+  bulk('HDEL', ':ids', generated)
   drop_messages(dropped)
   add('done', done)
-  if #finished < #ended or next(keys) then
+  if #finished < #ended or has_keys then
     announce()
   end
   return table.concat(is_stored)
+end
+
+-- Like `settle`, for a group whose other consumers wait for room.
+function operations.settle_and_announce()
+  announce()
+  return operations.settle()
 end
 
 -- GROUP. Returns sent, done, purged, duplicates, leased, delayed, dead and the age of the oldest.
@@ -380,12 +430,10 @@ function operations.counts()
   if not totals[1] then
     return {}
   end
-  local function later(suffix)
-    return call('ZCOUNT', group .. suffix, '(' .. text(now), '+inf')
-  end
   return { tonumber(totals[1]), tonumber(totals[2]) or 0, tonumber(totals[3]) or 0,
-    tonumber(totals[4]) or 0, later(':leased'), later(':waiting') + later(':blocked'),
-    call('ZCARD', group .. ':dead'), -(next_due() or 1) }
+    tonumber(totals[4]) or 0, count_later(':leased'),
+    count_later(':waiting') + count_later(':blocked'), call('ZCARD', group .. ':dead'),
+    -(next_due({ ':leased', ':waiting', ':blocked' }, 0) or 1) }
 end
 
 -- GROUP INDEX AFTER LIMIT. Returns the cursor, metadata, body, outcome and result of each message.
@@ -442,14 +490,97 @@ function operations.purge()
         call('SREM', group .. ':active', key)
       end
     end
-    bulk('HDEL', ':claims', positions)
-    forget_ids(positions)
-    drop_outcomes(positions)
-    drop_messages(positions)
+    erase(positions)
     count = count + #positions
   end
-  add('purged', count)
   return count
+end
+
+-- GROUP ID. Returns the number of deleted messages.
+function operations.cancel()
+  local position = call('HGET', group .. ':ids', ARGV[3])
+  for _, suffix in ipairs(position and { ':blocked', ':waiting', ':leased', ':dead' } or {}) do
+    if call('ZREM', group .. suffix, position) == 1 then
+      local key = select(2, names_of({ position }))[1]
+      if suffix == ':blocked' then
+        call('ZREM', group .. ':behind', key .. '\n' .. position)
+      elseif suffix ~= ':dead' then
+        unblock_next(key)
+      end
+      erase({ position })
+      announce()
+      return 1
+    end
+  end
+  return 0
+end
+
+local STAGES = { ready = { ':blocked', ':waiting', ':leased' },
+  delayed = { ':blocked', ':waiting' }, leased = { ':leased' }, dead = { ':dead' } }
+
+-- Returns the score, position and index of the first messages of a stage after a cursor.
+local function first_after(stage, since, after, limit)
+  local found, last = {}, stage == 'ready' and text(now) or '+inf'
+  if stage == 'dead' then
+    since = after
+  elseif stage ~= 'ready' and since <= now then
+    since, after = now + 1, 0
+  end
+  for _, suffix in ipairs(STAGES[stage]) do
+    local count = limit + call('ZCOUNT', group .. suffix, text(since), text(since))
+    local listed =
+      call('ZRANGEBYSCORE', group .. suffix, text(since), last, 'WITHSCORES', 'LIMIT', 0, count)
+    for index = 1, #listed, 2 do
+      local position, score = listed[index], tonumber(listed[index + 1])
+      if score > since or tonumber(position) > after then
+        found[#found + 1] = { score, position, suffix }
+      end
+    end
+  end
+  table.sort(found, function(one, other)
+    return one[1] < other[1] or one[1] == other[1] and one[2] < other[2]
+  end)
+  return { unpack(found, 1, math.min(limit, #found)) }
+end
+
+-- GROUP STAGE TIME POSITION LIMIT. Returns the score, position, time since 1970, attempts, metadata
+-- and body of each message, whether it is blocked, and its outcome.
+function operations.peek()
+  local peeked, bytes = {}, 0
+  for _, it in ipairs(first_after(ARGV[3], ARGV[4] + 0, ARGV[5] + 0, ARGV[6] + 0)) do
+    local time, position, suffix = unpack(it)
+    local fields = call('XRANGE', group .. ':stream', position, position)[1][2]
+    bytes = bytes + #fields[2] + #fields[4]
+    if bytes > BATCH_BYTES then
+      break
+    end
+    local _, attempts = parse(call('HGET', group .. ':claims', position))
+    local outcome = call('HGET', group .. ':outcomes', position)
+    if suffix == ':dead' then
+      time = tonumber(call('HGET', group .. ':outcomes', position .. 't'))
+    end
+    peeked[#peeked + 1] = { it[1], tonumber(position), time and time - back or false,
+      tonumber(attempts) or 0, fields[2], fields[4], suffix == ':blocked' and 1 or 0, outcome }
+  end
+  return peeked
+end
+
+-- GROUP. Returns the number of sent messages if the group exists, its pause and its policy.
+function operations.control()
+  return call('HMGET', group, 'sent', 'paused', 'policy')
+end
+
+-- GROUP FIELD [VALUE]. Sets or deletes the field, and returns whether the group exists.
+function operations.configure()
+  if not call('HGET', group, 'sent') then
+    return 0
+  elseif ARGV[4] then
+    call('HSET', group, ARGV[3], ARGV[4])
+  else
+    call('HDEL', group, ARGV[3])
+  end
+  announce()
+  return 1
 end
 
 return operations[ARGV[1]]()

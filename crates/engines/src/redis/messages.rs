@@ -1,22 +1,26 @@
 //! Message queues on Redis Streams. `messages.lua` has the rules and the key layout.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
 
 use althing_engine_api::engine::{Token, Wakes};
 use althing_engine_api::queue::{
-    BATCH_MESSAGES_MAX, Claimed, ConsumerSettings, Counts, GroupName, LEASE_EXPIRED_REASON,
-    Listing, Message, MessageQueues, Outcome, Purge, QueueGuarantees, Receipt, Record, State,
-    Subscription,
+    BATCH_MESSAGES_MAX, ClaimOptions, Claimed, ConsumerSettings, Control, Counts, GroupName,
+    LEASE_EXPIRED_REASON, Listing, Message, MessageQueues, Outcome, Peeked, Policy, Purge,
+    QueueGuarantees, Receipt, Record, Stage, State, Subscription,
 };
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use redis::{FromRedisValue, RedisWrite, Script, ToRedisArgs};
-use tokio::time::timeout;
 
 use super::pubsub::Listener;
 use super::server::Server;
 use super::wait_queues::microseconds;
+use crate::consuming::{claim_or_wait, log_burial};
+use crate::cursor::Cursor;
+use crate::idle::{Idle, SAFETY_POLL};
 
 static GUARANTEES: QueueGuarantees = QueueGuarantees::complete(Wakes::Told);
 
@@ -79,7 +83,8 @@ impl MessageQueues for Queues {
         self.create_group(group).await?;
         let listener = self.server.register_listener([format!("q:{group}")], "");
         let (queues, group, settings) = (self.clone(), group.clone(), settings.clone());
-        Ok(Arc::new(Consumer { queues, group, settings, listener }))
+        let (idle, is_limited) = Default::default();
+        Ok(Arc::new(Consumer { queues, group, settings, listener, idle, is_limited }))
     }
 
     async fn counts(&self, group: &GroupName) -> Result<Option<Counts>, Error> {
@@ -132,6 +137,37 @@ impl MessageQueues for Queues {
             }
         }
     }
+
+    async fn peek(
+        &self,
+        group: &GroupName,
+        stage: Stage,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<Peeked>, Error> {
+        let Cursor { time, position } = Cursor::decode(after)?;
+        let arguments = (stage.name(), time, position, limit.min(BATCH_MESSAGES_MAX));
+        let rows: Vec<StoredPeek> = self.run("peek", group, arguments).await?;
+        rows.into_iter().map(|row| decode_peeked(row).ok_or_else(modified_error)).collect()
+    }
+
+    async fn cancel(&self, group: &GroupName, id: &str) -> Result<bool, Error> {
+        self.run("cancel", group, id).await
+    }
+
+    async fn control(&self, group: &GroupName) -> Result<Option<Control>, Error> {
+        let (sent, paused, policy): (Option<u64>, Option<u64>, Option<String>) =
+            self.run("control", group, None::<&str>).await?;
+        Ok(sent.map(|_| Control::new(paused.is_some(), &policy.unwrap_or_default())))
+    }
+
+    async fn set_paused(&self, group: &GroupName, is_paused: bool) -> Result<bool, Error> {
+        self.run("configure", group, ("paused", is_paused.then_some(1))).await
+    }
+
+    async fn set_policy(&self, group: &GroupName, policy: &Policy) -> Result<bool, Error> {
+        self.run("configure", group, ("policy", policy.encode())).await
+    }
 }
 
 struct Consumer {
@@ -139,6 +175,9 @@ struct Consumer {
     group: GroupName,
     settings: ConsumerSettings,
     listener: Listener,
+    idle: Idle,
+    /// Whether the last claim had a limit of running messages.
+    is_limited: AtomicBool,
 }
 
 althing_engine_api::debug_fields!(Consumer, group);
@@ -147,19 +186,35 @@ althing_engine_api::debug_fields!(Consumer, group);
 type StoredClaim = (u64, u32, String, Vec<u8>);
 /// The cursor, metadata, body, outcome and result of a finished message.
 type StoredRecord = (u64, String, Vec<u8>, String, Option<Vec<u8>>);
+/// The score, position, time, attempts, metadata and body of a message, whether it is blocked, and
+/// its outcome.
+type StoredPeek = (u64, u64, Option<u64>, u32, String, Vec<u8>, bool, Option<String>);
 
 #[async_trait]
 impl Subscription for Consumer {
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
-        let ConsumerSettings { lease, attempts_max, .. } = self.settings;
-        let arguments = (limit, microseconds(lease), attempts_max, LEASE_EXPIRED_REASON);
-        let (number, messages): (u64, Vec<StoredClaim>) =
+        claim_or_wait(self, &self.settings, limit, wait).await
+    }
+
+    async fn claim_with(
+        &self,
+        limit: usize,
+        _: Duration,
+        ClaimOptions { attempts_max, running_max, .. }: ClaimOptions,
+    ) -> Result<Vec<Claimed>, Error> {
+        self.is_limited.store(running_max.is_some(), Ordering::Relaxed);
+        let lease = microseconds(self.settings.lease);
+        let arguments = (limit, lease, attempts_max, LEASE_EXPIRED_REASON, running_max);
+        let (number, messages, buried): (u64, Vec<StoredClaim>, Vec<(String, u32)>) =
             self.queues.run("claim", &self.group, arguments).await?;
+        for (id, attempts) in &buried {
+            log_burial(&self.group, Some(&**id).filter(|it| !it.is_empty()), *attempts);
+        }
+        if messages.len() + buried.len() > 0 {
+            self.idle.reset();
+        }
         if messages.is_empty() {
-            // A message that arrives before the first subscription waits for the next claim.
-            self.queues.server.subscribe(&self.listener).await?;
-            let _ =
-                timeout(wait.min(Duration::from_micros(number)), self.listener.notified()).await;
+            self.idle.set_due_in(Some(Duration::from_micros(number)));
             return Ok(Vec::new());
         }
         let token = Token::new(number).ok_or_else(modified_error)?;
@@ -171,6 +226,15 @@ impl Subscription for Consumer {
         Ok(messages.into_iter().map(claimed).collect())
     }
 
+    fn idle(&self, options: ClaimOptions) -> Option<BoxFuture<'_, ()>> {
+        Some(Box::pin(async move {
+            // The next claim reports a server that fails.
+            let is_notified = self.queues.server.subscribe(&self.listener).await.is_ok();
+            let poll = options.poll.unwrap_or(SAFETY_POLL);
+            self.idle.wait(is_notified, poll, self.listener.notified()).await;
+        }))
+    }
+
     async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
         let receipts: Vec<_> = receipts.iter().map(encode_receipt).collect();
         let arguments = (microseconds(self.settings.lease), receipts);
@@ -179,7 +243,9 @@ impl Subscription for Consumer {
 
     async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
         let arguments = (microseconds(self.settings.retention), Outcomes(outcomes));
-        self.queues.run("settle", &self.group, arguments).await.map(decode_flags)
+        let is_limited = self.is_limited.load(Ordering::Relaxed);
+        let operation = if is_limited { "settle_and_announce" } else { "settle" };
+        self.queues.run(operation, &self.group, arguments).await.map(decode_flags)
     }
 }
 
@@ -241,12 +307,26 @@ fn decode_message(metadata: &str, body: Vec<u8>) -> Message {
     message.with_encoded_headers(lines.next().unwrap_or(""))
 }
 
-fn decode_record((cursor, metadata, body, outcome, result): StoredRecord) -> Option<Record> {
+/// Returns the attempts and, if the message is dead, the reason.
+fn decode_outcome(outcome: &str) -> Option<(u32, Option<String>)> {
     let (attempts, state) = outcome.split_once('\n')?;
-    let dead = |reason: &str| State::Dead { reason: reason.to_owned() };
-    let state = state.strip_prefix('-').map_or(State::Done, dead);
-    let message = decode_message(&metadata, body);
-    Some(Record { cursor, message, attempts: attempts.parse().ok()?, state, result })
+    Some((attempts.parse().ok()?, state.strip_prefix('-').map(str::to_owned)))
+}
+
+fn decode_record((cursor, metadata, body, outcome, result): StoredRecord) -> Option<Record> {
+    let (attempts, reason) = decode_outcome(&outcome)?;
+    let state = reason.map_or(State::Done, |reason| State::Dead { reason });
+    Some(Record { cursor, message: decode_message(&metadata, body), attempts, state, result })
+}
+
+fn decode_peeked(stored: StoredPeek) -> Option<Peeked> {
+    let (score, position, time, attempts, metadata, body, is_blocked, outcome) = stored;
+    let (attempts, reason) = outcome.map_or(Some((attempts, None)), |it| decode_outcome(&it))?;
+    let time = time.map(|it| SystemTime::UNIX_EPOCH + Duration::from_micros(it));
+    let cursor = Cursor { time: score, position }.encode();
+    let mut peeked = Peeked::new(cursor, decode_message(&metadata, body), attempts, time);
+    (peeked.is_blocked, peeked.reason) = (is_blocked, reason);
+    Some(peeked)
 }
 
 fn modified_error() -> Error {

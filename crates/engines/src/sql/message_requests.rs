@@ -3,9 +3,10 @@
 use std::mem::take;
 use std::time::Duration;
 
-use althing_engine_api::queue::{GroupName, Listing, Message, Outcome, Purge, Receipt};
+use althing_engine_api::queue::{GroupName, Listing, Message, Outcome, Purge, Receipt, Stage};
 
 use super::{Value, microseconds};
+use crate::cursor::Cursor;
 
 /// One call, which is one transaction. Each variant names the rows that it returns.
 #[derive(Clone, Debug)]
@@ -34,11 +35,14 @@ pub(crate) enum GroupRequest {
     Counts,
     /// The number of deleted messages whose retention has ended.
     Forget,
-    /// The receipt, attempt and message of each delivery.
+    /// The receipt, attempt and message of each delivery. A message that the claim has made dead
+    /// has the token 0. Without any message, a database can return one row with the handle 0,
+    /// whether a retention has ended, and the time until a delay or a lease ends.
     Claim {
         limit: usize,
         lease: Duration,
         attempts_max: u32,
+        running_max: Option<u32>,
     },
     /// The receipts that are held.
     Renew {
@@ -62,6 +66,20 @@ pub(crate) enum GroupRequest {
         what: Purge,
         last: u64,
     },
+    /// The position, time, attempts, message and reason of each message, and whether it is blocked.
+    Peek {
+        stage: Stage,
+        after: Cursor,
+        limit: usize,
+    },
+    /// The number of deleted messages with this ID.
+    Cancel(String),
+    /// Whether the group is paused, and its policy.
+    Control,
+    /// One row.
+    Pause(bool),
+    /// One row.
+    SetPolicy(String),
 }
 
 /// The dead messages that one call replays.
@@ -84,7 +102,9 @@ impl Request {
                 let arguments = vec![
                     queue.into(),
                     signed(repeated).into(),
-                    Value::Flag(messages.iter().all(|it| it.id.is_none() && it.key.is_none())),
+                    Value::Flag(
+                        messages.iter().all(|it| it.chosen_id().is_none() && it.key.is_none()),
+                    ),
                     Value::Numbers(messages.iter().map(|it| microseconds(it.delay)).collect()),
                     Value::Blobs(messages.iter_mut().map(|it| Some(take(&mut it.body))).collect()),
                     Value::Texts(messages.iter().map(|it| Some(it.encode_headers())).collect()),
@@ -106,10 +126,13 @@ impl GroupRequest {
             Self::Detach => ("queue_detach", Vec::new()),
             Self::Counts => ("queue_counts", Vec::new()),
             Self::Forget => ("queue_forget", Vec::new()),
-            Self::Claim { limit, lease, attempts_max } => (
-                "queue_claim",
-                vec![signed(limit).into(), lease.into(), signed(attempts_max).into()],
-            ),
+            Self::Claim { limit, lease, attempts_max, running_max } => {
+                let (attempts, running) = (signed(attempts_max), signed(running_max.unwrap_or(0)));
+                (
+                    "queue_take",
+                    vec![signed(limit).into(), lease.into(), attempts.into(), running.into()],
+                )
+            }
             Self::Renew { lease, receipts } => {
                 ("queue_renew", with_receipts(lease, receipts.iter()))
             }
@@ -131,6 +154,16 @@ impl GroupRequest {
             Self::Purge { what, last } => {
                 ("queue_purge", vec![Value::Flag(what == Purge::Dead), signed(last).into()])
             }
+            Self::Peek { stage, after, limit } => {
+                // The databases' types of time end in the year 9999.
+                let numbers = [after.time.min(1 << 57), after.position, limit as u64];
+                let numbers = numbers.map(|it| signed(it).into());
+                ("queue_peek", std::iter::once(stage.name().into()).chain(numbers).collect())
+            }
+            Self::Cancel(id) => ("queue_cancel", vec![id.into()]),
+            Self::Control => ("queue_control", Vec::new()),
+            Self::Pause(is_paused) => ("queue_pause", vec![Value::Flag(is_paused)]),
+            Self::SetPolicy(policy) => ("queue_set_policy", vec![policy.into()]),
         }
     }
 }

@@ -10,35 +10,31 @@
 //! - A token is the time of the claim in microseconds, or the previous token plus one if that is
 //!   greater. It is not repeated even if the group is deleted and created again.
 //!
+//! A dead message has its time of death in `ready_at`. Version 1 leaves a time there that is not
+//! after the token, which tells the two apart.
+//!
 //! A routine whose work has no natural bound handles [`BATCH_MESSAGES_MAX`] rows, and is repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::pin::pin;
-use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use althing_engine_api::Error;
 use althing_engine_api::engine::Wakes;
 use althing_engine_api::queue::{
-    BATCH_MESSAGES_MAX, Claimed, ConsumerSettings, Counts, GroupName, Listing, Message,
-    MessageQueues, Outcome, Purge, QueueGuarantees, Receipt, Record, State, Subscription,
+    BATCH_MESSAGES_MAX, ConsumerSettings, Control, Counts, GroupName, Listing, Message,
+    MessageQueues, Peeked, Policy, Purge, QueueGuarantees, Record, Stage, State, Subscription,
 };
-use althing_engine_api::sync::Mutex;
 use async_trait::async_trait;
-use tokio::sync::Notify;
-use tokio::time::timeout;
 
+use super::consumer::Consumer;
 use super::message_requests::{GroupRequest, Replay, Request};
-use super::{Polling, Row};
+use super::{Polling, Row, Subscriptions, Topic};
+use crate::cursor::Cursor;
 
-/// The initial and maximum polling interval of an idle consumer.
-const POLL_INTERVAL_RANGE: (Duration, Duration) =
-    (Duration::from_millis(4), Duration::from_millis(100));
-/// The interval at which a consumer deletes done messages whose retention has ended.
-const FORGET_INTERVAL: Duration = Duration::from_secs(5);
-
-static GUARANTEES: QueueGuarantees = QueueGuarantees::complete(Wakes::Asks(POLL_INTERVAL_RANGE.1));
+/// The default polling interval on a database without notifications.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A database on which the routines of message queues are installed.
 #[async_trait]
@@ -47,42 +43,78 @@ pub(crate) trait MessageRoutines: fmt::Debug + Send + Sync + 'static {
 }
 
 impl dyn MessageRoutines {
-    async fn call_on(&self, group: &GroupName, request: GroupRequest) -> Result<Vec<Row>, Error> {
+    pub(super) async fn call_on(
+        &self,
+        group: &GroupName,
+        request: GroupRequest,
+    ) -> Result<Vec<Row>, Error> {
         self.call(Request::Group(group.clone(), request)).await
     }
 }
 
+/// Tells idle consumers that their queue has changed.
+#[async_trait]
+pub(crate) trait Wakeups: fmt::Debug + Send + Sync + 'static {
+    /// Returns how a consumer learns of the changes of other processes.
+    fn wakes(&self) -> Wakes;
+
+    fn subscribe(&self, queue: &str) -> super::Subscription;
+
+    /// Call it after the change has committed.
+    async fn announce(&self, queue: &str);
+}
+
+/// Wakes only the consumers of this process.
+#[derive(Debug, Default)]
+pub(crate) struct LocalWakeups(Arc<Subscriptions>);
+
+#[async_trait]
+impl Wakeups for LocalWakeups {
+    fn wakes(&self) -> Wakes {
+        Wakes::Asks(POLL_INTERVAL)
+    }
+
+    fn subscribe(&self, queue: &str) -> super::Subscription {
+        self.0.subscribe(Topic::Queue(queue.to_owned()), Polling::new(POLL_INTERVAL, POLL_INTERVAL))
+    }
+
+    async fn announce(&self, queue: &str) {
+        self.0.wake(|topic| matches!(topic, Topic::Queue(name) if name == queue));
+    }
+}
+
 /// Returns the message queues that `routines` store.
-pub(crate) fn open(routines: impl MessageRoutines) -> Arc<dyn MessageQueues> {
-    Arc::new(Queues { routines: Arc::new(routines), changes: Mutex::default() })
+pub(crate) fn open(
+    routines: impl MessageRoutines,
+    wakeups: impl Wakeups,
+) -> Arc<dyn MessageQueues> {
+    let guarantees = QueueGuarantees::complete(wakeups.wakes());
+    Arc::new(Queues { routines: Arc::new(routines), wakeups: Arc::new(wakeups), guarantees })
 }
 
 #[derive(Debug)]
 struct Queues {
     routines: Arc<dyn MessageRoutines>,
-    /// Wakes the consumers of a queue in this process before their next poll.
-    changes: Mutex<BTreeMap<String, Weak<Notify>>>,
+    wakeups: Arc<dyn Wakeups>,
+    guarantees: QueueGuarantees,
 }
 
 impl Queues {
-    fn changes_of(&self, queue: &str) -> Arc<Notify> {
-        let mut changes = self.changes.lock();
-        changes.get(queue).and_then(Weak::upgrade).unwrap_or_else(|| {
-            changes.retain(|_, notify| notify.strong_count() > 0);
-            let notify = Arc::default();
-            changes.insert(queue.to_owned(), Arc::downgrade(&notify));
-            notify
-        })
+    /// Makes a call that can make a message ready.
+    async fn change(&self, group: &GroupName, request: GroupRequest) -> Result<Vec<Row>, Error> {
+        let rows = self.routines.call_on(group, request).await?;
+        self.wakeups.announce(group.queue()).await;
+        Ok(rows)
     }
 }
 
 /// Reads the first column of the first row, which is absent if the group does not exist.
-fn first_count(rows: &[Row]) -> Result<u64, Error> {
+pub(super) fn first_count(rows: &[Row]) -> Result<u64, Error> {
     rows.first().map_or(Ok(0), |row| row.count(0))
 }
 
 /// Reads the ID, key, headers and body that start at `column`.
-fn take_message(row: &mut Row, column: usize) -> Result<Message, Error> {
+pub(super) fn take_message(row: &mut Row, column: usize) -> Result<Message, Error> {
     let mut message = Message::new(row.take_bytes(column + 3)?);
     (message.id, message.key) = (row.optional_text(column)?, row.optional_text(column + 1)?);
     Ok(message.with_encoded_headers(&row.text(column + 2)?))
@@ -91,7 +123,7 @@ fn take_message(row: &mut Row, column: usize) -> Result<Message, Error> {
 #[async_trait]
 impl MessageQueues for Queues {
     fn guarantees(&self) -> &QueueGuarantees {
-        &GUARANTEES
+        &self.guarantees
     }
 
     async fn create_group(&self, group: &GroupName) -> Result<(), Error> {
@@ -116,12 +148,12 @@ impl MessageQueues for Queues {
 
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
         let mut ids = BTreeSet::new();
-        let is_first = |message: &&Message| message.id.clone().is_none_or(|id| ids.insert(id));
+        let is_first = |it: &&'_ Message| it.chosen_id().is_none_or(|id| ids.insert(id.to_owned()));
         let unique: Vec<Message> = messages.iter().filter(is_first).cloned().collect();
         let repeated = (messages.len() - unique.len()) as u64;
         let request = Request::Send { queue: queue.to_owned(), messages: unique, repeated };
         let rows = self.routines.call(request).await?;
-        self.changes_of(queue).notify_waiters();
+        self.wakeups.announce(queue).await;
         Ok(repeated + first_count(&rows)?)
     }
 
@@ -131,13 +163,7 @@ impl MessageQueues for Queues {
         settings: &ConsumerSettings,
     ) -> Result<Arc<dyn Subscription>, Error> {
         self.create_group(group).await?;
-        Ok(Arc::new(Consumer {
-            routines: self.routines.clone(),
-            changes: self.changes_of(group.queue()),
-            group: group.clone(),
-            settings: settings.clone(),
-            schedule: tokio::sync::Mutex::new(Schedule { poll: FIRST_POLL, forgotten: None }),
-        }))
+        Ok(Arc::new(Consumer::new(&self.routines, &self.wakeups, group, settings)))
     }
 
     async fn counts(&self, group: &GroupName) -> Result<Option<Counts>, Error> {
@@ -184,8 +210,7 @@ impl MessageQueues for Queues {
         };
         let mut total = 0;
         loop {
-            let rows = self.routines.call_on(group, GroupRequest::Replay(replay)).await?;
-            self.changes_of(group.queue()).notify_waiters();
+            let rows = self.change(group, GroupRequest::Replay(replay)).await?;
             let count = first_count(&rows)?;
             total += count;
             if count < BATCH_MESSAGES_MAX as u64 {
@@ -201,91 +226,52 @@ impl MessageQueues for Queues {
         let request = GroupRequest::Purge { what, last: sent };
         let mut total = 0;
         loop {
-            let count = first_count(&self.routines.call_on(group, request.clone()).await?)?;
+            let count = first_count(&self.change(group, request.clone()).await?)?;
             total += count;
             if count < BATCH_MESSAGES_MAX as u64 {
                 return Ok(total);
             }
         }
     }
-}
 
-#[derive(Debug)]
-struct Consumer {
-    routines: Arc<dyn MessageRoutines>,
-    changes: Arc<Notify>,
-    group: GroupName,
-    settings: ConsumerSettings,
-    schedule: tokio::sync::Mutex<Schedule>,
-}
-
-/// Decides when a consumer polls and when it cleans up.
-#[derive(Debug)]
-struct Schedule {
-    poll: Polling,
-    /// When a cleanup last left nothing behind.
-    forgotten: Option<Instant>,
-}
-
-const FIRST_POLL: Polling = Polling::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1);
-
-impl Consumer {
-    /// Makes a call that returns the receipts that are still held.
-    async fn find_held(
+    async fn peek(
         &self,
-        request: GroupRequest,
-        receipts: &[Receipt],
-    ) -> Result<Vec<bool>, Error> {
-        let rows = self.routines.call_on(&self.group, request).await?;
-        let held = rows.iter().map(read_receipt).collect::<Result<BTreeSet<_>, _>>()?;
-        Ok(receipts.iter().map(|receipt| held.contains(receipt)).collect())
-    }
-}
-
-fn read_receipt(row: &Row) -> Result<Receipt, Error> {
-    Ok(Receipt { handle: row.count(0)?, token: row.token(1)? })
-}
-
-#[async_trait]
-impl Subscription for Consumer {
-    async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
-        let mut schedule = self.schedule.lock().await;
-        if schedule.forgotten.is_none_or(|time| time.elapsed() > FORGET_INTERVAL) {
-            let rows = self.routines.call_on(&self.group, GroupRequest::Forget).await?;
-            schedule.forgotten = (first_count(&rows)? == 0).then(Instant::now);
-        }
-        let changed = pin!(self.changes.notified());
-        let ConsumerSettings { lease, attempts_max, .. } = self.settings;
-        let request = GroupRequest::Claim { limit, lease, attempts_max };
-        let rows = self.routines.call_on(&self.group, request).await?;
-        if !rows.is_empty() {
-            schedule.poll = FIRST_POLL;
-        } else if schedule.forgotten.is_some() {
-            // The caller claims again after a notification and after a timeout.
-            let _ = timeout(schedule.poll.next_interval().min(wait), changed).await;
-        }
-        let claimed = |mut row: Row| {
-            Ok(Claimed {
-                receipt: read_receipt(&row)?,
-                attempt: row.count(2)?.try_into().unwrap_or(u32::MAX),
-                message: take_message(&mut row, 3)?,
-            })
+        group: &GroupName,
+        stage: Stage,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<Peeked>, Error> {
+        let (after, limit) = (Cursor::decode(after)?, limit.min(BATCH_MESSAGES_MAX));
+        let peeked = |mut row: Row| {
+            let (position, time) = (row.count(0)?, row.count(1).ok());
+            let cursor =
+                Cursor { time: time.filter(|_| stage != Stage::Dead).unwrap_or(0), position };
+            let time = time.map(|it| SystemTime::UNIX_EPOCH + Duration::from_micros(it));
+            let attempts = row.count(2)?.try_into().unwrap_or(u32::MAX);
+            let mut peeked =
+                Peeked::new(cursor.encode(), take_message(&mut row, 3)?, attempts, time);
+            (peeked.reason, peeked.is_blocked) = (row.optional_text(7)?, row.number(8)? != 0);
+            Ok(((cursor.time, position), peeked))
         };
-        rows.into_iter().map(claimed).collect()
+        let rows = self.routines.call_on(group, GroupRequest::Peek { stage, after, limit }).await?;
+        let sorted = rows.into_iter().map(peeked).collect::<Result<BTreeMap<_, _>, Error>>()?;
+        Ok(sorted.into_values().collect())
     }
 
-    async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
-        let request =
-            GroupRequest::Renew { lease: self.settings.lease, receipts: receipts.to_vec() };
-        self.find_held(request, receipts).await
+    async fn cancel(&self, group: &GroupName, id: &str) -> Result<bool, Error> {
+        Ok(first_count(&self.change(group, GroupRequest::Cancel(id.to_owned())).await?)? > 0)
     }
 
-    async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
-        let receipts: Vec<Receipt> = outcomes.iter().map(|(receipt, _)| *receipt).collect();
-        let (retention, outcomes) = (self.settings.retention, outcomes.to_vec());
-        let held = self.find_held(GroupRequest::Settle { retention, outcomes }, &receipts).await;
-        // A message may be ready again, or the next one of its key.
-        self.changes.notify_waiters();
-        held
+    async fn control(&self, group: &GroupName) -> Result<Option<Control>, Error> {
+        let rows = self.routines.call_on(group, GroupRequest::Control).await?;
+        rows.first().map(|row| Ok(Control::new(row.number(0)? != 0, &row.text(1)?))).transpose()
+    }
+
+    async fn set_paused(&self, group: &GroupName, is_paused: bool) -> Result<bool, Error> {
+        Ok(!self.change(group, GroupRequest::Pause(is_paused)).await?.is_empty())
+    }
+
+    async fn set_policy(&self, group: &GroupName, policy: &Policy) -> Result<bool, Error> {
+        Ok(!self.change(group, GroupRequest::SetPolicy(policy.encode())).await?.is_empty())
     }
 }

@@ -12,7 +12,9 @@
 //!
 //! SQLite and Redis need none, because their routines are part of the client.
 
-use althing_engine_api::queue::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, LEASE_EXPIRED_REASON};
+use althing_engine_api::queue::{
+    BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, LEASE_EXPIRED_REASON, Message,
+};
 use althing_engine_api::{Error, ErrorKind};
 
 use super::outbox::Dialect;
@@ -101,6 +103,7 @@ impl Migration {
             .replace("{prefix}", prefix)
             .replace("{rows_max}", &BATCH_MESSAGES_MAX.to_string())
             .replace("{bytes_max}", &BATCH_BYTES_MAX.to_string())
+            .replace("{generated}", Message::GENERATED_ID_PREFIX)
             .replace("{expired_reason}", &LEASE_EXPIRED_REASON.replace('\'', "''"))
     }
 }

@@ -12,10 +12,12 @@
 //! - Only the database's clock is used. A lease with a start time in the future predates a backward
 //!   clock step, and restarts from now.
 
+mod consumer;
 pub(crate) mod message_requests;
 pub(crate) mod messages;
 pub(crate) mod migrations;
 pub(crate) mod outbox;
+pub(crate) mod outbox_row;
 mod polling;
 mod pool;
 pub(crate) mod prefix;
@@ -40,7 +42,7 @@ use futures_util::future::BoxFuture;
 
 pub(super) use polling::Polling;
 pub(super) use pool::REQUEST_TIMEOUT;
-pub(crate) use pool::{Driver, Pool};
+pub(crate) use pool::{Driver, Lane, Pool};
 pub(super) use prefix::take_prefix;
 pub(super) use requests::Request;
 pub(super) use subscriptions::{Subscription, Subscriptions};
@@ -78,6 +80,10 @@ pub(super) enum Topic {
     Resource(Resource),
     /// Any change to an entry under this prefix.
     Keys(String),
+    /// A change that can make a message of this queue ready.
+    Queue(String),
+    /// Every notification of a channel.
+    Any,
 }
 
 /// Decides when a waiter queries the database again.

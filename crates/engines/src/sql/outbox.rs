@@ -3,15 +3,20 @@
 //! A relay keeps no cursor. It reads the oldest rows and deletes exactly those, so it also finds a
 //! row whose transaction commits after that of a later row.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing_engine_api::queue::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, GroupName, Message};
+use althing_engine_api::queue::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Message};
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 
-use super::{Driver, Pool, Row, Value};
+use super::outbox_row::read_content;
+use super::{Driver, Lane, Pool, Row, Subscription, Value};
+
+/// The channel of PostgreSQL on which a notification wakes the relays.
+pub const CHANNEL: &str = "althing_outbox";
 
 /// The outbox of one database.
 #[derive(Clone, Debug)]
@@ -40,6 +45,31 @@ pub struct Share {
     pub count: u32,
 }
 
+/// The queues whose rows a relay reads. Their names are valid.
+#[derive(Clone, Copy, Debug)]
+pub enum Selection<'a> {
+    /// All but these.
+    Except(&'a [&'a str]),
+    /// One queue, and at most this number of its rows.
+    Only(&'a str, usize),
+}
+
+/// The notifications of one outbox.
+#[derive(Debug)]
+pub struct Notifications(Subscription);
+
+impl Notifications {
+    /// Waits for the next one. Returns immediately if one has arrived since the last call.
+    pub async fn next(&self) {
+        self.0.woken().await;
+    }
+
+    /// Returns whether they currently arrive.
+    pub fn are_arriving(&self) -> bool {
+        self.0.is_notified()
+    }
+}
+
 /// A row that waits for a relay.
 #[derive(Debug)]
 pub struct Pending {
@@ -52,7 +82,7 @@ pub struct Pending {
 }
 
 /// The rows of an outbox for one queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Backlog {
     /// The name of the queue.
@@ -65,18 +95,25 @@ pub struct Backlog {
     pub refused: u64,
     /// The reason for one of them.
     pub reason: Option<String>,
+    /// Each reason, with its number of rows.
+    pub reasons: BTreeMap<String, u64>,
 }
 
 /// Runs single statements, each in its own transaction.
 #[async_trait]
 pub(crate) trait Statements: fmt::Debug + Send + Sync + 'static {
     async fn run(&self, statement: String, arguments: Vec<Value>) -> Result<Vec<Row>, Error>;
+
+    /// Subscribes to [`CHANNEL`], if the database has notifications.
+    fn listen(&self) -> Option<Subscription> {
+        None
+    }
 }
 
 #[async_trait]
 impl<D: Driver> Statements for Arc<Pool<D>> {
     async fn run(&self, statement: String, arguments: Vec<Value>) -> Result<Vec<Row>, Error> {
-        self.query(statement, arguments, false).await
+        self.query(statement, arguments, Lane::Ordinary).await
     }
 }
 
@@ -88,6 +125,48 @@ impl Dialect {
             Self::Postgres => include_str!("../postgres/outbox.sql"),
             Self::MySql => include_str!("../mysql/outbox.sql"),
             Self::Sqlite => include_str!("../sqlite/outbox.sql"),
+        }
+    }
+
+    /// Returns the statements that make every transaction with a new row wake the relays.
+    ///
+    /// # Errors
+    /// Only PostgreSQL has notifications.
+    pub fn trigger(self) -> Result<&'static str, Error> {
+        let refused =
+            || Error::new(ErrorKind::Unsupported, "only PostgreSQL can notify the relays");
+        (self == Self::Postgres)
+            .then_some(include_str!("../postgres/outbox_trigger.sql"))
+            .ok_or_else(refused)
+    }
+
+    /// Returns a query that finds a row if the table forbids NULL in an optional column, and the
+    /// statements that change that. None of them rewrites the table of PostgreSQL or SQLite.
+    const fn migration(self) -> (&'static str, &'static [&'static str]) {
+        match self {
+            Self::Postgres => (
+                "SELECT FROM pg_attribute WHERE attrelid = 'althing_outbox'::regclass
+                    AND attname = 'delay_ms' AND attnotnull",
+                &[
+                    "SET LOCAL lock_timeout = '2s';
+                   ALTER TABLE althing_outbox ALTER id DROP NOT NULL, ALTER delay_ms DROP NOT NULL",
+                ],
+            ),
+            Self::MySql => (
+                "SELECT 1 FROM information_schema.columns WHERE table_schema = DATABASE()
+                    AND table_name = 'althing_outbox' AND column_name = 'delay_ms'
+                    AND is_nullable = 'NO'",
+                &["ALTER TABLE althing_outbox
+                     MODIFY id VARBINARY(255) DEFAULT (UUID()), MODIFY delay_ms BIGINT DEFAULT 0"],
+            ),
+            Self::Sqlite => (
+                "SELECT 1 FROM pragma_table_info('althing_outbox')
+                  WHERE name = 'delay_ms' AND [notnull]",
+                &[
+                    "ALTER TABLE althing_outbox ALTER id DROP NOT NULL",
+                    "ALTER TABLE althing_outbox ALTER delay_ms DROP NOT NULL",
+                ],
+            ),
         }
     }
 
@@ -103,8 +182,30 @@ impl Dialect {
     }
 
     /// Returns the query for the oldest rows of a share, whose arguments are its count and index.
-    fn select_oldest(self) -> String {
-        let (rows, bytes, age) = (BATCH_MESSAGES_MAX, BATCH_BYTES_MAX, self.age("created_at"));
+    fn select_oldest(self, selection: Selection<'_>) -> String {
+        let (bytes, age) = (BATCH_BYTES_MAX, self.age("created_at"));
+        let quote = |name: &str| format!("'{}'", name.replace(['\'', '\\'], ""));
+        let (is_wanted, rows) = match selection {
+            Selection::Except([]) => ("refusal IS NULL".to_owned(), BATCH_MESSAGES_MAX),
+            Selection::Except(names) => {
+                let names = names.iter().map(|it| quote(it)).collect::<Vec<_>>().join(",");
+                (format!("refusal IS NULL AND queue NOT IN ({names})"), BATCH_MESSAGES_MAX)
+            }
+            Selection::Only(name, rows) => {
+                (format!("refusal IS NULL AND queue = {}", quote(name)), rows)
+            }
+        };
+        let (delay, created) = match self {
+            Self::Postgres => ("delay_ms", "(extract(epoch FROM created_at) * 1000)::bigint"),
+            Self::MySql => {
+                ("delay_ms", "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', created_at) DIV 1000")
+            }
+            // A column of SQLite holds values of any type.
+            Self::Sqlite => (
+                "iif(typeof(delay_ms) = 'real', CAST(delay_ms AS INTEGER), nullif(delay_ms, ''))",
+                "CAST(unixepoch(created_at, 'subsec') * 1000 AS INTEGER)",
+            ),
+        };
         let size = match self {
             Self::MySql => "LENGTH(body) + COALESCE(LENGTH(headers), 0)",
             _ => "octet_length(body) + COALESCE(octet_length(headers), 0)",
@@ -112,14 +213,16 @@ impl Dialect {
         let (filter, body) = match self {
             // Without statistics, the planner assumes that most rows pass `<>` and few pass `=`.
             // With few, it would sort the whole table for each batch.
-            Self::Postgres => (
-                "(refusal IS NULL
-                  AND COALESCE(abs(hashtext(order_key)::bigint), seq) % $1 = $2)::int <> 0",
+            Self::Postgres => {
+                let part = "COALESCE(abs(hashtext(NULLIF(order_key, ''))::bigint), seq) % $1";
+                (format!("({is_wanted} AND {part} = $2)::int <> 0"), "body")
+            }
+            Self::MySql => (
+                format!("{is_wanted} AND COALESCE(CRC32(NULLIF(order_key, '')), seq) % ? = ?"),
                 "body",
             ),
-            Self::MySql => ("refusal IS NULL AND COALESCE(CRC32(order_key), seq) % ? = ?", "body"),
             // One relay keeps up with the one writer of a file, so the others stand by.
-            Self::Sqlite => ("refusal IS NULL AND ? > 0 AND ? = 0", "CAST(body AS BLOB)"),
+            Self::Sqlite => (format!("{is_wanted} AND ? > 0 AND ? = 0"), "CAST(body AS BLOB)"),
         };
         // MySQL would copy the bodies into a temporary table on disk.
         let (columns, index, join) = match self {
@@ -131,9 +234,9 @@ impl Dialect {
             _ => ("seq AS found, althing_outbox.*", "", ""),
         };
         format!(
-            "SELECT seq, {age}, size, queue, id, order_key, delay_ms,
+            "SELECT seq, {age}, size, queue, id, order_key, {delay},
                     CASE WHEN size <= {bytes} THEN headers END,
-                    CASE WHEN size <= {bytes} THEN {body} END
+                    CASE WHEN size <= {bytes} THEN {body} END, {created}
                FROM (SELECT oldest.*, SUM(size) OVER (ORDER BY found) AS total
                        FROM (SELECT {columns}, {size} AS size FROM althing_outbox {index}
                               WHERE {filter} ORDER BY seq LIMIT {rows}) oldest) measured {join}
@@ -143,7 +246,7 @@ impl Dialect {
 }
 
 impl Table {
-    /// Runs [`Dialect::schema`].
+    /// Runs [`Dialect::schema`], and allows NULL in the optional columns of an older table.
     ///
     /// # Errors
     /// The database fails a statement. This holds for every method of this type.
@@ -151,7 +254,37 @@ impl Table {
         for statement in self.dialect.schema().split_terminator(";\n") {
             self.database.run(statement.to_owned(), Vec::new()).await?;
         }
+        let (find, statements) = self.dialect.migration();
+        if !self.database.run(find.to_owned(), Vec::new()).await?.is_empty() {
+            for statement in statements {
+                self.database.run((*statement).to_owned(), Vec::new()).await?;
+            }
+        }
         Ok(())
+    }
+
+    /// Creates the trigger by which every transaction that writes a row wakes the relays.
+    ///
+    /// # Errors
+    /// The database is not PostgreSQL. See also [`Self::create`].
+    pub async fn create_trigger(&self) -> Result<(), Error> {
+        self.database.run(self.dialect.trigger()?.to_owned(), Vec::new()).await.map(drop)
+    }
+
+    /// Returns whether the table has that trigger.
+    ///
+    /// # Errors
+    /// See [`Self::create`].
+    pub async fn has_trigger(&self) -> Result<bool, Error> {
+        let query = "SELECT FROM pg_trigger WHERE tgrelid = 'althing_outbox'::regclass
+                        AND tgname = 'althing_outbox_notify' AND tgenabled <> 'D'";
+        Ok(self.dialect == Dialect::Postgres
+            && !self.run(query.to_owned(), Vec::new()).await?.is_empty())
+    }
+
+    /// Listens to [`CHANNEL`] on a connection of its own, if the database has notifications.
+    pub fn listen(&self) -> Option<Notifications> {
+        self.database.listen().map(Notifications)
     }
 
     /// Checks that the table exists. Returns a name that no other outbox in the database has.
@@ -172,9 +305,13 @@ impl Table {
     ///
     /// # Errors
     /// See [`Self::create`].
-    pub async fn oldest(&self, share: Share) -> Result<Vec<Pending>, Error> {
+    pub async fn oldest(
+        &self,
+        share: Share,
+        selection: Selection<'_>,
+    ) -> Result<Vec<Pending>, Error> {
         let arguments = [share.count, share.index].map(|number| Value::Number(number.into()));
-        let rows = self.run(self.dialect.select_oldest(), arguments.into()).await?;
+        let rows = self.run(self.dialect.select_oldest(selection), arguments.into()).await?;
         let pending = |mut row: Row| {
             let (sequence, age) = (row.number(0)?, row.duration(1).unwrap_or_default());
             Ok(Pending { sequence, age, content: read_content(&mut row) })
@@ -227,23 +364,29 @@ impl Table {
     /// # Errors
     /// See [`Self::create`].
     pub async fn backlogs(&self) -> Result<Vec<Backlog>, Error> {
-        let age = self.dialect.age("MIN(CASE WHEN refusal IS NULL THEN created_at END)");
+        let age = self.dialect.age("MIN(created_at)");
         // MySQL returns numbers as text unless the query has an argument.
         let placeholder = if self.dialect == Dialect::Postgres { "$1" } else { "?" };
         let query = format!(
-            "SELECT queue, COUNT(*) - COUNT(refusal), {age}, COUNT(refusal), MAX(refusal)
-               FROM althing_outbox WHERE {placeholder} GROUP BY queue ORDER BY queue"
+            "SELECT queue, refusal, COUNT(*), {age} FROM althing_outbox WHERE {placeholder}
+              GROUP BY queue, refusal"
         );
-        let backlog = |row: &Row| {
-            Ok(Backlog {
-                queue: row.text(0).unwrap_or_default(),
-                pending: row.count(1)?,
-                oldest: row.duration(2).ok(),
-                refused: row.count(3)?,
-                reason: row.optional_text(4)?,
-            })
-        };
-        self.run(query, vec![Value::Flag(true)]).await?.iter().map(backlog).collect()
+        let mut backlogs = BTreeMap::new();
+        for row in self.run(query, vec![Value::Flag(true)]).await? {
+            let (queue, count) = (row.text(0).unwrap_or_default(), row.count(2)?);
+            let backlog = backlogs
+                .entry(queue.clone())
+                .or_insert_with(|| Backlog { queue, ..Backlog::default() });
+            match row.optional_text(1)? {
+                None => (backlog.pending, backlog.oldest) = (count, row.duration(3).ok()),
+                Some(reason) => {
+                    backlog.refused += count;
+                    backlog.reason = backlog.reason.take().max(Some(reason.clone()));
+                    backlog.reasons.insert(reason, count);
+                }
+            }
+        }
+        Ok(backlogs.into_values().collect())
     }
 
     /// Replaces the engine's hints, which concern its own tables.
@@ -261,25 +404,4 @@ impl Table {
             }
         })
     }
-}
-
-/// Any program can write a row, so nothing in it is trusted.
-fn read_content(row: &mut Row) -> Result<(String, Message), Error> {
-    let invalid = |message: String| Error::new(ErrorKind::Input, message);
-    let text = |column, name: &str| {
-        row.optional_text(column).map_err(|_| invalid(format!("the column {name} is not UTF-8")))
-    };
-    let (queue, headers) = (text(3, "queue")?.unwrap_or_default(), text(7, "headers")?);
-    let (id, key, headers) = (text(4, "id")?, text(5, "order_key")?, headers.unwrap_or_default());
-    GroupName::new(&queue, GroupName::DEFAULT)?;
-    if headers.lines().any(|line| !line.is_empty() && !line.contains(':')) {
-        return Err(invalid("the headers are not lines of the form name:value".to_owned()));
-    }
-    let delay = row.count(6).map_err(|_| invalid("delay_ms is not a natural number".to_owned()))?;
-    let body = row.take_bytes(8).map_err(|_| invalid("the message exceeds 4 MiB".to_owned()))?;
-    // The delay runs from the time of writing.
-    let delay = Duration::from_millis(delay).saturating_sub(row.duration(1).unwrap_or_default());
-    let mut message = Message::new(body).with_encoded_headers(&headers).delay(delay);
-    (message.id, message.key) = (id, key);
-    Ok((queue, message))
 }

@@ -11,6 +11,7 @@ use althing_engine_api::shutdown::IS_COMPLETING;
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
+use futures_util::future::OptionFuture;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -48,8 +49,29 @@ pub(crate) struct Pool<D: Driver> {
     /// Idle connections, each with the time of its last use.
     idle: Mutex<Vec<(PooledConnection<D>, Instant)>>,
     slots: Semaphore,
+    renewal_slots: Semaphore,
     /// The number of connections that have broken.
     breaks: AtomicU64,
+}
+
+/// The queries with which a query shares a limited number of connections.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Lane {
+    Ordinary,
+    /// Renewals of messages must not wait behind claims. Each consumer of a process can have one.
+    MessageRenewal,
+    /// Renewals of sessions are rare, and have no limit.
+    SessionRenewal,
+}
+
+impl Lane {
+    pub(crate) fn of(routine: &str) -> Self {
+        match routine {
+            "queue_renew" => Self::MessageRenewal,
+            "renew" => Self::SessionRenewal,
+            _ => Self::Ordinary,
+        }
+    }
 }
 
 /// A connection, with a probe for the runtime that drives it.
@@ -65,8 +87,10 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl<D: Driver> Pool<D> {
-    /// Maximum number of concurrent queries, not counting urgent ones.
+    /// Maximum number of concurrent queries, not counting renewals.
     const CONCURRENT_QUERIES_MAX: usize = 4;
+    /// Maximum number of concurrent renewals of messages.
+    const CONCURRENT_RENEWALS_MAX: usize = 3;
     /// Maximum idle time after which a connection is reused.
     const IDLE_MAX: Duration = Duration::from_secs(60);
     /// Maximum number of attempts for a transaction that conflicts with others.
@@ -74,7 +98,8 @@ impl<D: Driver> Pool<D> {
 
     pub(crate) fn new(driver: D) -> Arc<Self> {
         let (idle, slots) = (Mutex::default(), Semaphore::new(Self::CONCURRENT_QUERIES_MAX));
-        Arc::new(Self { driver, idle, slots, breaks: AtomicU64::new(0) })
+        let renewal_slots = Semaphore::new(Self::CONCURRENT_RENEWALS_MAX);
+        Arc::new(Self { driver, idle, slots, renewal_slots, breaks: AtomicU64::new(0) })
     }
 
     pub(crate) fn driver(&self) -> &D {
@@ -83,23 +108,24 @@ impl<D: Driver> Pool<D> {
 
     /// Runs one query and retries it after a transaction conflict.
     ///
-    /// The query runs in a separate task, so a cancelled caller does not cost a connection. Urgent
-    /// queries, which are rare, bypass the concurrency limit.
+    /// The query runs in a separate task, so a cancelled caller does not cost a connection.
     pub(crate) async fn query(
         self: &Arc<Self>,
         query: String,
         arguments: Vec<Value>,
-        is_urgent: bool,
+        lane: Lane,
     ) -> Result<Vec<Row>, Error> {
         let pool = self.clone();
         let response = tokio::spawn(async move {
-            // The tasks of a runtime that is shutting down can hold all slots.
-            let _slot = if is_urgent || IS_COMPLETING.get() {
-                None
-            } else {
-                let slot = timeout(REQUEST_TIMEOUT, pool.slots.acquire()).await;
-                Some(slot.map_err(|_| pool.unreachable_error())?)
+            let slots = match lane {
+                // The tasks of a runtime that is shutting down can hold all slots.
+                _ if IS_COMPLETING.get() => None,
+                Lane::Ordinary => Some(&pool.slots),
+                Lane::MessageRenewal => Some(&pool.renewal_slots),
+                Lane::SessionRenewal => None,
             };
+            let slot = OptionFuture::from(slots.map(|it| timeout(REQUEST_TIMEOUT, it.acquire())));
+            let _slot = slot.await.transpose().map_err(|_| pool.unreachable_error())?;
             pool.query_on_connection(&query, &arguments).await
         });
         response.await.unwrap_or_else(|error| {
@@ -113,7 +139,7 @@ impl<D: Driver> Pool<D> {
         self: &Arc<Self>,
         statement: impl Into<String>,
     ) -> Result<Vec<Row>, Error> {
-        self.query(statement.into(), Vec::new(), false).await
+        self.query(statement.into(), Vec::new(), Lane::Ordinary).await
     }
 
     async fn query_on_connection(

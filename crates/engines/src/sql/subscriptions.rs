@@ -93,12 +93,24 @@ impl Subscriptions {
     /// Records whether notifications arrive. Wakes all waiters, because they may have missed a
     /// change.
     pub(crate) fn set_push_enabled(&self, is_notified: bool) {
-        self.state.lock().is_notified = is_notified;
-        self.wake(|_| true);
+        let was_notified = std::mem::replace(&mut self.state.lock().is_notified, is_notified);
+        self.wake(|_| was_notified || is_notified);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.state.lock().waiting.is_empty()
+    }
+}
+
+impl Subscription {
+    /// Returns whether changes by other processes wake this waiter.
+    pub(crate) fn is_notified(&self) -> bool {
+        self.subscriptions.state.lock().is_notified
+    }
+
+    /// Waits for a wake-up. Returns immediately if there was one since the last call.
+    pub(crate) async fn woken(&self) {
+        self.waiter.notified().await;
     }
 }
 

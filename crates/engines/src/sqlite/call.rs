@@ -10,7 +10,7 @@ use crate::sql::{Request, Row, message_requests};
 pub(super) enum Call {
     Locks(Request),
     Queues(message_requests::Request),
-    /// Creates the tables of message queues if they are missing.
+    /// Creates or migrates the tables of message queues.
     InstallQueues,
     /// Lists the tokens of all members.
     Tokens,
@@ -53,10 +53,7 @@ impl Call {
         match self {
             Self::Locks(request) => Tables { connection, prefix }.run(request),
             Self::Queues(request) => messages::run(connection, prefix, request),
-            Self::InstallQueues => {
-                let schema = include_str!("messages.sql").replace("{prefix}", prefix);
-                connection.execute_batch(&schema).map(|()| Vec::new())
-            }
+            Self::InstallQueues => messages::install(connection, prefix).map(|()| Vec::new()),
             Self::Tokens => Tables { connection, prefix }.tokens(),
         }
     }

@@ -10,18 +10,37 @@ use althing_engine_api::queue::{
 use rusqlite::types::{Null, ValueRef};
 use rusqlite::{CachedStatement, Connection, OptionalExtension as _, Params, Result, params};
 
+use super::operating::page;
 use super::routines::unix_micros;
 use crate::sql::message_requests::{GroupRequest, Replay, Request, signed};
 use crate::sql::{Row, Value, microseconds};
 
 const ROWS_MAX: i64 = BATCH_MESSAGES_MAX as i64;
 
+/// Creates the tables if they are missing, and adds the columns of version 2.
+pub(super) fn install(connection: &Connection, prefix: &str) -> Result<()> {
+    connection.execute_batch(&include_str!("messages.sql").replace("{prefix}", prefix))?;
+    let groups = format!("{prefix}_queue_groups");
+    let find = "SELECT 1 FROM pragma_table_info(?) WHERE name = 'policy'";
+    if connection.prepare(find)?.exists([&groups])? {
+        return Ok(());
+    }
+    connection.execute_batch(&format!(
+        "ALTER TABLE {groups} ADD COLUMN is_paused INTEGER NOT NULL DEFAULT 0;
+         ALTER TABLE {groups} ADD COLUMN policy TEXT NOT NULL DEFAULT ''"
+    ))
+}
+
 /// Returns whether a request often has nothing to write. See [`run_if_read_only`].
 pub(super) const fn may_be_read_only(request: &Request) -> bool {
-    use GroupRequest::{Claim, Counts, Forget, List};
+    use GroupRequest::{Claim, Control, Counts, Forget, List, Peek};
     matches!(
         request,
-        Request::Names | Request::Group(_, Claim { .. } | Counts | Forget | List { .. })
+        Request::Names
+            | Request::Group(
+                _,
+                Claim { .. } | Control | Counts | Forget | List { .. } | Peek { .. }
+            )
     )
 }
 
@@ -44,6 +63,11 @@ pub(super) fn run_if_read_only(
     };
     let tables = Tables { connection, prefix, now: unix_micros() };
     let Some(group) = tables.group(name)? else { return Ok(Some(Vec::new())) };
+    if let Request::Group(_, GroupRequest::Claim { running_max, .. }) = request
+        && group.room(*running_max)? <= 0
+    {
+        return Ok(Some(Vec::new()));
+    }
     for state in states {
         if !group.due(state, 1)?.is_empty() {
             return Ok(None);
@@ -72,7 +96,7 @@ fn columns(receipt: &Receipt) -> (i64, i64) {
     (signed(receipt.handle), signed(receipt.token.number()))
 }
 
-fn numbers<const COUNT: usize>(numbers: [i64; COUNT]) -> Row {
+pub(super) fn numbers<const COUNT: usize>(numbers: [i64; COUNT]) -> Row {
     Row(numbers.map(Value::Number).into())
 }
 
@@ -88,32 +112,32 @@ pub(super) fn read_row(row: &rusqlite::Row<'_>) -> Result<Row> {
 }
 
 /// Returns the total length of the strings in a row.
-fn size(row: &Row) -> usize {
+pub(super) fn size(row: &Row) -> usize {
     row.0.iter().map(|value| if let Value::Bytes(bytes) = value { bytes.len() } else { 0 }).sum()
 }
 
 #[derive(Clone, Copy)]
-struct Tables<'a> {
+pub(super) struct Tables<'a> {
     connection: &'a Connection,
     prefix: &'a str,
-    now: i64,
+    pub(super) now: i64,
 }
 
 impl<'a> Tables<'a> {
     /// Prepares a statement. `{by}NAME` stands for the messages, read through the index of that
     /// name, so that no plan depends on statistics.
-    fn statement(&self, sql: &str) -> Result<CachedStatement<'a>> {
+    pub(super) fn statement(&self, sql: &str) -> Result<CachedStatement<'a>> {
         let sql = sql.replace("{by}", "{messages} INDEXED BY {prefix}_queue_by_");
         let sql = sql.replace("{messages}", "{prefix}_queue_messages");
         let sql = sql.replace("{groups}", "{prefix}_queue_groups");
         self.connection.prepare_cached(&sql.replace("{prefix}", self.prefix))
     }
 
-    fn rows(&self, sql: &str, parameters: impl Params) -> Result<Vec<Row>> {
+    pub(super) fn rows(&self, sql: &str, parameters: impl Params) -> Result<Vec<Row>> {
         self.statement(sql)?.query_map(parameters, read_row)?.collect()
     }
 
-    fn execute(&self, sql: &str, parameters: impl Params) -> Result<i64> {
+    pub(super) fn execute(&self, sql: &str, parameters: impl Params) -> Result<i64> {
         Ok(self.statement(sql)?.execute(parameters)?.try_into().unwrap_or(i64::MAX))
     }
 
@@ -161,7 +185,7 @@ impl<'a> Tables<'a> {
             for (message, is_stored) in messages.iter().zip(&mut is_stored) {
                 let (id, key) = (&message.id, &message.key);
                 let ready_at = self.now + microseconds(message.delay);
-                if id.is_some() {
+                if message.chosen_id().is_some() {
                     forget.execute(params![group, id, self.now])?;
                 }
                 let is_blocked = key.is_some() && first.exists(params![group, key])?;
@@ -192,11 +216,13 @@ const SELECT_COUNTS: &str = "
          (SELECT ?2 - min(due) FROM (
             SELECT min(due) AS due FROM {by}due WHERE group_id = ?1 AND state = 'waiting'
              UNION ALL
+            SELECT min(due) FROM {by}due WHERE group_id = ?1 AND state = 'blocked'
+             UNION ALL
             SELECT min(due) FROM {by}due WHERE group_id = ?1 AND state = 'leased') WHERE due <= ?2)
     FROM {groups} WHERE id = ?1";
 
 /// The dead messages of group `?1` after position `?2`, at most `?3`.
-const DEAD_AFTER: &str = "
+pub(super) const DEAD_AFTER: &str = "
   {by}due WHERE group_id = ?1 AND state = 'dead' AND due IS NULL AND position > ?2
   ORDER BY position LIMIT ?3";
 
@@ -204,9 +230,9 @@ const DEAD_AFTER: &str = "
 const IS_HELD: &str = "WHERE handle = ?1 AND token = ?2 AND group_id = ?3 AND state = 'leased'";
 
 /// One existing group.
-struct Group<'a> {
-    tables: Tables<'a>,
-    id: i64,
+pub(super) struct Group<'a> {
+    pub(super) tables: Tables<'a>,
+    pub(super) id: i64,
 }
 
 impl Group<'_> {
@@ -222,8 +248,9 @@ impl Group<'_> {
                                WHERE group_id = ? AND state = 'done' AND due <= ? LIMIT ?)";
                 Ok(vec![numbers([tables.execute(delete, [*id, tables.now, ROWS_MAX])?])])
             }
-            GroupRequest::Claim { limit, lease, attempts_max } => {
-                self.claim(signed(*limit), microseconds(*lease), signed(*attempts_max))
+            GroupRequest::Claim { limit, lease, attempts_max, running_max } => {
+                let limit = signed(*limit).min(self.room(*running_max)?).max(0);
+                self.claim(limit, microseconds(*lease), signed(*attempts_max))
             }
             GroupRequest::Renew { lease, receipts } => self.renew(microseconds(*lease), receipts),
             GroupRequest::Settle { retention, outcomes } => {
@@ -234,6 +261,13 @@ impl Group<'_> {
             }
             GroupRequest::Replay(replay) => self.replay(replay),
             GroupRequest::Purge { what, last } => self.purge(*what == Purge::Dead, signed(*last)),
+            GroupRequest::Peek { stage, after, limit } => self.peek(*stage, *after, signed(*limit)),
+            GroupRequest::Cancel(id) => self.cancel(id),
+            GroupRequest::Control => {
+                tables.rows("SELECT is_paused, policy FROM {groups} WHERE id = ?", [id])
+            }
+            GroupRequest::Pause(is_paused) => self.set("is_paused", is_paused),
+            GroupRequest::SetPolicy(policy) => self.set("policy", policy),
         }
     }
 
@@ -260,12 +294,16 @@ impl Group<'_> {
         let expired = self.due("leased", limit)?;
         let waiting = self.due("waiting", limit - i64::try_from(expired.len()).unwrap_or(limit))?;
         let (mut claimed, mut exhausted, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut buried = Vec::new();
         for (index, &handle) in expired.iter().chain(&waiting).enumerate() {
             let read_all = |row: &rusqlite::Row<'_>| Ok((read_row(row)?, row.get(2)?, row.get(7)?));
-            let (row, attempt, token): (_, i64, _) =
+            let (mut row, attempt, token): (_, i64, _) =
                 read.query_row([handle, tables.now], read_all)?;
             if index < expired.len() && attempt > attempts_max {
                 exhausted.push((handle, token));
+                row.0[1..3].clone_from_slice(&[Value::Number(0), Value::Number(attempt - 1)]);
+                row.0.truncate(4);
+                buried.push(row);
                 continue;
             }
             bytes += size(&row);
@@ -279,6 +317,7 @@ impl Group<'_> {
             let dead = Outcome::Dead { reason: LEASE_EXPIRED_REASON.to_owned(), result: None };
             self.settle(Duration::ZERO, exhausted.into_iter().map(|it| (it, &dead)))?;
         }
+        claimed.append(&mut buried);
         Ok(claimed)
     }
 
@@ -299,13 +338,15 @@ impl Group<'_> {
         outcomes: impl Iterator<Item = ((i64, i64), &'o Outcome)>,
     ) -> Result<Vec<Row>> {
         let Self { tables, id } = self;
-        let find = format!("SELECT id IS NOT NULL, key, ready_at FROM {{messages}} {IS_HELD}");
+        let has_id = format!("ifnull(id NOT GLOB '{}*', 0)", Message::GENERATED_ID_PREFIX);
+        let find = format!("SELECT {has_id}, key, ready_at FROM {{messages}} {IS_HELD}");
         let mut find = tables.statement(&find)?;
-        let delete = format!("DELETE FROM {{messages}} {IS_HELD} AND id IS NULL AND key IS ?4");
+        let delete = format!("DELETE FROM {{messages}} {IS_HELD} AND NOT {has_id} AND key IS ?4");
         let mut delete = tables.statement(&delete)?;
         let mut finish = tables.statement(
             "UPDATE {messages} SET state = ?2, due = ?3, completion = ?4, reason = ?5, result = ?6,
-                    headers = iif(?4, headers, ''), body = iif(?4, body, x'') WHERE handle = ?1",
+                    headers = iif(?4, headers, ''), body = iif(?4, body, x''), ready_at = ?7
+              WHERE handle = ?1",
         )?;
         let mut offer = tables.statement(
             "UPDATE {messages} SET state = 'waiting', ready_at = ?2, due = ?2,
@@ -347,7 +388,8 @@ impl Group<'_> {
                 let completion = (!is_plain).then_some(completions);
                 let state = if is_dead { "dead" } else { "done" };
                 let due = (!is_dead).then_some(tables.now + microseconds(retention));
-                finish.execute(params![handle, state, due, completion, reason, result])?;
+                finish
+                    .execute(params![handle, state, due, completion, reason, result, tables.now])?;
             }
             (done, dead) = (done + i64::from(!is_dead), dead + i64::from(is_dead));
             self.unblock(key.as_deref())?;
@@ -358,7 +400,7 @@ impl Group<'_> {
     }
 
     /// Offers the next message of a key whose current one has finished.
-    fn unblock(&self, key: Option<&str>) -> Result<()> {
+    pub(super) fn unblock(&self, key: Option<&str>) -> Result<()> {
         let Some(key) = key else { return Ok(()) };
         let update = "UPDATE {messages} SET state = 'waiting' WHERE handle = ";
         let update = format!("{update}({SELECT_FIRST_OF_KEY})");
@@ -379,12 +421,7 @@ impl Group<'_> {
             Listing::ResultsByPosition => results("position"),
             Listing::ResultsByCompletion => results("completion"),
         })?;
-        let mut bytes = 0;
-        let rows = select.query_map([self.id, after, limit], read_row)?.take_while(|row| {
-            bytes += row.as_ref().map_or(0, size);
-            bytes <= BATCH_BYTES_MAX
-        });
-        rows.collect()
+        page(select.query_map([self.id, after, limit], read_row)?)
     }
 
     fn replay(&self, replay: &Replay) -> Result<Vec<Row>> {

@@ -16,6 +16,7 @@ mod connections;
 mod file;
 mod identity;
 mod messages;
+mod operating;
 mod routines;
 pub(crate) mod statements;
 mod watcher;
@@ -34,7 +35,7 @@ pub use self::connections::{ClosedForFork, close_for_fork};
 use super::sql::{
     Database, LEASE_RANGE, Request, Row, Server, Subscription, Topic, message_requests, take_prefix,
 };
-use crate::sql::messages::MessageRoutines;
+use crate::sql::messages::{LocalWakeups, MessageRoutines};
 use call::Call;
 use file::File;
 use watcher::Watcher;
@@ -122,7 +123,7 @@ impl Server for SqliteServer {
 
     async fn queues(&self) -> Result<Arc<dyn MessageQueues>, Error> {
         File::call(&self.file, Call::InstallQueues).await?;
-        Ok(crate::sql::messages::open(self.file.clone()))
+        Ok(crate::sql::messages::open(self.file.clone(), LocalWakeups::default()))
     }
 
     fn listen(&self, topic: Topic) -> Subscription {

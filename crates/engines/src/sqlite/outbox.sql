@@ -2,10 +2,10 @@ CREATE TABLE IF NOT EXISTS althing_outbox (
   seq INTEGER PRIMARY KEY AUTOINCREMENT,
   queue TEXT NOT NULL,
   body BLOB NOT NULL,
-  id TEXT NOT NULL DEFAULT (lower(hex(randomblob(16)))),
+  id TEXT DEFAULT (lower(hex(randomblob(16)))),
   order_key TEXT,
   headers TEXT,
-  delay_ms INTEGER NOT NULL DEFAULT 0,
+  delay_ms INTEGER DEFAULT 0,
   created_at TEXT NOT NULL DEFAULT (strftime('%Y-%m-%d %H:%M:%f', 'now')),
   refusal TEXT
 );

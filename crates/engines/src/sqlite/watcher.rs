@@ -80,6 +80,6 @@ fn wake_waiters(file: &File, subscriptions: &Subscriptions) {
     let members: BTreeSet<Token> = rows.iter().filter_map(|row| row.token(0).ok()).collect();
     subscriptions.wake(|topic| match topic {
         Topic::Removal(_, awaited) => awaited.iter().any(|member| !members.contains(member)),
-        Topic::Resource(_) | Topic::Keys(_) => true,
+        _ => true,
     });
 }

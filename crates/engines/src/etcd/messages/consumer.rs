@@ -8,25 +8,28 @@ use std::time::Duration;
 
 use althing_engine_api::engine::Token;
 use althing_engine_api::queue::{
-    BATCH_BYTES_MAX, Claimed, ConsumerSettings, LEASE_EXPIRED_REASON, Outcome, Receipt,
-    Subscription,
+    BATCH_BYTES_MAX, ClaimOptions, Claimed, ConsumerSettings, GroupName, LEASE_EXPIRED_REASON,
+    Outcome, Receipt, Subscription,
 };
 use althing_engine_api::{Error, clock};
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_api::etcdserverpb::{RangeRequest, RangeResponse};
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
 
+use super::changes::Changes;
 use super::finished;
 use super::group::{Change, Conflicts, Group, between};
-use super::layout::{Claim, Head, Slot, Stored, Tail, due_ms, modified_error, now_ms};
+use super::layout::{Claim, DIED, Head, Slot, Stored, Tail, due_ms, modified_error, now_ms};
+use crate::consuming::{claim_or_wait, log_burial};
+use crate::etcd::keys::prefix_end;
 use crate::etcd::leases::{Leases, parse_lease_id};
-use crate::etcd::store::{delete, get_key, get_prefix, put};
+use crate::etcd::store::{delete, get_key, get_key_only, get_prefix, put};
+use crate::idle::SAFETY_POLL;
 
-/// The first and the longest pause of an idle consumer.
-pub(super) const POLL_INTERVAL: (Duration, Duration) =
-    (Duration::from_millis(2), Duration::from_millis(100));
-
+/// The number of claims that a group is assumed to have while this consumer is idle.
+const IDLE_CLAIMS: usize = 32;
 /// Maximum number of messages in one transaction. It fits in 7 bits of a completion number.
 const CLAIM_MAX: usize = 120;
 /// Maximum number of claims in a group, which keeps its head below 400 KiB.
@@ -34,7 +37,9 @@ const CLAIMS_MAX: usize = 4000;
 
 /// One consumer of a group.
 pub(super) struct Consumer {
+    name: GroupName,
     group: Group,
+    changes: Changes,
     leases: Arc<Leases>,
     settings: ConsumerSettings,
     /// The current lease, or zero before the first claim.
@@ -50,7 +55,8 @@ pub(super) struct Consumer {
 struct Local {
     /// The lease that keeps done messages, and the time until which it takes more.
     retention: Option<(i64, Duration)>,
-    pause: Duration,
+    /// Whether the last claim found nothing.
+    is_idle: bool,
 }
 
 impl fmt::Debug for Consumer {
@@ -62,17 +68,29 @@ impl fmt::Debug for Consumer {
 #[async_trait]
 impl Subscription for Consumer {
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
-        let lease = self.renew_or_replace_lease().await?;
+        claim_or_wait(self, &self.settings, limit, wait).await
+    }
+
+    async fn claim_with(
+        &self,
+        limit: usize,
+        _: Duration,
+        options: ClaimOptions,
+    ) -> Result<Vec<Claimed>, Error> {
         let mut local = self.local.lock().await;
-        let claimed = self.claim_now(&mut local, lease, limit.min(CLAIM_MAX)).await?;
+        let claimed = self.claim_now(&mut local, limit.min(CLAIM_MAX), options).await?;
         self.delivered.lock().extend(claimed.iter().map(|it| (it.receipt.handle, clock::now())));
-        let pause = (local.pause * 2).clamp(POLL_INTERVAL.0, POLL_INTERVAL.1);
-        local.pause = if claimed.is_empty() { pause } else { Duration::ZERO };
-        drop(local);
-        if claimed.is_empty() {
-            tokio::time::sleep(pause.min(wait)).await;
+        local.is_idle = claimed.is_empty();
+        if !local.is_idle {
+            self.changes.idle.reset();
         }
         Ok(claimed)
+    }
+
+    fn idle(&self, options: ClaimOptions) -> Option<BoxFuture<'_, ()>> {
+        // Each claim renews the lease, so a longer default would cost a write for a new one.
+        let poll = options.poll.unwrap_or_else(|| SAFETY_POLL.min(self.settings.lease / 2));
+        Some(Box::pin(self.changes.wait(&self.group, poll)))
     }
 
     async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
@@ -120,9 +138,16 @@ impl Subscription for Consumer {
 }
 
 impl Consumer {
-    pub(super) fn new(group: Group, leases: Arc<Leases>, settings: ConsumerSettings) -> Self {
+    pub(super) fn new(
+        name: GroupName,
+        group: Group,
+        leases: Arc<Leases>,
+        settings: ConsumerSettings,
+    ) -> Self {
         Self {
+            name,
             group,
+            changes: Changes::default(),
             leases,
             settings,
             lease: AtomicI64::new(0),
@@ -144,15 +169,27 @@ impl Consumer {
     async fn claim_now(
         &self,
         local: &mut Local,
-        lease: i64,
-        limit: usize,
+        wanted: usize,
+        options: ClaimOptions,
     ) -> Result<Vec<Claimed>, Error> {
-        let (keys, mut conflicts) = (&self.group.keys, Conflicts::default());
+        let (keys, mut conflicts, mut renewed) = (&self.group.keys, Conflicts::default(), None);
         loop {
-            let consumers = vec![get_prefix(&keys.at("consumer/"))];
-            let Some((mut head, tail, found)) = self.group.state(consumers).await? else {
-                return Ok(Vec::new());
+            let mut reads =
+                vec![get_prefix(&keys.at("consumer/")), get_key_only(&keys.at("paused"))];
+            // This saves the first message after a wait one round trip.
+            reads.extend(
+                local.is_idle.then(|| self.waiting(wanted + IDLE_CLAIMS)).into_iter().flatten(),
+            );
+            let renewal = async {
+                match renewed {
+                    Some(lease) => Ok(lease),
+                    None => self.renew_or_replace_lease().await,
+                }
             };
+            let (lease, state) = tokio::try_join!(renewal, self.group.state(reads))?;
+            renewed = Some(lease);
+            let Some((mut head, tail, mut found)) = state else { return Ok(Vec::new()) };
+            self.changes.set_seen(head.revision.max(tail.revision));
             let live = live_consumers(&found[0]);
             self.delivered.lock().retain(|position, since| {
                 head.claims.contains_key(position) && clock::since(*since) < self.settings.lease
@@ -162,15 +199,18 @@ impl Consumer {
             };
             let free = head.claims.values().filter(|it| !live.contains(&it.owner) || is_lost(it));
             let (exhausted, mut candidates): (Vec<Claim>, Vec<Claim>) =
-                free.partition(|it| it.owner != 0 && it.attempts >= self.settings.attempts_max);
+                free.partition(|it| it.owner != 0 && it.attempts >= options.attempts_max);
             if !exhausted.is_empty() {
                 self.bury(local, (head, tail), &exhausted, &mut conflicts).await?;
                 continue;
             }
+            let running = head.claims.len() - candidates.len();
+            let free =
+                options.running_max.map_or(wanted, |it| (it as usize).saturating_sub(running));
+            let limit = if found[1].kvs.is_empty() { wanted.min(free) } else { 0 };
             let room = CLAIMS_MAX.saturating_sub(head.claims.len());
-            candidates.extend(
-                self.unclaimed(&head, limit.saturating_sub(candidates.len()).min(room)).await?,
-            );
+            let (missing, early) = (limit.saturating_sub(candidates.len()), found.split_off(2));
+            candidates.extend(self.unclaimed(&head, missing.min(room), early).await?);
             let mut bytes = 0;
             candidates.truncate(limit);
             candidates.retain(|claim| {
@@ -203,16 +243,38 @@ impl Consumer {
         }
     }
 
-    /// Returns up to `limit` ready messages without a claim. Delayed ones come first.
-    async fn unclaimed(&self, head: &Head, limit: usize) -> Result<Vec<Claim>, Error> {
-        let keys = &self.group.keys;
-        let read = |first_ms, end_ms| RangeRequest {
-            keys_only: true,
-            ..between(keys.due_from(first_ms), keys.due_from(end_ms), limit + head.claims.len())
+    /// Returns the reads of the delayed messages that are due, of the ready ones, and of the first
+    /// that is not due.
+    fn waiting(&self, limit: usize) -> Vec<RangeRequest> {
+        let (keys, later_ms) = (&self.group.keys, now_ms() + 1);
+        let reads = [
+            between(keys.due_from(1), keys.due_from(later_ms), limit),
+            between(keys.due_from(0), keys.due_from(1), limit),
+            between(keys.due_from(later_ms), prefix_end(&keys.at("waiting/")), 1),
+        ];
+        reads.map(|read| RangeRequest { keys_only: true, ..read }).into()
+    }
+
+    /// Returns up to `limit` ready messages without a claim. Delayed ones come first. `early` has
+    /// the responses to [`Self::waiting`] if they were read with the head.
+    async fn unclaimed(
+        &self,
+        head: &Head,
+        limit: usize,
+        early: Vec<RangeResponse>,
+    ) -> Result<Vec<Claim>, Error> {
+        self.changes.idle.set_due_in(None);
+        let mut found = match limit {
+            0 => return Ok(Vec::new()),
+            _ if !early.is_empty() && head.claims.len() <= IDLE_CLAIMS => early,
+            _ => self.group.read(self.waiting(limit + head.claims.len())).await?,
         };
-        let reads = if limit > 0 { vec![read(1, now_ms() + 1), read(0, 1)] } else { Vec::new() };
+        if let Some(pair) = found.pop().and_then(|it| it.kvs.into_iter().next()) {
+            let due_in = Slot::decode(&pair.key)?.due_ms.saturating_sub(now_ms());
+            self.changes.idle.set_due_in(Some(Duration::from_millis(due_in)));
+        }
         let mut claims = Vec::new();
-        for pair in self.group.read(reads).await?.iter().flat_map(|response| &response.kvs) {
+        for pair in found.iter().flat_map(|response| &response.kvs) {
             let slot = Slot::decode(&pair.key)?;
             if claims.len() < limit && !head.claims.contains_key(&slot.position) {
                 claims.push(Claim { slot, attempts: slot.attempts, owner: 0, token: 0 });
@@ -232,7 +294,14 @@ impl Consumer {
         let dead = Outcome::Dead { reason: LEASE_EXPIRED_REASON.to_owned(), result: None };
         let outcomes = claims.iter().map(|claim| Ok((receipt(claim)?, dead.clone())));
         let outcomes = outcomes.collect::<Result<Vec<_>, Error>>()?;
-        self.settle_some(local, &mut state, &outcomes, conflicts).await.map(drop)
+        let contents =
+            self.read_contents(&state.0, &outcomes[..claims.len().min(CLAIM_MAX)]).await?;
+        let stored = self.settle_some(local, &mut state, &outcomes, conflicts).await?;
+        for (claim, _) in claims.iter().zip(stored.unwrap_or_default()) {
+            let id = contents.get(&claim.slot.position).and_then(|it| it.0.message.id.as_deref());
+            log_burial(&self.name, id, claim.attempts);
+        }
+        Ok(())
     }
 
     /// Stores the first outcomes that fit in one transaction, and updates `state`. Returns for each
@@ -332,13 +401,8 @@ impl Consumer {
             change.put(&keys.waiting(retried.slot()), &retried.encode());
             return Ok(());
         }
-        match (&stored.message.key, next) {
-            (None, _) => {}
-            (Some(key), None) => change.push(delete(&keys.active(key))),
-            (Some(key), Some(next)) => {
-                change.push(delete(&format!("{}{:016x}", keys.behind(key), next.position)));
-                change.put(&keys.waiting(next.slot()), &next.encode());
-            }
+        if let Some(key) = &stored.message.key {
+            change.unblock(keys, key, next);
         }
         if let Some(id) = &stored.message.id {
             change.push(delete(&keys.id("unfinished", id)));
@@ -346,6 +410,7 @@ impl Consumer {
                 Outcome::Dead { .. } => {
                     change.put(&keys.id("dead", id), format!("{:x}", stored.position).as_bytes());
                 }
+                _ if stored.message.chosen_id().is_none() => {}
                 _ => {
                     change.push(put(&keys.id("done", id), b"", self.retention_lease(local).await?))
                 }
@@ -353,7 +418,7 @@ impl Consumer {
         }
         match outcome {
             Outcome::Dead { reason, result } => {
-                let dead = Stored { reason: reason.clone(), ..stored };
+                let dead = Stored { reason: reason.clone(), due_ms: DIED | now_ms(), ..stored };
                 change.put(&keys.dead(dead.position), &dead.encode());
                 finished::put(change, keys, (&dead, result.as_deref()), completion, 0);
             }

@@ -13,7 +13,7 @@ use futures_util::future::try_join_all;
 
 use super::layout::{Head, Keys, Stored, Tail};
 use crate::etcd::keys::prefix_end;
-use crate::etcd::store::{Store, TxnResult, get_key, get_key_only, mod_revision_is, put};
+use crate::etcd::store::{Store, TxnResult, delete, get_key, get_key_only, mod_revision_is, put};
 
 /// etcd's default limit of operations in one transaction.
 const OPERATIONS_MAX: usize = 128;
@@ -79,7 +79,7 @@ impl Change {
 
     /// Adds an unfinished message. It is blocked if its key is in `active`, which gains the key.
     pub(super) fn insert(&mut self, keys: &Keys, stored: &Stored, active: &mut BTreeSet<String>) {
-        if let Some(id) = &stored.message.id {
+        if let Some(id) = stored.message.chosen_id() {
             self.put(&keys.id("unfinished", id), b"");
         }
         if let Some(key) = &stored.message.key {
@@ -90,6 +90,13 @@ impl Change {
             self.put(&keys.active(key), b"");
         }
         self.put(&keys.waiting(stored.slot()), &stored.encode());
+    }
+
+    /// Offers the `next` message of a key whose current one has finished.
+    pub(super) fn unblock(&mut self, keys: &Keys, key: &str, next: Option<Stored>) {
+        let Some(next) = next else { return self.push(delete(&keys.active(key))) };
+        self.push(delete(&format!("{}{:016x}", keys.behind(key), next.position)));
+        self.put(&keys.waiting(next.slot()), &next.encode());
     }
 }
 
@@ -165,7 +172,7 @@ pub(super) struct Conflicts(u32);
 impl Conflicts {
     const COUNT_MAX: u32 = 200;
 
-    async fn pause(&mut self) -> Result<(), Error> {
+    pub(super) async fn pause(&mut self) -> Result<(), Error> {
         self.0 += 1;
         if self.0 > Self::COUNT_MAX {
             return Err(Error::new(

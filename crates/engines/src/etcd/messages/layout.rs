@@ -10,9 +10,11 @@
 //! | `…/dead/POSITION` | a dead message |
 //! | `…/done-result/POSITION/…`, `…/dead-result/POSITION/…` | a [result](super::finished) |
 //! | `…/done-order/COMPLETION/…`, `…/dead-order/COMPLETION/…` | nothing |
-//! | `…/id/unfinished/ID`, `…/id/dead/ID` | nothing, and the position |
+//! | `…/id/unfinished/ID` | nothing; a generated ID has no such key |
+//! | `…/id/dead/ID` | the position |
 //! | `…/id/done/ID` | nothing; its lease ends the retention |
 //! | `…/consumer/LEASE` | nothing; its lease is the lease of the consumer's messages |
+//! | `…/paused`, `…/policy` | nothing, and the encoded policy |
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -22,6 +24,9 @@ use althing_engine_api::{Error, ErrorKind};
 
 /// The states in which an ID is known.
 pub(super) const ID_STATES: [&str; 3] = ["unfinished", "dead", "done"];
+
+/// Marks a time of death. Older clients leave the last due time in its place.
+pub(super) const DIED: u64 = 1 << 62;
 
 /// The keys of one group.
 #[derive(Clone, Debug)]
@@ -152,7 +157,7 @@ pub(super) struct Slot {
     pub(super) size: usize,
     /// The attempts before the message got this key.
     pub(super) attempts: u32,
-    /// Whether the message has an ID or a key.
+    /// Whether the message has a chosen ID or a key.
     pub(super) has_names: bool,
 }
 
@@ -177,7 +182,7 @@ pub(super) struct Stored {
     pub(super) message: Message,
     pub(super) position: u64,
     pub(super) sent_ms: u64,
-    /// See [`Slot::due_ms`].
+    /// See [`Slot::due_ms`]. A dead message has its time of death here, with the bit [`DIED`].
     pub(super) due_ms: u64,
     pub(super) attempts: u32,
     /// Empty unless the message is dead.
@@ -187,7 +192,8 @@ pub(super) struct Stored {
 impl Stored {
     pub(super) fn slot(&self) -> Slot {
         let Self { message, position, due_ms, attempts, .. } = self;
-        let (size, has_names) = (message.size(), message.id.is_some() || message.key.is_some());
+        let (size, has_names) =
+            (message.size(), message.chosen_id().is_some() || message.key.is_some());
         Slot { due_ms: *due_ms, position: *position, size, attempts: *attempts, has_names }
     }
 

@@ -4,10 +4,12 @@
 //! group's head or tail is unchanged. [`layout`] lists the keys. Leases are the cluster's. Delays
 //! follow the clocks of the clients.
 
+mod changes;
 mod consumer;
 mod finished;
 mod group;
 mod layout;
+mod operating;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
@@ -16,14 +18,14 @@ use std::time::Duration;
 use althing_engine_api::Error;
 use althing_engine_api::engine::Wakes;
 use althing_engine_api::queue::{
-    BATCH_BYTES_MAX, ConsumerSettings, Counts, GroupName, Listing, Message, MessageQueues, Purge,
-    QueueGuarantees, Record, State, Subscription,
+    BATCH_BYTES_MAX, ConsumerSettings, Control, Counts, GroupName, Listing, Message, MessageQueues,
+    Peeked, Policy, Purge, QueueGuarantees, Record, Stage, State, Subscription,
 };
 use althing_etcd_api::etcdserverpb::RangeRequest;
 use althing_etcd_client::Retry;
 use async_trait::async_trait;
 
-use self::consumer::{Consumer, POLL_INTERVAL, live_consumers};
+use self::consumer::{Consumer, live_consumers};
 use self::finished::DEAD_PREFIXES;
 use self::group::{Change, Conflicts, Group, between};
 use self::layout::{Head, ID_STATES, Keys, Stored, Tail, due_ms, now_ms, numbers, tails};
@@ -38,7 +40,7 @@ const PAGE: usize = BATCH_BYTES_MAX / (2 * MESSAGE_BYTES_MAX);
 static GUARANTEES: LazyLock<QueueGuarantees> = LazyLock::new(|| QueueGuarantees {
     lease: (Duration::from_secs(2), Duration::from_secs(366 * 24 * 3600)),
     message_bytes_max: MESSAGE_BYTES_MAX,
-    ..QueueGuarantees::complete(Wakes::Asks(POLL_INTERVAL.1))
+    ..QueueGuarantees::complete(Wakes::Told)
 });
 
 /// The queues under one key prefix.
@@ -119,7 +121,12 @@ impl MessageQueues for Queues {
         settings: &ConsumerSettings,
     ) -> Result<Arc<dyn Subscription>, Error> {
         self.create_group(name).await?;
-        Ok(Arc::new(Consumer::new(self.group(name), self.leases.clone(), settings.clone())))
+        Ok(Arc::new(Consumer::new(
+            name.clone(),
+            self.group(name),
+            self.leases.clone(),
+            settings.clone(),
+        )))
     }
 
     async fn counts(&self, name: &GroupName) -> Result<Option<Counts>, Error> {
@@ -131,17 +138,19 @@ impl MessageQueues for Queues {
             count(between(keys.due_from(now + 1), prefix_end(&keys.at("waiting/")), 0)),
             count(get_prefix(&keys.at("dead/"))),
             between(keys.due_from(0), keys.due_from(now + 1), 1),
+            RangeRequest { limit: 1, ..get_prefix(&keys.at("blocked/")) },
         ];
         let Some((head, tail, found)) = group.state(reads).await? else { return Ok(None) };
         let live = live_consumers(&found[0]);
         let leased = head.claims.values().filter(|it| live.contains(&it.owner)).count() as u64;
         let (delayed, dead) = (found[1].count.unsigned_abs(), found[2].count.unsigned_abs());
         let ready = tail.sent.saturating_sub(head.done + head.purged + leased + delayed + dead);
-        let first = found[3].kvs.first().filter(|_| ready > 0);
-        let first = first.map(|pair| Stored::decode(&pair.value)).transpose()?;
+        let firsts = found[3..].iter().flat_map(|it| &it.kvs).filter(|_| ready > 0);
+        let firsts =
+            firsts.map(|pair| Stored::decode(&pair.value)).collect::<Result<Vec<_>, _>>()?;
         let age = |it: Stored| Duration::from_millis(now.saturating_sub(it.due_ms.max(it.sent_ms)));
         let (Head { done, purged, .. }, Tail { sent, duplicates, .. }) = (head, tail);
-        let oldest = first.map(age);
+        let oldest = firsts.into_iter().map(age).max();
         Ok(Some(Counts { sent, done, ready, leased, delayed, dead, purged, duplicates, oldest }))
     }
 
@@ -238,6 +247,35 @@ impl MessageQueues for Queues {
             }
         }
     }
+
+    async fn peek(
+        &self,
+        name: &GroupName,
+        stage: Stage,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<Peeked>, Error> {
+        self.group(name).peek(stage, after, limit).await
+    }
+
+    async fn cancel(&self, name: &GroupName, id: &str) -> Result<bool, Error> {
+        self.group(name).cancel(id).await
+    }
+
+    async fn control(&self, name: &GroupName) -> Result<Option<Control>, Error> {
+        self.group(name).control().await
+    }
+
+    async fn set_paused(&self, name: &GroupName, is_paused: bool) -> Result<bool, Error> {
+        let group = self.group(name);
+        let key = group.keys.at("paused");
+        group.configure(if is_paused { put(&key, b"", 0) } else { delete(&key) }).await
+    }
+
+    async fn set_policy(&self, name: &GroupName, policy: &Policy) -> Result<bool, Error> {
+        let group = self.group(name);
+        group.configure(put(&group.keys.at("policy"), policy.encode().as_bytes(), 0)).await
+    }
 }
 
 fn dead_after(keys: &Keys, position: u64, limit: usize) -> RangeRequest {
@@ -264,7 +302,7 @@ async fn send_to(
             if change.is_full() {
                 break;
             }
-            let is_known = message.id.as_ref().is_some_and(|id| !known.insert(id));
+            let is_known = message.chosen_id().is_some_and(|id| !known.insert(id));
             planned.push(is_known);
             new_tail.duplicates += u64::from(is_known);
             if !is_known {
@@ -291,11 +329,8 @@ async fn send_to(
 }
 
 /// Returns the IDs of `messages` that the group knows. The three states of an ID are read together.
-async fn known_ids<'a>(
-    group: &Group,
-    messages: &'a [Message],
-) -> Result<BTreeSet<&'a String>, Error> {
-    let ids: Vec<&String> = messages.iter().filter_map(|message| message.id.as_ref()).collect();
+async fn known_ids<'a>(group: &Group, messages: &'a [Message]) -> Result<BTreeSet<&'a str>, Error> {
+    let ids: Vec<&str> = messages.iter().filter_map(Message::chosen_id).collect();
     let reads = ids.iter().flat_map(|id| ID_STATES.map(|it| get_key_only(&group.keys.id(it, id))));
     let found = group.first_of_each(reads.collect::<Vec<_>>()).await?;
     let known = ids.into_iter().zip(found.chunks(ID_STATES.len()));

@@ -1,0 +1,31 @@
+//! What the consumers of several engines share.
+
+use std::fmt;
+use std::time::Duration;
+
+use althing_engine_api::Error;
+use althing_engine_api::queue::{
+    ClaimOptions, Claimed, ConsumerSettings, LEASE_EXPIRED_REASON, Subscription,
+};
+use tokio::time::timeout;
+
+/// Implements [`Subscription::claim`] for an engine that has [`Subscription::idle`].
+pub(crate) async fn claim_or_wait(
+    consumer: &impl Subscription,
+    settings: &ConsumerSettings,
+    limit: usize,
+    wait: Duration,
+) -> Result<Vec<Claimed>, Error> {
+    let options = ClaimOptions::new(settings);
+    let claimed = consumer.claim_with(limit, Duration::ZERO, options).await?;
+    if let Some(idle) = consumer.idle(options).filter(|_| claimed.is_empty()) {
+        // The caller claims again in both cases.
+        let _ = timeout(wait, idle).await;
+    }
+    Ok(claimed)
+}
+
+/// Logs a message that a claim has made dead. Its last consumer could not.
+pub(crate) fn log_burial(queue: &dyn fmt::Display, id: Option<&str>, attempt: u32) {
+    tracing::warn!(%queue, id, attempt, reason = LEASE_EXPIRED_REASON, "a message is dead");
+}

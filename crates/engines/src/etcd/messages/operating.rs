@@ -1,0 +1,207 @@
+//! The calls by which an operator looks at a group and steers it.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
+
+use althing_engine_api::Error;
+use althing_engine_api::queue::{Control, Message, Peeked, Stage};
+use althing_etcd_api::etcdserverpb::RangeRequest;
+use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
+use althing_etcd_api::mvccpb::KeyValue;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+
+use super::PAGE;
+use super::consumer::live_consumers;
+use super::group::{Change, Conflicts, Group, between};
+use super::layout::{DIED, Stored, now_ms, numbers};
+use crate::cursor::invalid_cursor;
+use crate::etcd::keys::prefix_end;
+use crate::etcd::store::{delete, get_key, get_key_only, get_prefix, revision};
+
+/// The number of messages in one read of a search.
+const SEARCH_PAGE: usize = 128;
+/// A cursor is the end of a key, which can hold a message's key.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-');
+
+impl Group {
+    pub(super) async fn control(&self) -> Result<Option<Control>, Error> {
+        let keys = [self.keys.tail.clone(), self.keys.at("paused"), self.keys.at("policy")];
+        let found = self.first_of_each(keys.map(|key| get_key(&key))).await?;
+        let policy = found[2].as_ref().map(|it| String::from_utf8_lossy(&it.value));
+        let control = Control::new(found[1].is_some(), &policy.unwrap_or_default());
+        Ok(found[0].as_ref().map(|_| control))
+    }
+
+    /// Returns whether the group exists. Writing the head fails the claims that have not seen the
+    /// change, and wakes the consumers.
+    pub(super) async fn configure(&self, operation: Operation) -> Result<bool, Error> {
+        let mut conflicts = Conflicts::default();
+        while let Some((head, ..)) = self.state(Vec::new()).await? {
+            let mut change = Change::default();
+            change.push(operation.clone());
+            change.set_head(&self.keys, &head);
+            if self.commit(change, &mut conflicts).await?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Lists the blocked messages after the other ready ones, by key.
+    pub(super) async fn peek(
+        &self,
+        stage: Stage,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<Peeked>, Error> {
+        let (keys, later_ms) = (&self.keys, now_ms() + 1);
+        let whole = |part: &str| (keys.at(part), prefix_end(&keys.at(part)));
+        let due = (keys.at("waiting/"), keys.due_from(later_ms).into_bytes());
+        let mut ranges = match stage {
+            Stage::Ready => vec![due, whole("blocked/")],
+            Stage::Delayed => vec![(keys.due_from(later_ms), whole("waiting/").1)],
+            Stage::Leased => vec![whole("waiting/")],
+            Stage::Dead => vec![whole("dead/")],
+        };
+        if let Some(after) = after {
+            let after = percent_decode_str(after).decode_utf8().map_err(|_| invalid_cursor())?;
+            let part = keys.at(after.split_inclusive('/').next().unwrap_or_default());
+            let index = ranges.iter().position(|(start, _)| start.starts_with(&part));
+            ranges.drain(
+                ..index.filter(|_| part.len() > keys.root.len()).ok_or_else(invalid_cursor)?,
+            );
+            ranges[0].0 = keys.at(&format!("{after}\0")).max(ranges[0].0.clone());
+        }
+        for (start, end) in ranges {
+            let page = self.peek_between(stage, start, end, limit.clamp(1, 2 * PAGE)).await?;
+            if !page.is_empty() {
+                return Ok(page);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    async fn peek_between(
+        &self,
+        stage: Stage,
+        mut start: String,
+        end: Vec<u8>,
+        limit: usize,
+    ) -> Result<Vec<Peeked>, Error> {
+        let keys = &self.keys;
+        while start.as_bytes() < &end[..] {
+            let consumers = vec![get_prefix(&keys.at("consumer/"))];
+            let Some((head, _, found)) = self.state(consumers).await? else { break };
+            let live = live_consumers(&found[0]);
+            let leased = head.claims.values().filter(|it| live.contains(&it.owner));
+            let leased: BTreeSet<String> = leased.map(|it| keys.waiting(it.slot)).collect();
+            let (pairs, last) = if stage == Stage::Leased {
+                let reads: Vec<_> = leased.range(start..).take(limit).cloned().collect();
+                let found =
+                    self.first_of_each(reads.iter().map(|it| get_key(it)).collect::<Vec<_>>());
+                (found.await?.into_iter().flatten().collect(), reads.last().cloned())
+            } else {
+                let mut pairs = self.store.range(between(start, end.clone(), limit)).await?.kvs;
+                let last = pairs.last().map(text_of_key);
+                pairs.retain(|pair| !leased.contains(&text_of_key(pair)));
+                (pairs, last)
+            };
+            let peeked = pairs.iter().map(|pair: &KeyValue| {
+                let Stored { message, position, sent_ms, due_ms, attempts, reason } =
+                    Stored::decode(&pair.value)?;
+                let time = match stage {
+                    Stage::Ready | Stage::Delayed => Some(due_ms.max(sent_ms)),
+                    Stage::Leased => None,
+                    Stage::Dead => (due_ms & DIED != 0).then_some(due_ms & !DIED),
+                };
+                let time = time.map(|it| SystemTime::UNIX_EPOCH + Duration::from_millis(it));
+                let attempts = head.claims.get(&position).map_or(attempts, |it| it.attempts);
+                let cursor = percent_encode(&pair.key[keys.root.len()..], ESCAPED).to_string();
+                let mut peeked = Peeked::new(cursor, message, attempts, time);
+                peeked.is_blocked = peeked.cursor.starts_with("blocked/");
+                peeked.reason = (stage == Stage::Dead).then_some(reason);
+                Ok(peeked)
+            });
+            let page = peeked.collect::<Result<Vec<_>, Error>>()?;
+            match last.filter(|_| page.is_empty()) {
+                Some(last) => start = last + "\0",
+                None => return Ok(page),
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    pub(super) async fn cancel(&self, id: &str) -> Result<bool, Error> {
+        let (keys, mut conflicts, mut located) = (&self.keys, Conflicts::default(), None);
+        loop {
+            if located.is_none() {
+                located = self.locate(id).await?;
+            }
+            let Some(key) = &located else { return Ok(false) };
+            let Some((mut head, tail, found)) = self.state(vec![get_key(key)]).await? else {
+                return Ok(false);
+            };
+            let Some(pair) = found[0].kvs.first() else {
+                // The message has moved.
+                located = None;
+                conflicts.pause().await?;
+                continue;
+            };
+            let (stored, mut change) = (Stored::decode(&pair.value)?, Change::default());
+            change.push(delete(key));
+            ["unfinished", "dead"].iter().for_each(|it| change.push(delete(&keys.id(it, id))));
+            if key.starts_with(&keys.at("dead/")) {
+                let results = self.dead_results(std::slice::from_ref(&stored)).await?;
+                results.iter().flatten().for_each(|it| it.delete(&mut change, keys));
+            }
+            let freed = stored.message.key.filter(|_| key.starts_with(&keys.at("waiting/")));
+            if let Some(freed) = freed {
+                let behind = RangeRequest { limit: 1, ..get_prefix(&keys.behind(&freed)) };
+                let next = self.store.range(behind).await?.kvs;
+                let next = next.first().map(|it| Stored::decode(&it.value)).transpose()?;
+                change.unblock(keys, &freed, next);
+            }
+            head.claims.remove(&stored.position);
+            head.purged += 1;
+            change.set_head(keys, &head);
+            change.set_tail(keys, &tail);
+            if self.commit(change, &mut conflicts).await?.is_some() {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Returns the key of the unfinished or dead message with this ID. No index leads to an
+    /// unfinished one, so this reads them all, at one revision.
+    async fn locate(&self, id: &str) -> Result<Option<String>, Error> {
+        let keys = &self.keys;
+        let dead = self.store.range(get_key(&keys.id("dead", id))).await?;
+        if let Some(pair) = dead.kvs.first() {
+            return Ok(Some(keys.dead(numbers::<1>(&pair.value)?[0])));
+        }
+        let revision = revision(dead.header.as_ref());
+        let read = async |range| self.store.range(RangeRequest { revision, ..range }).await;
+        if !Message::is_generated_id(id)
+            && read(get_key_only(&keys.id("unfinished", id))).await?.kvs.is_empty()
+        {
+            return Ok(None);
+        }
+        for part in ["waiting/", "blocked/"].map(|it| keys.at(it)) {
+            let mut start = Some(part.clone());
+            while let Some(first) = start {
+                let page = read(between(first, prefix_end(&part), SEARCH_PAGE)).await?;
+                for pair in &page.kvs {
+                    if Stored::decode(&pair.value)?.message.id.as_deref() == Some(id) {
+                        return Ok(Some(text_of_key(pair)));
+                    }
+                }
+                start = page.kvs.last().filter(|_| page.more).map(|it| text_of_key(it) + "\0");
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn text_of_key(pair: &KeyValue) -> String {
+    String::from_utf8_lossy(&pair.key).into_owned()
+}

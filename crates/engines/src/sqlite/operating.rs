@@ -1,0 +1,83 @@
+//! The routines by which an operator looks at a group and steers it.
+
+use althing_engine_api::queue::{BATCH_BYTES_MAX, Stage};
+use rusqlite::{OptionalExtension as _, Result, ToSql, params};
+
+use super::messages::{DEAD_AFTER, Group, numbers, read_row, size};
+use crate::cursor::Cursor;
+use crate::sql::Row;
+use crate::sql::message_requests::signed;
+
+impl Group<'_> {
+    /// Returns how many more messages may be leased.
+    pub(super) fn room(&self, running_max: Option<u32>) -> Result<i64> {
+        let mut select = self.tables.statement(
+            "SELECT CASE WHEN is_paused THEN 0 ELSE ?3 - (SELECT count(*) FROM {by}due
+                      WHERE ?3 AND group_id = ?1 AND state = 'leased' AND due > ?2) END
+               FROM {groups} WHERE id = ?1",
+        )?;
+        let parameters = params![self.id, self.tables.now, running_max];
+        Ok(select.query_row(parameters, |row| row.get::<_, Option<_>>(0))?.unwrap_or(i64::MAX))
+    }
+
+    pub(super) fn set(&self, column: &str, value: &dyn ToSql) -> Result<Vec<Row>> {
+        let update = format!("UPDATE {{groups}} SET {column} = ? WHERE id = ? RETURNING id");
+        self.tables.rows(&update, params![value, self.id])
+    }
+
+    pub(super) fn peek(&self, stage: Stage, after: Cursor, limit: i64) -> Result<Vec<Row>> {
+        let Self { tables, id } = self;
+        let columns = "position, iif(due OR ready_at > token, ifnull(due, ready_at), NULL),
+                       attempts, id, key, headers, body, reason, state = 'blocked'";
+        let after = (signed(after.time), signed(after.position));
+        let later = after.max((tables.now, i64::MAX));
+        let (states, (since, position), until): (&[_], _, _) = match stage {
+            Stage::Ready => (&["blocked", "waiting", "leased"], after, tables.now),
+            Stage::Delayed => (&["blocked", "waiting"], later, i64::MAX),
+            Stage::Leased => (&["leased"], later, i64::MAX),
+            Stage::Dead => {
+                let mut select =
+                    tables.statement(&format!("SELECT {columns} FROM {DEAD_AFTER}"))?;
+                return page(select.query_map([*id, after.1, limit], read_row)?);
+            }
+        };
+        let mut find = tables.statement(
+            "SELECT due, position, handle FROM {by}due WHERE group_id = ? AND state = ?
+                AND (due, position) > (?, ?) AND due <= ? ORDER BY due, position LIMIT ?",
+        )?;
+        let mut found: Vec<(i64, i64, i64)> = Vec::new();
+        for state in states {
+            let parameters = params![id, state, since, position, until, limit];
+            for row in find.query_map(parameters, |row| row.try_into())? {
+                found.push(row?);
+            }
+        }
+        found.sort_unstable();
+        found.truncate(limit.try_into().unwrap_or(usize::MAX));
+        let mut read =
+            tables.statement(&format!("SELECT {columns} FROM {{messages}} WHERE handle = ?"))?;
+        page(found.into_iter().map(|(.., handle)| read.query_row([handle], read_row)))
+    }
+
+    pub(super) fn cancel(&self, id: &str) -> Result<Vec<Row>> {
+        let mut delete = self.tables.statement(
+            "DELETE FROM {by}id WHERE group_id = ? AND id = ? AND state <> 'done'
+             RETURNING state = 'dead', iif(state IN ('waiting', 'leased'), key, NULL)",
+        )?;
+        let deleted = delete.query_row(params![self.id, id], |row| row.try_into()).optional()?;
+        let Some((dead, freed)): Option<(i64, Option<String>)> = deleted else { return Ok(vec![]) };
+        self.unblock(freed.as_deref())?;
+        let count = "UPDATE {groups} SET purged = purged + 1, dead = dead - ? WHERE id = ?";
+        self.tables.execute(count, [dead, self.id]).map(|_| vec![numbers([1])])
+    }
+}
+
+/// Returns the first rows that fit into one response.
+pub(super) fn page(rows: impl Iterator<Item = Result<Row>>) -> Result<Vec<Row>> {
+    let mut bytes = 0;
+    let fits = |row: &Result<Row>| {
+        bytes += row.as_ref().map_or(0, size);
+        bytes <= BATCH_BYTES_MAX
+    };
+    rows.take_while(fits).collect()
+}
