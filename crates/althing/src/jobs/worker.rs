@@ -191,8 +191,7 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
         let mut consumers = Vec::new();
         for queue in self.store.queues(&record) {
             let builder = queue.consumer().lease(record.settings.lease).attempts(ATTEMPTS_MAX);
-            let builder =
-                builder.retention(record.settings.retention).keep_group(false).linger(LINGER);
+            let builder = builder.retention(record.settings.retention).for_job(LINGER);
             consumers.push(persist(|| builder.clone().start()).await?);
         }
         let owned = watch::Sender::new(if consumers.len() == 1 { vec![0] } else { Vec::new() });

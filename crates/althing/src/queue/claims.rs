@@ -5,15 +5,20 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::engine::{ConsumerSettings, MessageQueues, Subscription};
+use super::engine::{ClaimOptions, ConsumerSettings, Feature, MessageQueues, Subscription};
 use super::inventory::{Inventory, State};
 use super::retry::Failures;
+use super::rules::Rules;
 use super::telemetry;
 use crate::term::Term;
 use crate::{Error, clock};
 
-/// The time without a message after which a consumer checks that its group exists.
-const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The interval at which a consumer reads its group's policy. Where there is none, it checks after
+/// this time without a message that the group exists.
+const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// On an engine whose claims wait: the wait of a claim that a queue of lower priority waits for,
+/// and how long the group counts as empty after it.
+const DRAIN_TIMES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
 /// The time that a broker gets to finish deleting a group, before it is created again.
 const DELETION_TIME: Duration = Duration::from_secs(1);
 
@@ -23,6 +28,9 @@ pub(super) struct Source {
     pub(super) queues: Arc<dyn MessageQueues>,
     /// Whether a group that has vanished is created again.
     pub(super) keeps_group: bool,
+    /// The consumer's own settings, if the group's policy replaces them.
+    pub(super) own_rules: Option<Rules>,
+    pub(super) poll: Option<Duration>,
 }
 
 /// A subscription, and how it was made.
@@ -41,8 +49,11 @@ enum Demand {
 impl Source {
     pub(super) async fn subscribe(&self) -> Result<Subscribed, Error> {
         let Inventory { name, settings, .. } = &*self.inventory;
-        let isolates = self.inventory.update(|state| self.must_isolate(state));
-        let attempts_max = settings.attempts_max.saturating_add(isolates.into());
+        if self.reads_policy() {
+            self.read_policy().await?;
+        }
+        let (rules, isolates) = self.inventory.with(|state| (state.rules, must_isolate(state)));
+        let attempts_max = self.options(rules, isolates).attempts_max;
         let settings = ConsumerSettings { attempts_max, ..settings.clone() };
         Ok(Subscribed { engine: self.queues.subscribe(name, &settings).await?, isolates })
     }
@@ -64,12 +75,11 @@ impl Source {
     /// A claim is never cancelled, because its messages would wait for their lease.
     pub(super) async fn claim(&self, subscribed: &Subscribed, wait: Duration) {
         let (inventory, Subscribed { engine, isolates }) = (&self.inventory, subscribed);
-        let ConsumerSettings { lease, attempts_max, prefetch_max, .. } = inventory.settings;
-        let (mut failures, mut group_seen, mut is_stale) =
-            (Failures::default(), clock::now(), false);
+        let prefetch_max = inventory.settings.prefetch_max;
+        let (mut failures, mut checked, mut is_stale) = (Failures::default(), clock::now(), false);
         loop {
             let demand = |state: &mut State| {
-                let is_outdated = is_stale || self.must_isolate(state) != *isolates;
+                let is_outdated = is_stale || must_isolate(state) != *isolates;
                 match (state.is_closed, is_outdated && state.holds.is_empty()) {
                     (true, _) => None,
                     (false, true) => Some(Demand::Subscribe),
@@ -77,45 +87,93 @@ impl Source {
                 }
             };
             let Demand::Claim(limit) = inventory.wait_until(demand).await else { return };
-            let start = clock::now();
-            let claimed = engine.claim(limit, wait).await;
-            telemetry::record_receive(&inventory.name, start, &claimed);
-            let (messages, error) =
-                claimed.map_or_else(|it| (Vec::new(), Some(it)), |it| (it, None));
-            if !messages.is_empty() {
-                group_seen = start;
+            // The policy can have changed during long work.
+            if self.reads_policy() && clock::since(checked) > 2 * GROUP_CHECK_INTERVAL {
+                let _ = self.read_policy().await;
             }
-            if *isolates && messages.iter().any(|it| it.attempt > attempts_max) {
-                let name = &inventory.name;
-                tracing::warn!("a message of {name} was in a crash; its last attempt runs alone");
+            let options = self.options(inventory.with(|state| state.rules), *isolates);
+            let found = self.claim_once(subscribed, limit, wait, options).await;
+            let idle = matches!(found, Ok(0)).then(|| engine.idle(options)).flatten();
+            let drained_until = match (&found, &idle) {
+                (_, Some(_)) => Duration::MAX,
+                (Ok(0), None) => clock::now() + DRAIN_TIMES.1,
+                _ => Duration::ZERO,
+            };
+            inventory.update(|state| state.drained_until = drained_until);
+            if matches!(found, Ok(1..)) && !self.reads_policy() {
+                checked = clock::now();
             }
-            let (term, attempts) = (Term::new(start, lease), (attempts_max, *isolates));
-            inventory.update(|state| state.end_claim(messages, limit, term, attempts));
-            let is_final = error.as_ref().is_some_and(|it| !failures.may_retry(it));
-            if self.keeps_group && (is_final || clock::since(group_seen) > GROUP_CHECK_INTERVAL) {
+            let is_final = found.as_ref().is_err_and(|it| !failures.may_retry(it));
+            if self.keeps_group && (is_final || clock::since(checked) > GROUP_CHECK_INTERVAL) {
                 // An engine that cannot answer this fails the claims too, which are reported.
                 let was_gone = self.restore_group().await.unwrap_or(false);
-                (group_seen, is_stale) = (clock::now(), is_stale || was_gone);
+                (checked, is_stale) = (clock::now(), is_stale || was_gone);
                 if was_gone {
                     continue;
                 }
             }
-            match error {
-                None => failures = Failures::default(),
-                Some(error) => self.report(&mut failures, error).await,
+            match found {
+                Ok(_) => failures = Failures::default(),
+                Err(error) => self.report(&mut failures, error).await,
+            }
+            if let Some(idle) = idle {
+                idle.await;
+                inventory.with(|state| state.drained_until = Duration::ZERO);
             }
         }
     }
 
-    /// A single attempt means that the work must not start twice.
-    fn must_isolate(&self, state: &State) -> bool {
-        state.wants_isolation && self.inventory.settings.attempts_max > 1
+    /// Buffers the messages of one claim, and returns their number.
+    async fn claim_once(
+        &self,
+        Subscribed { engine, isolates }: &Subscribed,
+        limit: usize,
+        wait: Duration,
+        options: ClaimOptions,
+    ) -> Result<usize, Error> {
+        let (inventory, start) = (&self.inventory, clock::now());
+        let (attempts_max, is_awaited) = inventory.with(|state| {
+            (state.rules.attempts_max, state.has_lower && start >= state.drained_until)
+        });
+        let wait = if is_awaited { wait.min(DRAIN_TIMES.0) } else { wait };
+        let mut claimed = engine.claim_with(limit, wait, options).await;
+        telemetry::record_receive(&inventory.name, start, &claimed);
+        let messages = claimed.as_mut().map(std::mem::take).unwrap_or_default();
+        if *isolates && messages.iter().any(|it| it.attempt > attempts_max) {
+            let name = &inventory.name;
+            tracing::warn!("a message of {name} was in a crash; its last attempt runs alone");
+        }
+        let (count, term) = (messages.len(), Term::new(start, inventory.settings.lease));
+        inventory.update(|state| state.end_claim(messages, limit, term, (attempts_max, *isolates)));
+        claimed.map(|_| count)
+    }
+
+    fn options(&self, rules: Rules, isolates: bool) -> ClaimOptions {
+        let mut options = ClaimOptions::new(&self.inventory.settings);
+        options.attempts_max = rules.attempts_max.saturating_add(isolates.into());
+        (options.running_max, options.poll) = (rules.running_max, self.poll);
+        options
+    }
+
+    fn reads_policy(&self) -> bool {
+        self.own_rules.is_some() && self.inventory.guarantees.supports(Feature::Control)
+    }
+
+    /// Applies the group's policy, and returns whether the group exists.
+    async fn read_policy(&self) -> Result<bool, Error> {
+        let Some(control) = self.queues.control(&self.inventory.name).await? else {
+            return Ok(false);
+        };
+        if let Some(own) = self.own_rules {
+            self.inventory.update(|state| state.rules = own.with(control.policy));
+        }
+        Ok(true)
     }
 
     /// Creates the group if it has vanished, and returns whether it had.
     async fn restore_group(&self) -> Result<bool, Error> {
         let name = &self.inventory.name;
-        if self.queues.has_group(name).await? {
+        if self.read_policy().await? {
             return Ok(false);
         }
         sleep(DELETION_TIME).await;
@@ -135,4 +193,9 @@ impl Source {
             false => self.inventory.update(|state| state.error = Some(error)),
         }
     }
+}
+
+/// A single attempt means that the work must not start twice.
+const fn must_isolate(state: &State) -> bool {
+    state.wants_isolation && state.rules.attempts_max > 1
 }

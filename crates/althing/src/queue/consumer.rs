@@ -1,138 +1,26 @@
-//! A consumer of one group, and its settings.
+//! A consumer of one group, or of several in order of priority.
 
+use std::convert::Infallible;
 use std::fmt;
+use std::future::{pending, poll_fn};
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
-use super::claims::Source;
-use super::engine::{BATCH_MESSAGES_MAX, ConsumerSettings, Message};
-use super::inventory::Inventory;
-use super::{Delivery, Queue, tasks};
-use crate::{Error, ErrorKind};
+use super::Delivery;
+use super::inventory::{Inventory, State};
+use crate::Error;
 
 /// Maximum time that [`Consumer::close`] waits for the engine.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The settings of a new consumer. [`Queue::consumer`] creates it.
-#[derive(Clone, Debug)]
-#[must_use = "call `start` to get the consumer"]
-pub struct ConsumerBuilder {
-    queue: Queue,
-    settings: ConsumerSettings,
-    backoff: (Duration, Duration),
-    isolates: bool,
-    keeps_group: bool,
-    linger: Duration,
-}
-
-impl ConsumerBuilder {
-    pub(super) const fn new(queue: Queue) -> Self {
-        let settings = ConsumerSettings {
-            lease: Duration::from_secs(30),
-            attempts_max: 5,
-            prefetch_max: 500,
-            retention: Duration::from_secs(24 * 3600),
-        };
-        let backoff = (Duration::from_secs(1), Duration::from_secs(300));
-        Self {
-            queue,
-            settings,
-            backoff,
-            isolates: false,
-            keeps_group: true,
-            linger: Duration::ZERO,
-        }
-    }
-
-    /// Sets how long a crashed consumer keeps its messages. The default is 30 seconds. The lease
-    /// renews itself, so the work may take longer. The engine's limits apply.
-    pub const fn lease(mut self, lease: Duration) -> Self {
-        self.settings.lease = lease;
-        self
-    }
-
-    /// Sets the number of attempts after which a message is dead. The default is 5.
-    pub const fn attempts(mut self, attempts: u32) -> Self {
-        self.settings.attempts_max = attempts;
-        self
-    }
-
-    /// Sets the delay before the second attempt, and the limit up to which it doubles. The defaults
-    /// are 1 second and 5 minutes. Each delay is shortened by up to a quarter at random.
-    pub const fn backoff(mut self, first: Duration, longest: Duration) -> Self {
-        self.backoff = (first, longest);
-        self
-    }
-
-    /// Sets the maximum number of messages in one claim, from 1 to 1,000. The default is 500. A
-    /// consumer claims ahead only as many as it works off in a tenth of a second.
-    pub const fn prefetch(mut self, messages: usize) -> Self {
-        self.settings.prefetch_max = messages;
-        self
-    }
-
-    /// Sets how long the ID of a done message keeps rejecting duplicates. The default is one day.
-    pub const fn retention(mut self, retention: Duration) -> Self {
-        self.settings.retention = retention;
-        self
-    }
-
-    /// Protects the messages of a consumer that works on several at a time from each other. If it
-    /// crashes during their last attempt, each gets one more, alone, so that only the one that
-    /// causes the crash is dead. [`Consumer::run`] turns this on by itself.
-    ///
-    /// [`Consumer::receive`] waits during such an attempt, and before it until the other deliveries
-    /// have ended. It has no effect if only one attempt is allowed.
-    pub const fn isolate(mut self, isolates: bool) -> Self {
-        self.isolates = isolates;
-        self
-    }
-
-    /// Sets whether the consumer creates its group again if that vanishes.
-    #[cfg(feature = "jobs")]
-    pub(crate) const fn keep_group(mut self, keeps_group: bool) -> Self {
-        self.keeps_group = keeps_group;
-        self
-    }
-
-    /// Sets the pause after storing outcomes that nobody awaited, in which more can gather.
-    #[cfg(feature = "jobs")]
-    pub(crate) const fn linger(mut self, linger: Duration) -> Self {
-        self.linger = linger;
-        self
-    }
-
-    /// Creates the group if necessary, and starts the consumer. It claims nothing before the first
-    /// [`Consumer::receive`].
-    ///
-    /// # Errors
-    /// A name or setting is invalid, or the engine has no queues or fails the request.
-    pub async fn start(self) -> Result<Consumer, Error> {
-        let Self { queue, mut settings, backoff, isolates, keeps_group, linger } = self;
-        if settings.attempts_max == 0 || !(1..=BATCH_MESSAGES_MAX).contains(&settings.prefetch_max)
-        {
-            let message = "a consumer needs at least one attempt, and a prefetch of 1 to 1,000";
-            return Err(Error::new(ErrorKind::Input, message));
-        }
-        let (queues, name) = queue.open().await?;
-        let guarantees = queues.guarantees().clone();
-        settings.lease = settings.lease.clamp(guarantees.lease.0, guarantees.lease.1);
-        settings.retention = settings.retention.min(Message::DELAY_MAX);
-        let inventory = Arc::new(Inventory::new(name.clone(), settings, backoff, guarantees));
-        inventory.update(|state| state.wants_isolation = isolates);
-        let source = Source { inventory: inventory.clone(), queues: queues.clone(), keeps_group };
-        let subscribed = source.subscribe().await?;
-        tokio::spawn(tasks::run(source, subscribed, queue, linger));
-        Ok(Consumer { inventory })
-    }
-}
 
 /// Receives the messages of one group, in competition with its other consumers.
 ///
@@ -141,22 +29,55 @@ impl ConsumerBuilder {
 /// that it has claimed ahead.
 #[derive(Debug)]
 pub struct Consumer {
-    inventory: Arc<Inventory>,
+    /// One for each group, by falling priority.
+    inventories: Vec<Arc<Inventory>>,
 }
 
 impl Consumer {
+    pub(super) fn new(inventory: Arc<Inventory>) -> Self {
+        Self { inventories: vec![inventory] }
+    }
+
+    /// Returns a consumer that also receives from `lower` while this one has no ready message.
+    /// Each keeps its settings.
+    #[must_use]
+    pub fn then(mut self, mut lower: Self) -> Self {
+        self.update(|state| state.has_lower = true);
+        self.inventories.append(&mut lower.inventories);
+        self
+    }
+
     /// Waits for the next message. A cancelled call loses none.
     ///
     /// # Errors
     /// The engine denies access, or keeps failing for another reason than being unreachable.
     pub async fn receive(&self) -> Result<Delivery, Error> {
-        self.inventory.receive().await
+        if let [only] = &self.inventories[..] {
+            return only.receive().await;
+        }
+        // A group claims only once those before it are drained. Each of its changes wakes this
+        // task.
+        let mut receives = Vec::new();
+        let receive_first = poll_fn(|context| {
+            for (index, inventory) in self.inventories.iter().enumerate() {
+                if index == receives.len() {
+                    receives.push(Box::pin(inventory.receive()));
+                }
+                let received = receives[index].poll_unpin(context);
+                if received.is_ready() || index + 1 == self.inventories.len() || !inventory.yields()
+                {
+                    return received;
+                }
+            }
+            Poll::Pending
+        });
+        receive_first.await
     }
 
     /// Returns whether a message is claimed ahead, so that [`Consumer::receive`] needs no request.
     #[cfg(feature = "jobs")]
     pub(crate) fn has_buffered(&self) -> bool {
-        self.inventory.has_buffered()
+        self.inventories.iter().any(|it| it.has_buffered())
     }
 
     /// Passes messages to `handler`, up to `concurrency` at a time, until an error or until this
@@ -165,8 +86,8 @@ impl Consumer {
     /// Cancelling this call gives the running messages back without counting an attempt. So does a
     /// panic, except for the message whose handler has panicked.
     ///
-    /// A handler is cancelled if its lease is lost. The outcomes are stored in batches while the
-    /// next handlers run, which makes this the fastest way to consume.
+    /// A handler is cancelled at its time limit, or if its lease is lost. The outcomes are stored
+    /// in batches while the next handlers run, which makes this the fastest way to consume.
     ///
     /// # Errors
     /// See [`Consumer::receive`].
@@ -174,8 +95,23 @@ impl Consumer {
         &self,
         concurrency: usize,
         handler: impl AsyncFn(&Delivery) -> Result<(), E>,
-    ) -> Result<std::convert::Infallible, Error> {
-        self.inventory.update(|state| state.wants_isolation |= concurrency > 1);
+    ) -> Result<Infallible, Error> {
+        self.run_until(pending(), concurrency, handler).await?;
+        pending().await
+    }
+
+    /// Like [`Consumer::run`]. When `stop` resolves, it starts no more messages, and returns after
+    /// the running handlers have ended. Then [`close`](Consumer::close) the consumer.
+    ///
+    /// # Errors
+    /// See [`Consumer::receive`].
+    pub async fn run_until<E: fmt::Display>(
+        &self,
+        stop: impl Future<Output = ()>,
+        concurrency: usize,
+        handler: impl AsyncFn(&Delivery) -> Result<(), E>,
+    ) -> Result<(), Error> {
+        self.update(|state| state.wants_isolation |= concurrency > 1);
         let handle = async |mut delivery: Delivery| {
             delivery.release_on_drop();
             let work = async { handler(&delivery).await }.instrument(delivery.span());
@@ -191,35 +127,42 @@ impl Consumer {
                     delivery.retry_after(Duration::ZERO, "the handler panicked").detach();
                     resume_unwind(panic);
                 }
-                None => {
-                    delivery.retry_after(Duration::ZERO, "the consumer lost its lease").detach()
-                }
+                None => delivery.give_up().detach(),
             }
         };
-        let mut running = FuturesUnordered::new();
+        let (mut stop, mut running) = (pin!(stop), FuturesUnordered::new());
         loop {
             tokio::select! {
                 biased;
+                () = &mut stop => break,
                 Some(()) = running.next() => {}
                 delivery = self.receive(), if running.len() < concurrency.max(1) => {
                     running.push(handle(delivery?));
                 }
             }
         }
+        self.update(State::release_all_buffered);
+        running.collect::<()>().await;
+        Ok(())
     }
 
     /// Gives back the messages that were claimed ahead, and waits up to 5 seconds until the engine
     /// has all outcomes. Call it before the process exits, or those messages wait for their lease.
     pub async fn close(self) {
-        self.inventory.close();
-        let flushed = pin!(self.inventory.wait_until(|state| state.is_flushed().then_some(())));
+        self.inventories.iter().for_each(|it| it.close());
+        let is_flushed = |state: &mut State| state.is_flushed().then_some(());
+        let flushed = join_all(self.inventories.iter().map(|it| it.wait_until(is_flushed)));
         // After a timeout, the leases expire.
         let _ = timeout(CLOSE_TIMEOUT, flushed).await;
+    }
+
+    fn update(&self, change: impl Fn(&mut State)) {
+        self.inventories.iter().for_each(|it| it.update(&change));
     }
 }
 
 impl Drop for Consumer {
     fn drop(&mut self) {
-        self.inventory.close();
+        self.inventories.iter().for_each(|it| it.close());
     }
 }

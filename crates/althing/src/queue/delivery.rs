@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::engine::{Claimed, Feature, Message, Outcome};
+use super::deadlines::Deadline;
+use super::engine::{Claimed, Feature, GroupName, Message, Outcome};
 use super::hold::Hold;
 use super::inventory::Inventory;
+use super::rules::{Failure, Rules, overdue_reason, storable_reason};
 use super::telemetry;
 use crate::{Error, ErrorKind, Token, clock};
 
@@ -25,19 +27,33 @@ pub struct Delivery {
     claimed: Claimed,
     /// `None` once the outcome is queued.
     hold: Option<Arc<Hold>>,
+    rules: Rules,
     received: Duration,
     releases_on_drop: bool,
 }
 
 impl Delivery {
-    pub(super) fn new(inventory: Arc<Inventory>, claimed: Claimed, hold: Arc<Hold>) -> Self {
-        Self {
+    pub(super) fn new(
+        inventory: Arc<Inventory>,
+        claimed: Claimed,
+        hold: Arc<Hold>,
+        rules: Rules,
+    ) -> Self {
+        let mut delivery = Self {
             inventory,
             claimed,
             hold: Some(hold),
+            rules: Rules { time_limit: None, ..rules },
             received: clock::now(),
             releases_on_drop: false,
-        }
+        };
+        delivery.set_time_limit(rules.time_limit);
+        delivery
+    }
+
+    /// Returns the queue and the group of the message.
+    pub fn source(&self) -> &GroupName {
+        &self.inventory.name
     }
 
     /// Returns the message with its ID, key and headers.
@@ -57,7 +73,7 @@ impl Delivery {
 
     /// Returns whether a failure makes the message dead.
     pub fn is_last_attempt(&self) -> bool {
-        self.attempt() >= self.inventory.settings.attempts_max
+        self.attempt() >= self.rules.attempts_max
     }
 
     /// Returns the fencing token. It exceeds that of every earlier delivery of this message.
@@ -65,17 +81,46 @@ impl Delivery {
         self.claimed.receipt.token
     }
 
-    /// Returns whether the lease is certainly still valid, by this process's own clock.
+    /// Returns whether the lease is certainly still valid, by this process's own clock, and the
+    /// time limit has not passed.
     pub fn is_held(&self) -> bool {
-        self.hold.as_ref().is_some_and(|hold| hold.is_valid())
+        self.hold.as_ref().is_some_and(|hold| hold.is_valid()) && !self.is_overdue()
     }
 
-    /// Waits until the lease is about to end without a renewal, or the message was purged. Stop the
-    /// work then: another consumer can have it after 30% of the lease, or at most 10 seconds.
+    /// Waits until the lease is about to end without a renewal, the message was cancelled or
+    /// purged, or the time limit has passed. Stop the work then: another consumer can have it after
+    /// 30% of the lease, at most 10 seconds, or 3 seconds after the time limit.
     pub async fn lost(&self) {
-        if let Some(hold) = &self.hold {
-            hold.lost().await;
+        let Some(hold) = &self.hold else { return };
+        let Some(limit) = self.rules.time_limit else { return hold.lost().await };
+        tokio::select! {
+            () = hold.lost() => {}
+            () = clock::wait_until(self.received.saturating_add(limit)) => {}
         }
+    }
+
+    /// Returns the time limit of this attempt, which runs from its receipt.
+    pub const fn time_limit(&self) -> Option<Duration> {
+        self.rules.time_limit
+    }
+
+    /// Returns whether the time limit has passed.
+    pub fn is_overdue(&self) -> bool {
+        self.rules.time_limit.is_some_and(|limit| clock::since(self.received) >= limit)
+    }
+
+    /// Replaces the [time limit](super::ConsumerBuilder::time_limit) of this attempt, unless the
+    /// attempt has already failed for it.
+    pub fn set_time_limit(&mut self, limit: Option<Duration>) {
+        if !self.leave_deadlines() {
+            return;
+        }
+        self.rules.time_limit = limit;
+        let Some(limit) = limit else { return };
+        let (id, attempt, start) = (self.message().id.clone(), self.attempt(), self.received);
+        let delay = (!self.is_last_attempt()).then(|| self.rules.delay_after(attempt));
+        let deadline = Deadline { start, limit, id, attempt, delay };
+        self.inventory.with(|state| state.deadlines.insert(self.claimed.receipt, deadline));
     }
 
     /// Returns a new span for processing this message. With the feature `opentelemetry`, it
@@ -86,32 +131,42 @@ impl Delivery {
 
     /// Completes the message.
     pub fn done(mut self) -> Settled {
-        self.end(Outcome::Done { result: None })
+        self.end(|_| Outcome::Done { result: None })
     }
 
     /// Reports a failed attempt. The message returns after the back-off. After the last attempt it
     /// is dead with this reason.
     pub fn retry(self, reason: impl fmt::Display) -> Settled {
-        let (first, longest) = self.inventory.backoff;
-        let doubled = first.saturating_mul(1 << self.attempt().saturating_sub(1).min(31));
-        let delay = doubled.min(longest).min(Message::DELAY_MAX);
-        self.retry_after(delay.mul_f64(rand::random_range(0.75..=1.0)), reason)
+        let delay = self.rules.delay_after(self.attempt());
+        self.retry_after(delay, reason)
     }
 
     /// Like [`Delivery::retry`], with this delay instead of the back-off.
     pub fn retry_after(mut self, delay: Duration, reason: impl fmt::Display) -> Settled {
-        let outcome = self.failure(delay, &reason);
-        self.end(outcome)
+        self.end(|it| it.failure(Some(delay), &reason))
     }
 
     /// Makes the message dead now, because another attempt cannot succeed.
     pub fn reject(mut self, reason: impl fmt::Display) -> Settled {
-        self.end(Outcome::Dead { reason: storable_reason(&reason), result: None })
+        self.end(|it| it.failure(None, &reason))
     }
 
     /// Gives the message back without counting an attempt, for example during a shutdown.
     pub fn release(mut self) -> Settled {
-        self.end(Outcome::Release)
+        self.end(|_| Outcome::Release)
+    }
+
+    /// Reports the failure for which [`Delivery::lost`] has resolved.
+    pub fn give_up(mut self) -> Settled {
+        if let Some(limit) = self.rules.time_limit.filter(|_| self.is_overdue()) {
+            return self.retry(overdue_reason(limit));
+        }
+        // The engine may not accept the outcome, so the log promises neither a retry nor a death.
+        let (queue, id, attempt) = (self.source(), self.message().id.as_deref(), self.attempt());
+        tracing::warn!(%queue, id, attempt, "an attempt has lost its lease, or was cancelled");
+        let delay = (!self.is_last_attempt()).then_some(Duration::ZERO);
+        let failure = Failure { id: None, attempt, reason: &"the consumer lost its lease", delay };
+        self.end(|_| failure.report(None))
     }
 
     /// Makes a drop give the message back without counting an attempt. That suits a caller that
@@ -133,43 +188,52 @@ impl Delivery {
             return self.reject(format!("the result has {size} bytes, the limit is {limit}"));
         }
         let result = Some(result);
-        self.end(match failure {
+        self.end(|_| match failure {
             None => Outcome::Done { result },
             Some(reason) => Outcome::Dead { reason: storable_reason(reason), result },
         })
     }
 
-    fn failure(&self, delay: Duration, reason: &dyn fmt::Display) -> Outcome {
-        match self.is_last_attempt() {
-            true => Outcome::Dead { reason: storable_reason(reason), result: None },
-            false => Outcome::Retry { delay: delay.min(Message::DELAY_MAX) },
-        }
+    fn failure(&self, delay: Option<Duration>, reason: &dyn fmt::Display) -> Outcome {
+        let (id, delay) = (self.message().id.as_deref(), delay.filter(|_| !self.is_last_attempt()));
+        let queue = self.inventory.is_logging.then_some(&self.inventory.name);
+        Failure { id, attempt: self.attempt(), reason, delay }.report(queue)
     }
 
-    fn end(&mut self, outcome: Outcome) -> Settled {
-        telemetry::record_process(&self.inventory.name, self.received, &outcome);
+    /// Returns `false` if the attempt has already failed for its time limit.
+    fn leave_deadlines(&self) -> bool {
+        self.rules.time_limit.is_none()
+            || self.inventory.with(|state| state.deadlines.remove(self.claimed.receipt))
+    }
+
+    fn end(&mut self, outcome: impl FnOnce(&Self) -> Outcome) -> Settled {
         let hold = self.hold.take().expect("a delivery ends once");
         let (sender, receiver) = oneshot::channel();
-        self.inventory.queue_outcome(self.claimed.receipt, hold, outcome, sender);
+        if self.leave_deadlines() {
+            let outcome = outcome(self);
+            telemetry::record_process(&self.inventory.name, self.received, &outcome);
+            self.inventory.queue_outcome(self.claimed.receipt, hold, outcome, sender);
+        } else {
+            let reason = overdue_reason(self.rules.time_limit.unwrap_or_default());
+            let _ = sender.send(Err(Error::new(ErrorKind::Lost, reason)));
+        }
         Settled(receiver)
     }
 }
 
 impl Drop for Delivery {
     fn drop(&mut self) {
+        let outcome = |it: &Self| match it.rules.time_limit.filter(|_| it.is_overdue()) {
+            Some(limit) => {
+                it.failure(Some(it.rules.delay_after(it.attempt())), &overdue_reason(limit))
+            }
+            None if it.releases_on_drop => Outcome::Release,
+            None => it.failure(Some(Duration::ZERO), &"the consumer dropped the message"),
+        };
         if self.hold.is_some() {
-            let reason = "the consumer dropped the message on the last attempt";
-            let failure = self.failure(Duration::ZERO, &reason);
-            self.end(if self.releases_on_drop { Outcome::Release } else { failure }).detach();
+            self.end(outcome).detach();
         }
     }
-}
-
-/// Cuts a reason to the size that engines store, and removes NUL, which databases reject in text.
-fn storable_reason(reason: &dyn fmt::Display) -> String {
-    let mut reason = reason.to_string().replace('\0', "");
-    reason.truncate(reason.floor_char_boundary(Outcome::REASON_BYTES_MAX));
-    reason
 }
 
 /// Resolves when the engine has stored the outcome of a delivery.

@@ -29,8 +29,10 @@ use althing_engine_api::sync::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::Delivery;
+use super::deadlines::Deadlines;
 use super::engine::{Claimed, ConsumerSettings, GroupName, Outcome, QueueGuarantees, Receipt};
 use super::hold::Hold;
+use super::rules::Rules;
 use crate::term::Term;
 use crate::{Error, clock};
 
@@ -44,8 +46,8 @@ const BUFFERED_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Inventory {
     pub(super) name: GroupName,
     pub(super) settings: ConsumerSettings,
-    /// The first and the longest delay of a retry.
-    pub(super) backoff: (Duration, Duration),
+    /// Whether it logs failed attempts.
+    pub(super) is_logging: bool,
     pub(super) guarantees: QueueGuarantees,
     state: Mutex<State>,
     changed: Notify,
@@ -55,7 +57,9 @@ pub(super) struct Inventory {
 /// a [`Delivery`], in `outcomes`, or in the request that stores its outcome.
 #[derive(Debug, Default)]
 pub(super) struct State {
+    pub(super) rules: Rules,
     pub(super) holds: BTreeMap<Receipt, Arc<Hold>>,
+    pub(super) deadlines: Deadlines,
     buffer: VecDeque<Buffered>,
     pub(super) outcomes: VecDeque<QueuedOutcome>,
     /// The number of calls of `receive` that wait.
@@ -70,6 +74,13 @@ pub(super) struct State {
     /// The messages on their last attempt whose release is not stored yet. A crash would make them
     /// dead, so no work starts meanwhile.
     endangered: BTreeSet<Receipt>,
+    /// Whether a queue of lower priority waits for this one to be drained.
+    pub(super) has_lower: bool,
+    /// Until when the group counts as empty. It is the maximum while the engine would tell of a
+    /// message.
+    pub(super) drained_until: Duration,
+    /// Whether to claim once without a receiver, because a queue of lower priority has the turn.
+    wants_look: bool,
     /// The error for the next receiver.
     pub(super) error: Option<Error>,
     pub(super) is_claiming: bool,
@@ -109,15 +120,16 @@ impl Inventory {
     pub(super) fn new(
         name: GroupName,
         settings: ConsumerSettings,
-        backoff: (Duration, Duration),
+        rules: Rules,
+        is_logging: bool,
         guarantees: QueueGuarantees,
     ) -> Self {
         Self {
             name,
             settings,
-            backoff,
+            is_logging,
             guarantees,
-            state: Mutex::default(),
+            state: Mutex::new(State { rules, ..State::default() }),
             changed: Notify::new(),
         }
     }
@@ -136,10 +148,24 @@ impl Inventory {
             if must_claim || taken.is_some() && state.needs_attention() {
                 self.changed.notify_waiters();
             }
-            taken
+            taken.map(|taken| (taken, state.rules))
         });
-        let Buffered { claimed, hold, .. } = taken.await?;
-        Ok(Delivery::new(self.clone(), claimed, hold))
+        let (taken, rules) = taken.await;
+        let Buffered { claimed, hold, .. } = taken?;
+        Ok(Delivery::new(self.clone(), claimed, hold, rules))
+    }
+
+    /// Returns whether a queue of lower priority may have the turn.
+    pub(super) fn yields(&self) -> bool {
+        let mut state = self.state.lock();
+        let is_drained = state.buffer.is_empty() && clock::now() < state.drained_until;
+        state.wants_look = is_drained && state.drained_until < Duration::MAX;
+        is_drained
+    }
+
+    /// Like [`Self::update`], for a change that nothing waits for.
+    pub(super) fn with<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        change(&mut self.state.lock())
     }
 
     #[cfg(feature = "jobs")]
@@ -166,7 +192,7 @@ impl Inventory {
     pub(super) fn close(&self) {
         self.update(|state| {
             state.is_closed = true;
-            state.release_buffered(|_| true);
+            state.release_all_buffered();
         });
     }
 
@@ -230,7 +256,11 @@ impl State {
             Some(_) => return None,
             None => {}
         }
-        let missing = self.receivers.saturating_sub(self.buffer.len());
+        // A message that is claimed ahead would take the place of one that could run elsewhere.
+        if self.rules.running_max.is_some() {
+            (self.ahead, self.filled_at) = (0, None);
+        }
+        let missing = self.receivers.max(self.wants_look.into()).saturating_sub(self.buffer.len());
         let runs_low =
             self.ahead > 1 && self.filled_at.is_some() && self.buffer.len() <= self.ahead / 2;
         // Outcomes that the engine is slow to store hold the claims back, which bounds them.
@@ -243,7 +273,7 @@ impl State {
             Some(_) => self.ahead /= 2,
             None => {}
         }
-        self.is_claiming = true;
+        (self.is_claiming, self.wants_look) = (true, false);
         // The next message may have to run alone too.
         let limit_max = if self.isolation.take().is_some() { 1 } else { limit_max };
         Some(missing.max(self.ahead).clamp(1, limit_max))
@@ -263,6 +293,7 @@ impl State {
     ) {
         let (since, mut receivers) = (clock::now(), self.receivers);
         self.is_claiming = false;
+        self.wants_look &= messages.is_empty();
         self.filled_at = (messages.len() == limit).then_some(since);
         if isolates && messages.iter().any(|it| it.attempt > attempts_max) {
             let is_alone = self.holds.is_empty() && messages.len() == 1;
@@ -293,6 +324,22 @@ impl State {
     /// Gives back the messages that have waited too long for a receiver.
     pub(super) fn release_stale(&mut self) {
         self.release_buffered(|buffered| clock::since(buffered.since) > BUFFERED_MAX);
+    }
+
+    /// Gives back the buffered messages, and claims no more ahead until a receiver comes.
+    pub(super) fn release_all_buffered(&mut self) {
+        (self.ahead, self.filled_at) = (0, None);
+        self.release_buffered(|_| true);
+    }
+
+    /// Ends a delivery without its holder.
+    pub(super) fn take_back(&mut self, receipt: Receipt, outcome: Outcome) {
+        let Some(hold) = self.holds.get(&receipt).cloned() else { return };
+        self.outcomes.push_back(QueuedOutcome {
+            request: (receipt, outcome),
+            hold,
+            response: None,
+        });
     }
 
     fn release_buffered(&mut self, is_due: impl Fn(&Buffered) -> bool) {

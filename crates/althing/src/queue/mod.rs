@@ -18,12 +18,17 @@
 //! # }
 //! ```
 
+mod builder;
 mod claims;
 mod consumer;
+mod deadlines;
 mod delivery;
 mod hold;
+mod ids;
 mod inventory;
+pub(crate) mod operating;
 pub(crate) mod retry;
+mod rules;
 mod tasks;
 pub(crate) mod telemetry;
 
@@ -34,11 +39,16 @@ use tracing::Instrument as _;
 
 #[doc(inline)]
 pub use althing_engine_api::queue as engine;
-pub use consumer::{Consumer, ConsumerBuilder};
+pub use builder::ConsumerBuilder;
+pub use consumer::Consumer;
 pub use delivery::{Delivery, Settled};
-pub use engine::{Counts, Feature, GroupName, Message, QueueGuarantees, Record, State};
+pub use engine::{
+    Control, Counts, Feature, GroupName, Message, Peeked, Policy, QueueGuarantees, Record, Stage,
+    State,
+};
 
 use self::engine::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Listing, MessageQueues, Purge};
+use self::ids::GeneratedId;
 use crate::client::Client;
 use crate::{Error, clock};
 
@@ -61,6 +71,14 @@ pub struct Sent {
     pub stored: u64,
     /// The number of messages that were dropped because their ID is known.
     pub duplicates: u64,
+    generated: Option<GeneratedId>,
+}
+
+impl Sent {
+    /// Returns the ID that the last message without one has got.
+    pub fn generated_id(&self) -> Option<String> {
+        self.generated.map(GeneratedId::text)
+    }
 }
 
 impl Queue {
@@ -109,8 +127,13 @@ impl Queue {
         let (queues, name) = self.open().await?;
         let (mut sent, mut batch, mut bytes) = (Sent::default(), Vec::new(), 0);
         for message in messages {
-            let message = message.into();
+            let mut message = message.into();
+            // A received message that is sent again would count as its own duplicate.
+            message.id.take_if(|id| Message::is_generated_id(id));
             check_message(queues.guarantees(), &message)?;
+            if message.id.is_none() {
+                message.id = Some(sent.generated.insert(GeneratedId::after(sent.generated)).text());
+            }
             if batch.len() == BATCH_MESSAGES_MAX || bytes + message.size() > BATCH_BYTES_MAX {
                 send_batch(queues, name, std::mem::take(&mut batch), &mut sent).await?;
                 bytes = 0;
@@ -164,7 +187,8 @@ impl Queue {
         Ok(counts)
     }
 
-    /// Streams the dead messages with their reasons, without removing them.
+    /// Streams the dead messages with their reasons, without removing them. [`Queue::peek`] also
+    /// has their times of death.
     pub fn dead(&self) -> impl Stream<Item = Result<Record, Error>> + Send + use<> {
         let pages = stream::try_unfold((self.clone(), 0), async |(queue, after)| {
             let page = queue.list(Listing::Dead, after, BATCH_MESSAGES_MAX).await?;
@@ -225,6 +249,14 @@ impl Queue {
     async fn open(&self) -> Result<(&Arc<dyn MessageQueues>, &GroupName), Error> {
         let name = self.name.as_ref().map_err(Clone::clone)?;
         Ok((self.client.queues().await?, name))
+    }
+
+    async fn open_for(
+        &self,
+        feature: Feature,
+    ) -> Result<(&Arc<dyn MessageQueues>, &GroupName), Error> {
+        let (queues, name) = self.open().await?;
+        queues.guarantees().require(feature).map(|()| (queues, name))
     }
 }
 

@@ -12,7 +12,7 @@ const PAUSE: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_se
 const SERVER_ERROR_GRACE: Duration = Duration::from_secs(30);
 
 /// Repeats an idempotent request, without limit, until it succeeds or fails for good.
-#[cfg(feature = "jobs")]
+#[cfg(any(feature = "jobs", feature = "schedules"))]
 pub(crate) async fn persist<T, F>(mut request: impl FnMut() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,

@@ -52,6 +52,13 @@ async fn renew(inventory: &Inventory, engine: &dyn Subscription, tick: Duration)
     loop {
         sleep(tick).await;
         let now = clock::now();
+        for (receipt, deadline) in inventory.with(|state| state.deadlines.take_overdue()) {
+            let outcome = deadline.report(&inventory.name);
+            inventory.update(|state| state.take_back(receipt, outcome));
+        }
+        if inventory.with(|state| state.holds.is_empty()) {
+            continue;
+        }
         let (receipts, holds): (Vec<_>, Vec<_>) = inventory.update(|state| {
             state.release_stale();
             let due = state.holds.iter().filter(|(_, hold)| hold.needs_renewal(now));
@@ -121,6 +128,9 @@ fn next_batch(state: &mut State) -> Option<Vec<QueuedOutcome>> {
 }
 
 fn lost_error() -> Error {
-    Error::new(ErrorKind::Lost, "the message was taken over by another consumer, or purged")
-        .with_hint("make the work idempotent, or use a longer lease")
+    Error::new(
+        ErrorKind::Lost,
+        "the message was taken over by another consumer, cancelled or purged",
+    )
+    .with_hint("make the work idempotent, or use a longer lease")
 }
