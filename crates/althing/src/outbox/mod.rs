@@ -9,6 +9,7 @@
 
 mod executor;
 mod inbox;
+mod obstacles;
 mod relay;
 
 pub use althing_engines::outbox::{Backlog, Dialect};
@@ -16,7 +17,9 @@ pub use executor::{Executor, Parameter};
 pub use inbox::Inbox;
 pub use relay::Relay;
 
-use althing_engines::outbox::Table;
+use std::collections::BTreeMap;
+
+use althing_engines::outbox::{Table, encode_headers};
 
 use crate::queue::engine::BATCH_BYTES_MAX;
 use crate::queue::{GroupName, Message, telemetry};
@@ -35,6 +38,20 @@ pub async fn send<E: Executor>(
 ) -> Result<(), Error> {
     let row = NewRow::new(queue, message.into())?;
     transaction.execute(NewRow::insert(E::DIALECT), &row.parameters()).await.map(drop)
+}
+
+/// Wakes the relays of an outbox in PostgreSQL, and does nothing on other databases.
+///
+/// Call it after the commit. Inside a transaction it takes effect with the commit, which then holds
+/// a lock of the whole server while the disk syncs.
+///
+/// # Errors
+/// The statement fails.
+pub async fn notify<E: Executor>(mut connection: E) -> Result<(), Error> {
+    if E::DIALECT == Dialect::Postgres {
+        connection.execute("NOTIFY althing_outbox", &[]).await?;
+    }
+    Ok(())
 }
 
 /// Like [`send`], for `rusqlite`.
@@ -76,6 +93,27 @@ impl Outbox {
     /// The database is unreachable, or fails the request.
     pub async fn create_tables(&self) -> Result<(), Error> {
         self.table.create().await
+    }
+
+    /// Creates a trigger that [notifies](notify) the relays inside every transaction that writes a
+    /// row. [`Dialect::trigger`] returns the statements.
+    ///
+    /// # Errors
+    /// The database is not PostgreSQL. See also [`Self::create_tables`].
+    pub async fn create_trigger(&self) -> Result<(), Error> {
+        self.table.create_trigger().await
+    }
+
+    /// Asks the running relays which queues do not take their rows, and why. Returns `None` if no
+    /// relay runs. Like a relay, it uses the database as an engine.
+    ///
+    /// # Errors
+    /// See [`Self::backlogs`] and [`Althing::connect`].
+    pub async fn obstacles(&self) -> Result<Option<BTreeMap<String, String>>, Error> {
+        let name = self.table.identify().await?;
+        let relays = Althing::connect_with(self.url.clone()).await?.group(&name).members().await?;
+        let reported = relays.iter().flat_map(|relay| obstacles::decode(&relay.payload));
+        Ok((!relays.is_empty()).then(|| reported.collect()))
     }
 
     /// Counts the rows of each queue that has any.
@@ -123,10 +161,11 @@ impl<'a> NewRow<'a> {
         // The consumer's span then continues this trace, and not the relay's.
         drop(telemetry::send_span(&name, &mut batch));
         let [mut message] = batch;
+        message.id.take_if(|id| Message::is_generated_id(id));
         message.id.get_or_insert_with(|| format!("{:032x}", rand::random::<u128>()));
         // Only the relay knows the limit of the destination.
         message.validate(BATCH_BYTES_MAX)?;
-        Ok(Self { queue, headers: message.encode_headers(), message })
+        Ok(Self { queue, headers: encode_headers(&message), message })
     }
 
     const fn insert(dialect: Dialect) -> &'static str {

@@ -11,18 +11,25 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use althing_engine_api::backoff::Backoff;
-use althing_engines::outbox::{Pending, Share, Table};
+use althing_engines::outbox::{Notifications, Pending, Selection, Share, Table};
+use tokio::time::{sleep, timeout};
 
+use super::obstacles::Obstacles;
+use crate::engine::Wakes;
 use crate::queue::telemetry::Series;
 use crate::queue::{Message, QueueGuarantees, check_message};
 use crate::{Acquire, Althing, Error, ErrorKind, Group, Guard, clock};
 
-/// The first and the longest pause while the outbox is empty.
-const POLL_INTERVAL: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
+/// The first pause while the outbox is empty.
+const POLL_FIRST: Duration = Duration::from_millis(2);
+/// The default of the longest such pause, without and with a trigger that notifies.
+const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 /// The first and the longest pause after an error.
 const RETRY_PAUSE: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-/// The interval at which a relay looks for other relays.
-const SHARE_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval at which a relay looks for other relays, while it works and while it is idle.
+const SHARE_INTERVAL: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(2));
+/// The rows of one turn of a queue that has failed, and the time after which the turn ends.
+const CAREFUL_TURN: (usize, Duration) = (100, Duration::from_millis(250));
 
 /// Moves messages from an outbox to their queues. [`Outbox::relay`](super::Outbox::relay) creates
 /// it. Any number of relays can serve one outbox, and they share its keys.
@@ -35,6 +42,7 @@ pub struct Relay {
     destination: Althing,
     guarantees: QueueGuarantees,
     lease: Duration,
+    poll: Option<Duration>,
 }
 
 /// What a relay remembers from one batch to the next.
@@ -43,7 +51,10 @@ struct Progress {
     retry_pause: Backoff,
     /// The queues of the last batch, whose gauges are not zero.
     queues: Vec<String>,
+    obstacles: Obstacles,
 }
+
+type Batch = (Vec<i64>, Vec<Message>);
 
 impl Relay {
     pub(super) const fn new(
@@ -53,7 +64,7 @@ impl Relay {
         destination: Althing,
         guarantees: QueueGuarantees,
     ) -> Self {
-        Self { table, source, relays, destination, guarantees, lease: Acquire::LEASE }
+        Self { table, source, relays, destination, guarantees, lease: Acquire::LEASE, poll: None }
     }
 
     /// Sets how long the keys of a crashed relay wait for another. The default is 10 seconds.
@@ -63,13 +74,27 @@ impl Relay {
         self
     }
 
+    /// Sets the longest interval at which it reads an empty outbox. The default is 100 ms, or 2
+    /// seconds while a [trigger](super::Outbox::create_trigger) wakes it.
+    #[must_use]
+    pub const fn poll(mut self, interval: Duration) -> Self {
+        self.poll = Some(interval);
+        self
+    }
+
     /// Relays until this call is cancelled, which is safe at any time. It logs errors, and retries
     /// without limit. A row that the destination cannot accept is set aside with the reason.
     pub async fn run(&self) -> Infallible {
-        let mut progress = Progress { retry_pause: RETRY_PAUSE, queues: Default::default() };
+        let mut progress = Progress {
+            retry_pause: RETRY_PAUSE,
+            queues: Vec::new(),
+            obstacles: Obstacles::default(),
+        };
+        let can_listen = self.source.guarantees().wakes == Wakes::Told;
+        let notifications = can_listen.then(|| self.table.listen()).flatten();
         loop {
             // A relay that fails leaves the group, so that the others take over its keys.
-            let Err(error) = self.serve(&mut progress).await;
+            let Err(error) = self.serve(&mut progress, notifications.as_ref()).await;
             tracing::warn!(%error, hint = error.next_step(), "cannot relay messages; retrying");
             progress.retry_pause.pause().await;
         }
@@ -81,23 +106,63 @@ impl Relay {
         self.source.close().await;
     }
 
-    async fn serve(&self, progress: &mut Progress) -> Result<Infallible, Error> {
+    async fn serve(
+        &self,
+        progress: &mut Progress,
+        notifications: Option<&Notifications>,
+    ) -> Result<Infallible, Error> {
+        let has_trigger = self.table.has_trigger().await?;
         let membership = self.relays.join("").lease(self.lease).await?;
-        let mut backoff = POLL_INTERVAL;
+        let (mut share, mut shared_at) = (self.share(&membership).await?, clock::now());
+        let (mut pause, mut report) = (POLL_FIRST, String::new());
         loop {
-            let (share, start) = (self.share(&membership).await?, clock::now());
-            while clock::since(start) < SHARE_INTERVAL {
-                let rows = self.table.oldest(share).await?;
-                record_ages(&rows, &mut progress.queues);
-                if rows.is_empty() {
-                    backoff.pause().await;
-                } else {
-                    self.forward(rows).await?;
-                    backoff.reset();
-                }
-                progress.retry_pause.reset();
+            let start = clock::now();
+            let is_busy = self.relay_once(share, progress).await?;
+            progress.retry_pause.reset();
+            if clock::since(shared_at) > if is_busy { SHARE_INTERVAL.0 } else { SHARE_INTERVAL.1 } {
+                (share, shared_at) = (self.share(&membership).await?, clock::now());
+            }
+            if progress.obstacles.encode() != report {
+                report = progress.obstacles.encode();
+                membership.set_payload(&report).await?;
+            }
+            if is_busy {
+                pause = POLL_FIRST;
+                continue;
+            }
+            let is_told = has_trigger && notifications.is_some_and(Notifications::are_arriving);
+            let longest =
+                self.poll.unwrap_or(if is_told { POLL_INTERVAL.1 } else { POLL_INTERVAL.0 });
+            pause = if is_told { longest } else { pause.saturating_mul(2).min(longest) };
+            // Each read passes over the rows of the queues that have failed, which can be many.
+            let wait = pause.min(progress.obstacles.due_in()).max(clock::since(start));
+            match notifications {
+                Some(notifications) => _ = timeout(wait, notifications.next()).await,
+                None => sleep(wait).await,
             }
         }
+    }
+
+    /// Relays one batch, and gives each queue that has failed its turn. Returns whether a row went.
+    async fn relay_once(&self, share: Share, progress: &mut Progress) -> Result<bool, Error> {
+        let Progress { obstacles, queues, .. } = progress;
+        let rows = self.table.oldest(share, Selection::Except(&obstacles.queues())).await?;
+        record_ages(&rows, queues, &obstacles.queues());
+        let mut is_busy = !rows.is_empty();
+        for (queue, (sequences, messages)) in self.sort_out(rows).await? {
+            match self.destination.queue(&queue).send_all(messages).await {
+                Ok(_) => self.delete(&queue, &sequences).await?,
+                // Another relay may reach the destination.
+                Err(error) if error.kind() == ErrorKind::Unreachable => return Err(error),
+                Err(error) => obstacles.record_failure(&queue, &error),
+            }
+        }
+        for queue in obstacles.due_queues() {
+            let rows = self.table.oldest(share, Selection::Only(&queue, CAREFUL_TURN.0)).await?;
+            record_age(&queue, rows.first().map_or(Duration::ZERO, |it| it.age));
+            is_busy |= self.send_each(&queue, rows, obstacles).await?;
+        }
+        Ok(is_busy)
     }
 
     async fn share(&self, membership: &Guard) -> Result<Share, Error> {
@@ -108,9 +173,9 @@ impl Relay {
         Ok(Share { index, count: members.len().try_into().unwrap_or(u32::MAX) })
     }
 
-    /// Sends and deletes `rows`. A queue that fails does not hold up the others of the batch.
-    async fn forward(&self, rows: Vec<Pending>) -> Result<(), Error> {
-        let mut batches: BTreeMap<String, (Vec<i64>, Vec<Message>)> = BTreeMap::new();
+    /// Sets invalid rows aside, and returns the numbers and messages of the others by queue.
+    async fn sort_out(&self, rows: Vec<Pending>) -> Result<BTreeMap<String, Batch>, Error> {
+        let mut batches: BTreeMap<String, Batch> = BTreeMap::new();
         for Pending { sequence, content, .. } in rows {
             match content {
                 Ok((queue, message)) => match check_message(&self.guarantees, &message) {
@@ -124,47 +189,44 @@ impl Relay {
                 Err(error) => self.set_aside("", sequence, &error).await?,
             }
         }
-        let mut result = Ok(());
-        for (queue, (sequences, messages)) in &batches {
-            let sent = match self.send(queue, sequences, messages).await {
-                Err(error) if is_refusal(&error) => {
-                    self.send_each(queue, sequences, messages).await
-                }
-                Err(error) if error.is_transient() => return Err(error),
-                sent => sent,
-            };
-            result = result.and(sent);
-        }
-        result
+        Ok(batches)
     }
 
-    async fn send(
-        &self,
-        queue: &str,
-        sequences: &[i64],
-        messages: &[Message],
-    ) -> Result<(), Error> {
-        self.destination.queue(queue).send_all(messages.iter().cloned()).await?;
-        series(queue).count("messaging.althing.outbox.relayed", sequences.len() as u64);
-        self.table.delete(sequences).await
-    }
-
-    /// Finds the messages for which the destination refused a batch.
+    /// Sends rows one at a time, up to the first that fails. Returns whether a row went.
     async fn send_each(
         &self,
         queue: &str,
-        sequences: &[i64],
-        messages: &[Message],
-    ) -> Result<(), Error> {
-        for (sequence, message) in sequences.chunks(1).zip(messages.chunks(1)) {
-            match self.send(queue, sequence, message).await {
-                Err(error) if is_refusal(&error) => {
-                    self.set_aside(queue, sequence[0], &error).await?
-                }
-                sent => sent?,
+        rows: Vec<Pending>,
+        obstacles: &mut Obstacles,
+    ) -> Result<bool, Error> {
+        let (mut handled, start) = (rows.len(), clock::now());
+        let (sequences, messages) = self.sort_out(rows).await?.remove(queue).unwrap_or_default();
+        handled -= sequences.len();
+        let (mut stored, mut failure) = (Vec::new(), None);
+        for (sequence, message) in sequences.into_iter().zip(messages) {
+            match self.destination.queue(queue).send(message).await {
+                Ok(_) => stored.push(sequence),
+                Err(error) if is_refusal(&error) => self.set_aside(queue, sequence, &error).await?,
+                Err(error) => failure = Some(error),
+            }
+            handled += usize::from(failure.is_none());
+            if failure.is_some() || clock::since(start) > CAREFUL_TURN.1 {
+                break;
             }
         }
-        Ok(())
+        if !stored.is_empty() {
+            self.delete(queue, &stored).await?;
+        }
+        if handled > 0 || failure.is_none() {
+            obstacles.record_success(queue, handled);
+        }
+        failure.inspect(|error| obstacles.record_failure(queue, error));
+        Ok(handled > 0)
+    }
+
+    async fn delete(&self, queue: &str, sequences: &[i64]) -> Result<(), Error> {
+        series(queue).count("messaging.althing.outbox.relayed", sequences.len() as u64);
+        self.table.delete(sequences).await
     }
 
     async fn set_aside(&self, queue: &str, sequence: i64, error: &Error) -> Result<(), Error> {
@@ -184,14 +246,18 @@ const fn series(queue: &str) -> Series<'_> {
     Series { queue, group: None, operation: None, error: None }
 }
 
-/// Sets the gauges of the queues in `rows`, and resets those of the previous `queues`.
-fn record_ages(rows: &[Pending], queues: &mut Vec<String>) {
-    let mut ages: BTreeMap<_, _> = queues.iter().map(|it| (it.as_str(), Duration::ZERO)).collect();
+/// Sets the gauges of the queues in `rows`, and resets those of the previous `queues`, unless they
+/// were `skipped`.
+fn record_ages(rows: &[Pending], queues: &mut Vec<String>, skipped: &[&str]) {
+    let previous = queues.iter().map(String::as_str).filter(|it| !skipped.contains(it));
+    let mut ages: BTreeMap<_, _> = previous.map(|it| (it, Duration::ZERO)).collect();
     for row in rows.iter().rev() {
         ages.extend(row.content.iter().map(|(queue, _)| (queue.as_str(), row.age)));
     }
-    for (queue, age) in &ages {
-        series(queue).set("messaging.althing.outbox.oldest.age", age.as_secs_f64());
-    }
+    ages.iter().for_each(|(queue, age)| record_age(queue, *age));
     *queues = ages.into_iter().filter(|it| !it.1.is_zero()).map(|it| it.0.to_owned()).collect();
+}
+
+fn record_age(queue: &str, age: Duration) {
+    series(queue).set("messaging.althing.outbox.oldest.age", age.as_secs_f64());
 }

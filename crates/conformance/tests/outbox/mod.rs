@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use althing::outbox::{self, Inbox, Outbox};
-use althing::queue::{Consumer, Message};
+use althing::outbox::{self, Dialect, Inbox, Outbox};
+use althing::queue::{Consumer, Message, Stage};
 use althing::transaction::{Connection, SqliteConnection};
 use althing::{Althing, Error, ErrorKind};
 use althing_conformance::orders::Shop;
 use althing_conformance::{Deployment, TEST_TIMEOUT, connect, servers};
+use futures_util::TryStreamExt as _;
 use libtest_mimic::{Arguments, Trial};
 use sqlx::Connection as _;
 use tokio::time::{sleep, timeout};
@@ -38,6 +39,9 @@ pub(crate) fn run() -> bool {
             let native = mysql_async::Conn::from_url(&url).await.expect("it connects");
             let sqlx = sqlx::MySqlConnection::connect(&url).await.expect("it connects");
             check_database(&url, native, sqlx).await;
+        }),
+        trial("a_failing_queue_holds_up_no_other", servers::postgres, async |database| {
+            a_failing_queue_holds_up_no_other(&database.url()).await;
         }),
         trial("a_hundred_kills_lose_and_double_nothing", servers::postgres, async |database| {
             // No other test uses queues in this mode.
@@ -126,6 +130,12 @@ async fn check_database(url: &str, mut one: impl Driver, mut two: impl Driver) {
     let missing = outbox.relay(&broker).await.expect_err("there is no table");
     assert!(missing.next_step().is_some_and(|it| it.contains("outbox init")), "{missing:?}");
     assert!(one.write("mail", "lost".into()).await.is_err());
+    // The released table forbids NULL in two optional columns.
+    let dialect = [("postgres", Dialect::Postgres), ("mysql", Dialect::MySql)].into_iter();
+    let dialect = dialect.filter(|it| url.starts_with(it.0)).map(|it| it.1).next();
+    let schema = dialect.unwrap_or(Dialect::Sqlite).schema().replace("NOT NULL DEFAULT", "DEFAULT");
+    one.sql(&schema.split(';').next().expect("a table").replace("DEFAULT", "NOT NULL DEFAULT"))
+        .await;
     for _ in 0..2 {
         outbox.create_tables().await.expect("the tables exist");
     }
@@ -148,6 +158,7 @@ async fn check_database(url: &str, mut one: impl Driver, mut two: impl Driver) {
             one.sql("COMMIT").await;
             assert_eq!(next(&consumer).await.body, b"late");
         }
+        rows_of_other_languages_arrive(&mut one, &consumer).await;
         invalid_rows_are_set_aside(&mut one, &outbox, &consumer).await;
     };
     tokio::select! {
@@ -156,6 +167,47 @@ async fn check_database(url: &str, mut one: impl Driver, mut two: impl Driver) {
     }
     relay.close().await;
     two_relays_keep_the_order_of_each_key(url, &mut one, &outbox).await;
+}
+
+async fn a_failing_queue_holds_up_no_other(url: &str) {
+    let (outbox, broker) = (Outbox::open(url).await.expect("a valid URL"), connect(url).await);
+    outbox.create_tables().await.expect("the tables exist");
+    broker.queue("full").create().await.expect("a new group");
+    let (mut client, connection) =
+        tokio_postgres::connect(url, tokio_postgres::NoTls).await.expect("it connects");
+    tokio::spawn(connection);
+    let statements = "
+      ALTER TABLE althing_queue_groups ADD CONSTRAINT is_full CHECK (queue <> 'full' OR sent <= 50);
+      INSERT INTO althing_outbox (queue, body, order_key)
+      SELECT 'full', n::text::bytea, 'k' FROM generate_series(1, 2500) n;
+      INSERT INTO althing_outbox (queue, body) VALUES ('mail', 'behind them')";
+    client.sql(statements).await;
+    assert_eq!(outbox.obstacles().await.expect("answered"), None);
+    let relay = outbox.relay(&broker).await.expect("a relay");
+    let relaying = tokio::spawn(async move { relay.run().await });
+    let consumer = broker.queue("mail").consumer().start().await.expect("a consumer");
+    assert_eq!(next(&consumer).await.body, b"behind them");
+    let is_reported =
+        |it: BTreeMap<String, String>| it.get("full").is_some_and(|it| it.contains("is_full"));
+    while !outbox.obstacles().await.expect("answered").is_some_and(is_reported)
+        || outbox.backlogs().await.expect("counted")[0].pending > 2450
+    {
+        sleep(Duration::from_millis(50)).await;
+    }
+
+    client.sql("ALTER TABLE althing_queue_groups DROP CONSTRAINT is_full").await;
+    while !outbox.backlogs().await.expect("counted").is_empty() {
+        sleep(Duration::from_millis(50)).await;
+    }
+    relaying.abort();
+    let ready: Vec<_> =
+        broker.queue("full").peek(Stage::Ready).try_collect().await.expect("listed");
+    assert!(
+        ready
+            .into_iter()
+            .map(|it| it.message.body)
+            .eq((1..=2500).map(|it| it.to_string().into_bytes()))
+    );
 }
 
 async fn next(consumer: &Consumer) -> Message {
@@ -199,9 +251,23 @@ async fn only_committed_messages_arrive(driver: &mut impl Driver, consumer: &Con
     assert!(first.body == b"a" && first.id.is_some() && first.id != second.id, "{first:?}");
 }
 
+async fn rows_of_other_languages_arrive(driver: &mut impl Driver, consumer: &Consumer) {
+    let insert =
+        "INSERT INTO althing_outbox (queue, body, id, order_key, delay_ms, headers) VALUES";
+    let mut ids = Vec::new();
+    for values in [r#"NULL, NULL, NULL, '{"type": "order"}'"#, "'', '', -3, 'type: order'"] {
+        driver.sql(&format!("{insert} ('mail', 'a', {values})")).await;
+        let mut message = next(consumer).await;
+        ids.extend(message.chosen_id().map(str::to_owned));
+        message.id = None;
+        assert_eq!(message, Message::new("a").header("type", "order"));
+    }
+    assert!(ids.len() == 2 && ids[0] != ids[1], "{ids:?}");
+}
+
 async fn invalid_rows_are_set_aside(driver: &mut impl Driver, outbox: &Outbox, to: &Consumer) {
     let insert = "INSERT INTO althing_outbox (queue, body, headers, delay_ms) VALUES";
-    let rows = "('a b', 'renamed', NULL, 0), ('mail', '', 'no colon', 0), ('mail', '', NULL, -1)";
+    let rows = "('a b', 'renamed', NULL, 0), ('mail', '', 'no colon', 0), ('mail', '', '{', -1)";
     driver.sql(&format!("{insert} {rows}")).await;
     // These exceed the destination's limit, and together the size of a batch.
     for _ in 0..3 {
@@ -213,6 +279,7 @@ async fn invalid_rows_are_set_aside(driver: &mut impl Driver, outbox: &Outbox, t
     let refused: Vec<_> = backlogs.iter().map(|it| (&*it.queue, it.refused)).collect();
     assert_eq!(refused, [("a b", 1), ("large", 3), ("mail", 2)]);
     assert!(backlogs[1].reason.as_ref().is_some_and(|it| it.contains("limit")), "{backlogs:?}");
+    assert_eq!(backlogs[2].reasons.values().collect::<Vec<_>>(), [&1, &1], "{backlogs:?}");
 
     driver.sql("DELETE FROM althing_outbox WHERE queue <> 'a b'").await;
     driver.sql("UPDATE althing_outbox SET queue = 'mail'").await;

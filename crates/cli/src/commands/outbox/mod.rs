@@ -1,33 +1,39 @@
 //! `althing outbox`: creates and inspects the outbox of a database, and relays its messages.
 
 mod relay;
+mod status;
 
-use althing::outbox::{Backlog, Dialect, Outbox};
+use althing::outbox::{Dialect, Outbox};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
-use crate::output::{
-    Format, note, print, print_json, print_line, tab_separated_row, table, table_text,
-};
+use crate::output::{Format, note, print, print_json};
 
 /// Subcommands of `althing outbox`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum OutboxCommand {
-    /// Create the tables althing_outbox and althing_inbox if they are missing
+    /// Create the tables althing_outbox and althing_inbox, or upgrade them
     #[command(after_help = "Example:\n  althing outbox init --from postgres://shop@db/shop")]
-    Init(Source),
+    Init {
+        #[command(flatten)]
+        source: Source,
+        #[command(flatten)]
+        trigger: Trigger,
+    },
     /// Print the statements that create the tables, for a migration
     #[command(after_help = "Example:\n  althing outbox schema postgres > migrations/7_outbox.sql")]
     Schema {
         /// Kind of database
         database: Database,
+        #[command(flatten)]
+        trigger: Trigger,
     },
     /// Move messages from the outbox to their queues, until a signal arrives
     Relay(relay::RelayArguments),
-    /// Count the waiting and the refused rows of each queue
+    /// Count the waiting and the refused rows of each queue, and say why
     #[command(after_help = "Example:\n  althing outbox status --from sqlite:shop.db -o json")]
     Status(Source),
     /// Offer the refused rows to the relays again
@@ -43,6 +49,15 @@ pub(crate) enum Database {
     #[value(alias = "mariadb")]
     Mysql,
     Sqlite,
+}
+
+/// The `--notify` option.
+#[derive(Args, Debug)]
+pub(crate) struct Trigger {
+    /// Add a trigger by which each transaction wakes the relays, on PostgreSQL. Such commits take
+    /// turns on the whole server
+    #[arg(long)]
+    notify: bool,
 }
 
 /// The `--from` option.
@@ -67,54 +82,33 @@ pub(crate) async fn run(
 ) -> Result<Outcome, Failure> {
     let format = global.format();
     match command {
-        OutboxCommand::Init(source) => {
-            source.open().await?.create_tables().await?;
+        OutboxCommand::Init { source, trigger } => {
+            let outbox = source.open().await?;
+            outbox.create_tables().await?;
+            if trigger.notify {
+                outbox.create_trigger().await?;
+            }
             note(format, "the tables althing_outbox and althing_inbox exist");
         }
-        OutboxCommand::Schema { database } => {
+        OutboxCommand::Schema { database, trigger } => {
             let dialect = match database {
                 Database::Postgres => Dialect::Postgres,
                 Database::Mysql => Dialect::MySql,
                 Database::Sqlite => Dialect::Sqlite,
             };
+            let trigger = if trigger.notify { dialect.trigger()? } else { "" };
+            let schema = [dialect.schema(), trigger].concat();
             match format {
-                Format::Json => print_json(json!({ "schema": dialect.schema() }))?,
-                Format::Table | Format::Raw => print(dialect.schema().as_bytes())?,
+                Format::Json => print_json(json!({ "schema": schema }))?,
+                Format::Table | Format::Raw => print(schema.as_bytes())?,
             }
         }
         OutboxCommand::Relay(arguments) => relay::run(global, &arguments).await?,
-        OutboxCommand::Status(source) => status(&source.open().await?.backlogs().await?, format)?,
+        OutboxCommand::Status(source) => status::run(&source.open().await?, format).await?,
         OutboxCommand::Retry(source) => {
             source.open().await?.retry_refused().await?;
             note(format, "the refused rows are waiting for a relay again");
         }
     }
     Ok(Outcome::Done)
-}
-
-fn status(backlogs: &[Backlog], format: Format) -> Result<(), Failure> {
-    let cells = |it: &Backlog| {
-        let oldest = it.oldest.map_or_else(String::new, |age| format!("{:.1}s", age.as_secs_f64()));
-        let reason = it.reason.clone().unwrap_or_default();
-        [it.queue.clone(), it.pending.to_string(), oldest, it.refused.to_string(), reason]
-    };
-    let document = |it: &Backlog| {
-        json!({
-            "queue": it.queue,
-            "pending": it.pending,
-            "oldest_seconds": it.oldest.map(|age| age.as_secs_f64()),
-            "refused": it.refused,
-            "reason": it.reason,
-        })
-    };
-    match format {
-        Format::Json => print_json(json!(backlogs.iter().map(document).collect::<Vec<_>>())),
-        Format::Table if backlogs.is_empty() => print_line("the outbox is empty"),
-        Format::Table => {
-            let mut table = table(&["queue", "pending", "oldest", "refused", "reason"]);
-            table.add_rows(backlogs.iter().map(cells));
-            print(table_text(&table).as_bytes())
-        }
-        Format::Raw => backlogs.iter().try_for_each(|it| print_line(tab_separated_row(&cells(it)))),
-    }
 }

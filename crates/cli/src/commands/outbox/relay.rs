@@ -35,6 +35,11 @@ pub(crate) struct RelayArguments {
     /// How long the keys of a crashed relay wait for another
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration::parse)]
     lease: Duration,
+    /// Longest interval at which it reads an empty outbox [default: 100ms, or 2s with the trigger
+    /// of
+    /// `outbox init --notify`]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    poll: Option<Duration>,
     #[command(flatten)]
     metrics: MetricsArguments,
 }
@@ -51,6 +56,7 @@ async fn relay(global: &GlobalArguments, arguments: &RelayArguments) -> Result<(
     let outbox = arguments.source.open().await?;
     let destination = EngineArguments::from_url(&arguments.to).connect(global).await?;
     let relay = outbox.relay(&destination).await?.lease(arguments.lease);
+    let relay = arguments.poll.into_iter().fold(relay, |it, poll| it.poll(poll));
     let mut signals = Signals::listen()?;
     arguments.metrics.start().await?;
     note(global.format(), &format!("relaying to {}", destination.guarantees().engine));
