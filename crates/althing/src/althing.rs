@@ -162,6 +162,30 @@ impl Althing {
         crate::jobs::list(self).await
     }
 
+    /// Returns the schedule with this name, which has the ticks of `cron`.
+    #[cfg(feature = "schedules")]
+    pub fn schedule(&self, name: &str, cron: crate::schedule::Cron) -> crate::schedule::Schedule {
+        crate::schedule::Schedule::new(self, name, cron)
+    }
+
+    /// Lists the schedules that have been started, by name.
+    ///
+    /// # Errors
+    /// The engine fails the request.
+    #[cfg(feature = "schedules")]
+    pub async fn list_schedules(&self) -> Result<Vec<crate::schedule::Status>, Error> {
+        crate::schedule::list(self).await
+    }
+
+    /// Forgets the last tick of a schedule. A process that still runs it starts anew.
+    ///
+    /// # Errors
+    /// There is no such schedule, or the engine fails the request.
+    #[cfg(feature = "schedules")]
+    pub async fn delete_schedule(&self, name: &str) -> Result<(), Error> {
+        crate::schedule::delete(self, name).await
+    }
+
     /// Returns the shared file or folder with this name.
     #[cfg(feature = "share")]
     pub fn share(&self, name: &str) -> crate::share::Share {

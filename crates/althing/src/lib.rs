@@ -20,6 +20,8 @@ pub mod kv;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub mod outbox;
 pub mod queue;
+#[cfg(feature = "schedules")]
+pub mod schedule;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub mod schema;
 #[cfg(feature = "services")]

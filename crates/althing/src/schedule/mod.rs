@@ -1,0 +1,292 @@
+//! Schedules: any number of machines run one, and each tick runs on one of them.
+//!
+//! ```
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), althing::Error> {
+//! use althing::schedule::Cron;
+//!
+//! let althing = althing::Althing::connect("mem:").await?;
+//! let report = althing.schedule("report", Cron::new("30 2 * * *")?.zone("Europe/Berlin")?);
+//! # let stop = async {};
+//! report.run_until(stop, async |tick| {
+//!     println!("the report for {:?}, with token {}", tick.time, tick.token);
+//!     Ok::<_, althing::Error>(())
+//! }).await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! A process takes the schedule's lock for each tick, so runs do not overlap. It stores the tick in
+//! a key by compare-and-set before the work starts, so no tick runs twice even if the lock is lost.
+
+mod cron;
+mod record;
+
+use std::convert::Infallible;
+use std::fmt;
+use std::future::pending;
+use std::pin::pin;
+use std::time::{Duration, SystemTime};
+
+use tokio::time::{sleep, timeout};
+
+pub use self::cron::Cron;
+pub use self::record::Status;
+use self::record::{PREFIX, Record, time, unix};
+pub(crate) use self::record::{delete, list};
+use crate::queue::engine::Outcome;
+use crate::queue::retry::persist;
+use crate::queue::{GroupName, Message, check_message};
+use crate::{Acquire, Althing, Error, ErrorKind, Guard, Queue, Token};
+
+/// How late a tick can start under [`Missed::Skip`], and how far ahead a stored tick can be
+/// without a warning.
+const TOLERANCE: Duration = Duration::from_secs(60);
+/// Maximum number of missed ticks that [`Missed::All`] runs.
+const BACKLOG_MAX: usize = 1000;
+/// Maximum wait for storing how a tick has ended, and for releasing the lock.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A named schedule. [`Althing::schedule`] creates it.
+#[derive(Clone, Debug)]
+#[must_use = "call `run` or `send` to start it"]
+pub struct Schedule {
+    althing: Althing,
+    name: String,
+    cron: Cron,
+    missed: Missed,
+    lease: Duration,
+}
+
+/// What happens to ticks that were due while no process ran, or while an earlier tick was running.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Missed {
+    /// The latest of them runs as soon as it can.
+    #[default]
+    Latest,
+    /// None runs, except that a tick can start up to a minute late after an outage.
+    Skip,
+    /// All run in order, up to the latest 1,000.
+    All,
+}
+
+/// One tick that this process runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Tick {
+    /// When it was due.
+    pub time: SystemTime,
+    /// The fencing token, which exceeds that of every earlier tick.
+    pub token: Token,
+}
+
+/// A tick that is due, with the lock and the record that lacks it.
+struct Turn {
+    guard: Guard,
+    record: Record,
+    tick: Tick,
+}
+
+impl Schedule {
+    pub(crate) fn new(althing: &Althing, name: &str, cron: Cron) -> Self {
+        let (althing, name) = (althing.clone(), name.to_owned());
+        Self { althing, name, cron, missed: Missed::default(), lease: Acquire::LEASE }
+    }
+
+    /// Sets what happens to missed ticks. The default is [`Missed::Latest`].
+    pub fn missed(self, missed: Missed) -> Self {
+        Self { missed, ..self }
+    }
+
+    /// Sets how long a process that crashes during a tick holds up the next. The default is 10
+    /// seconds.
+    pub fn lease(self, lease: Duration) -> Self {
+        Self { lease, ..self }
+    }
+
+    /// Calls `handler` for each tick that falls to this process, until an error or until this call
+    /// is cancelled. A tick is not repeated if it fails or its process dies; [`Self::send`] gives
+    /// it retries. The handler is cancelled if the lock is lost.
+    ///
+    /// # Errors
+    /// The name is invalid, or the engine has no locks, denies access, or keeps failing for another
+    /// reason than being unreachable.
+    pub async fn run<E: fmt::Display>(
+        &self,
+        handler: impl AsyncFn(Tick) -> Result<(), E>,
+    ) -> Result<Infallible, Error> {
+        self.run_until(pending(), handler).await?;
+        pending().await
+    }
+
+    /// Like [`Self::run`]. When `stop` resolves, it returns after the running tick.
+    ///
+    /// # Errors
+    /// See [`Self::run`].
+    pub async fn run_until<E: fmt::Display>(
+        &self,
+        stop: impl Future<Output = ()>,
+        handler: impl AsyncFn(Tick) -> Result<(), E>,
+    ) -> Result<(), Error> {
+        self.take_turns(stop, async |Turn { guard, record, tick }| {
+            if !record.store(&self.althing, &self.key()).await? {
+                return Ok(());
+            }
+            let (schedule, due) = (&self.name, self.cron.format(tick.time));
+            tracing::info!(schedule, tick = due, "a tick starts");
+            let outcome = match guard.run(handler(*tick)).await {
+                Ok(result) => result.map_err(|it| it.to_string()),
+                Err(lost) => Err(lost.message().to_owned()),
+            };
+            record.outcome = Some(outcome.map_err(|mut reason| {
+                reason.truncate(reason.floor_char_boundary(Outcome::REASON_BYTES_MAX));
+                tracing::warn!(schedule, tick = due, reason, "a tick has failed");
+                reason
+            }));
+            if self.missed == Missed::Skip {
+                record.passed = record.passed.max(unix(SystemTime::now()));
+            }
+            let _ = timeout(FINISH_TIMEOUT, record.store(&self.althing, &self.key())).await;
+            Ok(())
+        })
+        .await
+    }
+
+    /// Sends a message to `queue` for each tick, until an error or until this call is cancelled,
+    /// which is safe at any time. The queue can be on another engine.
+    ///
+    /// The message gets the ID `NAME@TIME` and the header `tick`. It is sent before the tick is
+    /// stored, so a crash loses none, and the ID drops the repetition.
+    ///
+    /// # Errors
+    /// See [`Self::run`] and [`Queue::send`].
+    pub async fn send(
+        &self,
+        queue: &Queue,
+        message: impl Fn(Tick) -> Message,
+    ) -> Result<Infallible, Error> {
+        let guarantees = queue.guarantees().await?;
+        self.take_turns(pending(), async |Turn { guard, record, tick }| {
+            let (schedule, due) = (&self.name, self.cron.format(tick.time));
+            let message = message(*tick).id(format!("{schedule}@{due}")).header("tick", &due);
+            check_message(guarantees, &message)?;
+            // Without the lock, the next holder sends it.
+            if let Ok(sent) = guard.run(persist(|| queue.send(message.clone()))).await {
+                sent?;
+                tracing::info!(schedule, tick = due, "a tick is sent");
+                record.outcome = Some(Ok(()));
+                record.store(&self.althing, &self.key()).await?;
+            }
+            Ok(())
+        })
+        .await?;
+        pending().await
+    }
+
+    /// Passes each turn to `act`, with a record that has the tick but is not stored yet.
+    async fn take_turns(
+        &self,
+        stop: impl Future<Output = ()>,
+        act: impl AsyncFn(&mut Turn) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        GroupName::new(&self.name, GroupName::DEFAULT).map_err(|error| {
+            Error::new(ErrorKind::Input, format!("invalid schedule name {:?}", self.name))
+                .with_hint(error.next_step().unwrap_or_default())
+        })?;
+        let (mut stop, started) = (pin!(stop), SystemTime::now());
+        let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let mut is_first = true;
+        loop {
+            let mut turn = tokio::select! {
+                biased;
+                () = &mut stop => return Ok(()),
+                turn = self.next_turn(started, std::mem::take(&mut is_first)) => turn?,
+            };
+            let Turn { record, tick, .. } = &mut turn;
+            (record.passed, record.outcome) = (unix(tick.time), None);
+            record.last = Some((record.passed, machine.clone()));
+            record.set_cron(&self.cron);
+            let result = act(&mut turn).await;
+            // Otherwise the lease expires.
+            let _ = timeout(FINISH_TIMEOUT, turn.guard.release()).await;
+            result?;
+        }
+    }
+
+    /// Waits until a tick is due that no other process has taken.
+    async fn next_turn(&self, started: SystemTime, warns: bool) -> Result<Turn, Error> {
+        let (key, never) = (self.key(), || Error::new(ErrorKind::Input, "the schedule has ended"));
+        let mut record = Record::read_or_start(&self.althing, &key, &self.cron).await?;
+        if warns {
+            self.warn_about(&record);
+        }
+        let mut skipped = SystemTime::UNIX_EPOCH;
+        loop {
+            let passed = self.passed(&record, started).max(skipped);
+            wait_until(self.cron.next_after(passed).ok_or_else(never)?).await;
+            let lock = self.althing.lock(&key);
+            let guard = persist(|| lock.acquire().lease(self.lease).into_future()).await?;
+            record = Record::read_or_start(&self.althing, &key, &self.cron).await?;
+            let (passed, now) = (self.passed(&record, started).max(skipped), SystemTime::now());
+            if let Some(time) = self.choose(passed, now) {
+                return Ok(Turn { tick: Tick { time, token: guard.token() }, guard, record });
+            }
+            skipped = now;
+            let _ = timeout(FINISH_TIMEOUT, guard.release()).await;
+        }
+    }
+
+    /// Returns the time up to which no tick may start. A changed expression has missed none.
+    fn passed(&self, record: &Record, started: SystemTime) -> SystemTime {
+        if record.has_cron(&self.cron) {
+            time(record.passed)
+        } else {
+            time(record.passed).max(started)
+        }
+    }
+
+    /// Applies the rule for missed ticks, and logs those that it drops.
+    fn choose(&self, passed: SystemTime, now: SystemTime) -> Option<SystemTime> {
+        let first = self.cron.next_after(passed).filter(|it| *it <= now)?;
+        let (since, count) = match self.missed {
+            Missed::Latest => (passed, 1),
+            Missed::Skip => (passed.max(now - TOLERANCE), 1),
+            Missed::All => (passed, BACKLOG_MAX),
+        };
+        let chosen = self.cron.last_ticks(since, now, count).first().copied();
+        if chosen != Some(first) {
+            let (from, until) = (self.cron.format(first), self.cron.format(chosen.unwrap_or(now)));
+            tracing::warn!(schedule = self.name, from, until, "missed ticks are skipped");
+        }
+        chosen
+    }
+
+    fn warn_about(&self, record: &Record) {
+        let schedule = &self.name;
+        if !record.has_cron(&self.cron) {
+            let Record { expression, zone, .. } = record;
+            tracing::warn!(schedule, expression, zone, "the schedule had other times until now");
+        }
+        if time(record.passed) > SystemTime::now() + TOLERANCE {
+            let until = self.cron.format(time(record.passed));
+            let remedy = "correct the clocks, and delete the schedule";
+            tracing::warn!(
+                schedule,
+                until,
+                "the last tick is in the future, so none runs; {remedy}"
+            );
+        }
+    }
+
+    fn key(&self) -> String {
+        format!("{PREFIX}{}", self.name)
+    }
+}
+
+/// Follows the wall clock, which can be set and goes on during a suspend.
+async fn wait_until(time: SystemTime) {
+    while let Ok(rest) = time.duration_since(SystemTime::now()) {
+        sleep(rest.min(Duration::from_secs(1))).await;
+    }
+}

@@ -1,0 +1,130 @@
+//! The key in which a schedule keeps its last tick.
+
+use std::time::{Duration, SystemTime};
+
+use serde::{Deserialize, Serialize};
+
+use super::Cron;
+use crate::kv::{Entry, Write};
+use crate::queue::operating::nearest;
+use crate::queue::retry::persist;
+use crate::{Althing, Error, ErrorKind};
+
+/// The start of the name of each schedule's key and lock.
+pub(super) const PREFIX: &str = "althing/schedules/";
+
+/// What a schedule has done last.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    /// The name of the schedule.
+    pub name: String,
+    /// The expression of the process that has started it or has run its last tick.
+    pub expression: String,
+    /// The time zone of that process.
+    pub zone: String,
+    /// The last tick that has run, and the host name of its machine.
+    pub last: Option<(SystemTime, String)>,
+    /// How that tick has ended. `None` while it runs, and if its process was killed.
+    pub outcome: Option<Result<(), String>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Record {
+    pub(super) expression: String,
+    pub(super) zone: String,
+    /// No tick up to this Unix time may start.
+    pub(super) passed: u64,
+    /// The Unix time of the last tick that has run, and its machine.
+    pub(super) last: Option<(u64, String)>,
+    pub(super) outcome: Option<Result<(), String>>,
+    /// Tells a writer whether the write with an unknown outcome was its own.
+    nonce: u64,
+    /// Zero if the key does not exist.
+    #[serde(skip)]
+    revision: u64,
+}
+
+impl Record {
+    /// Returns the stored record. If there is none, stores one by which no tick is missed yet.
+    pub(super) async fn read_or_start(
+        althing: &Althing,
+        key: &str,
+        cron: &Cron,
+    ) -> Result<Self, Error> {
+        let kv = althing.kv();
+        loop {
+            if let Some(entry) = persist(|| kv.get(key)).await? {
+                return Self::decode(&entry);
+            }
+            let mut record = Self { passed: unix(SystemTime::now()), ..Self::default() };
+            record.set_cron(cron);
+            if record.store(althing, key).await? {
+                return Ok(record);
+            }
+        }
+    }
+
+    pub(super) fn has_cron(&self, cron: &Cron) -> bool {
+        self.expression == cron.expression() && self.zone == cron.zone_name()
+    }
+
+    pub(super) fn set_cron(&mut self, cron: &Cron) {
+        (self.expression, self.zone) = (cron.expression().to_owned(), cron.zone_name().to_owned());
+    }
+
+    /// Writes the record unless another process has changed it since, and returns whether it did.
+    pub(super) async fn store(&mut self, althing: &Althing, key: &str) -> Result<bool, Error> {
+        self.nonce = rand::random();
+        let write = Write::put(key, serde_json::to_vec(self).expect("a record is JSON"));
+        let write =
+            if self.revision == 0 { write.if_absent() } else { write.if_revision(self.revision) };
+        let kv = althing.kv();
+        let mut revision = persist(|| kv.write(write.clone())).await?;
+        if revision.is_none() {
+            // A repeated write fails if the first has taken effect.
+            let found = persist(|| kv.get(key)).await?.as_ref().map(Self::decode).transpose()?;
+            revision = found.filter(|it| it.nonce == self.nonce).map(|it| it.revision);
+        }
+        Ok(revision.map(|revision| self.revision = revision).is_some())
+    }
+
+    fn decode(entry: &Entry) -> Result<Self, Error> {
+        let record: Self = serde_json::from_slice(&entry.value).map_err(|error| {
+            Error::new(ErrorKind::Server, format!("the key `{}` holds no schedule", entry.key))
+                .with_hint("delete the schedule, or the key")
+                .with_source(error)
+        })?;
+        Ok(Self { revision: entry.revision, ..record })
+    }
+}
+
+pub(super) fn unix(time: SystemTime) -> u64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
+pub(super) fn time(unix: u64) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs(unix.min(u64::from(u32::MAX) << 4))
+}
+
+pub(crate) async fn list(althing: &Althing) -> Result<Vec<Status>, Error> {
+    let status = |entry: &Entry| {
+        let Record { expression, zone, last, outcome, .. } = Record::decode(entry)?;
+        let (name, last) =
+            (entry.key[PREFIX.len()..].to_owned(), last.map(|it| (time(it.0), it.1)));
+        Ok(Status { name, expression, zone, last, outcome })
+    };
+    althing.kv().list(PREFIX).await?.iter().map(status).collect()
+}
+
+pub(crate) async fn delete(althing: &Althing, name: &str) -> Result<(), Error> {
+    let entries = althing.kv().list(PREFIX).await?;
+    let names = entries.iter().map(|entry| &entry.key[PREFIX.len()..]);
+    if names.clone().any(|it| it == name) {
+        return althing.kv().delete(&format!("{PREFIX}{name}")).await;
+    }
+    let hint = nearest(name, names).map(|it| format!("did you mean `{it}`?"));
+    Err(Error::new(ErrorKind::NotFound, format!("the schedule `{name}` does not exist"))
+        .with_hint(hint.unwrap_or_else(|| "check the name and the engine's URL".to_owned())))
+}
