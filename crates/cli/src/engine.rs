@@ -168,6 +168,7 @@ impl From<Error> for Failure {
             ErrorKind::Denied => Kind::Denied,
             ErrorKind::Unreachable => Kind::Unreachable,
             ErrorKind::Unknown => Kind::Unknown,
+            ErrorKind::NotFound => Kind::NotFound,
             ErrorKind::Busy => Kind::Busy,
             ErrorKind::Lost => Kind::Lost,
             _ => Kind::Other,
@@ -177,7 +178,8 @@ impl From<Error> for Failure {
             failure = failure.cause(root_cause(source));
         }
         match error.next_step() {
-            Some(step) => failure.hint(step),
+            // A script can follow the first line, which names the command that prints it.
+            Some(step) => failure.hint(step.split_once(":\n").map_or(step, |it| it.0)),
             None => failure,
         }
     }

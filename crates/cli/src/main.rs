@@ -15,6 +15,7 @@ mod input;
 mod interruption;
 mod lab_page;
 mod lease_id;
+mod leftovers;
 mod logging;
 mod metrics_server;
 mod outcome;
@@ -23,6 +24,7 @@ mod output;
 mod pages;
 mod peer;
 mod process_group;
+mod reason;
 mod runner;
 mod runtime;
 mod server;
@@ -37,8 +39,9 @@ use std::process::ExitCode;
 
 use crate::command_line::{Arguments, Command, root_command, usage};
 use crate::commands::{
-    alarm, certificate, compact, dev, elect, etcd, health, import, jobs, kv, lab, lease, lock,
-    locks, member, outbox, queue, ring, schema, serve, sim, snapshot, status, txn, users, watch,
+    alarm, certificate, compact, cron, dev, elect, etcd, health, import, jobs, kv, lab, lease,
+    lock, locks, member, outbox, queue, ring, schema, serve, sim, snapshot, status, txn, users,
+    watch,
 };
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
@@ -90,6 +93,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Locks(arguments) => block_on(locks::run(global, arguments)),
         Command::Elect(arguments) => block_on(elect::run(global, arguments)),
         Command::Queue(command) => block_on_all_cores(queue::run(global, command)),
+        Command::Cron(arguments) => block_on_all_cores(cron::run(global, &arguments)),
         Command::Outbox(command) => block_on(outbox::run(global, command)),
         Command::Schema(arguments) => schema::run(global, &arguments),
         Command::Run(arguments) => block_on_all_cores(jobs::run(global, &arguments)),

@@ -10,6 +10,8 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 
+use crate::leftovers::Mark;
+
 /// The first argument of a watchdog process.
 const WATCHDOG_FLAG: &str = "--kill-a-group-at-end-of-input";
 /// The pause after each read, so that short commands do not wake the watchdog twice each.
@@ -72,10 +74,13 @@ pub(crate) fn run_if_watchdog() -> Option<ExitCode> {
             std::thread::sleep(WATCHDOG_PAUSE);
         }
     }
+    let mut marks = Vec::new();
     for group in groups.into_iter().filter_map(Pid::from_raw) {
+        marks.extend(Mark::of(group));
         // The group may already be empty.
         let _ = kill_process_group(group, Signal::KILL);
     }
+    marks.iter().for_each(Mark::kill_all);
     Some(ExitCode::SUCCESS)
 }
 

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::failure::{Failure, Kind};
+use crate::leftovers::{self, Mark};
 use crate::process_group::{self, Watchdog};
 use crate::runtime::blocking;
 use crate::signals::{Signals, is_shutdown_status};
@@ -35,6 +36,7 @@ pub(crate) struct Runner {
     watchdog: Watchdog,
     /// How often this process was asked to shut down, up to 2.
     stops: watch::Receiver<u8>,
+    kills_leftovers: bool,
 }
 
 /// What happens to an output stream of a command.
@@ -73,10 +75,16 @@ impl Runner {
             };
             tokio::select! {
                 () = count => {}
+                () = leftovers::reap_orphans() => {}
                 () = sender.closed() => {}
             }
         });
-        Ok(Self { watchdog: Watchdog::start().map_err(failed)?, stops })
+        Ok(Self { watchdog: Watchdog::start().map_err(failed)?, stops, kills_leftovers: false })
+    }
+
+    /// Kills all that a command has started, also outside its group, unless the command succeeds.
+    pub(crate) fn kill_leftovers(self) -> Self {
+        Self { kills_leftovers: true, ..self }
     }
 
     /// Returns whether a command has failed because this process is being stopped. systemd signals
@@ -111,12 +119,15 @@ impl Runner {
             Capture::TailAndPass(..) | Capture::TailAndEcho(_) => Stdio::piped(),
         };
         command.stdin(if input.is_empty() { Stdio::null() } else { Stdio::piped() });
+        let mark = self.kills_leftovers.then(Mark::new);
+        command.envs(mark.iter().map(|mark| (mark.name(), "1")));
         let mut child =
             command.stdout(stdio(stdout)).stderr(stdio(stderr)).process_group(0).spawn()?;
         let id = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         let mut group = Group {
             id: id.expect("a new child has an ID"),
             watchdog: &self.watchdog,
+            mark,
             is_running: true,
         };
         self.watchdog.watch(group.id)?;
@@ -152,12 +163,16 @@ impl Runner {
                 closed = &mut pipes => closed.and(exit.await).map(|it| (it, true))?,
                 exit = &mut exit => (exit?, false),
             };
-            group.is_running = false;
+            group.is_running = self.kills_leftovers && (!exit.0.success() || exit.1);
             if !is_closed && let Ok(closed) = timeout(DRAIN_TIMEOUT, pipes).await {
                 closed?;
             }
             exit
         };
+        if let Some(mark) = group.mark.take_if(|_| group.is_running) {
+            drop(group);
+            blocking(move || mark.kill_all()).await;
+        }
         if has_prompted {
             errors.extend(b"\nit waits for the terminal, as for a password, and cannot use it\n");
         }
@@ -199,10 +214,11 @@ async fn uses_terminal(id: Pid) {
     }
 }
 
-/// Kills a process group on drop, unless its command has finished.
+/// Kills a process group and the marked processes on drop, if they count as running.
 struct Group<'a> {
     id: Pid,
     watchdog: &'a Watchdog,
+    mark: Option<Mark>,
     is_running: bool,
 }
 
@@ -211,6 +227,7 @@ impl Drop for Group<'_> {
         // Both fail only if their process has already exited.
         if self.is_running {
             let _ = kill_process_group(self.id, Signal::KILL);
+            self.mark.iter().for_each(Mark::kill_all);
         }
         let _ = self.watchdog.forget(self.id);
     }

@@ -8,6 +8,7 @@ use clap_complete::Shell;
 use crate::commands::alarm::AlarmCommand;
 use crate::commands::certificate::CertificateCommand;
 use crate::commands::compact::CompactArguments;
+use crate::commands::cron::CronArguments;
 use crate::commands::dev::DevArguments;
 use crate::commands::elect::ElectArguments;
 use crate::commands::etcd::EtcdArguments;
@@ -74,6 +75,8 @@ pub(crate) enum Command {
     /// Send, receive and inspect messages
     #[command(subcommand)]
     Queue(QueueCommand),
+    /// Run a command or send a message at each tick, once among several machines
+    Cron(CronArguments),
     /// Relay messages that a database transaction has written
     #[command(subcommand)]
     Outbox(OutboxCommand),

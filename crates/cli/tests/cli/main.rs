@@ -10,6 +10,7 @@ mod commands;
 mod compatibility;
 mod coordination;
 mod corruption;
+mod cron;
 mod dev;
 mod elect;
 mod etcd_command;

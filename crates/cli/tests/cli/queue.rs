@@ -12,7 +12,7 @@ fn messages_are_sent_received_and_counted() {
     site.prints("queue create mail");
     site.prints("queue create mail --group audit");
     let sent = site.json("queue send mail hello --id a --order-key k --header kind=greeting");
-    assert_eq!(sent, json!({ "sent": 1, "duplicates": 0 }));
+    assert_eq!(sent, json!({ "sent": 1, "duplicates": 0, "id": "a" }));
     for expected in ["2\n", "0\n"] {
         let output = site.feed("queue send mail --lines --id batch", "\u{feff}one\r\n\r\ntwo");
         assert_eq!(output.stdout, expected.as_bytes(), "{output:?}");
@@ -98,7 +98,8 @@ fn neither_a_stop_nor_a_look_makes_a_message_dead() {
     for script in [
         "kill $PPID; kill $$",
         "trap 'exit 1' TERM; kill $PPID; sleep 0.5; kill $$",
-        "(sleep 0.05; kill $PPID) 2>/dev/null & kill $$",
+        r#"setsid env -i sh -c ": > away; sleep 0.05; kill $PPID" 2>/dev/null &
+           until [ -e away ]; do :; done; kill $$"#,
     ] {
         let output = feed(&mut site.command("queue run mail --attempts 1", script), b"");
         assert_eq!((code(&output), &*site.prints("queue dead mail")), (Some(143), ""), "{script}");
@@ -123,6 +124,97 @@ fn a_message_that_kills_a_consumer_with_several_slots_dies_alone() {
     assert!(
         site.prints("queue dead mail").lines().map(|it| it.split('\t').nth(3)).eq([Some("killer")])
     );
+}
+
+#[test]
+fn a_failed_attempt_is_logged_and_leaves_no_process() {
+    let site = Site::new();
+    site.prints("queue send mail body --id order-7");
+    // The second attempt ignores SIGTERM, and hangs.
+    let script = r#"for id in $(cat children 2>/dev/null); do grep -qs PPid /proc/$id/status &&
+                      ! grep -qs zombie /proc/$id/status && echo alive; done
+                    sleep 60 2>/dev/null >&2 & echo $! >> children
+                    setsid sleep 60 2>/dev/null >&2 & echo $! >> children
+                    printf 'no such customer\n\nNode.js v20\n' >&2
+                    [ $ALTHING_ATTEMPT = 1 ] && kill -9 $$; trap '' TERM; sleep 60"#;
+    let line = "queue run mail --attempts 2 --backoff 10ms --time-limit 2s --wait 2s";
+    let output = feed(&mut site.command(line, script), b"");
+    assert_eq!((code(&output), &output.stdout[..]), (Some(0), &b""[..]), "{output:?}");
+    site.file("children").lines().for_each(support::wait_until_exited);
+    let log = stderr(&output);
+    for parts in
+        [["has failed", "attempt=1", "signal: 9"], ["is dead", "attempt=2", "time limit of 2s"]]
+    {
+        let parts = [&parts[..], &["order-7", "no such customer"]].concat();
+        assert!(
+            log.lines().any(|line| parts.iter().all(|it| line.contains(it))),
+            "{parts:?}: {log}"
+        );
+    }
+    let dead = site.json("queue dead mail");
+    assert!(
+        dead["died_at"].is_string() && dead["reason"].to_string().contains("customer"),
+        "{dead}"
+    );
+}
+
+#[test]
+fn a_command_that_outlasts_the_grace_time_costs_no_attempt() {
+    let site = Site::new();
+    site.prints("queue send mail slow");
+    let script = "trap 'exit 0' TERM; kill $PPID; sleep 60 & wait";
+    let output = feed(&mut site.command("queue run mail --attempts 1 --grace 200ms", script), b"");
+    assert_eq!(code(&output), Some(143), "{output:?}");
+    let ready = site.json("queue peek mail");
+    assert_eq!((&ready["state"], &ready["attempts"]), (&json!("ready"), &json!(0)));
+}
+
+#[test]
+fn an_operator_peeks_cancels_pauses_and_stores_a_policy() {
+    let site = Site::new();
+    site.feed("queue send mail --lines --id m --order-key k", "a\nb\nc\n");
+    let later = site.json("queue send mail later --delay 1h")["id"].clone();
+    site.prints("queue send urgent first");
+    let column = |line: &str, index| {
+        let cell = |row: &str| row.split('\t').nth(index).expect("a cell").to_owned();
+        site.prints(line).lines().map(cell).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(column("queue peek mail", 1), "ready blocked blocked delayed");
+    let cursor = site.json("queue peek mail --id m-2")["cursor"].clone();
+    assert_eq!(
+        column(&format!("queue peek mail --after {}", cursor.as_str().expect("text")), 5),
+        "c later"
+    );
+    assert!(stderr(&site.feed("queue peek mail --limit 3", "")).contains("--after ready:"));
+    assert_eq!(
+        site.prints(&format!("queue cancel mail m-2 {}", later.as_str().expect("an ID"))),
+        "2\n"
+    );
+    assert_eq!(code(&site.feed("queue cancel mail m-2", "")), Some(3));
+
+    site.prints("queue policy mail --attempts 1 --backoff 1m");
+    let stored = "--attempts 1 --backoff 1m --backoff-max 5h --max-running 2\n";
+    assert_eq!(site.prints("queue policy mail --max-running 2"), stored);
+    site.prints("queue pause mail");
+    assert_eq!(site.json("queue list mail")["groups"][0]["paused"], json!(true));
+    let run = || {
+        feed(
+            &mut site
+                .command("queue run mail urgent --wait 2s", "echo $ALTHING_QUEUE; [ $(cat) != a ]"),
+            b"",
+        )
+    };
+    assert_eq!(run().stdout, b"urgent\n");
+    site.prints("queue resume mail");
+    site.prints("queue send urgent last");
+    assert_eq!(run().stdout, b"mail\nmail\nurgent\n");
+    assert_eq!(column("queue dead mail", 0), "m-1");
+
+    for command in ["dead", "list", "peek", "replay", "purge", "delete", "pause", "policy"] {
+        let output = site.feed(&format!("queue {command} mial"), "");
+        assert!(code(&output) == Some(3) && stderr(&output).contains("`mail`?"), "{output:?}");
+    }
+    site.prints("queue delete mial --if-exists");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 mod connection;
 mod inputs;
-mod needs;
+pub(crate) mod needs;
 mod run;
 mod sent;
 mod show;

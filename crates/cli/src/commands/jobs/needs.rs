@@ -36,7 +36,7 @@ pub(super) fn find_program(name: &[u8], folder: &Path, path: Option<&Text>) -> O
 }
 
 /// Like [`find_program`], with this process's folder and `PATH`.
-pub(super) fn find_own_program(name: &[u8]) -> Option<PathBuf> {
+pub(crate) fn find_own_program(name: &[u8]) -> Option<PathBuf> {
     find_program(name, Path::new(""), None)
 }
 

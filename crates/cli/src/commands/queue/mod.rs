@@ -1,19 +1,22 @@
 //! `althing queue`: sends, receives and inspects messages.
 
-mod consume;
-mod inspect;
+mod list;
+mod peek;
+mod policy;
+mod receive;
+mod run;
 mod send;
 
 use althing::Queue;
-use althing::queue::GroupName;
+use althing::queue::{GroupName, Message};
 use clap::{Args, Subcommand};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
-use crate::output::{Format, print_json, print_line};
+use crate::output::{Format, json_bytes, note, print_json, print_line};
 
 /// Subcommands of `althing queue`.
 #[derive(Debug, Subcommand)]
@@ -21,14 +24,40 @@ pub(crate) enum QueueCommand {
     /// Send a message, or one for each line of standard input
     Send(send::SendArguments),
     /// Print messages and complete them
-    Receive(consume::ReceiveArguments),
+    Receive(receive::ReceiveArguments),
     /// Run a command for each message
-    Run(consume::RunArguments),
+    Run(run::RunArguments),
     /// Count the messages of each queue and group
-    List(inspect::ListArguments),
+    List(list::ListArguments),
+    /// List the leased, ready and delayed messages without taking them
+    Peek(peek::PeekArguments),
     /// List the dead messages with their reasons
-    #[command(after_help = "Example:\n  althing queue dead mail -o json | jq .reason")]
-    Dead(Target),
+    Dead(peek::DeadArguments),
+    /// Delete single messages, also running and dead ones
+    #[command(after_help = "\
+A running command is killed at the next renewal of its lease. Exits with 3 if an ID is not found.
+
+Example:
+  althing queue cancel mail order-7")]
+    Cancel {
+        #[command(flatten)]
+        target: Target,
+        /// IDs of the messages
+        #[arg(value_name = "ID", required = true)]
+        ids: Vec<String>,
+    },
+    /// Keep the consumers of a group from taking messages
+    #[command(after_help = "\
+Running messages finish, and sending goes on.
+
+Example:
+  althing queue pause mail")]
+    Pause(Target),
+    /// End a pause
+    #[command(after_help = "Example:\n  althing queue resume mail")]
+    Resume(Target),
+    /// Show or store the retries and limits that all consumers of a group apply
+    Policy(policy::StoreArguments),
     /// Make dead messages ready again
     #[command(after_help = "Example:\n  althing queue replay mail --id order-7")]
     Replay {
@@ -46,13 +75,22 @@ pub(crate) enum QueueCommand {
         /// Delete the dead messages instead
         #[arg(long)]
         dead: bool,
+        /// Succeed if the group does not exist
+        #[arg(long)]
+        if_exists: bool,
     },
     /// Create a group, so that it collects messages from now on
     #[command(after_help = "Example:\n  althing queue create mail --group audit")]
     Create(Target),
     /// Delete a group with its messages
     #[command(after_help = "Example:\n  althing queue delete mail --group audit")]
-    Delete(Target),
+    Delete {
+        #[command(flatten)]
+        target: Target,
+        /// Succeed if the group does not exist
+        #[arg(long)]
+        if_exists: bool,
+    },
 }
 
 /// One group of one queue.
@@ -72,6 +110,12 @@ impl Target {
         GroupName::new(&self.queue, &self.group)?;
         Ok(self.engine.connect(global).await?.queue(&self.queue).group(&self.group))
     }
+
+    /// Like [`Self::open`], but fails if the group does not exist.
+    async fn find(&self, global: &GlobalArguments) -> Result<Queue, Failure> {
+        let queue = self.open(global).await?;
+        Ok(queue.check_exists().await.map(|()| queue)?)
+    }
 }
 
 /// Runs an `althing queue` subcommand.
@@ -82,15 +126,28 @@ pub(crate) async fn run(
     let format = global.format();
     match command {
         QueueCommand::Send(arguments) => send::run(global, arguments).await?,
-        QueueCommand::Receive(arguments) => return consume::receive(global, &arguments).await,
-        QueueCommand::Run(arguments) => return consume::run(global, &arguments).await,
-        QueueCommand::List(arguments) => inspect::list(global, &arguments).await?,
-        QueueCommand::Dead(target) => inspect::dead(&target.open(global).await?, format).await?,
+        QueueCommand::Receive(arguments) => return receive::run(global, &arguments).await,
+        QueueCommand::Run(arguments) => return run::run(global, &arguments).await,
+        QueueCommand::List(arguments) => list::run(global, &arguments).await?,
+        QueueCommand::Peek(arguments) => peek::peek(global, &arguments).await?,
+        QueueCommand::Dead(arguments) => peek::dead(global, &arguments).await?,
+        QueueCommand::Cancel { target, ids } => {
+            cancel(&target.open(global).await?, &ids, format).await?
+        }
+        QueueCommand::Pause(target) => {
+            target.open(global).await?.pause().await?;
+            report_pause(true, format)?;
+        }
+        QueueCommand::Resume(target) => {
+            target.open(global).await?.resume().await?;
+            report_pause(false, format)?;
+        }
+        QueueCommand::Policy(arguments) => policy::run(global, &arguments).await?,
         QueueCommand::Replay { target, id: None } => {
-            report("replayed", target.open(global).await?.replay().await?, format)?;
+            report("replayed", target.find(global).await?.replay().await?, format)?;
         }
         QueueCommand::Replay { target, id: Some(id) } => {
-            if !target.open(global).await?.replay_one(&id).await? {
+            if !target.find(global).await?.replay_one(&id).await? {
                 return Err(Failure::new(
                     Kind::NotFound,
                     format!("no dead message has the ID `{id}`"),
@@ -99,15 +156,51 @@ pub(crate) async fn run(
             }
             report("replayed", 1, format)?;
         }
-        QueueCommand::Purge { target, dead } => {
-            let queue = target.open(global).await?;
+        QueueCommand::Purge { target, dead, if_exists } => {
+            let queue =
+                if if_exists { target.open(global).await? } else { target.find(global).await? };
             let count = if dead { queue.purge_dead().await? } else { queue.purge().await? };
             report("purged", count, format)?;
         }
         QueueCommand::Create(target) => target.open(global).await?.create().await?,
-        QueueCommand::Delete(target) => target.open(global).await?.delete().await?,
+        QueueCommand::Delete { target, if_exists } => {
+            let queue = target.open(global).await?;
+            let found = if if_exists { Ok(()) } else { queue.check_exists().await };
+            // On a broker, a group that counts as missing can have left parts.
+            queue.delete().await.and(found)?;
+        }
     }
     Ok(Outcome::Done)
+}
+
+async fn cancel(queue: &Queue, ids: &[String], format: Format) -> Result<(), Failure> {
+    ids.iter().try_for_each(|id| Message::validate_id(id))?;
+    let mut missing = Vec::new();
+    for id in ids {
+        if !queue.cancel(id).await? {
+            missing.push(format!("`{id}`"));
+        }
+    }
+    if missing.len() < ids.len() {
+        report("cancelled", (ids.len() - missing.len()) as u64, format)?;
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let message = format!("no unfinished or dead message has the ID {}", missing.join(" or "));
+    Err(Failure::new(Kind::NotFound, message)
+        .hint("it may be done; `althing queue peek` lists the others"))
+}
+
+fn report_pause(is_paused: bool, format: Format) -> Result<(), Failure> {
+    note(format, if is_paused { "paused; running messages finish" } else { "resumed" });
+    if format == Format::Json { print_json(json!({ "paused": is_paused })) } else { Ok(()) }
+}
+
+/// Returns a message as a JSON object.
+fn message_json(message: &Message) -> Value {
+    let Message { id, key, headers, body, .. } = message;
+    json!({ "id": id, "key": key, "headers": headers, "body": json_bytes(body) })
 }
 
 fn report(what: &str, count: u64, format: Format) -> Result<(), Failure> {

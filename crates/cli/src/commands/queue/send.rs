@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::time::Duration;
 
 use althing::Queue;
-use althing::queue::Message;
+use althing::queue::{Feature, Message};
 use clap::Args;
 use serde_json::json;
 
@@ -14,7 +14,7 @@ use crate::engine::EngineArguments;
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::input::{self, Separator};
-use crate::output::{Format, Progress, print_json, print_line};
+use crate::output::{Format, Progress, print_json, print_line, warn};
 
 /// Arguments of `althing queue send`.
 #[derive(Args, Debug)]
@@ -36,6 +36,7 @@ pub(crate) struct SendArguments {
     #[arg(long)]
     lines: bool,
     /// Drop the message if the queue already has one with this ID; RabbitMQ and Kafka keep both
+    /// [default: a generated one]
     #[arg(long)]
     id: Option<String>,
     /// Deliver it after the earlier messages with this key
@@ -56,9 +57,17 @@ pub(super) async fn run(global: &GlobalArguments, arguments: SendArguments) -> R
     (message.id, message.key) = (arguments.id, arguments.order_key);
     // With --lines, an empty prefix would give every batch the same IDs.
     message.id.as_deref().map_or(Ok(()), Message::validate_id)?;
+    if let Some(id) = message.id.as_deref().filter(|id| Message::is_generated_id(id)) {
+        return Err(Failure::usage(format!("`{id}` is a generated ID, which drops no duplicates"))
+            .hint(format!("put a word before it, as in --id forwarded-{id}")));
+    }
     let trace = input::non_blank_env_variable("TRACEPARENT").map(|it| ("traceparent".into(), it));
     message.headers.extend(trace.into_iter().chain(arguments.header));
     let queue = arguments.engine.connect(global).await?.queue(&arguments.queue);
+    let mut id = message.id.clone().filter(|_| !arguments.lines);
+    if message.id.is_some() && !queue.guarantees().await?.supports(Feature::Deduplication) {
+        warn("this engine stores duplicates; only the consumers can drop them by their ID");
+    }
     let (stored, duplicates) = if arguments.lines {
         send_lines(&queue, &message).await?
     } else {
@@ -66,12 +75,17 @@ pub(super) async fn run(global: &GlobalArguments, arguments: SendArguments) -> R
             Some(body) => body.into_encoded_bytes(),
             None => read_body(queue.guarantees().await?.message_bytes_max)?,
         };
-        queue.send(message).await.map(|sent| (sent.stored, sent.duplicates))?
+        let sent = queue.send(message).await?;
+        id = id.or_else(|| sent.generated_id());
+        (sent.stored, sent.duplicates)
     };
     match global.format() {
-        Format::Json => print_json(json!({ "sent": stored, "duplicates": duplicates })),
+        Format::Json => print_json(json!({ "sent": stored, "duplicates": duplicates, "id": id })),
         Format::Table if duplicates > 0 => print_line(format!("{stored} sent, {duplicates} known")),
-        Format::Table => print_line(format!("{stored} sent")),
+        Format::Table => match id {
+            Some(id) => print_line(format!("{stored} sent, with the ID {id}")),
+            None => print_line(format!("{stored} sent")),
+        },
         Format::Raw => print_line(stored),
     }
 }

@@ -1,0 +1,247 @@
+//! `althing cron`: runs a command or sends a message at each tick, once among several machines.
+
+use std::ffi::OsString;
+use std::num::NonZero;
+use std::time::{Duration, SystemTime};
+
+use althing::queue::Message;
+use althing::schedule::{Cron, Missed, Schedule, Status, Tick};
+use clap::{ArgGroup, Args, ValueEnum};
+use serde_json::json;
+use tokio::process::Command;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::jobs::needs::find_own_program;
+use crate::engine::EngineArguments;
+use crate::failure::{Failure, Kind};
+use crate::global::GlobalArguments;
+use crate::logging::with_logging;
+use crate::outcome::Outcome;
+use crate::output::{self, Format, note, print, print_json};
+use crate::runner::{Capture, Runner};
+use crate::signals::{Signals, exit_code};
+use crate::{duration, reason};
+
+/// Arguments of `althing cron`.
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("action").required(true).multiple(true), after_help = "\
+Start it on any number of machines: each tick runs on one of them, and never beside an earlier one.
+The command gets ALTHING_SCHEDULE, ALTHING_TICK and ALTHING_TOKEN. A tick that fails is logged and
+not repeated; with --send, the queue repeats it. The first Ctrl-C waits for a running command, and
+the second kills it.
+
+Examples:
+  althing cron report '30 2 * * MON-FRI' --zone Europe/Berlin -- ./report
+  althing cron cleanup '*/5 * * * *' --send chores --body cleanup
+  althing cron '0 0 L * *' --next 5")]
+pub(crate) struct CronArguments {
+    /// Name of the schedule, the same on all machines
+    #[arg(required_unless_present = "list")]
+    name: Option<String>,
+    /// MINUTE HOUR DAY MONTH WEEKDAY in quotes, with the seconds before them if needed, or a name
+    /// such as @daily
+    #[arg(required_unless_present_any = ["list", "delete", "next"])]
+    expression: Option<String>,
+    /// Time zone of the expression, such as Europe/Berlin
+    #[arg(long, default_value = "UTC", visible_alias = "tz", alias = "timezone")]
+    zone: String,
+    /// Ticks that were due during an outage or an earlier run
+    #[arg(long, value_name = "RULE", default_value = "latest", ignore_case = true)]
+    missed: Rule,
+    /// End a command after this time, with SIGTERM and 3 seconds later SIGKILL
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with = "send")]
+    time_limit: Option<Duration>,
+    /// How long a crash during a tick holds up the next
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration::parse)]
+    lease: Duration,
+    /// Send a message to this queue instead of running a command
+    #[arg(long, value_name = "QUEUE", group = "action", conflicts_with = "command")]
+    send: Option<String>,
+    /// Body of that message [default: the time of the tick]
+    #[arg(long, requires = "send", conflicts_with = "command")]
+    body: Option<String>,
+    /// Key of that message, so that its handlers do not overlap
+    #[arg(long, value_name = "KEY", requires = "send", conflicts_with = "command")]
+    order_key: Option<String>,
+    /// The engine that has that queue [default: --engine]
+    #[arg(long, value_name = "URL", env = "ALTHING_CRON_TO", hide_env_values = true)]
+    to: Option<String>,
+    /// Print this many coming ticks, and exit
+    #[arg(long, value_name = "COUNT", group = "action")]
+    next: Option<NonZero<u16>>,
+    /// List the schedules with their last ticks
+    #[arg(long, group = "action", conflicts_with_all = ["name", "next", "send", "command"])]
+    list: bool,
+    /// Forget the schedule's last tick; stop its processes first
+    #[arg(long, group = "action")]
+    #[arg(conflicts_with_all = ["expression", "list", "next", "send", "command"])]
+    delete: bool,
+    #[command(flatten)]
+    engine: EngineArguments,
+    /// Command and its arguments
+    #[arg(last = true, group = "action")]
+    command: Vec<OsString>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Rule {
+    /// Run the latest of them as soon as possible
+    Latest,
+    /// Run none, except that a tick can start up to a minute late after an outage
+    Skip,
+    /// Run all in order, up to the latest 1,000
+    All,
+}
+
+/// Runs `althing cron`.
+pub(crate) async fn run(
+    global: &GlobalArguments,
+    arguments: &CronArguments,
+) -> Result<Outcome, Failure> {
+    let (name, format) = (arguments.name.as_deref().unwrap_or_default(), global.format());
+    if arguments.list {
+        list(&arguments.engine.connect(global).await?.list_schedules().await?, format)?;
+        return Ok(Outcome::Done);
+    }
+    if arguments.delete {
+        arguments.engine.connect(global).await?.delete_schedule(name).await?;
+        return Ok(Outcome::Done);
+    }
+    // `--next` needs no name.
+    let cron = Cron::new(arguments.expression.as_deref().unwrap_or(name))?.zone(&arguments.zone)?;
+    let Some(count) = arguments.next else {
+        return with_logging(
+            "warn,althing::schedule=info",
+            None,
+            serve(global, arguments, name, cron),
+        )
+        .await;
+    };
+    let ticks =
+        cron.ticks_after(SystemTime::now()).take(count.get().into()).map(|it| cron.format(it));
+    match format {
+        Format::Json => print_json(json!({ "ticks": ticks.collect::<Vec<_>>() }))?,
+        Format::Table | Format::Raw => {
+            print(ticks.map(|it| it + "\n").collect::<String>().as_bytes())?
+        }
+    }
+    Ok(Outcome::Done)
+}
+
+async fn serve(
+    global: &GlobalArguments,
+    arguments: &CronArguments,
+    name: &str,
+    cron: Cron,
+) -> Result<Outcome, Failure> {
+    // A machine without the program would take ticks from the others, and fail them.
+    if let Some(program) = arguments.command.first()
+        && find_own_program(program.as_encoded_bytes()).is_none()
+    {
+        let message = format!("cannot run `{}`: there is no such program", program.display());
+        return Err(Failure::new(Kind::Other, message).hint("for a script, write `-- sh -c '...'`"));
+    }
+    let althing = arguments.engine.connect(global).await?;
+    let missed = match arguments.missed {
+        Rule::Latest => Missed::Latest,
+        Rule::Skip => Missed::Skip,
+        Rule::All => Missed::All,
+    };
+    let schedule = althing.schedule(name, cron.clone()).missed(missed).lease(arguments.lease);
+    let mut signals = Signals::listen()?;
+    let next = cron.next_after(SystemTime::now()).map(|it| cron.format(it)).unwrap_or_default();
+    note(global.format(), &format!("the next tick is at {next}"));
+    let outcome = if let Some(queue) = &arguments.send {
+        let destination = match &arguments.to {
+            Some(url) => EngineArguments::from_url(url).connect(global).await?,
+            None => althing.clone(),
+        };
+        let message = |tick: Tick| {
+            let mut message =
+                Message::new(arguments.body.clone().unwrap_or_else(|| cron.format(tick.time)));
+            message.key.clone_from(&arguments.order_key);
+            message
+        };
+        let queue = destination.queue(queue);
+        tokio::select! {
+            ended = schedule.send(&queue, message) => match ended? {},
+            signal = signals.received() => Ok(Outcome::Exit(exit_code(signal))),
+        }
+    } else {
+        run_commands(&schedule, (name, &cron), arguments, signals).await
+    };
+    althing.close().await;
+    outcome
+}
+
+async fn run_commands(
+    schedule: &Schedule,
+    (name, cron): (&str, &Cron),
+    CronArguments { command: words, time_limit, .. }: &CronArguments,
+    mut signals: Signals,
+) -> Result<Outcome, Failure> {
+    let runner = Runner::new()?.kill_leftovers();
+    let handler = async |tick: Tick| {
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]).envs([
+            ("ALTHING_SCHEDULE", name.to_owned()),
+            ("ALTHING_TICK", cron.format(tick.time)),
+            ("ALTHING_TOKEN", tick.token.to_string()),
+        ]);
+        let captures = [Capture::Inherit, Capture::TailAndEcho(reason::TAIL_BYTES)];
+        match runner
+            .run(&mut command, &[], captures, sleep(time_limit.unwrap_or(Duration::MAX)))
+            .await
+        {
+            Ok(finished) if finished.status.success() && !finished.was_terminated => Ok(()),
+            Ok(finished) => Err(reason::describe(&finished, *time_limit)),
+            Err(error) => Err(format!("cannot run `{}`: {error}", words[0].display())),
+        }
+    };
+    let (stopped, mut stop) = watch::channel(None);
+    let twice = async {
+        stopped.send_replace(Some(signals.received().await));
+        signals.received().await;
+    };
+    let stop = async { drop(stop.wait_for(Option::is_some).await) };
+    tokio::select! {
+        ended = schedule.run_until(stop, handler) => ended?,
+        () = twice => {}
+    }
+    Ok(stopped.borrow().map_or(Outcome::Done, |signal| Outcome::Exit(exit_code(signal))))
+}
+
+fn list(schedules: &[Status], format: Format) -> Result<(), Failure> {
+    const COLUMNS: [&str; 7] = ["name", "expression", "zone", "next", "last", "machine", "outcome"];
+    let fields = |Status { name, expression, zone, last, outcome, .. }: &Status| {
+        let cron = Cron::new(expression).and_then(|it| it.zone(zone)).ok();
+        let show = |time| cron.as_ref().map(|it| it.format(time));
+        let outcome = last.as_ref().map(|_| match outcome {
+            None => "started".to_owned(),
+            Some(Ok(())) => "done".to_owned(),
+            Some(Err(reason)) => format!("failed: {reason}"),
+        });
+        let next = cron.as_ref().and_then(|it| it.next_after(SystemTime::now())).and_then(show);
+        let (last, machine) = last.clone().unzip();
+        let [name, expression, zone] = [name, expression, zone].map(|it| Some(it.clone()));
+        [name, expression, zone, next, last.and_then(show), machine, outcome]
+    };
+    let cells = |it| fields(it).map(|field| field.unwrap_or_else(|| "-".to_owned()));
+    match format {
+        Format::Json => {
+            let object = |it| COLUMNS.into_iter().zip(fields(it)).collect::<serde_json::Value>();
+            print_json(json!({ "schedules": schedules.iter().map(object).collect::<Vec<_>>() }))
+        }
+        Format::Raw => {
+            let lines = schedules.iter().map(|it| output::tab_separated_row(&cells(it)));
+            print(lines.collect::<String>().as_bytes())
+        }
+        Format::Table => {
+            let mut table = output::table(&COLUMNS);
+            let cut = |cell: String| cell.chars().take(80).collect::<String>();
+            table.add_rows(schedules.iter().map(|it| cells(it).map(cut)));
+            print(output::table_text(&table).as_bytes())
+        }
+    }
+}

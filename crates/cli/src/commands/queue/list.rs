@@ -1,0 +1,139 @@
+//! `althing queue list`: counts the messages of each group.
+
+use std::time::Duration;
+
+use althing::ErrorKind;
+use althing::queue::{Counts, Feature, GroupName};
+use clap::Args;
+use serde_json::{Map, Value, json};
+
+use crate::duration;
+use crate::engine::EngineArguments;
+use crate::failure::{Failure, Kind};
+use crate::global::GlobalArguments;
+use crate::output::{self, Format, print, print_json};
+
+/// Arguments of `althing queue list`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+For each group, sent = done + ready + leased + delayed + dead + purged. OLDEST is how long the
+oldest ready message has waited, also behind its key. A broker that cannot list its queues needs
+QUEUE, and one that keeps no totals shows `-` (null in JSON) for them.
+
+Examples:
+  althing queue list --engine postgres://db/app
+  althing queue list mail -o json | jq '.groups[].ready'")]
+pub(crate) struct ListArguments {
+    /// List only this queue
+    queue: Option<String>,
+    /// List only this group
+    #[arg(long)]
+    group: Option<String>,
+    #[command(flatten)]
+    engine: EngineArguments,
+}
+
+pub(super) async fn run(
+    global: &GlobalArguments,
+    arguments: &ListArguments,
+) -> Result<(), Failure> {
+    let althing = arguments.engine.connect(global).await?;
+    let any = althing.queue(arguments.queue.as_deref().unwrap_or(GroupName::DEFAULT));
+    let guarantees = any.guarantees().await?;
+    let (queue, group) = (arguments.queue.as_deref(), arguments.group.as_deref());
+    let mut names = match queue {
+        Some(queue) if !guarantees.supports(Feature::ListGroups) => {
+            vec![GroupName::new(queue, group.unwrap_or(GroupName::DEFAULT))?]
+        }
+        _ => althing.list_queues().await?,
+    };
+    names.retain(|it| {
+        queue.is_none_or(|name| name == it.queue()) && group.is_none_or(|name| name == it.group())
+    });
+    if names.is_empty() && (queue.is_some() || group.is_some()) {
+        let Some(queue) = queue else {
+            let message = format!("no queue has the group `{}`", group.unwrap_or_default());
+            return Err(Failure::new(Kind::NotFound, message).hint("leave out --group"));
+        };
+        althing.queue(queue).group(group.unwrap_or(GroupName::DEFAULT)).check_exists().await?;
+    }
+    let (mut rows, is_only) = (Vec::new(), queue.is_some() && names.len() == 1);
+    for name in names {
+        let group = althing.queue(name.queue()).group(name.group());
+        let is_paused = match group.control().await {
+            Err(error) if error.kind() == ErrorKind::NotFound && !is_only => {
+                output::warn(&format!("{}; `althing queue create` mends it", error.message()));
+                continue;
+            }
+            control => control?.is_paused,
+        };
+        let counts = group.counts().await?;
+        rows.push((fields(&name, &counts, guarantees.supports(Feature::Totals)), is_paused));
+    }
+    let cells = |row: &[Value]| row.iter().zip(COLUMNS).map(cell).collect::<Vec<_>>();
+    match global.format() {
+        Format::Json => {
+            let object = |(row, is_paused)| {
+                let fields = COLUMNS.map(str::to_owned).into_iter().zip(row);
+                fields.chain([("paused".to_owned(), json!(is_paused))]).collect::<Map<_, _>>()
+            };
+            print_json(json!({ "groups": rows.into_iter().map(object).collect::<Vec<_>>() }))
+        }
+        Format::Raw => {
+            let lines = rows.iter().map(|(row, _)| output::tab_separated_row(&cells(row)));
+            print(lines.collect::<String>().as_bytes())
+        }
+        Format::Table => {
+            let mut table = output::table(&COLUMNS.map(|name| name.trim_end_matches("_seconds")));
+            for (row, is_paused) in &rows {
+                let mut cells = cells(row);
+                cells[1] += if *is_paused { " (paused)" } else { "" };
+                table.add_row(cells);
+            }
+            (2..COLUMNS.len()).for_each(|column| table.align_right(column));
+            print(output::table_text(&table).as_bytes())
+        }
+    }
+}
+
+const COLUMNS: [&str; 11] = [
+    "queue",
+    "group",
+    "sent",
+    "done",
+    "ready",
+    "leased",
+    "delayed",
+    "dead",
+    "purged",
+    "duplicates",
+    "oldest_seconds",
+];
+
+fn fields(name: &GroupName, counts: &Counts, has_totals: bool) -> [Value; COLUMNS.len()] {
+    let total = |count: u64| json!(has_totals.then_some(count));
+    [
+        json!(name.queue()),
+        json!(name.group()),
+        total(counts.sent),
+        total(counts.done),
+        json!(counts.ready),
+        json!(counts.leased),
+        json!(counts.delayed),
+        json!(counts.dead),
+        total(counts.purged),
+        total(counts.duplicates),
+        json!(counts.oldest.map(|age| age.as_secs())),
+    ]
+}
+
+fn cell((value, column): (&Value, &str)) -> String {
+    match (value, value.as_u64()) {
+        (Value::Null, _) => "-".to_owned(),
+        (Value::String(text), _) => text.clone(),
+        (_, Some(seconds)) if column == "oldest_seconds" => {
+            duration::show(Duration::from_secs(seconds))
+        }
+        _ => value.to_string(),
+    }
+}
