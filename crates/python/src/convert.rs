@@ -10,7 +10,7 @@ use pyo3::prelude::*;
 /// Converts an error into its exception of `althing.errors`.
 pub(crate) fn raise(error: Error) -> PyErr {
     let class = match error.kind() {
-        ErrorKind::Input => "InvalidInput",
+        ErrorKind::Input | ErrorKind::NotFound => "InvalidInput",
         ErrorKind::Unsupported => "Unsupported",
         ErrorKind::Unsafe => "Unsafe",
         ErrorKind::Denied => "Denied",

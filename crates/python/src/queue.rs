@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use althing::queue::{self, Consumer, ConsumerBuilder, Counts, GroupName, Message, Settled, State};
 use althing::{Althing, Error, ErrorKind};
@@ -70,6 +70,8 @@ struct Settings {
     attempts: u32,
     backoff: (Seconds, Seconds),
     isolate: bool,
+    time_limit: Option<Seconds>,
+    poll: Option<Seconds>,
 }
 
 /// `althing.Message`.
@@ -208,7 +210,8 @@ impl Settings {
     fn apply(self, builder: ConsumerBuilder) -> ConsumerBuilder {
         let (first, longest) = self.backoff;
         let builder = builder.lease(self.lease.0).attempts(self.attempts).isolate(self.isolate);
-        builder.backoff(first.0, longest.0)
+        let builder = self.time_limit.into_iter().fold(builder, |it, limit| it.time_limit(limit.0));
+        self.poll.into_iter().fold(builder, |it, poll| it.poll(poll.0)).backoff(first.0, longest.0)
     }
 }
 
@@ -229,6 +232,8 @@ pub(crate) struct Delivery {
     attempt: u32,
     #[pyo3(get)]
     token: u64,
+    /// The time limit, and when the message was received.
+    limit: Option<(Duration, Instant)>,
     delivery: Shared<queue::Delivery>,
     is_given_back: AtomicBool,
 }
@@ -243,6 +248,12 @@ impl Delivery {
     #[getter]
     fn is_held(&self) -> bool {
         matches!(self.delivery.peek(queue::Delivery::is_held), Ok(Some(true)))
+    }
+
+    /// The seconds until the time limit, which are negative after it.
+    #[getter]
+    fn time_left(&self) -> Option<f64> {
+        self.limit.map(|(limit, start)| limit.as_secs_f64() - start.elapsed().as_secs_f64())
     }
 
     /// Whether this process has yet to report an outcome.
@@ -301,8 +312,9 @@ impl Delivery {
         delivery.release_on_drop();
         let (message, attempt) = (delivery.message().clone(), delivery.attempt());
         let token = delivery.token().number();
+        let limit = delivery.time_limit().map(|limit| (limit, Instant::now()));
         let delivery = Shared::new(process, delivery);
-        Self { message, attempt, token, delivery, is_given_back: AtomicBool::new(false) }
+        Self { message, attempt, token, limit, delivery, is_given_back: AtomicBool::new(false) }
     }
 
     fn settle(

@@ -4,6 +4,7 @@ import asyncio
 import gc
 import subprocess
 import sys
+import time
 from pathlib import Path
 from queue import Empty
 
@@ -48,6 +49,47 @@ def test_a_poison_message_ends_among_the_dead_and_is_replayed(client: Client, na
     with pytest.raises(althing.InvalidInput, match="already"):
         delivery.done()
     assert queue.purge(dead=True) == 1
+
+
+def test_a_time_limit_interrupts_the_block_and_fails_the_attempt(client: Client, name: str) -> None:
+    queue = client.queue(name, attempts=1, time_limit=0.2)
+    queue.put("hangs")
+    with pytest.raises(althing.TimeLimitExceeded), queue.get():
+        time.sleep(TIMEOUT)
+    [dead] = queue.dead()
+    assert "time limit" in dead.reason
+    queue.put("ends early")
+    with queue.get() as delivery:
+        delivery.done()
+        time.sleep(0.4)
+
+
+def test_a_thread_that_cannot_be_interrupted_loses_its_message(althing_url: str) -> None:
+    def hang(queue: althing.Queue) -> None:
+        with queue.get() as delivery:
+            eventually(lambda: queue.counts().dead == 1)
+            assert not delivery.held
+
+    with althing.connect(althing_url) as client:
+        queue = client.queue("mail", attempts=1, time_limit=0.1)
+        queue.put("hangs")
+        assert isinstance(in_thread(hang, queue).exception(TIMEOUT), althing.Lost)
+
+
+def test_a_time_limit_cancels_only_the_block_of_a_task(althing_url: str) -> None:
+    async def main() -> None:
+        async with await aio.connect(althing_url) as client:
+            queue = client.queue("mail", backoff=(0, 0), time_limit=0.2)
+            await queue.put("hangs")
+            with pytest.raises(althing.TimeLimitExceeded):
+                async with await queue.get():
+                    await asyncio.Event().wait()
+            async with await queue.get(TIMEOUT) as delivery:
+                assert delivery.attempt == 2
+                await delivery.done()
+                await asyncio.sleep(0.4)
+
+    asyncio.run(main())
 
 
 def test_after_a_crash_on_their_last_attempt_messages_come_one_at_a_time(tmp_path: Path) -> None:

@@ -43,6 +43,8 @@ class Consuming(NamedTuple):
     attempts: int
     backoff: tuple[Duration, Duration]
     isolate: bool
+    time_limit: Duration | None
+    poll: Duration | None
 
 
 class Session:

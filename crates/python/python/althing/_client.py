@@ -115,6 +115,8 @@ class Client(ClientBase):
         attempts: int = 5,
         backoff: tuple[Duration, Duration] = (1, 300),
         isolate: bool = True,
+        time_limit: Duration | None = None,
+        poll: Duration | None = None,
     ) -> Queue:
         """Returns one group of the message queue with this name.
 
@@ -127,8 +129,12 @@ class Client(ClientBase):
             isolate: After a crash on its last attempt, a message gets one more. Meanwhile, this
                 client's queues with the same arguments return no other. Turn it off if one thread
                 waits without limit to fill a batch.
+            time_limit: The time after which an attempt has failed. The `with` block of a delivery
+                raises `TimeLimitExceeded` then, in the main thread and in a task of asyncio.
+            poll: The longest interval at which an idle consumer asks the engine.
         """
-        return Queue(self._session, name, group, Consuming(lease, attempts, backoff, isolate))
+        settings = Consuming(lease, attempts, backoff, isolate, time_limit, poll)
+        return Queue(self._session, name, group, settings)
 
     def jobs(self, name: str, *, slots: int | None = None, lease: Duration = 15) -> Jobs:
         """Returns an executor whose calls run on all workers of this name.

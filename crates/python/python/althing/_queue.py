@@ -1,10 +1,14 @@
 """Message queues."""
 
-from collections.abc import Iterable, Iterator, Mapping
+import threading
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack
 from queue import Empty
 from types import TracebackType
 from typing import Any, Self
 
+from . import _althing
+from ._alarm import alarm
 from ._base import DeliveryBase, QueueBase, iterate, unless_failing
 from .records import Counts, DeadMessage, Duration
 
@@ -16,29 +20,44 @@ class Delivery(DeliveryBase):
     outcome raises `Lost` if another consumer has taken the message over, or the client is closed.
     """
 
+    def __init__(self, native: _althing.Delivery, queue: QueueBase) -> None:
+        super().__init__(native, queue)
+        self._timer = ExitStack()
+
     def done(self) -> None:
         """Completes the message."""
-        self._native.done().wait()
+        self._end(self._native.done)
 
     def retry(self, reason: str, *, delay: Duration | None = None) -> None:
         """Reports a failed attempt. After the last one, the message is dead with this reason."""
-        self._native.retry(reason, delay).wait()
+        self._end(lambda: self._native.retry(reason, delay))
 
     def reject(self, reason: str) -> None:
         """Makes the message dead now, because another attempt cannot succeed."""
-        self._native.reject(reason).wait()
+        self._end(lambda: self._native.reject(reason))
 
     def release(self) -> None:
         """Gives the message back without counting an attempt."""
-        self._native.release().wait()
+        self._end(self._native.release)
+
+    def _end(self, start: Callable[[], _althing.Call[object]]) -> None:
+        self._stop_timer()
+        start().wait()
+
+    def _stop_timer(self) -> None:
+        # Only the thread that has set a signal handler can restore it.
+        if threading.current_thread() is threading.main_thread():
+            self._timer.close()
 
     def __enter__(self) -> Self:
         self._enter()
+        self._timer.enter_context(alarm(self._native.time_left))
         return self
 
     def __exit__(
         self, kind: type | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
+        self._stop_timer()
         if call := self._start_exit(error):
             with unless_failing(error):
                 call.wait()

@@ -37,6 +37,10 @@ class Lost(Error):
     """The lock, leadership or message is no longer held. Another client may have it."""
 
 
+class TimeLimitExceeded(Error, TimeoutError):
+    """The `with` block of a delivery has exceeded its time limit. The attempt has failed."""
+
+
 class NotHeld(Error, RuntimeError):
     """`release` was called on a lock that was not acquired."""
 

@@ -101,9 +101,12 @@ class Client(ClientBase):
         attempts: int = 5,
         backoff: tuple[Duration, Duration] = (1, 300),
         isolate: bool = True,
+        time_limit: Duration | None = None,
+        poll: Duration | None = None,
     ) -> Queue:
         """Returns one group of the message queue with this name."""
-        return Queue(self._session, name, group, Consuming(lease, attempts, backoff, isolate))
+        settings = Consuming(lease, attempts, backoff, isolate, time_limit, poll)
+        return Queue(self._session, name, group, settings)
 
     def jobs(self, name: str, *, slots: int | None = None, lease: Duration = 15) -> Jobs:
         """Returns an executor for `loop.run_in_executor` and `async with`."""

@@ -1,12 +1,15 @@
 """Message queues."""
 
+import asyncio
 from collections.abc import AsyncIterator, Iterable, Mapping
 from queue import Empty
 from types import TracebackType
 from typing import Any, Self
 
 from .. import _althing
+from .._alarm import REASON
 from .._base import DeliveryBase, QueueBase, unless_failing
+from ..errors import TimeLimitExceeded
 from ..records import Counts, DeadMessage, Duration
 from . import _loop
 
@@ -21,37 +24,56 @@ class Delivery(DeliveryBase):
     def __init__(self, native: _althing.Delivery, queue: QueueBase) -> None:
         super().__init__(native, queue)
         self._receiver = _loop.own_fate()
+        self._timer: asyncio.Timeout | None = None
 
     def _is_receiver_cancelled(self) -> bool:
         return self._receiver.is_cancelled()
 
     async def done(self) -> None:
         """Completes the message."""
-        await _loop.wait(self._native.done())
+        await self._end(self._native.done())
 
     async def retry(self, reason: str, *, delay: Duration | None = None) -> None:
         """Reports a failed attempt. After the last one, the message is dead with this reason."""
-        await _loop.wait(self._native.retry(reason, delay))
+        await self._end(self._native.retry(reason, delay))
 
     async def reject(self, reason: str) -> None:
         """Makes the message dead now, because another attempt cannot succeed."""
-        await _loop.wait(self._native.reject(reason))
+        await self._end(self._native.reject(reason))
 
     async def release(self) -> None:
         """Gives the message back without counting an attempt."""
-        await _loop.wait(self._native.release())
+        await self._end(self._native.release())
+
+    async def _end(self, call: _althing.Call[object]) -> None:
+        if self._timer and not self._timer.expired():
+            self._timer.reschedule(None)
+        await _loop.wait(call)
 
     async def __aenter__(self) -> Self:
         self._enter()
+        if (seconds := self._native.time_left) is not None:
+            self._timer = await asyncio.timeout(seconds).__aenter__()
         return self
 
     async def __aexit__(
-        self, kind: type | None, error: BaseException | None, traceback: TracebackType | None
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
     ) -> None:
+        timer, self._timer, overdue = self._timer, None, None
+        try:
+            if timer:
+                await timer.__aexit__(kind, error, traceback)
+        except TimeoutError:
+            overdue = TimeLimitExceeded(REASON)
         # A coroutine that is being closed cannot wait any more.
-        if (call := self._start_exit(error)) and kind is not GeneratorExit:
+        if (call := self._start_exit(overdue or error)) and kind is not GeneratorExit:
             with unless_failing(error):
                 await _loop.wait(call)
+        if overdue:
+            raise overdue from error
 
 
 class Queue(QueueBase):
