@@ -60,6 +60,14 @@ struct LibraryPage;
 struct QueuesPage;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/queues-in-production.md")]
+struct QueuesInProductionPage;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/schedules.md")]
+struct SchedulesPage;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/outbox.md")]
 struct OutboxPage;
 

@@ -7,24 +7,15 @@ use std::time::{Duration, Instant};
 
 use althing::queue::engine::Listing;
 use althing::queue::{Consumer, Counts, Delivery, Feature, GroupName, Message, Record, State};
-use althing::{Error, ErrorKind, Queue};
+use althing::{Error, ErrorKind};
 use futures_util::future::select_all;
 use futures_util::{FutureExt as _, TryStreamExt as _};
 use tokio::sync::Barrier;
 use tokio::time::sleep;
 
-use super::{Context, is_soak, receive, receives_nothing, start, text};
+use super::{BRIEFLY, Context, is_soak, kind, receive, receives_nothing, send, start, text};
 
-const BRIEFLY: Duration = Duration::from_millis(700);
 const NO_BACKOFF: Duration = Duration::ZERO;
-
-fn kind<T>(result: Result<T, Error>) -> Option<ErrorKind> {
-    result.err().map(|error| error.kind())
-}
-
-async fn send<M: Into<Message>>(queue: &Queue, messages: impl IntoIterator<Item = M>) {
-    queue.send_all(messages).await.expect("the messages are stored");
-}
 
 /// Returns whether the engine lacks `feature`. If so, asserts that it rejects `message`.
 async fn refuses(context: &Context, feature: Feature, message: Message) -> bool {
@@ -69,8 +60,10 @@ pub(super) async fn a_message_arrives_unchanged(context: Context) {
     let consumer = start(context.queue().await.consumer()).await;
     while !sent.is_empty() {
         let delivery = receive(&consumer).await;
-        let found = sent.iter().position(|message| message == delivery.message());
-        let head = delivery.message().clone();
+        let mut head = delivery.message().clone();
+        assert!(head.id.is_some());
+        head.id.take_if(|id| Message::is_generated_id(id));
+        let found = sent.iter().position(|message| *message == head);
         let (headers, size) = (&head.headers, head.size());
         sent.remove(
             found.unwrap_or_else(|| panic!("{:?} {:?} {headers:?} {size}", head.id, head.key)),

@@ -6,15 +6,20 @@
 mod child;
 mod contract;
 mod faults;
+mod handlers;
 mod jobs;
+mod operating;
+mod schedules;
 mod table;
 
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use althing::queue::{Consumer, ConsumerBuilder, Counts, Delivery, Feature, QueueGuarantees};
-use althing::{Althing, Queue};
+use althing::queue::{
+    Consumer, ConsumerBuilder, Counts, Delivery, Feature, Message, QueueGuarantees,
+};
+use althing::{Althing, Error, ErrorKind, Queue};
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use libtest_mimic::{Arguments, Trial};
 use parking_lot::Mutex;
@@ -24,6 +29,9 @@ pub use child::run_if_child;
 
 use crate::runner::runtime;
 use crate::{Deployment, TEST_TIMEOUT, connect};
+
+/// How long a case waits for something that must not happen.
+const BRIEFLY: Duration = Duration::from_millis(700);
 
 /// The name of an engine, and the function that starts it. If that returns `None`, the engine is
 /// skipped, and the function must report why.
@@ -55,6 +63,22 @@ const CASES: &[Case] = cases! {
         a_consumer_outlives_the_deletion_of_its_group
         the_counts_add_up_after_a_purge
         results_are_listed_by_position_and_by_completion;
+    handlers:
+        a_time_limit_frees_the_key_of_a_hung_handler
+        a_graceful_stop_finishes_what_runs_and_costs_no_attempt
+        a_queue_of_lower_priority_waits_for_the_higher_one
+        a_limit_of_running_messages_holds_across_consumers
+        a_stored_policy_replaces_the_settings_of_consumers
+        an_idle_consumer_is_woken_without_polling;
+    operating:
+        a_generated_id_names_a_message_and_drops_none
+        peeking_lists_each_message_in_its_state
+        a_cancelled_message_is_gone_and_frees_its_key
+        a_paused_group_delivers_nothing
+        a_missing_name_is_an_error_with_the_nearest;
+    schedules:
+        each_tick_runs_once_and_alone
+        missed_ticks_follow_their_rule;
     faults:
         a_stopped_consumer_cannot_complete_what_another_took_over
         a_message_that_kills_its_consumers_ends_among_the_dead
@@ -211,6 +235,14 @@ impl Context {
             sleep(Duration::from_millis(50)).await;
         }
     }
+}
+
+fn kind<T>(result: Result<T, Error>) -> Option<ErrorKind> {
+    result.err().map(|error| error.kind())
+}
+
+async fn send<M: Into<Message>>(queue: &Queue, messages: impl IntoIterator<Item = M>) {
+    queue.send_all(messages).await.expect("the messages are stored");
 }
 
 async fn start(consumer: ConsumerBuilder) -> Consumer {

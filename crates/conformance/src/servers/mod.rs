@@ -17,7 +17,7 @@ pub use cluster::althing;
 pub use etcd::etcd;
 pub use kafka::{kafka_mock, kafka_tansu};
 pub use mysql::{mysql, mysql_on, mysql_with};
-pub use nats::{nats, nats_cluster, nats_current_cluster};
+pub use nats::{nats, nats_cluster, nats_current_cluster, nats_with};
 pub use postgres::{
     pgbouncer, postgres, postgres_advisory, postgres_on, postgres_standby, postgres_with,
 };

@@ -12,10 +12,20 @@ use crate::{Deployment, Node, TEST_TIMEOUT, connect, free_port};
 
 /// Starts one server of NATS 2.10. Returns `None` if NATS is not installed.
 pub fn nats() -> Option<Deployment> {
+    nats_with("")
+}
+
+/// Like [`nats`], with this configuration file.
+pub fn nats_with(configuration: &str) -> Option<Deployment> {
     let mut command = Command::new(althing_testbed::nats(&suite_name())?);
     let (folder, port) = (tempfile::tempdir().expect("a temporary folder"), free_port());
     command.args(["--addr", "127.0.0.1", "--port", &port.to_string(), "--jetstream"]);
     command.arg("--store_dir").arg(folder.path());
+    if !configuration.is_empty() {
+        let file = folder.path().join("nats.conf");
+        std::fs::write(&file, configuration).expect("the file is written");
+        command.arg("--config").arg(file);
+    }
     let node = Node::new(folder.path(), "nats", format!("127.0.0.1:{port}"), command);
     let url = |addresses: &[String]| format!("nats://{}?accept=fsync", addresses[0]);
     Some(Deployment::start(folder, vec![node], url))

@@ -6,6 +6,7 @@ mod etcd_clients;
 mod forgotten_names;
 mod full_disk;
 mod mysql_server;
+mod postgres_queues;
 mod postgres_server;
 mod redis_server;
 mod sqlite_file;

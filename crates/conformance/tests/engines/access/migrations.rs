@@ -1,6 +1,7 @@
 //! The migrations of the tables and routines on PostgreSQL and MariaDB.
 
 use althing::ErrorKind;
+use althing::queue::Stage;
 use althing::schema::{Dialect, Migration, Part, Series};
 use althing_conformance::{Deployment, connect, servers};
 use futures_util::future::join_all;
@@ -11,12 +12,12 @@ use super::{administer, lock_once};
 const POSTGRES: &str = "
   INSERT INTO runs VALUES (1);
   SELECT pg_sleep(0.3);
-  CREATE OR REPLACE FUNCTION {prefix}_queue_schema_2() RETURNS void LANGUAGE sql AS $$ SELECT $$;";
+  CREATE OR REPLACE FUNCTION {prefix}_queue_schema_3() RETURNS void LANGUAGE sql AS $$ SELECT $$;";
 const MYSQL: &str = "
   INSERT INTO runs VALUES (1) $$
   DO SLEEP(0.3) $$
-  CREATE PROCEDURE {prefix}_queue_schema_2() SQL SECURITY INVOKER
-    CALL {prefix}_queue_schema_1() $$";
+  CREATE PROCEDURE {prefix}_queue_schema_3() SQL SECURITY INVOKER
+    CALL {prefix}_queue_schema_2() $$";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_migration_runs_once_on_postgres() {
@@ -46,15 +47,15 @@ async fn runs_once(
         sent.expect("it is stored");
     }
 
-    let released = Migration { version: 1, statements: "this must not run again" };
-    let migrations = vec![released, Migration { version: 2, statements }];
+    let released = |version| Migration { version, statements: "this must not run again" };
+    let migrations = vec![released(1), released(2), Migration { version: 3, statements }];
     let newer = Series { dialect, part: Part::Queues, migrations };
     let migrate = async |url: &str| newer.run(&mut url.parse().expect("a URL")).await;
     let limited = url.replace("postgres@", "app@").replace("root@", "app@");
     let denied = migrate(&limited).await.expect_err("the user may not migrate");
     let hint = denied.next_step().unwrap_or_default();
     assert!(
-        denied.kind() == ErrorKind::Denied && hint.contains("--only queues --after 1"),
+        denied.kind() == ErrorKind::Denied && hint.contains("--only queues --after 2"),
         "{denied}"
     );
     for migrated in join_all((0..6).map(|_| migrate(&url))).await {
@@ -66,4 +67,66 @@ async fn runs_once(
     assert_eq!(lock_once(&url).await, Ok(()));
     connect(&url).await.queue("mail").send("after").await.expect("an older client starts");
     assert_eq!(older[0].queue("mail").counts().await.expect("the counts").ready, 7);
+}
+
+/// The rows of a dead and a ready message without IDs, as version 1 has left them.
+const OLD_ROWS: &str = "
+  INSERT INTO althing_queue_groups (queue, name, sent, dead) VALUES ('mail', 'default', 2, 1);
+  INSERT INTO althing_queue_messages
+         (group_id, position, state, ready_at, due, token, headers, body, reason{size})
+  VALUES (1, 1, 'dead', '2026-01-01', NULL, 1790000000000000, '', 'dead', 'bad'{four}),
+         (1, 2, 'waiting', '2026-01-01', '2026-01-01', 0, '', 'ready', NULL{four});";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn version_1_keeps_its_messages_and_its_clients_on_postgres() {
+    let Some(deployment) = servers::postgres() else { return };
+    let rows = OLD_ROWS.replace("{size}", "").replace("{four}", "");
+    let claim = "SELECT * FROM althing_queue_claim('mail', 'default', 9, 60000000, 5)";
+    let tables = include_str!("../../../../engines/src/postgres/messages.sql");
+    upgrades(&deployment, Dialect::Postgres, [tables, &rows, claim].map(str::to_owned)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn version_1_keeps_its_messages_and_its_clients_on_mariadb() {
+    let Some(deployment) = servers::mysql() else { return };
+    let rows = OLD_ROWS.replace("{size}", ", size").replace("{four}", ", 4")
+        + "INSERT INTO althing_queue_results VALUES (1, 1, 1, TRUE)";
+    let claim = "CALL althing_queue_claim('mail', 'default', 9, 60000000, 5)";
+    let tables = include_str!("../../../../engines/src/mysql/messages.sql");
+    upgrades(&deployment, Dialect::MySql, [tables, &rows, claim].map(str::to_owned)).await;
+}
+
+async fn upgrades(deployment: &Deployment, dialect: Dialect, [tables, rows, claim]: [String; 3]) {
+    let althing = connect(&deployment.url()).await;
+    let migrations = vec![Migration { version: 1, statements: tables.leak() }];
+    let released = Series { dialect, part: Part::Queues, migrations };
+    released.run(&mut deployment.url().parse().expect("a URL")).await.expect("it is installed");
+    administer(deployment, &rows).await;
+
+    let queue = althing.queue("mail");
+    queue.send("new").await.expect("the tables are migrated");
+    let dead = queue.peek_page(Stage::Dead, None, 9).await.expect("listed");
+    assert_eq!((dead.len(), dead[0].time, dead[0].reason.as_deref()), (1, None, Some("bad")));
+    assert_eq!(administer(deployment, &claim).await.len(), 2, "an older client claims both");
+    assert!(administer(deployment, &claim).await.is_empty());
+    assert_eq!(queue.peek_page(Stage::Leased, None, 9).await.expect("listed").len(), 2);
+}
+
+#[tokio::test]
+async fn version_1_keeps_its_messages_on_sqlite() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let path = folder.path().join("old.db");
+    let tables =
+        include_str!("../../../../engines/src/sqlite/messages.sql").replace("{prefix}", "althing");
+    let rows = OLD_ROWS.replace("{size}", "").replace("{four}", "").replace("'2026-01-01'", "1");
+    let rows = rows.replace("'dead', 'bad'", "x'64', 'bad'").replace("'ready'", "x'72'");
+    let file = rusqlite::Connection::open(&path).expect("a new file");
+    file.execute_batch(&(tables + &rows)).expect("the statements run");
+
+    let queue = connect(&format!("sqlite:{}", path.display())).await.queue("mail");
+    queue.pause().await.expect("the tables are migrated");
+    for (stage, body, has_time) in [(Stage::Dead, b"d", false), (Stage::Ready, b"r", true)] {
+        let listed = queue.peek_page(stage, None, 9).await.expect("listed");
+        assert_eq!((&listed[0].message.body[..], listed[0].time.is_some()), (&body[..], has_time));
+    }
 }

@@ -1,0 +1,87 @@
+//! Schedules, which stand on locks, keys and queues.
+
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, SystemTime};
+
+use althing::queue::Feature;
+use althing::schedule::{Cron, Missed, Tick};
+use althing::{Error, ErrorKind};
+use futures_util::future::join_all;
+use tokio::sync::{Notify, watch};
+use tokio::time::sleep;
+
+use super::{Context, kind};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn every_second() -> Cron {
+    Cron::new("* * * * * *").expect("a valid expression")
+}
+
+pub(super) async fn each_tick_runs_once_and_alone(context: Context) {
+    // A broker has no locks.
+    if !context.supports(Feature::Control) {
+        let schedule = context.connect().await.schedule(context.name, every_second());
+        let refused = schedule.run(async |_| Ok::<_, Error>(())).await;
+        return assert_eq!(kind(refused), Some(ErrorKind::Unsupported));
+    }
+    let (ticks, is_running) = (watch::Sender::new(Vec::<Tick>::new()), Cell::new(false));
+    let handler = async |tick| {
+        assert!(!is_running.replace(true), "two ticks overlap");
+        ticks.send_modify(|ticks| ticks.push(tick));
+        // The next tick is due meanwhile.
+        let time = if ticks.borrow().len() == 2 { SECOND * 3 / 2 } else { SECOND / 10 };
+        sleep(time).await;
+        is_running.set(false);
+        Err("a tick that fails is not repeated")
+    };
+    let run = async |_| {
+        let schedule = context.connect().await.schedule(context.name, every_second());
+        let stop = async { drop(ticks.subscribe().wait_for(|it| it.len() >= 5).await) };
+        schedule.missed(Missed::All).run_until(stop, &handler).await.expect("the engine works");
+    };
+    join_all((0..3).map(run)).await;
+    let ticks = ticks.borrow().clone();
+    let follows =
+        |one: &Tick, next: &Tick| one.time + SECOND == next.time && one.token < next.token;
+    assert!(ticks.is_sorted_by(follows), "{ticks:?}");
+
+    let althing = context.connect().await;
+    let listed = althing.list_schedules().await.expect("listed");
+    let status = listed.into_iter().find(|it| it.name == context.name).expect("it is listed");
+    assert_eq!(status.last.map(|it| it.0), ticks.last().map(|it| it.time));
+    assert!(status.outcome.is_some_and(|it| it.is_err()));
+    althing.delete_schedule(context.name).await.expect("it exists");
+    assert_eq!(kind(althing.delete_schedule(context.name).await), Some(ErrorKind::NotFound));
+}
+
+pub(super) async fn missed_ticks_follow_their_rule(context: Context) {
+    if !context.supports(Feature::Control) {
+        return;
+    }
+    let althing = context.connect().await;
+    let check = async |missed: Missed| {
+        let name = format!("{}.{missed:?}", context.name);
+        let (schedule, ticks) =
+            (althing.schedule(&name, every_second()).missed(missed), RefCell::new(Vec::new()));
+        let (enough, ended) = (Notify::new(), Cell::new(SystemTime::now()));
+        let handler = async |tick: Tick| {
+            ticks.borrow_mut().push(tick.time);
+            if ticks.borrow().len() > 1 {
+                enough.notify_one();
+            } else {
+                sleep(3 * SECOND).await;
+                ended.set(SystemTime::now());
+            }
+            Ok::<_, Error>(())
+        };
+        schedule.run_until(enough.notified(), handler).await.expect("the engine works");
+        let [first, second] = ticks.take()[..] else { panic!("two ticks have run") };
+        match missed {
+            Missed::All => assert_eq!(second, first + SECOND),
+            Missed::Skip => assert!(second > ended.get()),
+            _ => assert!(second + SECOND > ended.get()),
+        }
+    };
+    join_all([Missed::Latest, Missed::Skip, Missed::All].map(check)).await;
+}

@@ -1,0 +1,131 @@
+//! What queues and relays cost a PostgreSQL server.
+
+use std::time::{Duration, Instant};
+
+use althing::outbox::{self, Outbox};
+use althing::queue::Consumer;
+use althing_conformance::bank::retry;
+use althing_conformance::{Deployment, TEST_TIMEOUT, connect, servers};
+use futures_util::future::try_join_all;
+use tokio::time::{sleep, timeout};
+use tokio_postgres::{Client, NoTls};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Returns a server that counts its statements, and a connection to it.
+async fn start() -> Option<(Deployment, Client)> {
+    let server = servers::postgres_with(&["shared_preload_libraries=pg_stat_statements"])?;
+    let url = server.url();
+    let (client, connection) = retry(async || tokio_postgres::connect(&url, NoTls).await).await;
+    tokio::spawn(connection);
+    client.batch_execute("CREATE EXTENSION pg_stat_statements").await.expect("it is installed");
+    Some((server, client))
+}
+
+async fn count(client: &Client, query: &str) -> i64 {
+    client.query_one(query, &[]).await.expect(query).get(0)
+}
+
+/// Counts the statements with this text, except those that count.
+async fn calls(client: &Client, text: &str) -> i64 {
+    let query = format!(
+        "SELECT coalesce(sum(calls), 0)::bigint FROM pg_stat_statements
+          WHERE query LIKE '%{text}%' AND query NOT LIKE '%pg_stat_statements%'"
+    );
+    count(client, &query).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_consumer_makes_at_most_one_query_a_second() {
+    let Some((server, client)) = start().await else { return };
+    let consumer =
+        connect(&server.url()).await.queue("mail").consumer().start().await.expect("it starts");
+    let measure = async {
+        sleep(Duration::from_secs(2)).await;
+        let (start, before) = (Instant::now(), calls(&client, "").await);
+        sleep(Duration::from_secs(15)).await;
+        (calls(&client, "").await - before, start.elapsed().as_secs())
+    };
+    tokio::select! {
+        received = consumer.receive() => panic!("{received:?}"),
+        (queries, seconds) = measure => {
+            println!("{queries} queries in {seconds} s");
+            assert!((1..=seconds).contains(&queries.unsigned_abs()), "{queries} in {seconds} s");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_hundred_queues_share_ten_connections() {
+    let Some((server, client)) = start().await else { return };
+    let althing = connect(&server.url()).await;
+    let mut consumers = Vec::new();
+    for queue in (0..200).map(|it| althing.queue(&format!("queue-{it}"))) {
+        queue.send("held").await.expect("stored");
+        consumers
+            .push(queue.consumer().lease(Duration::from_secs(8)).start().await.expect("it starts"));
+    }
+    // All of them renew at the same time.
+    let held = try_join_all(consumers.iter().map(Consumer::receive)).await.expect("they arrive");
+    let others = "SELECT count(*) - 1 FROM pg_stat_activity WHERE backend_type = 'client backend'";
+    let mut most = 0;
+    while calls(&client, "queue_renew(").await < 200 {
+        most = most.max(count(&client, others).await);
+        sleep(Duration::from_millis(20)).await;
+    }
+    try_join_all(held.into_iter().map(|it| it.done())).await.expect("the leases are held");
+    most = most.max(count(&client, others).await);
+    println!("{most} connections");
+    assert!(most <= 10, "{most} connections");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_burst_of_sends_shares_notifications_outside_their_transactions() {
+    let Some((server, client)) = start().await else { return };
+    let queue = connect(&server.url()).await.queue("mail");
+    try_join_all((0..400).map(|_| queue.send("burst"))).await.expect("stored");
+    let notifications = calls(&client, "pg_notify").await;
+    assert!((1..200).contains(&notifications), "{notifications} notifications");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_is_woken_again_after_its_listening_connection_breaks() {
+    let Some((server, client)) = start().await else { return };
+    let (theirs, ours) = (connect(&server.url()).await, connect(&server.url()).await);
+    let consumer = theirs.queue("mail").consumer().poll(HOUR).start().await.expect("it starts");
+    let cut =
+        "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE query LIKE 'LISTEN%'";
+    for _ in 0..2 {
+        while count(&client, cut).await == 0 {
+            assert!(timeout(Duration::from_millis(100), consumer.receive()).await.is_err());
+        }
+        ours.queue("mail").send("meanwhile").await.expect("stored");
+        let received = timeout(TEST_TIMEOUT, consumer.receive()).await.expect("it arrives");
+        received.expect("the engine works").done().await.expect("the lease is held");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_relay_is_woken_by_the_trigger_or_by_a_notification() {
+    let Some((server, client)) = start().await else { return };
+    let (outbox, broker) =
+        (Outbox::open(&server.url()).await.expect("a URL"), connect("mem:woken").await);
+    outbox.create_tables().await.expect("created");
+    for _ in 0..2 {
+        outbox.create_trigger().await.expect("created");
+    }
+    let relay = outbox.relay(&broker).await.expect("a relay").poll(HOUR);
+    let consumer = broker.queue("mail").consumer().start().await.expect("it starts");
+    let relaying = tokio::spawn(async move { relay.run().await });
+    let receive = async |time| timeout(time, consumer.receive()).await.ok().and_then(Result::ok);
+    assert!(receive(Duration::from_secs(1)).await.is_none());
+    outbox::send(&client, "mail", "by the trigger").await.expect("written");
+    receive(TEST_TIMEOUT).await.expect("it arrives").done().detach();
+
+    client.batch_execute("ALTER TABLE althing_outbox DISABLE TRIGGER ALL").await.expect("altered");
+    sleep(Duration::from_millis(500)).await;
+    outbox::send(&client, "mail", "by a notification").await.expect("written");
+    outbox::notify(&client).await.expect("sent");
+    receive(TEST_TIMEOUT).await.expect("it arrives").done().detach();
+    relaying.abort();
+}
