@@ -118,6 +118,10 @@ impl Relay {
         loop {
             let start = clock::now();
             let is_busy = self.relay_once(share, progress).await?;
+            // Another relay may reach the destination. The last one stays to say why none does.
+            if let Some(error) = progress.obstacles.outage.take().filter(|_| share.count > 1) {
+                return Err(error);
+            }
             progress.retry_pause.reset();
             if clock::since(shared_at) > if is_busy { SHARE_INTERVAL.0 } else { SHARE_INTERVAL.1 } {
                 (share, shared_at) = (self.share(&membership).await?, clock::now());
@@ -152,8 +156,6 @@ impl Relay {
         for (queue, (sequences, messages)) in self.sort_out(rows).await? {
             match self.destination.queue(&queue).send_all(messages).await {
                 Ok(_) => self.delete(&queue, &sequences).await?,
-                // Another relay may reach the destination.
-                Err(error) if error.kind() == ErrorKind::Unreachable => return Err(error),
                 Err(error) => obstacles.record_failure(&queue, &error),
             }
         }
