@@ -41,7 +41,12 @@ impl Cron {
         }
         let parser = CronParser::builder().seconds(Seconds::Optional).year(Year::Disallowed);
         let parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build();
-        let pattern = parser.parse(&expression).map_err(|error| invalid(&error))?;
+        let pattern = parser.parse(&expression).map_err(|error| match error.to_string() {
+            text if text.contains("Range out of bounds") => {
+                invalid(&"a range leaves its field or wraps around; write `22-23,0-2` for `22-2`")
+            }
+            text => invalid(&text),
+        })?;
         let cron = Self { expression: expression.clone(), pattern, zone: TimeZone::UTC };
         cron.next_after(SystemTime::now()).map(|_| cron).ok_or_else(|| invalid(&"it never ticks"))
     }
@@ -139,9 +144,20 @@ fn find_ambiguity(fields: &[&str]) -> Option<&'static str> {
         || weekday.starts_with("*/") && !matches!(day, Some("*" | "?"))
     {
         Some("crons differ on a step beside the other field of days; list the days instead")
+    } else if fields
+        .iter()
+        .rev()
+        .zip([7, 12, 31, 24, 60, 60])
+        .any(|(it, count)| has_step_over(it, count))
+    {
+        Some("a step starts again with each hour or day, so it cannot be longer than its field")
     } else {
         None
     }
+}
+
+fn has_step_over(field: &str, count: u32) -> bool {
+    field.split(',').any(|part| part.split_once('/').and_then(|it| it.1.parse().ok()) > Some(count))
 }
 
 #[cfg(test)]
@@ -186,6 +202,7 @@ mod tests {
             "0 12 * * ? *",
             "0 0 12 ? * 2",
             "@reboot",
+            "*/90 * * * *",
             "CRON_TZ=UTC 0 0 * * *",
             "0 0 */2 * MON",
             "0 0 0 * * * 2030",

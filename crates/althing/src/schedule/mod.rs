@@ -20,17 +20,19 @@
 //! a key by compare-and-set before the work starts, so no tick runs twice even if the lock is lost.
 
 mod cron;
+mod peers;
 mod record;
 
 use std::convert::Infallible;
 use std::fmt;
 use std::future::pending;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::time::{Duration, SystemTime};
 
 use tokio::time::{sleep, timeout};
 
 pub use self::cron::Cron;
+use self::peers::Peers;
 pub use self::record::Status;
 use self::record::{PREFIX, Record, time, unix};
 pub(crate) use self::record::{delete, list};
@@ -194,14 +196,54 @@ impl Schedule {
             Error::new(ErrorKind::Input, format!("invalid schedule name {:?}", self.name))
                 .with_hint(error.next_step().unwrap_or_default())
         })?;
-        let (mut stop, started) = (pin!(stop), SystemTime::now());
+        let mut stop = pin!(stop);
+        let peers = tokio::select! {
+            biased;
+            () = &mut stop => return Ok(()),
+            peers = self.begin() => peers?,
+        };
+        tokio::select! {
+            error = peers.stay() => Err(error),
+            result = self.serve(&peers, stop, act) => result,
+        }
+    }
+
+    /// Joins the other processes, and stores the expression if it is new. It has missed no tick.
+    async fn begin(&self) -> Result<Peers, Error> {
+        let (key, schedule) = (self.key(), &self.name);
+        let peers = Peers::join(self.althing.group(&key), self.lease, &self.cron).await?;
+        loop {
+            let mut record = Record::read_or_start(&self.althing, &key, &self.cron).await?;
+            if time(record.passed) > SystemTime::now() + TOLERANCE {
+                let until = self.cron.format(time(record.passed));
+                let remedy = "correct the clocks, and delete the schedule";
+                tracing::warn!(schedule, until, "the last tick is in the future; {remedy}");
+            }
+            if record.has_cron(&self.cron) {
+                return Ok(peers);
+            }
+            let before = format!("{} {}", record.expression, record.zone);
+            record.passed = record.passed.max(unix(SystemTime::now()));
+            record.set_cron(&self.cron);
+            if record.store(&self.althing, &key).await? {
+                tracing::info!(schedule, before, "the times have changed");
+                return Ok(peers);
+            }
+        }
+    }
+
+    async fn serve(
+        &self,
+        peers: &Peers,
+        mut stop: Pin<&mut impl Future<Output = ()>>,
+        act: impl AsyncFn(&mut Turn) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let mut is_first = true;
         loop {
             let mut turn = tokio::select! {
                 biased;
                 () = &mut stop => return Ok(()),
-                turn = self.next_turn(started, std::mem::take(&mut is_first)) => turn?,
+                turn = self.next_turn(peers) => turn?,
             };
             let Turn { record, tick, .. } = &mut turn;
             (record.passed, record.outcome) = (unix(tick.time), None);
@@ -215,34 +257,24 @@ impl Schedule {
     }
 
     /// Waits until a tick is due that no other process has taken.
-    async fn next_turn(&self, started: SystemTime, warns: bool) -> Result<Turn, Error> {
+    async fn next_turn(&self, peers: &Peers) -> Result<Turn, Error> {
         let (key, never) = (self.key(), || Error::new(ErrorKind::Input, "the schedule has ended"));
-        let mut record = Record::read_or_start(&self.althing, &key, &self.cron).await?;
-        if warns {
-            self.warn_about(&record);
-        }
-        let mut skipped = SystemTime::UNIX_EPOCH;
+        let mut passed = time(Record::read_or_start(&self.althing, &key, &self.cron).await?.passed);
         loop {
-            let passed = self.passed(&record, started).max(skipped);
             wait_until(self.cron.next_after(passed).ok_or_else(never)?).await;
             let lock = self.althing.lock(&key);
             let guard = persist(|| lock.acquire().lease(self.lease).into_future()).await?;
-            record = Record::read_or_start(&self.althing, &key, &self.cron).await?;
-            let (passed, now) = (self.passed(&record, started).max(skipped), SystemTime::now());
-            if let Some(time) = self.choose(passed, now) {
+            let record = Record::read_or_start(&self.althing, &key, &self.cron).await?;
+            passed = passed.max(time(record.passed));
+            let (times, now) = (peers.other_times().await?, SystemTime::now());
+            if let Some(times) = times {
+                let schedule = &self.name;
+                tracing::warn!(schedule, times, "a newer process has other times; standing by");
+            } else if let Some(time) = self.choose(passed, now) {
                 return Ok(Turn { tick: Tick { time, token: guard.token() }, guard, record });
             }
-            skipped = now;
+            passed = passed.max(now);
             let _ = timeout(FINISH_TIMEOUT, guard.release()).await;
-        }
-    }
-
-    /// Returns the time up to which no tick may start. A changed expression has missed none.
-    fn passed(&self, record: &Record, started: SystemTime) -> SystemTime {
-        if record.has_cron(&self.cron) {
-            time(record.passed)
-        } else {
-            time(record.passed).max(started)
         }
     }
 
@@ -260,23 +292,6 @@ impl Schedule {
             tracing::warn!(schedule = self.name, from, until, "missed ticks are skipped");
         }
         chosen
-    }
-
-    fn warn_about(&self, record: &Record) {
-        let schedule = &self.name;
-        if !record.has_cron(&self.cron) {
-            let Record { expression, zone, .. } = record;
-            tracing::warn!(schedule, expression, zone, "the schedule had other times until now");
-        }
-        if time(record.passed) > SystemTime::now() + TOLERANCE {
-            let until = self.cron.format(time(record.passed));
-            let remedy = "correct the clocks, and delete the schedule";
-            tracing::warn!(
-                schedule,
-                until,
-                "the last tick is in the future, so none runs; {remedy}"
-            );
-        }
     }
 
     fn key(&self) -> String {

@@ -8,9 +8,9 @@ use super::Cron;
 use crate::kv::{Entry, Write};
 use crate::queue::operating::nearest;
 use crate::queue::retry::persist;
-use crate::{Althing, Error, ErrorKind};
+use crate::{Althing, Error, ErrorKind, Kind};
 
-/// The start of the name of each schedule's key and lock.
+/// The start of the name of each schedule's key, lock and group.
 pub(super) const PREFIX: &str = "althing/schedules/";
 
 /// What a schedule has done last.
@@ -19,14 +19,16 @@ pub(super) const PREFIX: &str = "althing/schedules/";
 pub struct Status {
     /// The name of the schedule.
     pub name: String,
-    /// The expression of the process that has started it or has run its last tick.
+    /// The expression that is in force.
     pub expression: String,
-    /// The time zone of that process.
+    /// Its time zone.
     pub zone: String,
     /// The last tick that has run, and the host name of its machine.
     pub last: Option<(SystemTime, String)>,
-    /// How that tick has ended. `None` while it runs, and if its process was killed.
+    /// How that tick has ended. `None` while it runs.
     pub outcome: Option<Result<(), String>>,
+    /// The number of processes that run the schedule.
+    pub processes: usize,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,13 +111,23 @@ pub(super) fn time(unix: u64) -> SystemTime {
 }
 
 pub(crate) async fn list(althing: &Althing) -> Result<Vec<Status>, Error> {
-    let status = |entry: &Entry| {
-        let Record { expression, zone, last, outcome, .. } = Record::decode(entry)?;
+    let mut schedules = Vec::new();
+    for entry in althing.kv().list(PREFIX).await? {
+        let Record { expression, zone, last, mut outcome, .. } = Record::decode(&entry)?;
+        if last.is_some() && outcome.is_none() {
+            // A tick can end between the two reads, which changes the key.
+            let is_free =
+                althing.list_members(Kind::Lock, &entry.key).await.is_ok_and(|it| it.is_empty());
+            let is_abandoned =
+                is_free && althing.kv().get(&entry.key).await?.as_ref() == Some(&entry);
+            outcome = is_abandoned.then(|| Err("its process has ended".to_owned()));
+        }
         let (name, last) =
             (entry.key[PREFIX.len()..].to_owned(), last.map(|it| (time(it.0), it.1)));
-        Ok(Status { name, expression, zone, last, outcome })
-    };
-    althing.kv().list(PREFIX).await?.iter().map(status).collect()
+        let processes = althing.group(&entry.key).members().await?.len();
+        schedules.push(Status { name, expression, zone, last, outcome, processes });
+    }
+    Ok(schedules)
 }
 
 pub(crate) async fn delete(althing: &Althing, name: &str) -> Result<(), Error> {

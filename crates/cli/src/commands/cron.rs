@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use althing::queue::Message;
 use althing::schedule::{Cron, Missed, Schedule, Status, Tick};
 use clap::{ArgGroup, Args, ValueEnum};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -26,7 +26,7 @@ use crate::{duration, reason};
 /// Arguments of `althing cron`.
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("action").required(true).multiple(true), after_help = "\
-Start it on any number of machines: each tick runs on one of them, and never beside an earlier one.
+Start it on any number of machines: each tick runs on one of them, after the one before it.
 The command gets ALTHING_SCHEDULE, ALTHING_TICK and ALTHING_TOKEN. A tick that fails is logged and
 not repeated; with --send, the queue repeats it. The first Ctrl-C waits for a running command, and
 the second kills it.
@@ -213,24 +213,32 @@ async fn run_commands(
 }
 
 fn list(schedules: &[Status], format: Format) -> Result<(), Failure> {
-    const COLUMNS: [&str; 7] = ["name", "expression", "zone", "next", "last", "machine", "outcome"];
-    let fields = |Status { name, expression, zone, last, outcome, .. }: &Status| {
+    const COLUMNS: [&str; 8] =
+        ["name", "expression", "zone", "processes", "next", "last", "machine", "outcome"];
+    let fields = |Status { name, expression, zone, last, outcome, processes, .. }: &Status| {
         let cron = Cron::new(expression).and_then(|it| it.zone(zone)).ok();
         let show = |time| cron.as_ref().map(|it| it.format(time));
         let outcome = last.as_ref().map(|_| match outcome {
-            None => "started".to_owned(),
+            None => "running".to_owned(),
             Some(Ok(())) => "done".to_owned(),
             Some(Err(reason)) => format!("failed: {reason}"),
         });
         let next = cron.as_ref().and_then(|it| it.next_after(SystemTime::now())).and_then(show);
         let (last, machine) = last.clone().unzip();
-        let [name, expression, zone] = [name, expression, zone].map(|it| Some(it.clone()));
-        [name, expression, zone, next, last.and_then(show), machine, outcome]
+        let [name, expression, zone] = [name, expression, zone].map(|it| json!(it));
+        let [next, last, machine, outcome] =
+            [next, last.and_then(show), machine, outcome].map(Value::from);
+        [name, expression, zone, json!(processes), next, last, machine, outcome]
     };
-    let cells = |it| fields(it).map(|field| field.unwrap_or_else(|| "-".to_owned()));
+    let cell = |field| match field {
+        Value::Null => "-".to_owned(),
+        Value::String(text) => text,
+        number => number.to_string(),
+    };
+    let cells = |it| fields(it).map(cell);
     match format {
         Format::Json => {
-            let object = |it| COLUMNS.into_iter().zip(fields(it)).collect::<serde_json::Value>();
+            let object = |it| COLUMNS.into_iter().zip(fields(it)).collect::<Value>();
             print_json(json!({ "schedules": schedules.iter().map(object).collect::<Vec<_>>() }))
         }
         Format::Raw => {

@@ -78,7 +78,8 @@ const CASES: &[Case] = cases! {
         a_missing_name_is_an_error_with_the_nearest;
     schedules:
         each_tick_runs_once_and_alone
-        missed_ticks_follow_their_rule;
+        missed_ticks_follow_their_rule
+        the_times_of_the_newest_process_hold_while_it_runs;
     faults:
         a_stopped_consumer_cannot_complete_what_another_took_over
         a_message_that_kills_its_consumers_ends_among_the_dead

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use althing::queue::Feature;
 use althing::schedule::{Cron, Missed, Tick};
 use althing::{Error, ErrorKind};
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
@@ -84,4 +85,41 @@ pub(super) async fn missed_ticks_follow_their_rule(context: Context) {
         }
     };
     join_all([Missed::Latest, Missed::Skip, Missed::All].map(check)).await;
+}
+
+pub(super) async fn the_times_of_the_newest_process_hold_while_it_runs(context: Context) {
+    if !context.supports(Feature::Control) {
+        return;
+    }
+    let (althing, ticks) = (context.connect().await, watch::Sender::new(0));
+    let count = async |_| {
+        ticks.send_modify(|count| *count += 1);
+        Ok::<_, Error>(())
+    };
+    let more = async || {
+        let before = *ticks.borrow();
+        drop(ticks.subscribe().wait_for(|count| *count > before).await);
+    };
+    let stored = async || {
+        let listed = althing.list_schedules().await.expect("listed").into_iter();
+        listed.filter(|it| it.name == context.name).map(|it| it.expression).collect::<String>()
+    };
+    let deploy = async {
+        more().await;
+        let watch = async {
+            while stored().await != "0 0 29 2 *" {
+                sleep(SECOND / 20).await;
+            }
+            sleep(SECOND).await;
+            let before = *ticks.borrow();
+            sleep(3 * SECOND).await;
+            assert_eq!(*ticks.borrow(), before, "the older process stands by");
+        };
+        let newer = althing.schedule(context.name, Cron::new("0 0 29 2 *").expect("valid"));
+        newer.run_until(watch, &count).await.expect("the engine works");
+        more().await;
+    };
+    let (older, deployed) = (althing.schedule(context.name, every_second()), Notify::new());
+    let deploy = deploy.map(|()| deployed.notify_one());
+    tokio::join!(older.run_until(deployed.notified(), &count), deploy).0.expect("the engine works");
 }

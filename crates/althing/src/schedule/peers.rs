@@ -1,0 +1,46 @@
+//! The processes that run one schedule. During a deploy they can have different expressions, and
+//! that of the process that started last holds.
+
+use std::time::{Duration, SystemTime};
+
+use super::Cron;
+use crate::queue::retry::persist;
+use crate::{Error, Group, Guard};
+
+/// This process's place among them.
+pub(super) struct Peers {
+    group: Group,
+    lease: Duration,
+    /// The start of this process, a space, and its times. Later starts sort last.
+    payload: String,
+    membership: Guard,
+}
+
+impl Peers {
+    pub(super) async fn join(group: Group, lease: Duration, cron: &Cron) -> Result<Self, Error> {
+        let start = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
+        let payload = format!("{start:020} {} {}", cron.expression(), cron.zone_name());
+        let membership = persist(|| group.join(&payload).lease(lease).into_future()).await?;
+        Ok(Self { group, lease, payload, membership })
+    }
+
+    /// Joins again each time that the membership is lost.
+    pub(super) async fn stay(&self) -> Error {
+        self.membership.lost().await;
+        loop {
+            match persist(|| self.group.join(&self.payload).lease(self.lease).into_future()).await {
+                Ok(membership) => drop(membership.lost().await),
+                Err(error) => return error,
+            }
+        }
+    }
+
+    /// Returns the times of the newest process if they differ from those of this one.
+    pub(super) async fn other_times(&self) -> Result<Option<String>, Error> {
+        let members = persist(|| self.group.members()).await?;
+        let payloads = members.iter().map(|it| String::from_utf8_lossy(&it.payload).into_owned());
+        let newest = payloads.filter(|it| *it > self.payload).max();
+        let times = |payload: &str| payload.split_once(' ').map(|it| it.1.to_owned());
+        Ok(newest.and_then(|it| times(&it)).filter(|it| Some(it) != times(&self.payload).as_ref()))
+    }
+}
