@@ -8,7 +8,7 @@ use super::driver::Postgres;
 use super::errors;
 use super::schema::lease_tables_sql;
 use crate::sql::Pool;
-use crate::sql::migrations::{Migration, Part, Series};
+use crate::sql::migrations::{Migration, Part, Series, if_busy};
 use crate::sql::outbox::Dialect;
 
 const LOCKS: &[Migration] = &[Migration { version: 5, statements: include_str!("schema.sql") }];
@@ -79,7 +79,7 @@ pub(super) async fn run(
     }
     let Err(error) = pool.run(script(series, prefix, 0)).await else { return Ok(()) };
     if !matches!(errors::code(&error), Some("42501" | "3F000")) {
-        return Err(error);
+        return Err(if_busy(error));
     }
     let denied = series.denied(prefix, found, error);
     // Programs take the first tables' script from the hint, where it follows the first line.

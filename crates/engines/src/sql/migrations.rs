@@ -107,3 +107,14 @@ impl Migration {
             .replace("{expired_reason}", &LEASE_EXPIRED_REASON.replace('\'', "''"))
     }
 }
+
+/// Explains an error if it says that a migration has given up waiting for its table.
+pub(crate) fn if_busy(error: Error) -> Error {
+    let texts = ["due to lock timeout", "Lock wait timeout"];
+    if !texts.iter().any(|text| format!("{error:?}").contains(text)) {
+        return error;
+    }
+    Error::new(ErrorKind::Server, "cannot upgrade a table while a transaction or a backup uses it")
+        .with_hint("try again; the upgrade needs the table for a moment")
+        .with_source(error)
+}

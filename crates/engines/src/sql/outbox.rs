@@ -12,6 +12,7 @@ use althing_engine_api::queue::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Message};
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 
+use super::migrations::if_busy;
 use super::outbox_row::read_content;
 use super::{Driver, Lane, Pool, Row, Subscription, Value};
 
@@ -148,7 +149,7 @@ impl Dialect {
                 "SELECT FROM pg_attribute WHERE attrelid = 'althing_outbox'::regclass
                     AND attname = 'delay_ms' AND attnotnull",
                 &[
-                    "SET LOCAL lock_timeout = '2s';
+                    "SET LOCAL lock_timeout = '1s';
                    ALTER TABLE althing_outbox ALTER id DROP NOT NULL, ALTER delay_ms DROP NOT NULL",
                 ],
             ),
@@ -156,8 +157,11 @@ impl Dialect {
                 "SELECT 1 FROM information_schema.columns WHERE table_schema = DATABASE()
                     AND table_name = 'althing_outbox' AND column_name = 'delay_ms'
                     AND is_nullable = 'NO'",
-                &["ALTER TABLE althing_outbox
-                     MODIFY id VARBINARY(255) DEFAULT (UUID()), MODIFY delay_ms BIGINT DEFAULT 0"],
+                &[
+                    "SET SESSION lock_wait_timeout = 1",
+                    "ALTER TABLE althing_outbox
+                     MODIFY id VARBINARY(255) DEFAULT (UUID()), MODIFY delay_ms BIGINT DEFAULT 0",
+                ],
             ),
             Self::Sqlite => (
                 "SELECT 1 FROM pragma_table_info('althing_outbox')
@@ -257,7 +261,7 @@ impl Table {
         let (find, statements) = self.dialect.migration();
         if !self.database.run(find.to_owned(), Vec::new()).await?.is_empty() {
             for statement in statements {
-                self.database.run((*statement).to_owned(), Vec::new()).await?;
+                self.database.run((*statement).to_owned(), Vec::new()).await.map_err(if_busy)?;
             }
         }
         Ok(())
