@@ -99,7 +99,10 @@ impl Source {
                 (Ok(0), None) => clock::now() + DRAIN_TIMES.1,
                 _ => Duration::ZERO,
             };
-            inventory.update(|state| state.drained_until = drained_until);
+            inventory.update(|state| {
+                state.drained_until = drained_until;
+                state.outage.take_if(|_| found.is_ok());
+            });
             if matches!(found, Ok(1..)) && !self.reads_policy() {
                 checked = clock::now();
             }
@@ -189,7 +192,10 @@ impl Source {
     /// Pauses after an error that may pass, and gives any other to the next receiver.
     async fn report(&self, failures: &mut Failures, error: Error) {
         match failures.may_retry(&error) {
-            true => failures.pause("cannot receive messages", &error).await,
+            true => {
+                self.inventory.update(|state| state.outage = Some(error.clone()));
+                failures.pause("cannot receive messages", &error).await;
+            }
             false => self.inventory.update(|state| state.error = Some(error)),
         }
     }

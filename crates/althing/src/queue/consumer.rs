@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::Instrument as _;
 
 use super::Delivery;
@@ -72,6 +72,26 @@ impl Consumer {
             Poll::Pending
         });
         receive_first.await
+    }
+
+    /// Like [`Consumer::receive`], but returns `None` if the engine has no message for this
+    /// consumer within `wait`. It waits longer for a claim that is on its way.
+    ///
+    /// # Errors
+    /// The engine is unreachable at the end of the wait. See also [`Consumer::receive`].
+    pub async fn receive_within(&self, wait: Duration) -> Result<Option<Delivery>, Error> {
+        let nothing = async {
+            sleep(wait).await;
+            for inventory in &self.inventories {
+                inventory.wait_until(|state| state.verdict()).await?;
+            }
+            Ok(None)
+        };
+        tokio::select! {
+            biased;
+            delivery = self.receive() => delivery.map(Some),
+            nothing = nothing => nothing,
+        }
     }
 
     /// Returns whether a message is claimed ahead, so that [`Consumer::receive`] needs no request.
@@ -152,8 +172,9 @@ impl Consumer {
         self.inventories.iter().for_each(|it| it.close());
         let is_flushed = |state: &mut State| state.is_flushed().then_some(());
         let flushed = join_all(self.inventories.iter().map(|it| it.wait_until(is_flushed)));
-        // After a timeout, the leases expire.
-        let _ = timeout(CLOSE_TIMEOUT, flushed).await;
+        if timeout(CLOSE_TIMEOUT, flushed).await.is_err() {
+            tracing::warn!("the engine does not answer; claimed messages return after their lease");
+        }
     }
 
     fn update(&self, change: impl Fn(&mut State)) {

@@ -81,6 +81,8 @@ pub(super) struct State {
     pub(super) drained_until: Duration,
     /// Whether to claim once without a receiver, because a queue of lower priority has the turn.
     wants_look: bool,
+    /// Why the last request has failed, while it is being repeated.
+    pub(super) outage: Option<Error>,
     /// The error for the next receiver.
     pub(super) error: Option<Error>,
     pub(super) is_claiming: bool,
@@ -241,6 +243,13 @@ impl State {
             self.release(buffered);
         }
         self.error.take().map(Err)
+    }
+
+    /// Returns what a receiver is told who stops waiting, or `None` until a claim has ended.
+    pub(super) fn verdict(&self) -> Option<Result<(), Error>> {
+        let has_none = clock::now() < self.drained_until || self.isolation.is_some();
+        let has_none = has_none && self.buffer.is_empty();
+        self.outage.clone().map(Err).or_else(|| has_none.then_some(Ok(())))
     }
 
     /// Returns whether an idle background task has work after a message was taken.

@@ -192,6 +192,7 @@ fn an_operator_peeks_cancels_pauses_and_stores_a_policy() {
     );
     assert_eq!(code(&site.feed("queue cancel mail m-2", "")), Some(3));
 
+    site.prints("queue policy mail --backoff 100ms");
     site.prints("queue policy mail --attempts 1 --backoff 1m");
     let stored = "--attempts 1 --backoff 1m --backoff-max 5h --max-running 2\n";
     assert_eq!(site.prints("queue policy mail --max-running 2"), stored);
@@ -276,6 +277,26 @@ fn a_group_that_lost_a_part_is_not_listed_as_empty() {
         let listed = queue(&["list"]);
         listed.stdout.is_empty() && String::from_utf8_lossy(&listed.stderr).contains("lacks a part")
     });
+}
+
+#[test]
+fn an_outage_does_not_look_like_an_empty_queue() {
+    let Some(mut redis) = servers::redis() else { return };
+    let url = redis.url();
+    let command = |line: &str| {
+        let mut command = althing();
+        command.args(line.split(' ')).env("ALTHING_ENGINE", &url);
+        command
+    };
+    wait_until("Redis answers", || {
+        feed(&mut command("queue send mail first"), b"").status.success()
+    });
+    assert_eq!(feed(&mut command("queue receive mail --wait 1ms"), b"").stdout, b"first\n");
+    feed(&mut command("queue send mail second"), b"");
+    let mut consumer = Background::of(command("queue run mail --wait 5s -- echo ran"));
+    assert_eq!(consumer.line(), "ran");
+    redis.nodes()[0].kill();
+    assert!(matches!(consumer.ended().0, Some(5 | 6)));
 }
 
 #[test]

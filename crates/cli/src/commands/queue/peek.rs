@@ -167,7 +167,7 @@ async fn list(
         }
     }
     if let Some(id) = paging.id.as_ref().filter(|_| count == 0) {
-        let message = format!("no such message has the ID `{}`", printable(id.as_bytes()));
+        let message = format!("no listed message has the ID `{}`", printable(id.as_bytes()));
         return Err(Failure::new(Kind::NotFound, message).hint("it may be done"));
     }
     if format == Format::Table {

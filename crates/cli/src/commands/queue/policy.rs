@@ -65,7 +65,9 @@ impl PolicyArguments {
         if self.backoff.or(self.backoff_max).is_some() {
             let (first, longest) = base.backoff.unzip();
             let first = self.backoff.or(first).unwrap_or(BACKOFF.0);
-            let longest = self.backoff_max.or(longest);
+            // A limit that has followed from --backoff follows its new value too.
+            let derived = base.backoff.map(|it| it.0.saturating_mul(BACKOFF.1));
+            let longest = self.backoff_max.or_else(|| longest.filter(|it| Some(*it) != derived));
             let longest = longest.unwrap_or_else(|| first.saturating_mul(BACKOFF.1));
             if longest < first {
                 let [first, longest] = [first, longest].map(humantime::format_duration);
@@ -84,7 +86,13 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let queue = arguments.target.open(global).await?;
     let stored = queue.control().await?.policy;
-    let policy = arguments.policy.over(if arguments.clear { Policy::default() } else { stored })?;
+    let (given, base) =
+        (&arguments.policy, if arguments.clear { Policy::default() } else { stored });
+    if given.backoff_max.is_some() && given.backoff.is_none() && base.backoff.is_none() {
+        return Err(Failure::usage("a policy stores --backoff-max only with --backoff")
+            .hint("give both options"));
+    }
+    let policy = given.over(base)?;
     if policy != stored {
         queue.set_policy(policy).await?;
     }

@@ -9,7 +9,6 @@ use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use serde_json::json;
-use tokio::time::timeout;
 
 use super::{Target, message_json};
 use crate::duration;
@@ -108,5 +107,8 @@ pub(super) async fn next(
     consumer: &Consumer,
     wait: Option<Duration>,
 ) -> Result<Option<Delivery>, Failure> {
-    Ok(timeout(wait.unwrap_or(Duration::MAX), consumer.receive()).await.ok().transpose()?)
+    Ok(match wait {
+        Some(wait) => consumer.receive_within(wait).await?,
+        None => Some(consumer.receive().await?),
+    })
 }

@@ -218,6 +218,7 @@ async fn handle(
         return Ok(());
     };
     let reason = || reason::describe(&finished, limit);
+    let id = delivery.message().id.clone().unwrap_or_default();
     let settled = match finished.status {
         _ if is_overdue => delivery.retry(reason()),
         _ if finished.was_terminated => delivery.release(),
@@ -227,7 +228,7 @@ async fn handle(
         _ => delivery.retry(reason()),
     };
     if let Err(error) = settled.await {
-        warn(&format!("the outcome of a message may not be stored: {}", error.message()));
+        warn(&format!("the outcome of the message `{id}` may not be stored: {}", error.message()));
     }
     Ok(())
 }
