@@ -1,6 +1,6 @@
 //! Starts an Althing cluster.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use althing_testbed::{Member, althing_command};
@@ -25,7 +25,9 @@ pub fn althing(consensus: &str) -> Deployment {
 /// happens if only this crate is tested.
 fn find_or_build_binary() -> PathBuf {
     let test = std::env::current_exe().expect("the path of this executable");
-    let folder = test.ancestors().nth(2).expect("test binaries are in target/PROFILE/deps");
+    // A benchmark is in target/PROFILE itself.
+    let is_profile = |it: &&Path| !it.ends_with("deps") && !it.ends_with("examples");
+    let folder = test.ancestors().skip(1).find(is_profile).expect("it is in target/PROFILE");
     let program = folder.join(format!("althing{}", std::env::consts::EXE_SUFFIX));
     if !program.is_file() {
         println!("building {}, which this test needs", program.display());

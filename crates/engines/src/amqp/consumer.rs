@@ -124,7 +124,10 @@ impl Subscription for Consumer {
             }
             if has_credit {
                 let pause = if offered > 0 { LINGER } else { TICK.min(remaining) };
-                is_quiet = timeout(pause, self.signals.messages.notified()).await.is_err();
+                let (start, arrival) = (clock::now(), self.signals.messages.notified());
+                // A message that ends a long silence has no batch to wait for.
+                is_quiet =
+                    timeout(pause, arrival).await.is_err() || clock::since(start) > 2 * LINGER;
             }
         }
     }

@@ -82,6 +82,9 @@ pub(super) async fn check_server(
         return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
     let can_listen = is_direct && !pool.driver().is_behind_pooler();
+    if can_listen {
+        pool.driver().allow_preparing();
+    }
     Ok(Guarantees {
         engine: name,
         reach: Reach::Network,

@@ -1,5 +1,6 @@
 //! Opens connections to PostgreSQL and runs queries for the connection pool.
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use tokio::task::AbortHandle;
 use tokio_postgres::config::TargetSessionAttrs;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Config, Connection, Socket};
+use tokio_postgres::{Client, Config, Connection, Socket, Statement};
 
 use super::errors;
 use super::tls::{Stream, Tls};
@@ -19,24 +20,37 @@ use crate::sql::{Driver, Row, Value};
 const POOLER_REJECTIONS: [SqlState; 2] =
     [SqlState::PROTOCOL_VIOLATION, SqlState::FEATURE_NOT_SUPPORTED];
 
+/// Starts a query that each connection prepares once. The types of its arguments never change.
+pub(super) const FREQUENT: &str = "/* frequent */ ";
+/// Error codes that say that the session is not the one that has prepared a statement.
+const FOREIGN_SESSION: [SqlState; 2] =
+    [SqlState::INVALID_SQL_STATEMENT_NAME, SqlState::DUPLICATE_PSTATEMENT];
+
 /// Connection factory for one PostgreSQL server or a list of failover hosts.
 pub(super) struct Postgres {
     config: Config,
     tls: Tls,
     server: String,
     is_behind_pooler: AtomicBool,
+    can_prepare: AtomicBool,
 }
 
 /// A client and the task that drives its socket.
 pub(super) struct PoolConnection {
     client: Client,
     task: AbortHandle,
+    prepared: HashMap<String, Statement>,
 }
 
 impl Postgres {
     pub(super) fn new(config: Config, tls: Tls, address: &str) -> Self {
         let server = format!("PostgreSQL at {address}");
-        Self { config, tls, server, is_behind_pooler: AtomicBool::new(false) }
+        Self { config, tls, server, is_behind_pooler: false.into(), can_prepare: false.into() }
+    }
+
+    /// Records that the connections lead straight to the server, so they keep prepared statements.
+    pub(super) fn allow_preparing(&self) {
+        self.can_prepare.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether a connection pooler has rejected the startup options. Some poolers drop
@@ -94,6 +108,20 @@ impl Postgres {
     }
 }
 
+impl PoolConnection {
+    async fn query_prepared(
+        &mut self,
+        query: &str,
+        arguments: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<Vec<tokio_postgres::Row>, tokio_postgres::Error> {
+        let (values, types): (Vec<_>, Vec<_>) = arguments.iter().cloned().unzip();
+        if !self.prepared.contains_key(query) {
+            self.prepared.insert(query.to_owned(), self.client.prepare_typed(query, &types).await?);
+        }
+        self.client.query(&self.prepared[query], &values).await
+    }
+}
+
 impl Drop for PoolConnection {
     fn drop(&mut self) {
         // The task could otherwise wait forever for a response.
@@ -116,7 +144,7 @@ impl Driver for Postgres {
                 tracing::debug!(%error, "connection to PostgreSQL closed");
             }
         });
-        Ok(PoolConnection { client, task: task.abort_handle() })
+        Ok(PoolConnection { client, task: task.abort_handle(), prepared: HashMap::new() })
     }
 
     async fn is_open(&self, connected: &mut PoolConnection, _: Duration) -> bool {
@@ -135,7 +163,19 @@ impl Driver for Postgres {
             return done.map(|()| Vec::new()).map_err(errors::query_error);
         }
         let arguments: Vec<_> = arguments.iter().map(to_parameter).collect();
-        let rows = connected.client.query_typed(query, &arguments).await;
+        let mut rows = None;
+        if query.starts_with(FREQUENT) && self.can_prepare.load(Ordering::Relaxed) {
+            match connected.query_prepared(query, &arguments).await {
+                Err(error) if error.code().is_some_and(|code| FOREIGN_SESSION.contains(code)) => {
+                    self.can_prepare.store(false, Ordering::Relaxed);
+                }
+                response => rows = Some(response),
+            }
+        }
+        let rows = match rows {
+            Some(rows) => rows,
+            None => connected.client.query_typed(query, &arguments).await,
+        };
         rows.map_err(errors::query_error)?.iter().map(convert_row).collect()
     }
 

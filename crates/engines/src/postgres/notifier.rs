@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
-use super::driver::Postgres;
+use super::driver::{FREQUENT, Postgres};
 use super::listener::Listener;
 use crate::idle::{SAFETY_POLL, SECOND_LOOK};
 use crate::sql::messages::Wakeups;
@@ -105,7 +105,7 @@ impl Shared {
     async fn send_all(self: Arc<Self>) {
         let mut pause = PAUSE.0;
         while let Some(Batch { payloads, changes, sent }) = self.next_batch() {
-            let query = "SELECT count(pg_notify($1, payload)) FROM unnest($2) payload".to_owned();
+            let query = format!("{FREQUENT}SELECT count(pg_notify($1, it)) FROM unnest($2) it");
             let payloads = Value::Texts(payloads.into_iter().map(Some).collect());
             let arguments = vec![self.channel.as_str().into(), payloads];
             if let Err(error) = self.pool.query(query, arguments, Lane::Ordinary).await {

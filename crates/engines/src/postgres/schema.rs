@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use althing_engine_api::{Error, ErrorKind};
 
-use super::driver::Postgres;
+use super::driver::{FREQUENT, Postgres};
 use super::migrations;
 use crate::sql::migrations::{Part, Series};
 use crate::sql::{Lane, Pool, Row, Value};
@@ -65,6 +65,9 @@ impl Schema {
         // An older client can create a second set at any time. No lease is valid after that.
         if matches!(routine, "grant" | "renew") {
             query += &format!(" AND (SELECT count(*) FROM {}) <= 1", lease_tables_sql(prefix));
+        }
+        if matches!(routine, "queue_send" | "queue_take" | "queue_settle") {
+            query.insert_str(0, FREQUENT);
         }
         arguments.push(self.search_path().into());
         let rows = pool.query(query, arguments, Lane::of(routine)).await?;

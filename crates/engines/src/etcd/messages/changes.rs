@@ -1,6 +1,6 @@
 //! Wakes an idle consumer with a watch on its group.
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use althing_etcd_api::etcdserverpb::WatchCreateRequest;
@@ -20,11 +20,17 @@ pub(super) struct Changes {
     watch: Mutex<Option<Subscription>>,
     /// The revision up to which the last claim has seen the head and the tail.
     seen: AtomicI64,
+    has_event: AtomicBool,
 }
 
 impl Changes {
     pub(super) fn set_seen(&self, revision: i64) {
         self.seen.store(revision, Ordering::Relaxed);
+    }
+
+    /// Returns whether an event has ended the last wait, once.
+    pub(super) fn take_event(&self) -> bool {
+        self.has_event.swap(false, Ordering::Relaxed)
     }
 
     /// Waits for a change since the last claim, but no longer than `poll`.
@@ -42,6 +48,7 @@ impl Changes {
         let changed = async {
             let is_new = |it: &Event| it.kv.as_ref().is_none_or(|pair| pair.mod_revision > seen);
             is_open = subscription.next(is_new).await;
+            self.has_event.store(is_open, Ordering::Relaxed);
         };
         self.idle.wait(true, poll, changed).await;
         watch.take_if(|_| !is_open);

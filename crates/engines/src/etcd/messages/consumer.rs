@@ -180,6 +180,11 @@ impl Consumer {
             reads.extend(
                 local.is_idle.then(|| self.waiting(wanted + IDLE_CLAIMS)).into_iter().flatten(),
             );
+            // The member that has told of the change has it. If this read reaches one that lags,
+            // the claim fails its condition, or the consumer finds the message with its second
+            // look.
+            let is_local = self.changes.take_event();
+            reads.iter_mut().for_each(|read| read.serializable = is_local);
             let renewal = async {
                 match renewed {
                     Some(lease) => Ok(lease),

@@ -123,11 +123,14 @@ impl Group {
     }
 
     /// Reads the head, the tail and `more` at one revision. Returns `None` if the group is missing.
+    /// If all of `more` is serializable, so is the whole read.
     pub(super) async fn state(
         &self,
         more: Vec<RangeRequest>,
     ) -> Result<Option<(Head, Tail, Vec<RangeResponse>)>, Error> {
-        let ends = vec![get_key(&self.keys.at("head")), get_key(&self.keys.tail)];
+        let serializable = more.first().is_some_and(|it| it.serializable);
+        let ends = [get_key(&self.keys.at("head")), get_key(&self.keys.tail)];
+        let ends = ends.map(|read| RangeRequest { serializable, ..read }).to_vec();
         let mut ends = self.read([ends, more].concat()).await?;
         let more = ends.split_off(2);
         let (Some(head), Some(tail)) = (ends[0].kvs.first(), ends[1].kvs.first()) else {
