@@ -95,7 +95,8 @@ pub(super) async fn a_cancelled_message_is_gone_and_frees_its_key(context: Conte
     receive(&consumer).await.done().await.expect("the lease is held");
     send(&queue, ["ready", "leased", "blocked", "next", "last"].map(|it| named(it).key("k"))).await;
     let delayed = queue.send(Message::new("delayed").delay(HOUR)).await.expect("stored");
-    assert!(cancel("ready").await);
+    let plain = queue.send("plain").await.expect("stored").generated_id().expect("an ID");
+    assert!(cancel("ready").await && cancel(&plain).await);
     let leased = receive(&consumer).await;
     assert_eq!(text(&leased), "leased");
     for id in ["dead", "blocked", &delayed.generated_id().expect("an ID")] {
@@ -113,7 +114,7 @@ pub(super) async fn a_cancelled_message_is_gone_and_frees_its_key(context: Conte
         assert_eq!(text(&delivery), expected);
         delivery.done().await.expect("the lease is held");
     }
-    context.expect_counts(&queue, Counts { done: 4, purged: 5, ..Counts::default() }).await;
+    context.expect_counts(&queue, Counts { done: 4, purged: 6, ..Counts::default() }).await;
 }
 
 pub(super) async fn a_paused_group_delivers_nothing(context: Context) {

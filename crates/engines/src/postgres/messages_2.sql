@@ -1,11 +1,14 @@
 -- Version 2 of the message queues: generated IDs, pauses, policies, peeking and cancelling. The
 -- rules of `messages.sql` apply.
 
--- Every call would wait behind this statement while a backup holds the table.
+-- Every call would wait behind these statements while a backup holds the tables.
 SET LOCAL lock_timeout = '2s';
 ALTER TABLE {prefix}_queue_groups
   ADD COLUMN IF NOT EXISTS is_paused boolean NOT NULL DEFAULT false,
   ADD COLUMN IF NOT EXISTS policy text NOT NULL DEFAULT '';
+-- The generated ID of a message without a key or a delay, until an attempt fails. It has no index,
+-- which would make each claim take 40% longer.
+ALTER TABLE {prefix}_queue_messages ADD COLUMN IF NOT EXISTS unindexed_id text COLLATE "C";
 
 -- Returns the number of messages that every group knew. The IDs are distinct: `repeated` counts
 -- those that the client has dropped. `is_plain` means that there is no key and no chosen ID.
@@ -28,9 +31,10 @@ BEGIN
       moment := clock_timestamp();
       IF is_plain THEN
         INSERT INTO {prefix}_queue_messages
-               (group_id, position, ready_at, due, state, id, headers, body)
+               (group_id, position, ready_at, due, state, id, unindexed_id, headers, body)
         SELECT target.id, target.sent + n, moment + delay * interval '1 microsecond',
-               moment + delay * interval '1 microsecond', 'waiting', id, headers, body
+               moment + delay * interval '1 microsecond', 'waiting',
+               CASE WHEN delay > 0 THEN id END, CASE WHEN delay = 0 THEN id END, headers, body
           FROM unnest(delays, bodies, all_headers, ids)
                WITH ORDINALITY given (delay, body, headers, id, n);
         GET DIAGNOSTICS stored = ROW_COUNT;
@@ -113,7 +117,8 @@ BEGIN
            ready_at = CASE given.kind WHEN 2 THEN given.ready WHEN 4 THEN moment ELSE ready_at END,
            attempts = attempts - (given.kind = 3)::int,
            completion = CASE WHEN given.kind IN (1, 4) THEN locked.completions + 1 END,
-           reason = given.reason, result = given.result
+           reason = given.reason, result = given.result,
+           id = coalesce(id, CASE WHEN given.kind <> 3 THEN unindexed_id END)
      WHERE handle = given.handle AND token = given.token AND state = 'leased'
        AND group_id = locked.id RETURNING handle, token, key INTO held, held_token, its_key;
     CONTINUE WHEN NOT FOUND;
@@ -235,12 +240,21 @@ BEGIN
     UPDATE {prefix}_queue_messages
        SET state = 'leased', due = moment, token = its_token, attempts = attempts + 1
      WHERE ctid = ANY (picked.rows)
-    RETURNING handle, attempts, id, key, headers, body, ready_at, position)
+    RETURNING handle, attempts, coalesce(id, unindexed_id) AS id, key, headers, body, ready_at,
+              position)
   SELECT handle, its_token, attempts, CASE WHEN is_small THEN id END,
          CASE WHEN is_small THEN key END, CASE WHEN is_small THEN headers END,
          CASE WHEN is_small THEN body END
     FROM leased ORDER BY ready_at, position;
 END $$;
+
+CREATE OR REPLACE FUNCTION {prefix}_queue_read(of_token bigint, handles bigint[]) RETURNS TABLE (
+  its_handle bigint, its_token bigint, attempt bigint,
+  its_id text, its_key text, its_headers text, its_body bytea
+) LANGUAGE sql {settings} AS $$
+  SELECT handle, token, attempts, coalesce(id, unindexed_id), key, headers, body
+    FROM {prefix}_queue_messages
+   WHERE handle = ANY (handles) AND token = of_token ORDER BY ready_at, position $$;
 
 -- The claim of older clients, so that a pause stops them too.
 CREATE OR REPLACE FUNCTION {prefix}_queue_claim(
@@ -300,7 +314,8 @@ BEGIN
   END IF;
   RETURN QUERY
   SELECT position, CASE WHEN due IS NOT NULL OR micros > token THEN micros END,
-         attempts, id, key, headers, body, reason, (state = 'blocked')::int::bigint FROM (
+         attempts, coalesce(id, unindexed_id), key, headers, body, reason,
+         (state = 'blocked')::int::bigint FROM (
     SELECT *, (extract(epoch FROM coalesce(due, ready_at)) * 1000000)::bigint AS micros,
            sum(octet_length(body) + octet_length(headers) + coalesce(octet_length(id), 0)
                + coalesce(octet_length(key), 0)) OVER (ORDER BY due, position) AS total FROM (
@@ -320,10 +335,22 @@ END $$;
 CREATE OR REPLACE FUNCTION {prefix}_queue_cancel(of_queue text, of_name text, of_id text)
 RETURNS bigint LANGUAGE plpgsql {settings} AS $$
 DECLARE
-  locked {prefix}_queue_groups := {prefix}_queue_lock(of_queue, of_name);
+  locked {prefix}_queue_groups;
+  sought bigint;
   deleted record;
 BEGIN
-  DELETE FROM {prefix}_queue_messages WHERE group_id = locked.id AND id = of_id AND state <> 'done'
+  SELECT * INTO locked FROM {prefix}_queue_groups WHERE queue = of_queue AND name = of_name;
+  -- One statement sees each message in one state, and stops at the first match. It holds no lock,
+  -- because it can read all ready messages.
+  SELECT handle INTO sought FROM (
+    SELECT handle FROM {prefix}_queue_messages WHERE group_id = locked.id AND id = of_id
+     UNION ALL
+    SELECT handle FROM {prefix}_queue_messages
+     WHERE starts_with(of_id, '{generated}') AND group_id = locked.id
+       AND state IN ('waiting', 'leased') AND due IS NOT NULL AND unindexed_id = of_id
+     LIMIT 1) matching;
+  locked := {prefix}_queue_lock(of_queue, of_name);
+  DELETE FROM {prefix}_queue_messages WHERE handle = sought AND state <> 'done'
     RETURNING state, key INTO deleted;
   IF NOT FOUND THEN
     RETURN 0;
