@@ -11,7 +11,8 @@
 //! - `ring` compares Althing's ring with other consistent-hashing crates.
 //! - `locks` compares its locks with the usual ones on each engine.
 //! - `jobs` measures the speed-up, survival, growth and cost of jobs.
-//! - `queues` compares its queues with each engine's bare client.
+//! - `queues` compares its queues with each engine's bare client. So does `delivery`, and
+//!   `queue-peers` compares them with other libraries.
 //! - `transactions` measures transfers between two PostgreSQL servers.
 
 mod cluster;
@@ -82,6 +83,16 @@ Example: cargo run --release -p althing-bench --features locks -- locks --engine
     #[command(after_help = "\
 Example: cargo run --release -p althing-bench --features queues -- queues --engines redis")]
     Queues(queues::Options),
+    /// Time a message from its send to an idle consumer's handler, beside a bare durable write
+    #[cfg(feature = "queues")]
+    #[command(after_help = "\
+Example: cargo run --release -p althing-bench --features queues -- delivery --engines redis")]
+    Delivery(queues::delivery::Options),
+    /// Compare queues on PostgreSQL with River and graphile-worker; needs Go and Node.js 22
+    #[cfg(feature = "queues")]
+    #[command(after_help = "\
+Example: cargo run --release -p althing-bench --features queues -- queue-peers")]
+    QueuePeers(queues::peers::Options),
     /// Measure jobs: speed-up, survival, growth and cost
     #[cfg(feature = "jobs")]
     #[command(after_help = "\
@@ -173,6 +184,10 @@ fn main() -> ExitCode {
         Benchmark::Locks(plan) => locks::run(&plan),
         #[cfg(feature = "queues")]
         Benchmark::Queues(options) => queues::run(&options),
+        #[cfg(feature = "queues")]
+        Benchmark::Delivery(options) => queues::delivery::run(&options),
+        #[cfg(feature = "queues")]
+        Benchmark::QueuePeers(options) => queues::peers::run(&options),
         #[cfg(feature = "jobs")]
         Benchmark::Jobs(options) => jobs::run(&options),
         #[cfg(feature = "jobs")]

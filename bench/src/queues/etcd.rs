@@ -8,7 +8,7 @@ use pb::lease_client::LeaseClient;
 use pb::request_op::Request;
 use tonic::transport::Channel;
 
-use super::Plan;
+use super::{Plan, Writer};
 
 /// etcd's default limit of operations in one transaction.
 const OPERATIONS_MAX: usize = 128;
@@ -81,4 +81,12 @@ pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
         left -= messages.len();
     }
     Ok(())
+}
+
+pub(super) async fn writer(url: &str, plan: &Plan) -> Result<Writer> {
+    let (channel, write) = (connect(url).await?, put(plan.queue.clone(), &plan.body, 0));
+    Ok(Box::new(move || {
+        let (channel, write) = (channel.clone(), write.clone());
+        Box::pin(async move { commit(&channel, Vec::new(), std::iter::once(write)).await })
+    }))
 }

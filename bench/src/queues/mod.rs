@@ -2,10 +2,12 @@
 //!
 //! Each side sends all messages to a new queue and then consumes them, with the same durability.
 
+pub(crate) mod delivery;
 mod etcd;
 mod kafka;
 mod mysql;
 mod nats;
+pub(crate) mod peers;
 mod postgres;
 mod rabbitmq;
 mod redis;
@@ -20,6 +22,7 @@ use althing_conformance::{Deployment, TEST_TIMEOUT, connect, servers};
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 use comfy_table::Table;
+use futures_util::future::LocalBoxFuture;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
@@ -57,6 +60,9 @@ struct Plan {
     batch: usize,
     body: Vec<u8>,
 }
+
+/// Starts one durable write of an engine's bare client.
+type Writer = Box<dyn Fn() -> LocalBoxFuture<'static, Result<()>>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Engine {

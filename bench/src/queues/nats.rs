@@ -6,7 +6,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
-use super::Plan;
+use super::{Plan, Writer};
 
 async fn connect(url: &str) -> Result<Client> {
     Ok(async_nats::connect(url.split('?').next().unwrap_or(url)).await?)
@@ -51,4 +51,13 @@ pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
         }
     }
     Ok(())
+}
+
+pub(super) async fn writer(url: &str, plan: &Plan) -> Result<Writer> {
+    send(url, plan).await?;
+    let (client, plan) = (connect(url).await?, plan.clone());
+    Ok(Box::new(move || {
+        let (client, Plan { queue, body, .. }) = (client.clone(), plan.clone());
+        Box::pin(async move { request(&client, queue, body).await })
+    }))
 }

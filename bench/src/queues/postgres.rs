@@ -1,9 +1,11 @@
 //! A bare queue on PostgreSQL: a table with a lease column, claimed with `SKIP LOCKED`.
 
+use std::rc::Rc;
+
 use anyhow::{Result, ensure};
 use tokio_postgres::{Client, NoTls};
 
-use super::Plan;
+use super::{Plan, Writer};
 
 pub(super) async fn connect(url: &str) -> Result<Client> {
     let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
@@ -48,4 +50,15 @@ pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
         left -= ids.len();
     }
     Ok(())
+}
+
+pub(super) async fn writer(url: &str, plan: &Plan) -> Result<Writer> {
+    send(url, plan).await?;
+    let client = Rc::new(connect(url).await?);
+    let insert = client.prepare(&format!("INSERT INTO {} (body) VALUES ($1)", plan.queue)).await?;
+    let body = plan.body.clone();
+    Ok(Box::new(move || {
+        let (client, insert, body) = (client.clone(), insert.clone(), body.clone());
+        Box::pin(async move { Ok(client.execute(&insert, &[&body]).await.map(drop)?) })
+    }))
 }

@@ -7,7 +7,7 @@ use lapin::options::{BasicAckOptions, QueueDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Connection, ConnectionProperties};
 
-use super::Plan;
+use super::{Plan, Writer};
 
 pub(super) async fn send(url: &str, plan: &Plan) -> Result<()> {
     let connection = Connection::connect(url, ConnectionProperties::default()).await?;
@@ -42,4 +42,22 @@ pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
         }
     }
     Ok(connection.close(200, "".into()).await?)
+}
+
+pub(super) async fn writer(url: &str, plan: &Plan) -> Result<Writer> {
+    send(url, plan).await?;
+    let connection = Connection::connect(url, ConnectionProperties::default()).await?;
+    let (channel, plan) = (connection.create_channel().await?, plan.clone());
+    channel.confirm_select(Default::default()).await?;
+    Ok(Box::new(move || {
+        let (_open, channel, Plan { queue, body, .. }) =
+            (&connection, channel.clone(), plan.clone());
+        Box::pin(async move {
+            let durable = BasicProperties::default().with_delivery_mode(2);
+            let publish =
+                channel.basic_publish("".into(), queue.into(), Default::default(), &body, durable);
+            ensure!(publish.await?.await?.is_ack(), "a message is rejected");
+            Ok(())
+        })
+    }))
 }

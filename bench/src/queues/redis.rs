@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use redis::aio::MultiplexedConnection;
 use redis::{Client, Value, cmd, pipe};
 
-use super::Plan;
+use super::{Plan, Writer};
 
 /// The reply of `XREADGROUP`: streams, each with the IDs and fields of its entries.
 type Streams = Vec<(String, Vec<(String, Value)>)>;
@@ -49,4 +49,13 @@ pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
         done.exec_async(&mut connection).await?;
     }
     Ok(())
+}
+
+pub(super) async fn writer(url: &str, plan: &Plan) -> Result<Writer> {
+    let (connection, mut add) = (connect(url).await?, cmd("XADD"));
+    add.arg(&plan.queue).arg("*").arg("body").arg(&plan.body);
+    Ok(Box::new(move || {
+        let (mut connection, add) = (connection.clone(), add.clone());
+        Box::pin(async move { Ok(add.exec_async(&mut connection).await?) })
+    }))
 }
