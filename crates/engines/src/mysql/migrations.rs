@@ -131,12 +131,14 @@ async fn lock(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<Conn, Error> {
 /// that needs the right to drop one.
 fn statements(series: &Series, prefix: &str, after: u32) -> Vec<String> {
     let (mut statements, mut names) = (Vec::new(), BTreeSet::new());
+    // A version before the first migration may have any procedure.
+    let is_older = after > 0 && series.after(0).all(|it| it.version > after);
     for migration in series.after(0) {
         let text = migration.expand(prefix);
         for statement in text.split("$$").map(str::trim).filter(|it| !it.is_empty()) {
             let created = statement.split_once("CREATE PROCEDURE ");
             let name = created.and_then(|(_, rest)| rest.split('(').next());
-            let replaced = name.filter(|name| !names.insert((*name).to_owned()));
+            let replaced = name.filter(|name| !names.insert((*name).to_owned()) || is_older);
             if migration.version > after {
                 statements.extend(replaced.map(|name| format!("DROP PROCEDURE IF EXISTS {name}")));
                 statements.push(statement.to_owned());
