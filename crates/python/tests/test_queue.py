@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import signal
 import subprocess
 import sys
 import time
@@ -51,7 +52,10 @@ def test_a_poison_message_ends_among_the_dead_and_is_replayed(client: Client, na
     assert queue.purge(dead=True) == 1
 
 
+@pytest.mark.parametrize("api", ["sync"])
 def test_a_time_limit_interrupts_the_block_and_fails_the_attempt(client: Client, name: str) -> None:
+    # pytest-timeout has set this handler and a timer.
+    handler = signal.getsignal(signal.SIGALRM)
     queue = client.queue(name, attempts=1, time_limit=0.2)
     queue.put("hangs")
     with pytest.raises(althing.TimeLimitExceeded), queue.get():
@@ -62,6 +66,8 @@ def test_a_time_limit_interrupts_the_block_and_fails_the_attempt(client: Client,
     with queue.get() as delivery:
         delivery.done()
         time.sleep(0.4)
+    assert signal.getsignal(signal.SIGALRM) is handler
+    assert signal.getitimer(signal.ITIMER_REAL)[0] > 0
 
 
 def test_a_thread_that_cannot_be_interrupted_loses_its_message(althing_url: str) -> None:
