@@ -74,17 +74,19 @@ fn check_database(server: &Deployment, client: &dyn Fn() -> Command, name: &str,
     administer(&[user.as_bytes(), b"\n", &dump(name)].concat());
     let (site, url) =
         (Site::new(), server.url().replace("postgres@", "app@").replace("root@", "app@"));
+    // The error of a user who may not change the schema names the command that prints the script.
+    let migrate = |line: &str| {
+        let refused = site.feed(line, "");
+        let error = String::from_utf8_lossy(&refused.stderr);
+        let command = error.split('`').find_map(|it| it.strip_prefix("althing "));
+        assert_eq!(code(&refused), Some(8), "{error}");
+        // It can be repeated, as after an interruption.
+        administer(site.prints(command.expect("a command")).repeat(2).as_bytes());
+        site.prints(line);
+    };
+    migrate(&format!("queue list --engine {url}"));
     finish_work(&site, &url, &url);
-
-    // The error of a user who may not create the tables names the command that prints them.
-    let send = format!("queue send mail hello --engine {url}?prefix=other");
-    let refused = site.feed(&send, "");
-    let error = String::from_utf8_lossy(&refused.stderr);
-    let command = error.split('`').find_map(|it| it.strip_prefix("althing "));
-    assert_eq!(code(&refused), Some(8), "{error}");
-    // It can be repeated, as after an interruption.
-    administer(site.prints(command.expect("a command")).repeat(2).as_bytes());
-    site.prints(&send);
+    migrate(&format!("queue send mail hello --engine {url}?prefix=other"));
 }
 
 /// Finishes what `record.sh` has left.
