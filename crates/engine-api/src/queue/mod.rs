@@ -37,7 +37,7 @@ use crate::{Error, ErrorKind};
 
 /// The message queues of one engine.
 ///
-/// A call fails with [`ErrorKind::Unknown`](crate::ErrorKind::Unknown) if no response arrives in
+/// A call fails with [`ErrorKind::Unknown`] if no response arrives in
 /// reasonable time. It reconnects if necessary, and may be cancelled at any point. A call on a
 /// group that does not exist finds no messages.
 #[async_trait]
