@@ -60,6 +60,7 @@ def test_a_time_limit_interrupts_the_block_and_fails_the_attempt(client: Client,
     queue.put("hangs")
     with pytest.raises(althing.TimeLimitExceeded), queue.get():
         time.sleep(TIMEOUT)
+    eventually(lambda: queue.counts().dead == 1)
     [dead] = queue.dead()
     assert "time limit" in dead.reason
     queue.put("ends early")
