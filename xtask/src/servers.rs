@@ -1,4 +1,4 @@
-//! Installs etcd 3.5, Kubernetes, NATS and RabbitMQ 4 for the tests, in cargo's target folder.
+//! Installs etcd 3.5, Kubernetes, NATS, RabbitMQ and Kafka for the tests, in the target folder.
 //!
 //! They are not installed on the system, where the tests expect Debian's older etcd.
 //! `crates/testbed/src/tools.rs` finds them.
@@ -31,6 +31,13 @@ const KUBERNETES_PACKAGES: [&str; 2] = ["kubernetes-server=1.34", "kubernetes-cl
 const RABBITMQ_PACKAGES: [&str; 1] = ["rabbitmq-server=4.2"];
 /// A current NATS replicates its deliveries, unlike 2.10. Debian and conda-forge have none.
 const NATS_MODULE: &str = "github.com/nats-io/nats-server/v2@v2.15.1";
+/// The broker, its command-line clients and their logger, from Maven Central.
+const KAFKA_ARTIFACTS: [&str; 3] = [
+    "org.apache.kafka:kafka_2.13:4.4.0",
+    "org.apache.kafka:kafka-tools:4.4.0",
+    "org.slf4j:slf4j-simple:1.7.36",
+];
+const MAVEN_GOAL: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
 
 /// Part of the skip reason of tests that need these programs. It is allowed even with `--no-skip`,
 /// because no code change can fix an unreachable registry.
@@ -53,6 +60,10 @@ pub(crate) fn install(root: &Path) -> Result<()> {
     if std::env::var_os("ALTHING_NATS_CURRENT").is_none() {
         let install = |folder: &Path| install_with_go(folder, NATS_MODULE);
         install_once(&folder.join("nats-current"), &[NATS_MODULE], install)?;
+    }
+    if std::env::var_os("ALTHING_KAFKA").is_none() {
+        let install = |folder: &Path| install_with_maven(folder, &KAFKA_ARTIFACTS);
+        install_once(&folder.join("kafka"), &KAFKA_ARTIFACTS, install)?;
     }
     Ok(())
 }
@@ -151,6 +162,28 @@ fn install_with_go(folder: &Path, module: &str) -> Result<(), String> {
     let programs = std::path::absolute(folder.join("bin")).map_err(|error| error.to_string())?;
     install.args(["install", module]).env("GOBIN", programs).env("CGO_ENABLED", "0");
     if succeeds_quietly(&mut install) { Ok(()) } else { Err("go install failed".to_owned()) }
+}
+
+/// Puts the jars of `artifacts` and of their dependencies into `libs`, without versions.
+fn install_with_maven(folder: &Path, artifacts: &[&str]) -> Result<(), String> {
+    let mut copy = Command::new(find_in_path("mvn").ok_or("mvn is not in PATH")?);
+    let element = |artifact: &str| -> String {
+        let parts = ["groupId", "artifactId", "version"].into_iter().zip(artifact.split(':'));
+        parts.map(|(name, value)| format!("<{name}>{value}</{name}>")).collect()
+    };
+    let dependencies: String =
+        artifacts.iter().map(|it| format!("<dependency>{}</dependency>", element(it))).collect();
+    let project = format!(
+        "<project><modelVersion>4.0.0</modelVersion>{}<dependencies>{dependencies}</dependencies>\
+         </project>",
+        element("althing:servers:0")
+    );
+    let written =
+        fs::create_dir_all(folder).and_then(|()| fs::write(folder.join("pom.xml"), project));
+    written.map_err(|error| error.to_string())?;
+    copy.current_dir(folder).args(["--batch-mode", "--quiet", MAVEN_GOAL]);
+    copy.args(["-DoutputDirectory=libs", "-Dmdep.stripVersion=true"]);
+    if succeeds_quietly(&mut copy) { Ok(()) } else { Err("mvn failed".to_owned()) }
 }
 
 #[cfg(test)]

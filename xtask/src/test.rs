@@ -18,7 +18,7 @@ use crate::tally::Tally;
 use crate::{clients, lab, python, schedule, servers};
 
 /// External tools that the tests need: program, Debian package and purpose.
-const TOOLS: [(&str, &str, &str); 18] = [
+const TOOLS: [(&str, &str, &str); 19] = [
     ("etcdctl", "etcd-client", "the tests that speak to Althing with etcd's own client"),
     ("etcd", "etcd-server", "the tests that compare Althing with etcd"),
     ("ip", "iproute2", "the tests that start Althing in a private network namespace"),
@@ -32,6 +32,7 @@ const TOOLS: [(&str, &str, &str); 18] = [
     (ZOOKEEPER_JAR, "zookeeper", "the suite of all engines on ZooKeeper"),
     ("redis-server", "redis-server", "the suite of all engines on Redis"),
     ("mariadbd", "mariadb-server", "the suite of all engines on MariaDB"),
+    ("mvn", "maven", "the suite of queues on Kafka"),
     ("chromium", "chromium", "the tests of the lab in a browser"),
     ("pgbouncer", "pgbouncer", "the test of PostgreSQL behind a pooler"),
     ("openssl", "openssl", "the tests that reach engines with a certificate"),

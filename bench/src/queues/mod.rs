@@ -28,9 +28,6 @@ use tokio::sync::Notify;
 
 use crate::{Output, warn_if_unoptimized};
 
-/// The mock cluster drops what exceeds 5 MiB in a partition, and a consumer would wait for it.
-const KAFKA_MOCK_MESSAGES_MAX: u32 = 20_000;
-
 /// Options of the queue benchmark.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Options {
@@ -73,7 +70,8 @@ enum Engine {
     Etcd,
     Rabbitmq,
     Nats,
-    KafkaMock,
+    #[value(alias = "kafka-mock")]
+    Kafka,
 }
 
 impl Engine {
@@ -86,7 +84,7 @@ impl Engine {
             Self::Etcd => servers::etcd(),
             Self::Rabbitmq => servers::rabbitmq(),
             Self::Nats => servers::nats(),
-            Self::KafkaMock => servers::kafka_mock(),
+            Self::Kafka => servers::kafka(),
         }
     }
 
@@ -107,7 +105,7 @@ impl Engine {
             Self::Etcd => both!(etcd),
             Self::Rabbitmq => both!(rabbitmq),
             Self::Nats => both!(nats),
-            Self::KafkaMock => both!(kafka),
+            Self::Kafka => both!(kafka),
         })
     }
 }
@@ -120,10 +118,6 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         if options.engines.is_empty() { Engine::value_variants() } else { &options.engines };
     let (mut rows, outbox) = (Vec::new(), servers::postgres());
     for engine in engines {
-        if *engine == Engine::KafkaMock && options.messages > KAFKA_MOCK_MESSAGES_MAX {
-            eprintln!("skipped: Kafka's mock keeps only {KAFKA_MOCK_MESSAGES_MAX} messages");
-            continue;
-        }
         let Some(deployment) = engine.start() else { continue };
         let mut row = runtime.block_on(compare(*engine, &deployment.url(), options))?;
         if let Some(outbox) = &outbox {

@@ -11,7 +11,7 @@ fn main() -> ExitCode {
     if let Some(code) = queue::run_if_child().or_else(orders::run_if_child) {
         return code;
     }
-    let code = queue::run(&[
+    let mut engines: Vec<queue::Engine> = vec![
         ("memory", || Some(Deployment::local("mem:"))),
         ("sqlite", servers::sqlite),
         ("postgres", servers::postgres),
@@ -20,12 +20,13 @@ fn main() -> ExitCode {
         ("etcd", servers::etcd),
         ("althing", || Some(servers::althing("raft"))),
         ("nats", servers::nats),
-        ("nats_cluster", || {
-            std::env::var_os("ALTHING_SOAK").and_then(|_| servers::nats_current_cluster())
-        }),
         ("rabbitmq", servers::rabbitmq),
-        ("kafka_mock", servers::kafka_mock),
-        ("kafka_tansu", || std::env::var_os("ALTHING_SOAK").and_then(|_| servers::kafka_tansu())),
-    ]);
+        ("kafka", servers::kafka),
+    ];
+    if std::env::var_os("ALTHING_SOAK").is_some() {
+        engines.push(("nats_cluster", servers::nats_current_cluster));
+        engines.push(("kafka_cluster", servers::kafka_cluster));
+    }
+    let code = queue::run(&engines);
     if brokers::run() & outbox::run() { code } else { ExitCode::FAILURE }
 }

@@ -69,6 +69,17 @@ pub fn nats_current(test: &str) -> Option<PathBuf> {
     installed(test, "nats-server", "ALTHING_NATS_CURRENT", "nats-current/bin", source)
 }
 
+/// Finds the folder with the jars of Apache Kafka: the one named by `ALTHING_KAFKA`, or where
+/// `cargo xtask test` installs them. If it is missing, reports `test` as skipped.
+pub fn kafka(test: &str) -> Option<PathBuf> {
+    // The jars of a distribution have their versions in their names.
+    std::env::var_os("ALTHING_KAFKA").map(PathBuf::from).or_else(|| {
+        let source = "Apache Kafka from Maven Central with mvn";
+        let jar = installed(test, "kafka_2.13.jar", "ALTHING_KAFKA", "kafka/libs", source)?;
+        jar.parent().map(Path::to_owned)
+    })
+}
+
 /// Finds the page that `cargo xtask lab` builds. If it is missing, reports `test` as skipped.
 pub fn lab_page(test: &str) -> Option<PathBuf> {
     let found = in_target_folder("lab/lab.html");

@@ -15,6 +15,8 @@ mod zookeeper;
 pub use althing_testbed::SmallDisk;
 pub use cluster::althing;
 pub use etcd::etcd;
+pub use kafka::{kafka, kafka_cluster};
+#[expect(deprecated, reason = "they are aliases for older tests")]
 pub use kafka::{kafka_mock, kafka_tansu};
 pub use mysql::{mysql, mysql_on, mysql_with};
 pub use nats::{nats, nats_cluster, nats_current_cluster, nats_with};
