@@ -2,6 +2,7 @@
 //!
 //! The cases call the engines directly, so that no retry of the library hides an answer.
 
+mod kafka;
 mod nats;
 mod rabbitmq;
 
@@ -36,6 +37,7 @@ pub(crate) fn run() -> bool {
             senders_that_race_to_create_a_queue_lose_nothing
             a_renewal_needs_the_majority;
         "rabbitmq", servers::rabbitmq, rabbitmq: one_node;
+        "kafka", servers::kafka, kafka: one_broker;
     };
     if std::env::var_os("ALTHING_SOAK").is_some() {
         trials.extend(trials! {

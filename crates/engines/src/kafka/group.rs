@@ -11,12 +11,14 @@
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use althing_engine_api::queue::GroupName;
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 
+use super::limits::Checked;
 use super::register::Register;
 use super::topic::{Client, Topic};
 use crate::broker::ledger::{Log, State};
@@ -31,10 +33,18 @@ const HOLES_MAX: usize = 50_000;
 #[derive(Debug)]
 pub(super) struct Cluster {
     pub(super) client: Arc<Client>,
-    pub(super) registers: Mutex<HashMap<String, Arc<Register>>>,
+    registers: Mutex<HashMap<String, Arc<Register>>>,
+    checked: Checked,
+    /// Whether it has warned that it cannot delete records.
+    has_warned: AtomicBool,
 }
 
 impl Cluster {
+    pub(super) fn new(client: Arc<Client>) -> Self {
+        let (registers, checked, has_warned) = Default::default();
+        Self { client, registers, checked, has_warned }
+    }
+
     pub(super) fn register(&self, topic: String) -> Arc<Register> {
         let mut registers = self.registers.lock();
         if registers.len() >= REGISTERS_MAX {
@@ -42,6 +52,16 @@ impl Cluster {
         }
         let new = |name: &String| Arc::new(Register::new(Topic::new(&self.client, name.clone())));
         registers.entry(topic).or_insert_with_key(new).clone()
+    }
+
+    /// Logs that records stay. A later deletion makes up for one that failed in an outage.
+    fn log_failed_deletion(&self, error: &Error) {
+        if error.is_transient() || self.has_warned.swap(true, Ordering::Relaxed) {
+            tracing::debug!(%error, "cannot delete finished messages");
+        } else {
+            let hint = "allow Delete on the topics `althing.*`, and do not compact them";
+            tracing::warn!(%error, hint, "cannot delete finished messages, so their topic grows");
+        }
     }
 }
 
@@ -123,6 +143,21 @@ impl Group {
         Ok(self.messages.exists().await? && self.dead.exists().await?)
     }
 
+    /// Fails if Kafka would delete records of the topics that the queue's groups share.
+    pub(super) async fn check_shared_limits(&self) -> Result<(), Error> {
+        let checked = &self.cluster.checked;
+        tokio::try_join!(checked.log(&self.messages), checked.register(&self.groups.topic))
+            .map(drop)
+    }
+
+    /// Fails if Kafka would delete records of any of its topics.
+    pub(super) async fn check_limits(&self) -> Result<(), Error> {
+        let checked = &self.cluster.checked;
+        let [state, removed] = [&self.state, &self.removed].map(|it| checked.register(&it.topic));
+        tokio::try_join!(self.check_shared_limits(), checked.log(&self.dead), state, removed)
+            .map(drop)
+    }
+
     pub(super) async fn is_listed(&self) -> Result<bool, Error> {
         Ok(parse_groups(&self.groups.load().await?.1).contains(&self.name))
     }
@@ -166,7 +201,7 @@ impl Group {
         if start > range.start
             && let Err(error) = self.dead.delete_before(start).await
         {
-            tracing::debug!(%error, "cannot delete dead messages");
+            self.cluster.log_failed_deletion(&error);
         }
         Ok(count)
     }
@@ -210,7 +245,7 @@ impl Log for Group {
         let group = self.clone();
         tokio::spawn(async move {
             if let Err(error) = group.delete_finished().await {
-                tracing::debug!(%error, "cannot delete finished messages");
+                group.cluster.log_failed_deletion(&error);
             }
         });
     }

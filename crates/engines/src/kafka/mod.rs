@@ -4,6 +4,7 @@
 //! So a queue is one partition, and each group is a [`Ledger`] on it.
 
 mod group;
+mod limits;
 mod register;
 mod topic;
 
@@ -49,7 +50,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
         .collect(),
         ..complete
     };
-    let cluster = Arc::new(Cluster { client, registers: Default::default() });
+    let cluster = Arc::new(Cluster::new(client));
     Ok(broker::engine(description, Kafka { cluster, guarantees }))
 }
 
@@ -142,6 +143,7 @@ impl MessageQueues for Kafka {
         if group.groups.load().await?.1.is_empty() {
             self.create_group(&name).await?;
         }
+        group.check_shared_limits().await?;
         for wave in waves(messages) {
             let copies: Vec<_> = wave.iter().map(Envelope::new).collect();
             if let Err(error) = group.messages.append(&copies).await {
@@ -162,6 +164,10 @@ impl MessageQueues for Kafka {
     ) -> Result<Arc<dyn Subscription>, Error> {
         self.create_group(name).await?;
         let (ledger, settings) = (self.ledger(name), settings.clone());
+        // A backlog must drain whatever the limits are.
+        if let Some(error) = ledger.log.check_limits().await.err().filter(|it| !it.is_transient()) {
+            tracing::warn!(queue = %name, %error, hint = error.next_step(), "messages can be lost");
+        }
         Ok(Arc::new(Consumer { ledger, settings, settled: Notify::new() }))
     }
 

@@ -22,7 +22,7 @@ const BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Debug)]
 pub(super) struct Register {
-    topic: Arc<Topic>,
+    pub(super) topic: Arc<Topic>,
     known: Mutex<Known>,
 }
 

@@ -1,5 +1,6 @@
 //! The client of a cluster, and topics of which Althing uses partition 0.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 use althing_engine_api::queue::BATCH_BYTES_MAX;
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
@@ -17,6 +18,7 @@ use rdkafka::message::{Header, Headers as _, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, FutureProducer, FutureRecord, Producer as _};
 use rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
 
+use super::limits::KEEPING;
 use crate::broker::{Envelope, TIMEOUT};
 
 /// The settings of librdkafka that a URL can have.
@@ -30,6 +32,8 @@ const OPTIONS: [&str; 6] = [
 ];
 /// Maximum number of records that a reader skips instead of seeking.
 const SKIP_MAX: u64 = 500;
+/// Kafka frees the disk in whole segments. Confluent Cloud rejects less than 50 MiB.
+const SEGMENT_BYTES: &str = "67108864";
 
 /// The connections for everything except reading.
 pub(super) struct Client {
@@ -130,13 +134,12 @@ impl Topic {
     }
 
     async fn create_by_request(&self, bytes_max: Option<u64>) -> Result<(), Error> {
-        let retention = bytes_max.map_or_else(|| "-1".to_owned(), |bytes| bytes.to_string());
-        let segment = bytes_max.map_or(128 << 20, |bytes| bytes / 4).to_string();
-        let topic = NewTopic::new(&self.name, 1, TopicReplication::Fixed(-1))
-            .set("cleanup.policy", "delete")
-            .set("retention.ms", "-1")
-            .set("retention.bytes", &retention)
-            .set("segment.bytes", &segment);
+        let bytes_max = bytes_max.map(|bytes| bytes.to_string());
+        let mut settings = HashMap::from(KEEPING);
+        settings.extend(bytes_max.as_deref().map(|bytes| ("retention.bytes", bytes)));
+        settings.insert("segment.bytes", SEGMENT_BYTES);
+        let mut topic = NewTopic::new(&self.name, 1, TopicReplication::Fixed(-1));
+        topic.config.extend(settings);
         let (admin, options) = (self.client.admin()?, admin_options());
         let created = admin.create_topics([&topic], &options).await;
         match created.map_err(failed)?.pop() {
@@ -155,6 +158,19 @@ impl Topic {
             producer.client().fetch_metadata(Some(&topic.name), TIMEOUT).map(drop).map_err(failed)
         })
         .await
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns no settings if the topic is missing, or if the user may not read them.
+    pub(super) async fn settings(&self) -> Result<HashMap<String, String>, Error> {
+        let (admin, options) = (self.client.admin()?, admin_options());
+        let topic = [ResourceSpecifier::Topic(&self.name)];
+        let described = admin.describe_configs(&topic, &options);
+        let entries = described.await.map_err(failed)?.into_iter().flatten().map(|it| it.entries);
+        Ok(entries.flatten().filter_map(|it| Some((it.name, it.value?))).collect())
     }
 
     pub(super) async fn exists(self: &Arc<Self>) -> Result<bool, Error> {
@@ -243,7 +259,8 @@ impl Topic {
     pub(super) async fn delete_before(&self, offset: u64) -> Result<(), Error> {
         let (admin, options) = (self.client.admin()?, admin_options());
         let deleted = admin.delete_records(&self.at(offset)?, &options);
-        deleted.await.map(drop).map_err(failed)
+        let partitions = deleted.await.map_err(failed)?;
+        partitions.elements().iter().try_for_each(|it| it.error()).map_err(failed)
     }
 
     fn at(&self, offset: u64) -> Result<TopicPartitionList, Error> {
