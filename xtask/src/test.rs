@@ -43,6 +43,8 @@ const TOOLS: [(&str, &str, &str); 19] = [
 /// ZooKeeper has no executable in `PATH`, so its jar is looked up instead.
 const ZOOKEEPER_JAR: &str = "/usr/share/java/zookeeper.jar";
 
+const OPENSSL_HEADER: &str = "/usr/include/openssl/ssl.h";
+
 /// The environment variable that enables long soak tests.
 const SOAK_ENV_VAR: &str = "ALTHING_SOAK";
 
@@ -83,6 +85,10 @@ impl Options {
 /// Runs the tests. Returns `false` if one failed, or was skipped under `--no-skip`.
 pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     let runs_all = options.cargo_arguments.is_empty() && !options.only_python;
+    // The build needs it, for Kafka's TLS.
+    if !Path::new(OPENSSL_HEADER).exists() && can_apt_install() {
+        install(&["libssl-dev", "pkg-config"]);
+    }
     // Downloads leave the cores idle, so the tests are built meanwhile.
     let (skipped, programs) = thread::scope(|scope| {
         let installing = scope.spawn(|| timed("installing", || install_all(root, options)));
