@@ -1,4 +1,4 @@
-//! Installs the Python and Node.js etcd clients that the tests use, in cargo's target folder.
+//! Installs the Python and Node.js clients that the tests use, in cargo's target folder.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,8 @@ use anyhow::{Context as _, Result};
 use crate::command::{succeeds_quietly, target_dir};
 
 /// Packages from PyPI.
-const PYTHON_PACKAGES: [&str; 2] = ["etcd3gw==2.7.0", "aetcd==1.0.0"];
+const PYTHON_PACKAGES: [&str; 4] =
+    ["etcd3gw==2.7.0", "aetcd==1.0.0", "nats-py==2.17.0", "pika==1.5.2"];
 /// Package from npm.
 const NPM_PACKAGE: &str = "etcd3@1.1.2";
 

@@ -13,13 +13,27 @@ fn installed() -> PathBuf {
     targets.join("clients")
 }
 
-/// Runs a script against Althing and etcd. `words` are the arguments before the endpoint.
-fn works(test: &str, interpreter: &Path, script: &str, words: &[&str]) {
-    if !interpreter.exists() || !installed().join("complete").exists() {
-        return skip(
+/// Reports `test` as skipped unless the clients are there.
+fn are_installed(test: &str, interpreter: &Path) -> bool {
+    let is_complete = interpreter.exists() && installed().join("complete").exists();
+    if !is_complete {
+        skip(
             test,
             "the clients are not installed (`cargo xtask test` installs them from PyPI and npm)",
         );
+    }
+    is_complete
+}
+
+/// Returns the interpreter that has the clients from PyPI.
+pub(crate) fn python(test: &str) -> Option<PathBuf> {
+    Some(installed().join("python/bin/python")).filter(|it| are_installed(test, it))
+}
+
+/// Runs a script against Althing and etcd. `words` are the arguments before the endpoint.
+fn works(test: &str, interpreter: &Path, script: &str, words: &[&str]) {
+    if !are_installed(test, interpreter) {
+        return;
     }
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients").join(script);
     for system in systems(test) {

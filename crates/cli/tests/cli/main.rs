@@ -15,6 +15,7 @@ mod dev;
 mod elect;
 mod etcd_command;
 mod etcdctl;
+mod existing;
 mod gossip;
 mod import;
 mod jobs;

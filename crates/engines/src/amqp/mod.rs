@@ -2,6 +2,7 @@
 
 mod consumer;
 mod dead;
+mod existing;
 mod intake;
 mod keyed;
 mod link;
@@ -38,15 +39,21 @@ const LEASE_MIN: Duration = Duration::from_secs(4);
 const SENDS_MAX: usize = 32;
 /// Maximum number of queues for which a connection remembers that they have a group.
 const KNOWN_QUEUES_MAX: usize = 10_000;
+const NO_DEDUPLICATION: &str = "RabbitMQ does not remember message IDs";
 
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
+    let plain = existing::Settings::take(url)?;
     let endpoints = Arc::new(Endpoints::new(url)?);
     let link = endpoints.connect(HEARTBEAT_MAX).await?;
     let lease_max = Duration::from_secs(2) * link.connection.configuration().heartbeat().into();
+    let (description, pool) = (format!("RabbitMQ at {url}"), Pool::new(endpoints, link));
+    if let Some(settings) = plain {
+        return Ok(broker::engine(description, existing::open(pool, lease_max, settings)));
+    }
     let guarantees = QueueGuarantees {
         lease: (LEASE_MIN.min(lease_max), lease_max),
         refused: [
-            (Feature::Deduplication, "RabbitMQ does not remember message IDs"),
+            (Feature::Deduplication, NO_DEDUPLICATION),
             (Feature::Totals, "AMQP does not count finished messages"),
             (Feature::Results, broker::NO_RESULTS),
             (Feature::ListGroups, "AMQP has no request that lists queues"),
@@ -57,17 +64,19 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
         .collect(),
         ..QueueGuarantees::complete(Wakes::Told)
     };
-    let (shared, sends) = (Mutex::new(Shared::new(link)), Semaphore::new(SENDS_MAX));
-    Ok(broker::engine(
-        format!("RabbitMQ at {url}"),
-        RabbitMq { endpoints, guarantees, shared, sends },
-    ))
+    Ok(broker::engine(description, RabbitMq { pool, guarantees }))
 }
 
 #[derive(Debug)]
 struct RabbitMq {
-    endpoints: Arc<Endpoints>,
+    pool: Pool,
     guarantees: QueueGuarantees,
+}
+
+/// Replaces the shared connection when it breaks.
+#[derive(Debug)]
+struct Pool {
+    endpoints: Arc<Endpoints>,
     shared: Mutex<Arc<Shared>>,
     sends: Semaphore,
 }
@@ -172,7 +181,11 @@ impl Shared {
     }
 }
 
-impl RabbitMq {
+impl Pool {
+    fn new(endpoints: Arc<Endpoints>, link: Link) -> Self {
+        Self { endpoints, shared: Mutex::new(Shared::new(link)), sends: Semaphore::new(SENDS_MAX) }
+    }
+
     async fn shared(&self) -> Result<Arc<Shared>, Error> {
         let mut shared = self.shared.lock().await;
         if !shared.link.is_open() {
@@ -180,10 +193,12 @@ impl RabbitMq {
         }
         Ok(shared.clone())
     }
+}
 
+impl RabbitMq {
     /// Returns the connection and the group, if that exists.
     async fn find(&self, name: &GroupName) -> Result<Option<(Arc<Shared>, Group)>, Error> {
-        let (shared, group) = (self.shared().await?, Group(name.clone()));
+        let (shared, group) = (self.pool.shared().await?, Group(name.clone()));
         Ok(broker::look_twice(|| shared.has(&group)).await?.then_some((shared, group)))
     }
 
@@ -206,7 +221,7 @@ impl MessageQueues for RabbitMq {
     }
 
     async fn create_group(&self, group: &GroupName) -> Result<(), Error> {
-        let (shared, group) = (self.shared().await?, Group(group.clone()));
+        let (shared, group) = (self.pool.shared().await?, Group(group.clone()));
         if !shared.has(&group).await? {
             return shared.create(&group).await;
         }
@@ -215,7 +230,7 @@ impl MessageQueues for RabbitMq {
     }
 
     async fn delete_group(&self, group: &GroupName) -> Result<(), Error> {
-        let link = &self.shared().await?.link;
+        let link = &self.pool.shared().await?.link;
         link.limit(async { Group(group.clone()).delete(&link.channel().await?).await }).await
     }
 
@@ -224,9 +239,9 @@ impl MessageQueues for RabbitMq {
     }
 
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
-        let _permit = self.sends.acquire().await;
+        let _permit = self.pool.sends.acquire().await;
         let copies: Vec<_> = messages.iter().map(Envelope::new).collect();
-        self.shared().await?.send(queue, &copies).await.map(|()| 0)
+        self.pool.shared().await?.send(queue, &copies).await.map(|()| 0)
     }
 
     async fn subscribe(
@@ -235,7 +250,7 @@ impl MessageQueues for RabbitMq {
         settings: &ConsumerSettings,
     ) -> Result<Arc<dyn Subscription>, Error> {
         self.create_group(group).await?;
-        Ok(Consumer::start(self.endpoints.clone(), Group(group.clone()), settings.clone()))
+        Ok(Consumer::start(self.pool.endpoints.clone(), Group(group.clone()), settings.clone()))
     }
 
     async fn counts(&self, group: &GroupName) -> Result<Option<Counts>, Error> {

@@ -149,7 +149,7 @@ impl Group {
     pub(super) async fn publish<'a>(
         &self,
         channel: &Channel,
-        messages: impl IntoIterator<Item = (&'static str, &'a [u8], BasicProperties)>,
+        messages: impl IntoIterator<Item = (&'a str, &'a [u8], BasicProperties)>,
     ) -> Result<(), Error> {
         match publish(channel, &self.exchange(), messages).await? {
             true => Ok(()),
@@ -219,7 +219,7 @@ async fn declare_exchange(
 }
 
 /// Returns the routing key, the body and the properties of a copy.
-pub(super) fn route(envelope: &Envelope) -> (&'static str, &[u8], BasicProperties) {
+pub(super) fn route(envelope: &Envelope) -> (&str, &[u8], BasicProperties) {
     let mut properties = BasicProperties::default().with_delivery_mode(2);
     let mut headers = envelope.headers();
     let remaining = if envelope.due == 0 { 0 } else { envelope.due.saturating_sub(now_ms()) };
@@ -248,7 +248,7 @@ pub(super) fn route(envelope: &Envelope) -> (&'static str, &[u8], BasicPropertie
 pub(super) async fn publish<'a>(
     channel: &Channel,
     exchange: &ShortString,
-    messages: impl IntoIterator<Item = (&'static str, &'a [u8], BasicProperties)>,
+    messages: impl IntoIterator<Item = (&'a str, &'a [u8], BasicProperties)>,
 ) -> Result<bool, Error> {
     let options = BasicPublishOptions { mandatory: true, immediate: false };
     let writes = messages.into_iter().map(|(key, body, properties)| {

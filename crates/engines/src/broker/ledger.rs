@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use althing_engine_api::backoff::pause_after_conflicts;
 use althing_engine_api::queue::{
-    BATCH_BYTES_MAX, Claimed, ConsumerSettings, Counts, GroupName, LEASE_EXPIRED_REASON, Message,
-    Outcome, Receipt,
+    BATCH_BYTES_MAX, Claimed, ConsumerSettings, Counts, GroupName, LEASE_EXPIRED_REASON, Outcome,
+    Receipt,
 };
 use althing_engine_api::{Error, ErrorKind, clock};
 use async_trait::async_trait;
@@ -436,20 +436,4 @@ impl Cache {
 pub(crate) fn contended() -> Error {
     Error::new(ErrorKind::Unreachable, "too many clients change the group at the same time")
         .with_hint("use fewer consumers, each with more concurrency")
-}
-
-/// Splits a batch into parts in which no key repeats. A broker can reject one message and store the
-/// next, so the next message of a key must wait for the acknowledgement.
-pub(crate) fn waves(messages: &[Message]) -> Vec<&[Message]> {
-    let (mut waves, mut keys, mut start) = (Vec::new(), HashSet::new(), 0);
-    for (index, message) in messages.iter().enumerate() {
-        if let Some(key) = &message.key
-            && !keys.insert(key)
-        {
-            waves.push(&messages[start..index]);
-            (keys, start) = (HashSet::from([key]), index);
-        }
-    }
-    waves.push(&messages[start..]);
-    waves
 }

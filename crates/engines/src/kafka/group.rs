@@ -18,9 +18,10 @@ use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 
+use super::client::Client;
 use super::limits::Checked;
 use super::register::Register;
-use super::topic::{Client, Topic};
+use super::topic::Topic;
 use crate::broker::ledger::{Log, State};
 use crate::broker::{Envelope, Window, hash};
 

@@ -1,8 +1,11 @@
 //! Message queues on Kafka: `kafka://`.
 //!
 //! A Kafka consumer group can neither hold one message back nor keep a lease through a rebalance.
-//! So a queue is one partition, and each group is a [`Ledger`] on it.
+//! So a queue is one partition, and each group is a [`Ledger`] on it. With the option `topic`,
+//! [`existing`] takes the place of all that.
 
+mod client;
+mod existing;
 mod group;
 mod limits;
 mod register;
@@ -16,32 +19,36 @@ use althing_engine_api::queue::{
     BATCH_MESSAGES_MAX, Claimed, ConsumerSettings, Counts, Feature, GroupName, Listing, Message,
     MessageQueues, Outcome, Peeked, Purge, QueueGuarantees, Receipt, Record, Stage, Subscription,
 };
-use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use althing_engine_api::{EngineUrl, Error};
 use async_trait::async_trait;
 use tokio::sync::Notify;
 
+use self::client::Client;
 use self::group::{Cluster, Group, parse_groups};
-use self::topic::Client;
-use crate::broker::ledger::{Ledger, waves};
-use crate::broker::{self, Envelope};
+use crate::broker::ledger::Ledger;
+use crate::broker::{self, Envelope, waves};
 
 /// The interval at which an idle consumer looks for messages.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Kafka's default limit is a million bytes, including the encoded headers.
+const MESSAGE_BYTES_MAX: usize = 896 << 10;
+const NO_DEDUPLICATION: &str = "Kafka does not remember message IDs";
 
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
-    let (client, description) = (Arc::new(Client::new(url)?), format!("Kafka at {url}"));
-    client.topics().await.map_err(|error| {
-        let kind = if error.is_transient() { ErrorKind::Unreachable } else { error.kind() };
-        Error::new(kind, format!("cannot connect to {description}")).with_source(error)
-    })?;
+    let plain = existing::Settings::take(url)?;
+    let client = Arc::new(Client::new(url, plain.is_some())?);
+    let description = format!("Kafka at {url}");
+    client.connect(&description).await?;
+    if let Some(settings) = plain {
+        return Ok(broker::engine(description, existing::open(client, settings)));
+    }
     let complete = QueueGuarantees::complete(Wakes::Asks(POLL_INTERVAL));
     let guarantees = QueueGuarantees {
         lease: (Duration::from_secs(1), complete.lease.1),
-        // Kafka's default limit is a million bytes, including the encoded headers.
-        message_bytes_max: 896 << 10,
+        message_bytes_max: MESSAGE_BYTES_MAX,
         refused: [
             (Feature::Delay, "a waiting message would hold up the log behind it"),
-            (Feature::Deduplication, "Kafka does not remember message IDs"),
+            (Feature::Deduplication, NO_DEDUPLICATION),
             (Feature::Totals, "Kafka's groups share one log, which also holds their replays"),
             (Feature::Results, broker::NO_RESULTS),
         ]
@@ -167,6 +174,10 @@ impl MessageQueues for Kafka {
         // A backlog must drain whatever the limits are.
         if let Some(error) = ledger.log.check_limits().await.err().filter(|it| !it.is_transient()) {
             tracing::warn!(queue = %name, %error, hint = error.next_step(), "messages can be lost");
+        }
+        if let Ok(Some(partition)) = ledger.log.messages.stray_partition().await {
+            let hint = "read it with the option `topic=`, or write only to partition 0";
+            tracing::warn!(queue = %name, partition, hint, "a partition is never read");
         }
         Ok(Arc::new(Consumer { ledger, settings, settled: Notify::new() }))
     }

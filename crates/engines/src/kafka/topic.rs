@@ -1,4 +1,4 @@
-//! The client of a cluster, and topics of which Althing uses partition 0.
+//! A topic of which Althing uses partition 0.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -9,93 +9,22 @@ use std::time::{Duration, Instant};
 
 use althing_engine_api::queue::BATCH_BYTES_MAX;
 use althing_engine_api::sync::Mutex;
-use althing_engine_api::{EngineUrl, Error, ErrorKind};
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
-use rdkafka::client::DefaultClientContext;
+use althing_engine_api::{Error, ErrorKind};
+use rdkafka::admin::{NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
-use rdkafka::message::{Header, Headers as _, OwnedHeaders};
-use rdkafka::producer::{BaseProducer, FutureProducer, FutureRecord, Producer as _};
-use rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
+use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::producer::{BaseProducer, FutureRecord, Producer as _};
+use rdkafka::{Message as _, Offset, TopicPartitionList};
 
+use super::client::{Client, Listener, admin_options, blocking, failed, headers};
 use super::limits::KEEPING;
 use crate::broker::{Envelope, TIMEOUT};
 
-/// The settings of librdkafka that a URL can have.
-const OPTIONS: [&str; 6] = [
-    "security.protocol",
-    "sasl.mechanism",
-    "ssl.ca.location",
-    "ssl.certificate.location",
-    "ssl.key.location",
-    "fetch.wait.max.ms",
-];
 /// Maximum number of records that a reader skips instead of seeking.
 const SKIP_MAX: u64 = 500;
 /// Kafka frees the disk in whole segments. Confluent Cloud rejects less than 50 MiB.
 const SEGMENT_BYTES: &str = "67108864";
-
-/// The connections for everything except reading.
-pub(super) struct Client {
-    config: ClientConfig,
-    /// Only readers accept this setting.
-    fetch_wait_ms: String,
-    /// Whether the broker creates topics on their first use, instead of by a request.
-    auto_creates: bool,
-    producer: FutureProducer,
-    admin: Mutex<Option<Arc<AdminClient<DefaultClientContext>>>>,
-}
-
-impl Client {
-    pub(super) fn new(url: &mut EngineUrl) -> Result<Self, Error> {
-        if url.hosts().is_empty() || !url.path().is_empty() {
-            return Err(Error::new(ErrorKind::Input, "the URL needs a server, and no path")
-                .with_hint("write `kafka://host:9092,host:9092`"));
-        }
-        let servers: Vec<_> = url.hosts().iter().map(|host| host.with_port(9092)).collect();
-        let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", servers.join(",")).set("client.id", "althing");
-        config.set("socket.nagle.disable", "true").set("allow.auto.create.topics", "false");
-        if let (Some(user), Some(password)) = (url.user(), url.password()) {
-            config.set("sasl.username", user).set("sasl.password", password);
-            config.set("security.protocol", "sasl_plaintext").set("sasl.mechanism", "PLAIN");
-        }
-        for option in OPTIONS {
-            url.take(option).map(|value| config.set(option, value));
-        }
-        let auto_creates = url.take_parsed("allow.auto.create.topics")?.unwrap_or(false);
-        url.finish()?;
-        let fetch_wait_ms = config.get("fetch.wait.max.ms").unwrap_or("100").to_owned();
-        config.remove("fetch.wait.max.ms");
-        let mut producer = config.clone();
-        producer.set("enable.idempotence", "true").set("acks", "all").set("linger.ms", "0");
-        producer.set("message.timeout.ms", TIMEOUT.as_millis().to_string());
-        let producer = producer.create().map_err(failed)?;
-        Ok(Self { config, fetch_wait_ms, auto_creates, producer, admin: Mutex::default() })
-    }
-
-    /// Returns the names of all topics.
-    pub(super) async fn topics(self: &Arc<Self>) -> Result<Vec<String>, Error> {
-        let client = self.clone();
-        blocking(move || {
-            let metadata =
-                client.producer.client().fetch_metadata(None, TIMEOUT).map_err(failed)?;
-            Ok(metadata.topics().iter().map(|topic| topic.name().to_owned()).collect())
-        })
-        .await
-    }
-
-    fn admin(&self) -> Result<Arc<AdminClient<DefaultClientContext>>, Error> {
-        let mut admin = self.admin.lock();
-        let client = match admin.take() {
-            Some(client) => client,
-            None => Arc::new(self.config.create().map_err(failed)?),
-        };
-        Ok(admin.insert(client).clone())
-    }
-}
-
-althing_engine_api::debug_fields!(Client);
 
 /// One topic, with a reader that starts on first use.
 pub(super) struct Topic {
@@ -103,7 +32,7 @@ pub(super) struct Topic {
     name: String,
     exists: AtomicBool,
     /// The consumer, and the offset of its next record.
-    reader: Mutex<Option<(BaseConsumer, u64)>>,
+    reader: Mutex<Option<(BaseConsumer<Listener>, u64)>>,
 }
 
 impl Topic {
@@ -185,7 +114,8 @@ impl Topic {
             if !topic.exists.load(Ordering::Relaxed) && !topic.is_in_metadata()? {
                 return Ok(None);
             }
-            let offsets = topic.client.producer.client().fetch_watermarks(&topic.name, 0, TIMEOUT);
+            let offsets =
+                topic.client.producer()?.client().fetch_watermarks(&topic.name, 0, TIMEOUT);
             topic.exists.store(offsets.is_ok(), Ordering::Relaxed);
             offsets.map(|(first, end)| Some(first.max(0) as u64..end.max(0) as u64)).map_err(failed)
         })
@@ -193,31 +123,36 @@ impl Topic {
     }
 
     fn is_in_metadata(&self) -> Result<bool, Error> {
-        let metadata = self.client.producer.client().fetch_metadata(Some(&self.name), TIMEOUT);
-        match metadata.map_err(failed)?.topics().first().and_then(|it| it.error()).map(Code::from) {
-            Some(Code::UnknownTopicOrPartition | Code::UnknownTopic) => Ok(false),
-            Some(code) => Err(failed(KafkaError::Global(code))),
-            None => Ok(true),
-        }
+        Ok(self.client.partitions(&self.name)?.is_some())
+    }
+
+    /// Returns a partition above 0 that holds records, which only another client can have written.
+    pub(super) async fn stray_partition(self: &Arc<Self>) -> Result<Option<i32>, Error> {
+        let topic = self.clone();
+        blocking(move || {
+            let producer = topic.client.producer()?;
+            for partition in 1..topic.client.partitions(&topic.name)?.unwrap_or(0) {
+                let offsets = producer.client().fetch_watermarks(&topic.name, partition, TIMEOUT);
+                if offsets.map(|(first, end)| first < end).map_err(failed)? {
+                    return Ok(Some(partition));
+                }
+            }
+            Ok(None)
+        })
+        .await
     }
 
     /// Waits until all in-sync replicas have the records. Returns the offset of the last.
     pub(super) async fn append(&self, copies: &[Envelope]) -> Result<u64, Error> {
-        let mut deliveries = Vec::with_capacity(copies.len());
-        for envelope in copies {
-            let mut record = FutureRecord::<[u8], [u8]>::to(&self.name).partition(0);
-            record = record.payload(&envelope.message.body);
+        let records = copies.iter().map(|envelope| {
+            let mut record = FutureRecord::to(&self.name).partition(0);
             for (key, value) in &envelope.headers() {
                 let headers = record.headers.take().unwrap_or_else(OwnedHeaders::new);
                 record = record.headers(headers.insert(Header { key, value: Some(value) }));
             }
-            deliveries.push(self.client.producer.send_result(record).map_err(|it| failed(it.0))?);
-        }
-        let mut offset = 0;
-        for delivery in deliveries {
-            let delivery = delivery.await.map_err(|_| failed(KafkaError::Canceled))?;
-            offset = delivery.map_err(|(error, _)| failed(error))?.offset;
-        }
+            record.payload(&envelope.message.body[..])
+        });
+        let offset = self.client.produce(records.collect()).await?;
         // A broker can confirm a retry as a duplicate without telling its offset.
         offset.try_into().map_err(|_| Error::new(ErrorKind::Unknown, "Kafka returns no offset"))
     }
@@ -269,13 +204,11 @@ impl Topic {
         Ok(list)
     }
 
-    fn consumer(&self) -> Result<BaseConsumer, Error> {
-        let mut config = self.client.config.clone();
+    fn consumer(&self) -> Result<BaseConsumer<Listener>, Error> {
         // librdkafka needs a group, although the consumer neither joins it nor commits.
-        config.set("group.id", "althing").set("enable.auto.commit", "false");
-        config.set("auto.offset.reset", "earliest").set("queued.max.messages.kbytes", "8192");
-        config.set("fetch.queue.backoff.ms", "10");
-        config.set("fetch.wait.max.ms", &self.client.fetch_wait_ms).create().map_err(failed)
+        let mut config = self.client.consumer_config("althing");
+        config.set("queued.max.messages.kbytes", "8192");
+        config.create_with_context(Listener::default()).map_err(failed)
     }
 }
 
@@ -295,13 +228,13 @@ impl fmt::Debug for Topic {
 }
 
 /// Returns the first record from the offset `wanted` on, with its offset.
-fn next_from(consumer: &BaseConsumer, wanted: u64) -> Result<(u64, Envelope), Error> {
+fn next_from(consumer: &BaseConsumer<Listener>, wanted: u64) -> Result<(u64, Envelope), Error> {
     let (start, mut failure) = (Instant::now(), KafkaError::Global(Code::OperationTimedOut));
     while start.elapsed() < TIMEOUT {
         match consumer.poll(Duration::from_millis(500)) {
             Some(Ok(record)) if (record.offset() as u64) < wanted => {}
             Some(Ok(record)) => {
-                let headers = record.headers().into_iter().flat_map(|headers| headers.iter());
+                let headers = headers(&record);
                 let headers =
                     headers.filter_map(|it| Some((it.key, str::from_utf8(it.value?).ok()?)));
                 let body = record.payload().unwrap_or_default().to_vec();
@@ -313,45 +246,4 @@ fn next_from(consumer: &BaseConsumer, wanted: u64) -> Result<(u64, Envelope), Er
         }
     }
     Err(failed(failure))
-}
-
-fn admin_options() -> AdminOptions {
-    AdminOptions::new().request_timeout(Some(TIMEOUT)).operation_timeout(Some(TIMEOUT / 2))
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
-) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| {
-        Error::new(ErrorKind::Unknown, "the Kafka client has stopped").with_source(error)
-    })?
-}
-
-fn failed(error: KafkaError) -> Error {
-    let code = match &error {
-        KafkaError::ClientConfig(_, cause, ..) | KafkaError::ClientCreation(cause) => {
-            return Error::new(ErrorKind::Input, format!("invalid Kafka setting: {cause}"))
-                .with_hint("TLS and SCRAM need the feature `ssl` of the crate `rdkafka`");
-        }
-        KafkaError::AdminOp(code) => Some(*code),
-        other => other.rdkafka_error_code(),
-    };
-    let kind = match code {
-        Some(
-            Code::Authentication
-            | Code::SaslAuthenticationFailed
-            | Code::TopicAuthorizationFailed
-            | Code::GroupAuthorizationFailed
-            | Code::ClusterAuthorizationFailed,
-        ) => ErrorKind::Denied,
-        Some(
-            Code::MessageSizeTooLarge
-            | Code::PolicyViolation
-            | Code::InvalidReplicationFactor
-            | Code::InvalidConfig
-            | Code::Fatal,
-        ) => ErrorKind::Server,
-        _ => ErrorKind::Unknown,
-    };
-    Error::new(kind, format!("a request to Kafka failed: {error}"))
 }

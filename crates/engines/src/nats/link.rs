@@ -29,6 +29,8 @@ const CONFLICT: [u64; 5] = [10013, 10058, 10071, 10148, 10164];
 const FULL: [u64; 4] = [10002, 10023, 10047, 10077];
 /// The code for a message whose ID belongs to one that the cluster has not stored yet.
 const ID_IN_PROCESS: u64 = 10158;
+/// The message of the error for a subject that no stream takes.
+pub(super) const NO_RESPONDERS: &str = "JetStream or one of its streams is unavailable";
 /// Maximum number of queues for which a connection remembers a consumer.
 const KNOWN_QUEUES_MAX: usize = 10_000;
 
@@ -140,6 +142,13 @@ pub(super) struct Stored {
     pub(super) envelope: Envelope,
 }
 
+/// Where a stream has a message that was sent, or the first one with its ID.
+pub(super) struct Published {
+    pub(super) is_new: bool,
+    pub(super) stream: String,
+    pub(super) sequence: u64,
+}
+
 impl Link {
     /// Calls the JetStream API. Returns `None` if the object is missing, or exists already.
     pub(super) async fn api(&self, call: String, body: Value) -> Result<Option<Value>, Error> {
@@ -192,11 +201,8 @@ impl Link {
         let response =
             self.client.send_request(subject, request).await.map_err(|error| {
                 match error.kind() {
-                    RequestErrorKind::NoResponders => Error::new(
-                        ErrorKind::Server,
-                        "JetStream or one of its streams is unavailable",
-                    )
-                    .with_hint("start the server with `--jetstream`, and check its log"),
+                    RequestErrorKind::NoResponders => Error::new(ErrorKind::Server, NO_RESPONDERS)
+                        .with_hint("start the server with `--jetstream`, and check its log"),
                     _ => no_response().with_source(error),
                 }
             })?;
@@ -217,17 +223,31 @@ impl Link {
         // The server keeps each ID in memory for an hour, which a generated one does not need.
         let id = id.or_else(|| envelope.message.chosen_id().and_then(|_| own()));
         headers.extend(id.map(|id| ("Nats-Msg-Id".to_owned(), id)));
+        Ok(self.store(&subject, &headers, &envelope.message.body).await?.is_new)
+    }
+
+    /// Stores a message with exactly these headers.
+    pub(super) async fn store(
+        &self,
+        subject: &str,
+        headers: &[(String, String)],
+        body: &[u8],
+    ) -> Result<Published, Error> {
         let start = clock::now();
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_secs(1));
         while clock::since(start) < TIMEOUT / 2 {
-            let response = self.request(subject.clone(), &headers, envelope.message.body.clone());
-            let response = response.await?;
+            let response = self.request(subject.to_owned(), headers, body.to_vec()).await?;
             // A cluster notes an ID before it stores the message, which can still fail. Meanwhile,
             // NATS 2.10 calls a repetition a duplicate, but has no sequence number for it.
             if response["error"]["err_code"] != ID_IN_PROCESS {
                 let response = interpret(response)?.ok_or_else(no_response)?;
-                if sequence(&response).is_some() {
-                    return Ok(response["duplicate"] != true);
+                if let Some(sequence) = sequence(&response) {
+                    let stream = response["stream"].as_str().unwrap_or_default().to_owned();
+                    return Ok(Published {
+                        is_new: response["duplicate"] != true,
+                        stream,
+                        sequence,
+                    });
                 }
             }
             backoff.pause().await;

@@ -1,6 +1,7 @@
 //! Message queues on NATS JetStream 2.10 and later: `nats://`.
 
 mod consumer;
+mod existing;
 mod keyed;
 mod limits;
 mod link;
@@ -25,14 +26,15 @@ use self::keyed::KeyedLog;
 use self::link::{Connector, Link, Stored, number};
 use self::pull::pull;
 use self::streams::{AGAIN, DEAD, Group, LEASE_MIN, WAIT};
-use crate::broker::ledger::{Ledger, waves};
-use crate::broker::{self, Envelope};
+use crate::broker::ledger::Ledger;
+use crate::broker::{self, Envelope, waves};
 
 /// The part of the server's size limit that is reserved for the encoded headers and the reason.
 const OVERHEAD_BYTES: usize = 64 << 10;
 
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
-    let (connector, replicas) = (Arc::new(Connector::new(url)?), url.take_parsed("replicas")?);
+    let (connector, plain) = (Arc::new(Connector::new(url)?), existing::Settings::take(url)?);
+    let replicas = if plain.is_none() { url.take_parsed("replicas")? } else { None };
     url.finish()?;
     let client = connector.link().await?.client.clone();
     let description = format!("NATS {} at {url}", client.server_info().version);
@@ -58,6 +60,9 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
         weaknesses: vec![fsync_weakness()],
         ..complete
     };
+    if let Some(settings) = plain {
+        return Ok(broker::engine(description, existing::open(connector, guarantees, settings)));
+    }
     Ok(broker::engine(description, Nats { connector, replicas: replicas.unwrap_or(1), guarantees }))
 }
 

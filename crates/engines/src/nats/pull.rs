@@ -23,14 +23,32 @@ pub(super) struct Pulled {
     pub(super) envelope: Envelope,
 }
 
-/// Receives up to `limit` messages, and waits up to `wait` for the first. A consumer that is
-/// missing or has no leader has none.
+/// A message as the server has delivered it. The fields are those of [`Pulled`].
+pub(super) struct Delivered {
+    pub(super) reply: String,
+    pub(super) origin: String,
+    pub(super) is_redelivered: bool,
+    pub(super) message: Message,
+}
+
+/// Like [`pull_plain`], for a stream of Althing's own.
 pub(super) async fn pull(
     link: &Link,
     consumer: &str,
     limit: usize,
     wait: Duration,
 ) -> Result<Vec<Pulled>, Error> {
+    Ok(pull_plain(link, consumer, limit, wait).await?.into_iter().map(Pulled::new).collect())
+}
+
+/// Receives up to `limit` messages, and waits up to `wait` for the first. A consumer that is
+/// missing or has no leader has none.
+pub(super) async fn pull_plain(
+    link: &Link,
+    consumer: &str,
+    limit: usize,
+    wait: Duration,
+) -> Result<Vec<Delivered>, Error> {
     let expires = wait.as_nanos() as u64;
     let mut request = json!({
         "batch": limit, "max_bytes": BATCH_BYTES_MAX, "no_wait": true, "expires": expires
@@ -74,7 +92,7 @@ async fn receive(
     consumer: &str,
     request: &Value,
     wait: Duration,
-) -> Result<(Vec<Pulled>, Option<End>), Error> {
+) -> Result<(Vec<Delivered>, Option<End>), Error> {
     let inbox = link.client.new_inbox();
     let mut messages = link.client.subscribe(inbox.clone()).await.map_err(|_| no_response())?;
     let sent = link.client.publish_with_reply(subject(consumer), inbox, request.to_string().into());
@@ -86,7 +104,7 @@ async fn receive(
         let Ok(message) = timeout(wait + TIMEOUT / 4, messages.next()).await else { break };
         let message = message.ok_or_else(no_response)?;
         match message.status {
-            None | Some(StatusCode::OK) => pulled.extend(Pulled::new(message)),
+            None | Some(StatusCode::OK) => pulled.extend(Delivered::new(message)),
             Some(StatusCode::IDLE_HEARTBEAT) => {}
             Some(status) => {
                 // From NATS 2.11 on, a message waits until its delivery is replicated, and a status
@@ -124,17 +142,23 @@ impl End {
     }
 }
 
-impl Pulled {
+impl Delivered {
     fn new(message: Message) -> Option<Self> {
-        let reply = message.reply?.to_string();
+        let reply = message.reply.as_ref()?.to_string();
         // Newer servers put a domain and an account before the stream.
         let fields: Vec<&str> = reply.split('.').collect();
         let fields = fields.get(if fields.len() > 9 { 4 } else { 2 }..)?;
         let [stream, _, deliveries, sequence, _, time, ..] = fields else { return None };
         let (origin, is_redelivered) = (format!("{stream}/{sequence}/{time}"), *deliveries != "1");
+        Some(Self { reply, origin, is_redelivered, message })
+    }
+}
+
+impl Pulled {
+    fn new(Delivered { reply, origin, is_redelivered, message }: Delivered) -> Self {
         let headers = message.headers.iter().flat_map(HeaderMap::iter);
         let headers = headers.filter_map(|(name, it)| Some((name.as_ref(), it.last()?.as_str())));
         let envelope = Envelope::parse(message.payload.into(), headers);
-        Some(Self { reply, origin, is_redelivered, envelope })
+        Self { reply, origin, is_redelivered, envelope }
     }
 }

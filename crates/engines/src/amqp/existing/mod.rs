@@ -1,0 +1,176 @@
+//! Queues on exchanges and queues that exist: `amqp://host?exchange=NAME` and `?queue=NAME`.
+
+mod properties;
+mod reader;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_engine_api::queue::{Counts, Feature, GroupName, Message};
+use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use async_trait::async_trait;
+use lapin::options::QueueDeclareOptions;
+use lapin::types::{FieldTable, ShortString};
+use lapin::{BasicProperties, Channel};
+
+use self::reader::{Reader, Tag};
+use super::link::failed;
+use super::{Pool, topology};
+use crate::broker::existing::{self, Broker, Existing, Fields, Holdings, Options, Template};
+use crate::broker::waves;
+
+#[derive(Debug)]
+pub(super) struct Settings {
+    /// Without one, a sender writes to `queue`.
+    exchange: Option<Template>,
+    routing_key: Template,
+    queue: Option<Template>,
+    /// Whether a message that reaches no queue is an error.
+    is_mandatory: bool,
+    fields: Fields,
+    options: Options,
+}
+
+impl Settings {
+    /// Returns `None` if the URL names neither an exchange nor a queue.
+    pub(super) fn take(url: &mut EngineUrl) -> Result<Option<Self>, Error> {
+        let mut name = |option| Template::take(url, option)?.map(Template::without_key).transpose();
+        let (exchange, queue) = (name("exchange")?, name("queue")?);
+        let routing_key = match (Template::take(url, "routing-key")?, &exchange, &queue) {
+            (None, None, None) => return Ok(None),
+            (Some(_), None, _) => {
+                return Err(Error::new(
+                    ErrorKind::Input,
+                    "the option `routing-key` needs `exchange`",
+                )
+                .with_hint("write `queue=NAME` to send to one queue"));
+            }
+            (Some(key), Some(_), _) => key,
+            (None, Some(_), _) => Template::new("routing-key", "{queue}")?,
+            (None, None, Some(queue)) => queue.clone(),
+        };
+        let [id, key] = [("id-header", ""), ("key-header", "key")]
+            .map(|(option, default)| Fields::take(url, option, default));
+        let is_mandatory = url.take_parsed("mandatory")?.unwrap_or(true);
+        let (fields, options) = (Fields { id, key }, Options::take(url)?);
+        Ok(Some(Self { exchange, routing_key, queue, is_mandatory, fields, options }))
+    }
+
+    fn queue_of(&self, group: &GroupName) -> Result<ShortString, Error> {
+        let refuse = |message, hint| Err(Error::new(ErrorKind::Input, message).with_hint(hint));
+        match (&self.queue, group.group()) {
+            (None, _) => refuse("an exchange keeps no messages", "add `queue=NAME` to the URL"),
+            (Some(queue), GroupName::DEFAULT) => short(queue.name(group.queue())),
+            (Some(_), _) => refuse(
+                "a queue of RabbitMQ gives each message to one group",
+                "leave out the group, and bind a queue of its own to the exchange",
+            ),
+        }
+    }
+}
+
+/// `silence_max` is the longest time for which the broker keeps a silent connection.
+pub(super) fn open(pool: Pool, silence_max: Duration, settings: Settings) -> Existing<Queues> {
+    let mut guarantees = existing::guarantees(existing::lease_within(silence_max));
+    guarantees.refused.push((Feature::Deduplication, super::NO_DEDUPLICATION));
+    let options = settings.options.clone();
+    Existing { broker: Queues(Arc::new(Shared { pool, settings })), options, guarantees }
+}
+
+#[derive(Debug)]
+pub(super) struct Queues(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    pool: Pool,
+    settings: Settings,
+}
+
+/// A routing key, a body and its properties.
+type Outgoing<'a> = (ShortString, &'a [u8], BasicProperties);
+
+impl Shared {
+    /// Returns whether each message has reached a queue.
+    async fn publish(&self, exchange: &ShortString, batch: &[Outgoing<'_>]) -> Result<bool, Error> {
+        let (_permit, shared) = (self.pool.sends.acquire().await, self.pool.shared().await?);
+        let channel = shared.channel().await?;
+        let batch = batch.iter().map(|(key, body, rest)| (key.as_str(), *body, rest.clone()));
+        let published = shared.link.limit(topology::publish(&channel, exchange, batch)).await;
+        published.map_err(about_existing).inspect(|_| shared.put_back(channel))
+    }
+}
+
+#[async_trait]
+impl Broker for Queues {
+    type Source = Reader;
+
+    async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
+        let Settings { exchange, routing_key, fields, is_mandatory, .. } = &self.0.settings;
+        let exchange = short(exchange.as_ref().map(|it| it.name(queue)).unwrap_or_default())?;
+        for wave in waves(messages) {
+            let batch = wave.iter().map(|message| {
+                let key = short(routing_key.address(queue, message.key.as_deref())?)?;
+                Ok((key, &*message.body, properties::write(fields, message)?))
+            });
+            let batch: Vec<_> = batch.collect::<Result<_, Error>>()?;
+            if !self.0.publish(&exchange, &batch).await? && *is_mandatory {
+                return Err(unroutable(&exchange, &routing_key.fill(queue, "KEY")));
+            }
+        }
+        Ok(0)
+    }
+
+    async fn find(&self, group: &GroupName) -> Result<(), Error> {
+        self.counts(group).await.map(drop)
+    }
+
+    /// AMQP does not count the messages that consumers hold.
+    async fn counts(&self, group: &GroupName) -> Result<Counts, Error> {
+        let (queue, shared) = (self.0.settings.queue_of(group)?, self.0.pool.shared().await?);
+        let channel = shared.channel().await?;
+        let ready = shared.link.limit(look(&channel, &queue)).await?.message_count().into();
+        shared.put_back(channel);
+        Ok(Counts { ready, ..Counts::default() })
+    }
+
+    async fn read(&self, group: &GroupName, holdings: Arc<Holdings<Tag>>) -> Result<Reader, Error> {
+        Ok(Reader::start(self.0.clone(), group, self.0.settings.queue_of(group)?, holdings))
+    }
+}
+
+async fn look(channel: &Channel, queue: &ShortString) -> Result<lapin::Queue, Error> {
+    let passive = QueueDeclareOptions { passive: true, ..Default::default() };
+    channel.queue_declare(queue.clone(), passive, FieldTable::default()).await.map_err(rejected)
+}
+
+fn short(name: String) -> Result<ShortString, Error> {
+    let error = |_| Error::new(ErrorKind::Input, "a name or routing key exceeds 255 bytes");
+    ShortString::try_new(name).map_err(error)
+}
+
+fn unroutable(exchange: &ShortString, key: &str) -> Error {
+    if exchange.as_str().is_empty() {
+        let message = format!("RabbitMQ has no queue `{key}`");
+        return Error::new(ErrorKind::NotFound, message).with_hint(CREATE_HINT);
+    }
+    let message = format!("the exchange `{exchange}` has no queue for the routing key `{key}`");
+    Error::new(ErrorKind::NotFound, message)
+        .with_hint("bind one, or add `mandatory=false` to the URL to drop such messages")
+}
+
+const CREATE_HINT: &str = "create it, or correct the URL; Althing creates nothing that a URL names";
+
+fn rejected(error: lapin::Error) -> Error {
+    about_existing(failed(error))
+}
+
+/// Replaces the hints that are about Althing's own queues.
+fn about_existing(error: Error) -> Error {
+    match error.kind() {
+        ErrorKind::Denied => error.with_hint("grant write on the exchange, or read on the queue"),
+        ErrorKind::Server if error.message().contains("NOT_FOUND - no ") => {
+            error.with_kind(ErrorKind::NotFound).with_hint(CREATE_HINT)
+        }
+        _ => error,
+    }
+}

@@ -1,0 +1,255 @@
+//! Reads an existing queue on a connection of its own, whose heartbeat is the lease.
+//!
+//! RabbitMQ spreads a queue over its consumers without regard to keys. To keep their order, a
+//! consumer therefore starts only while the queue has no other.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_engine_api::backoff::Backoff;
+use althing_engine_api::queue::{GroupName, Message};
+use althing_engine_api::sync::Mutex;
+use althing_engine_api::{Error, ErrorKind, clock};
+use async_trait::async_trait;
+use futures_util::stream::SelectAll;
+use futures_util::{FutureExt as _, StreamExt as _};
+use lapin::message::Delivery;
+use lapin::options::BasicRejectOptions;
+use lapin::types::ShortString;
+use lapin::{BasicProperties, Channel};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::{Shared, look, properties, rejected, short, unroutable};
+use crate::amqp::link::Link;
+use crate::amqp::topology::write_in_order;
+use crate::broker::existing::{Finish, Holdings, Received, Source, text};
+
+const PAUSE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
+/// The time in which a consumer that has found the queue unused at the same moment shows itself.
+const RIVAL_TIME: Duration = Duration::from_millis(200);
+
+/// A received message.
+#[derive(Clone, Debug)]
+pub(crate) struct Tag {
+    /// Counts the connections of this consumer. Each starts its tags anew.
+    session: u64,
+    number: u64,
+    properties: Arc<BasicProperties>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Reader {
+    task: Arc<Task>,
+    /// Closed when the task has ended.
+    running: watch::Receiver<()>,
+}
+
+#[derive(Debug)]
+struct Task {
+    shared: Arc<Shared>,
+    /// The names in Althing and on the broker.
+    names: (String, ShortString),
+    holdings: Arc<Holdings<Tag>>,
+    session: Mutex<Option<Arc<Session>>>,
+}
+
+#[derive(Debug)]
+struct Session {
+    number: u64,
+    link: Link,
+    channel: Channel,
+}
+
+impl Reader {
+    pub(super) fn start(
+        shared: Arc<Shared>,
+        group: &GroupName,
+        queue: ShortString,
+        holdings: Arc<Holdings<Tag>>,
+    ) -> Self {
+        let names = (group.queue().to_owned(), queue);
+        let task = Arc::new(Task { shared, names, holdings, session: Mutex::default() });
+        let ((alive, running), own) = (watch::channel(()), task.clone());
+        tokio::spawn(async move {
+            tokio::select! {
+                () = own.holdings.closed() => {}
+                never = own.run() => match never {},
+            }
+            let session = own.session.lock().take();
+            if let Some(session) = session {
+                let closed = session.link.connection.close(200, "".into());
+                let _ = session.link.limit(async { closed.await.map_err(rejected) }).await;
+            }
+            drop(alive);
+        });
+        Self { task, running }
+    }
+}
+
+impl Task {
+    async fn run(&self) -> Infallible {
+        let (mut backoff, mut number) = (PAUSE, 0);
+        loop {
+            number += 1;
+            let Err(error) = self.serve(number).await;
+            *self.session.lock() = None;
+            self.holdings.clear();
+            self.holdings.report(Err(error));
+            backoff.pause().await;
+        }
+    }
+
+    async fn serve(&self, number: u64) -> Result<Infallible, Error> {
+        let heartbeat = self.holdings.session_timeout().as_millis().div_ceil(2000);
+        let link = self.shared.pool.endpoints.connect(heartbeat as u16).await?;
+        let channel =
+            link.limit(async { link.connection.create_channel().await.map_err(rejected) });
+        let channel = channel.await?;
+        let session = Arc::new(Session { number, link, channel });
+        *self.session.lock() = Some(session.clone());
+        let (is_ordered, prefetch_max) =
+            (self.holdings.is_ordered, self.holdings.settings.prefetch_max);
+        while is_ordered && self.consumers(&session).await? > 0 {
+            self.holdings.report(Err(self.occupied()));
+            sleep(RIVAL_TIME.mul_f32(rand::random_range(1.0..5.0))).await;
+        }
+        // Beside other consumers, it takes only what it needs.
+        let mut prefetch = if is_ordered { prefetch_max } else { 1 };
+        let mut deliveries = SelectAll::new();
+        deliveries.push(self.consume(&session, prefetch).await?);
+        if is_ordered {
+            sleep(RIVAL_TIME).await;
+        }
+        if self.confirm(&session).await? > 1 && is_ordered {
+            return Err(self.occupied());
+        }
+        self.holdings.report(Ok(()));
+        let receive = async {
+            loop {
+                let is_full = |held| held >= prefetch && prefetch < prefetch_max;
+                tokio::select! {
+                    first = deliveries.next() => {
+                        let more = std::iter::from_fn(|| deliveries.next().now_or_never()?);
+                        let first = first.ok_or_else(|| self.cancelled())?;
+                        let batch = [first].into_iter().chain(more.take(prefetch));
+                        let batch = batch.map(|it| it.map(|it| self.open(number, it)));
+                        self.holdings.add(batch.collect::<Result<Vec<_>, _>>().map_err(rejected)?);
+                    }
+                    // The limit of a consumer is fixed, so a second one adds to it.
+                    _ = self.holdings.demand(is_full) => {
+                        let more = prefetch.min(prefetch_max - prefetch);
+                        deliveries.push(self.consume(&session, more).await?);
+                        prefetch += more;
+                    }
+                }
+            }
+        };
+        tokio::select! {
+            failure = receive => failure,
+            failure = self.keep_confirming(&session) => failure,
+        }
+    }
+
+    async fn keep_confirming(&self, session: &Session) -> Result<Infallible, Error> {
+        let mut has_warned = !self.holdings.is_ordered;
+        loop {
+            sleep(self.holdings.confirm_interval()).await;
+            if self.confirm(session).await? > 1 && !std::mem::replace(&mut has_warned, true) {
+                let queue = self.names.1.as_str();
+                tracing::warn!(queue, "another consumer has joined, so keys can lose their order");
+            }
+        }
+    }
+
+    async fn consume(&self, session: &Session, prefetch: usize) -> Result<lapin::Consumer, Error> {
+        let Session { link, channel, .. } = session;
+        link.limit(async {
+            channel.basic_qos(prefetch as u16, Default::default()).await.map_err(rejected)?;
+            let (options, arguments) = Default::default();
+            let queue = self.names.1.clone();
+            channel.basic_consume(queue, "".into(), options, arguments).await.map_err(rejected)
+        })
+        .await
+    }
+
+    async fn consumers(&self, Session { link, channel, .. }: &Session) -> Result<u32, Error> {
+        Ok(link.limit(look(channel, &self.names.1)).await?.consumer_count())
+    }
+
+    /// Returns the number of consumers. A node that cannot reach the queue's leader counts none.
+    async fn confirm(&self, session: &Session) -> Result<u32, Error> {
+        let start = clock::now();
+        let count = self.consumers(session).await?;
+        if count > 0 {
+            self.holdings.confirm(start);
+        }
+        Ok(count)
+    }
+
+    fn open(&self, session: u64, delivery: Delivery) -> Received<Tag> {
+        let settings = &self.shared.settings;
+        let mut message = properties::read(&settings.fields, &delivery.properties, delivery.data);
+        let key = settings.routing_key.key_in(&self.names.0, delivery.routing_key.as_str());
+        let key = key.filter(|it| !it.is_empty()).map(|it| text(it.as_bytes()));
+        message.key = message.key.take().or(key);
+        let (number, properties) = (delivery.delivery_tag, Arc::new(delivery.properties));
+        Received { handle: Tag { session, number, properties }, message }
+    }
+
+    fn occupied(&self) -> Error {
+        let message = format!(
+            "the queue `{}` has another consumer, so this one waits to keep the order of keys; \
+             `order=none` in the URL shares the queue",
+            self.names.1
+        );
+        Error::new(ErrorKind::Unreachable, message)
+    }
+
+    fn cancelled(&self) -> Error {
+        Error::new(
+            ErrorKind::Unknown,
+            format!("RabbitMQ has ended the consumer of `{}`", self.names.1),
+        )
+    }
+}
+
+#[async_trait]
+impl Source for Reader {
+    type Handle = Tag;
+
+    async fn finish(&self, messages: Vec<(Tag, Finish)>) -> Result<(), Error> {
+        let session = self.task.session.lock().clone();
+        let session = session.filter(|it| messages.iter().all(|(tag, _)| tag.session == it.number));
+        let session = session.ok_or_else(|| self.task.cancelled())?;
+        let channel = &session.channel;
+        let writes = messages.into_iter().map(async |(Tag { number, .. }, finish)| match finish {
+            Finish::Acknowledge => channel.basic_ack(number, Default::default()).await,
+            Finish::Reject => {
+                channel.basic_reject(number, BasicRejectOptions { requeue: false }).await
+            }
+        });
+        session.link.limit(write_in_order(writes.collect())).await?;
+        // An acknowledgement has no response, but the channel handles it before the next request.
+        self.task.confirm(&session).await.map(drop)
+    }
+
+    async fn copy(
+        &self,
+        tag: &Tag,
+        message: &Message,
+        queue: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<(), Error> {
+        let (shared, exchange) = (&self.task.shared, ShortString::default());
+        let copy = properties::copy(&shared.settings.fields, (&tag.properties, message), headers)?;
+        let is_routed =
+            shared.publish(&exchange, &[(short(queue.into())?, &message.body, copy)]).await?;
+        is_routed.then_some(()).ok_or_else(|| unroutable(&exchange, queue))
+    }
+
+    async fn stopped(&self) {
+        let _ = self.running.clone().changed().await;
+    }
+}

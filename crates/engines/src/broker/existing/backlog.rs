@@ -1,0 +1,168 @@
+//! The messages that one consumer has received and not acknowledged, with their attempts and order.
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::ops::Range;
+use std::time::Duration;
+
+use althing_engine_api::engine::Token;
+use althing_engine_api::queue::{Claimed, Message, Receipt};
+
+/// `H` identifies a message to its broker. Times are those of the monotonic clock.
+#[derive(Debug)]
+pub(super) struct Backlog<H> {
+    /// By a number that grows with each arrival.
+    entries: HashMap<u64, Entry<H>>,
+    last_number: u64,
+    last_token: u64,
+    ready: BTreeSet<u64>,
+    /// The messages in a back-off, by its end.
+    waiting: BTreeSet<(Duration, u64)>,
+    /// For each lane, the messages behind its oldest one.
+    lanes: HashMap<u64, VecDeque<u64>>,
+    /// The running deliveries, each with the end of its lease.
+    leases: HashMap<u64, (Token, Duration)>,
+}
+
+#[derive(Debug)]
+pub(super) struct Entry<H> {
+    pub(super) handle: H,
+    pub(super) message: Message,
+    pub(super) attempts: u32,
+    /// Messages in one lane run one at a time. It is a hash, so keys can share one.
+    lane: Option<u64>,
+}
+
+impl<H> Backlog<H> {
+    pub(super) fn new() -> Self {
+        let (entries, ready, waiting, lanes, leases) = Default::default();
+        Self { entries, last_number: 0, last_token: 0, ready, waiting, lanes, leases }
+    }
+
+    /// Forgets all messages. No receipt matches a later one.
+    pub(super) fn clear(&mut self) {
+        *self = Self { last_number: self.last_number, last_token: self.last_token, ..Self::new() };
+    }
+
+    pub(super) fn add(&mut self, handle: H, message: Message, lane: Option<u64>) {
+        self.last_number += 1;
+        let number = self.last_number;
+        self.entries.insert(number, Entry { handle, message, attempts: 0, lane });
+        if let Some(behind) = lane.and_then(|lane| self.lanes.get_mut(&lane)) {
+            return behind.push_back(number);
+        }
+        self.lanes.extend(lane.map(|lane| (lane, VecDeque::new())));
+        self.ready.insert(number);
+    }
+
+    /// Leases the oldest ready messages for `term`, with tokens from `token_min` on.
+    pub(super) fn lease(
+        &mut self,
+        limit: usize,
+        term: Range<Duration>,
+        token_min: u64,
+    ) -> Vec<Claimed> {
+        // A delivery whose outcome could not be stored ends only this way.
+        let expired = self.leases.extract_if(|_, (_, end)| *end <= term.start);
+        self.ready.extend(expired.map(|(number, _)| number));
+        while self.next_due().is_some_and(|due| due <= term.start) {
+            self.ready.extend(self.waiting.pop_first().map(|(_, number)| number));
+        }
+        let mut claimed = Vec::with_capacity(limit.min(self.ready.len()));
+        self.last_token = token_min.max(self.last_token + 1);
+        let token = Token::new(self.last_token).expect("the number is in range");
+        while claimed.len() < limit
+            && let Some(handle) = self.ready.pop_first()
+        {
+            let entry = self.entries.get_mut(&handle).expect("a ready message is held");
+            entry.attempts = entry.attempts.saturating_add(1);
+            self.leases.insert(handle, (token, term.end));
+            let (message, attempt) = (entry.message.clone(), entry.attempts);
+            claimed.push(Claimed { message, attempt, receipt: Receipt { handle, token } });
+        }
+        claimed
+    }
+
+    /// Returns the message if `receipt` belongs to its running delivery.
+    pub(super) fn held(&self, receipt: Receipt) -> Option<&Entry<H>> {
+        self.leases.get(&receipt.handle).filter(|(token, _)| *token == receipt.token)?;
+        self.entries.get(&receipt.handle)
+    }
+
+    /// Moves the end of a lease. Returns whether its delivery is running.
+    pub(super) fn renew(&mut self, receipt: Receipt, end: Duration) -> bool {
+        let lease = self.leases.get_mut(&receipt.handle).filter(|it| it.0 == receipt.token);
+        lease.map(|it| it.1 = end).is_some()
+    }
+
+    /// Ends a delivery. The message is ready again at `due`, and keeps blocking its lane.
+    pub(super) fn put_back(&mut self, receipt: Receipt, due: Duration, is_counted: bool) {
+        if let Some(entry) = self.end(receipt) {
+            entry.attempts -= u32::from(!is_counted);
+            self.waiting.insert((due, receipt.handle));
+        }
+    }
+
+    /// Ends a delivery, and forgets its message.
+    pub(super) fn remove(&mut self, receipt: Receipt) {
+        let Some(lane) = self.end(receipt).map(|it| it.lane) else { return };
+        self.entries.remove(&receipt.handle);
+        let Some(lane) = lane else { return };
+        match self.lanes.get_mut(&lane).and_then(VecDeque::pop_front) {
+            Some(next) => drop(self.ready.insert(next)),
+            None => drop(self.lanes.remove(&lane)),
+        }
+    }
+
+    fn end(&mut self, receipt: Receipt) -> Option<&mut Entry<H>> {
+        self.held(receipt)?;
+        self.leases.remove(&receipt.handle);
+        self.entries.get_mut(&receipt.handle)
+    }
+
+    pub(super) fn next_due(&self) -> Option<Duration> {
+        self.waiting.first().map(|(due, _)| *due)
+    }
+
+    pub(super) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    pub(super) fn has_lease_beyond(&self, time: Duration) -> bool {
+        self.leases.values().any(|(_, end)| *end > time)
+    }
+
+    pub(super) fn handles(&self) -> impl ExactSizeIterator<Item = &H> {
+        self.entries.values().map(|it| &it.handle)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lane_waits_for_the_back_off_of_its_oldest_message_and_no_other_does() {
+        let (mut backlog, at) = (Backlog::new(), Duration::from_secs);
+        for (body, lane) in [("a1", Some(1)), ("a2", Some(1)), ("b", Some(2)), ("c", None)] {
+            backlog.add((), Message::new(body), lane);
+        }
+        let bodies = |claimed: &[Claimed]| -> Vec<u8> {
+            claimed.iter().flat_map(|it| it.message.body.clone()).collect()
+        };
+        let first = backlog.lease(9, at(0)..at(10), 100);
+        assert_eq!(bodies(&first), b"a1bc");
+        backlog.put_back(first[0].receipt, at(5), true);
+        backlog.put_back(first[1].receipt, at(0), false);
+        let released = backlog.lease(9, at(4)..at(10), 0);
+        assert_eq!((bodies(&released), released[0].attempt), (b"b".to_vec(), 1));
+        let retried = backlog.lease(9, at(5)..at(10), 0);
+        assert_eq!((bodies(&retried), retried[0].attempt), (b"a1".to_vec(), 2));
+        assert!(retried[0].receipt.token > first[0].receipt.token);
+        backlog.remove(first[0].receipt);
+        assert!(backlog.lease(9, at(5)..at(10), 0).is_empty(), "an old receipt ends nothing");
+        backlog.remove(retried[0].receipt);
+        assert_eq!(bodies(&backlog.lease(9, at(5)..at(10), 0)), b"a2");
+        assert!(backlog.renew(released[0].receipt, at(20)));
+        assert_eq!(bodies(&backlog.lease(9, at(10)..at(20), 0)), b"a2c", "their leases are over");
+    }
+}
