@@ -219,7 +219,7 @@ impl<C: Fn(&str, &str) -> Command> Broker<C> {
             }
             let backoff = Duration::from_millis(10);
             let builder = queue.consumer().lease(Duration::from_secs(10)).backoff(backoff, backoff);
-            let consumer = builder.attempts(100).start().await.expect("it starts");
+            let consumer = builder.attempts(100).prefetch(20).start().await.expect("it starts");
             while count() < until || until == sent.len() && !self.is_drained("in").await {
                 let received = timeout(Duration::from_millis(100), consumer.receive()).await;
                 let Ok(delivery) = received.map(|it| it.expect("a message")) else { continue };
