@@ -45,7 +45,7 @@ pub(crate) struct GlobalArguments {
     #[command(flatten)]
     user: UserArguments,
     #[command(flatten)]
-    tls: TlsArguments,
+    pub(crate) tls: TlsArguments,
 }
 
 impl GlobalArguments {

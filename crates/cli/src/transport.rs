@@ -46,6 +46,13 @@ pub(crate) struct TlsArguments {
     key: Option<PathBuf>,
 }
 
+impl TlsArguments {
+    /// Returns whether `--key` lacks its certificate, so that it cannot mean a private key.
+    pub(crate) fn has_lone_key(&self) -> bool {
+        self.key.is_some() && self.certificate.is_none() && env_path("CERT").is_none()
+    }
+}
+
 /// The TLS settings and the user for all connections of one command.
 #[derive(Clone, Debug)]
 pub(crate) struct Transport {

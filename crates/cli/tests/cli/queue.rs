@@ -33,6 +33,7 @@ fn messages_are_sent_received_and_counted() {
     assert_eq!(site.json("queue list mail")["groups"][0]["delayed"], json!(1));
     for (line, input) in [
         ("queue send a/b x", ""),
+        ("queue send mail x --key customer-7", ""),
         ("queue send mail --lines --id=", "x"),
         ("queue send mail", &"x".repeat(2 << 20)),
     ] {

@@ -53,6 +53,10 @@ pub(crate) struct SendArguments {
 }
 
 pub(super) async fn run(global: &GlobalArguments, arguments: SendArguments) -> Result<(), Failure> {
+    if global.tls.has_lone_key() {
+        return Err(Failure::usage("--key names the private key of --cert, which is missing")
+            .hint("write --order-key for the key of the message"));
+    }
     let mut message = Message::default().delay(arguments.delay.unwrap_or_default());
     (message.id, message.key) = (arguments.id, arguments.order_key);
     // With --lines, an empty prefix would give every batch the same IDs.
