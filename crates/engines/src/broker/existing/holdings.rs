@@ -86,6 +86,7 @@ impl<H> Holdings<H> {
                     return Ok(claimed);
                 }
                 if now >= end {
+                    state.demand = 0;
                     let starting =
                         || Err(unreached("the consumer waits for its share of messages"));
                     return state.health.clone().unwrap_or_else(starting).map(|()| claimed);
@@ -230,4 +231,25 @@ fn token_by_clock() -> u64 {
 
 fn unreached(message: &str) -> Error {
     Error::new(ErrorKind::Unreachable, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_demand_ends_with_its_claim() {
+        let (lease, retention) = (Duration::from_secs(30), Duration::ZERO);
+        let settings = ConsumerSettings { lease, attempts_max: 1, prefetch_max: 9, retention };
+        let holdings = Holdings::<()>::new(&settings, true);
+        holdings.report(Ok(()));
+        let mut claim = pin!(holdings.claim(3, Duration::from_millis(500)));
+        let wanted = || holdings.demand(|_| true).now_or_never();
+        assert!(claim.as_mut().now_or_never().is_none());
+        assert_eq!(wanted(), Some(3));
+        assert!(claim.await.expect("the broker is there").is_empty());
+        assert_eq!(wanted(), None);
+    }
 }
