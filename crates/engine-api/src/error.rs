@@ -16,6 +16,7 @@ struct ErrorFields {
     message: String,
     hint: Option<String>,
     source: Option<Arc<dyn StdError + Send + Sync>>,
+    stored: Vec<usize>,
 }
 
 /// The category of an error, which shows whether the operation took effect and whether to retry.
@@ -50,7 +51,8 @@ pub enum ErrorKind {
 impl Error {
     /// Creates an error. `message` is one sentence without a final period.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self(Box::new(ErrorFields { kind, message: message.into(), hint: None, source: None }))
+        let (message, stored) = (message.into(), Vec::new());
+        Self(Box::new(ErrorFields { kind, message, hint: None, source: None, stored }))
     }
 
     /// Adds advice on what to do next. [`Error::next_step`] returns it.
@@ -86,6 +88,19 @@ impl Error {
     pub fn with_kind(mut self, kind: ErrorKind) -> Self {
         self.0.kind = kind;
         self
+    }
+
+    /// Sets what [`Error::stored`] returns.
+    #[must_use]
+    pub fn with_stored(mut self, positions: Vec<usize>) -> Self {
+        self.0.stored = positions;
+        self
+    }
+
+    /// Returns the ascending positions of the messages that a failed send has certainly stored.
+    /// They include all earlier messages of their keys. Others may be stored too.
+    pub fn stored(&self) -> &[usize] {
+        &self.0.stored
     }
 
     /// Returns the category of the error.
@@ -132,7 +147,7 @@ impl fmt::Display for Error {
 /// This is the output when `main` returns the error. The alternate form `{:#?}` prints all fields.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ErrorFields { kind, message, hint, source } = &*self.0;
+        let ErrorFields { kind, message, hint, source, .. } = &*self.0;
         if f.alternate() {
             return f
                 .debug_struct("Error")

@@ -1,7 +1,7 @@
 //! The queues that have failed to take their rows, which a relay serves apart from the others.
 //!
-//! A broker with a limit can store the start of a batch and refuse the rest. Such a queue therefore
-//! gets one message at a time, so that the relay knows what it has stored.
+//! Such a queue gets one message at a time. The relay then knows which row a broker refuses, and a
+//! lost response repeats only one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

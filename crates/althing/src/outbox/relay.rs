@@ -156,7 +156,11 @@ impl Relay {
         for (queue, (sequences, messages)) in self.sort_out(rows).await? {
             match self.destination.queue(&queue).send_all(messages).await {
                 Ok(_) => self.delete(&queue, &sequences).await?,
-                Err(error) => obstacles.record_failure(&queue, &error),
+                Err(error) => {
+                    obstacles.record_failure(&queue, &error);
+                    let stored: Vec<_> = error.stored().iter().map(|it| sequences[*it]).collect();
+                    self.delete(&queue, &stored).await?;
+                }
             }
         }
         for queue in obstacles.due_queues() {
@@ -216,9 +220,7 @@ impl Relay {
                 break;
             }
         }
-        if !stored.is_empty() {
-            self.delete(queue, &stored).await?;
-        }
+        self.delete(queue, &stored).await?;
         if handled > 0 || failure.is_none() {
             obstacles.record_success(queue, handled);
         }
@@ -227,6 +229,9 @@ impl Relay {
     }
 
     async fn delete(&self, queue: &str, sequences: &[i64]) -> Result<(), Error> {
+        if sequences.is_empty() {
+            return Ok(());
+        }
         series(queue).count("messaging.althing.outbox.relayed", sequences.len() as u64);
         self.table.delete(sequences).await
     }

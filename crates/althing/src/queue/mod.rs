@@ -119,7 +119,8 @@ impl Queue {
     /// each on its own.
     ///
     /// # Errors
-    /// See [`Queue::send`]. The batches before the failed one are stored.
+    /// See [`Queue::send`]. The batches before the failed one are stored, and a broker can store a
+    /// part of that one. [`Error::stored`] names these messages.
     pub async fn send_all<M: Into<Message>>(
         &self,
         messages: impl IntoIterator<Item = M>,
@@ -130,7 +131,7 @@ impl Queue {
             let mut message = message.into();
             // A received message that is sent again would count as its own duplicate.
             message.id.take_if(|id| Message::is_generated_id(id));
-            check_message(queues.guarantees(), &message)?;
+            check_message(queues.guarantees(), &message).map_err(|it| after_batches(it, &sent))?;
             if message.id.is_none() {
                 message.id = Some(sent.generated.insert(GeneratedId::after(sent.generated)).text());
             }
@@ -272,6 +273,13 @@ pub(crate) fn check_message(guarantees: &QueueGuarantees, message: &Message) -> 
     Ok(())
 }
 
+/// Adds the messages of the earlier batches to those that `error` names as stored.
+fn after_batches(error: Error, sent: &Sent) -> Error {
+    let earlier = (sent.stored + sent.duplicates) as usize;
+    let stored = (0..earlier).chain(error.stored().iter().map(|it| earlier + it)).collect();
+    error.with_stored(stored)
+}
+
 async fn send_batch(
     queues: &Arc<dyn MessageQueues>,
     name: &GroupName,
@@ -284,7 +292,7 @@ async fn send_batch(
     let (span, start) = (telemetry::send_span(name, &mut batch), clock::now());
     let duplicates = queues.send(name.queue(), &batch).instrument(span).await;
     telemetry::record_send(name, batch.len(), start, &duplicates);
-    let duplicates = duplicates?;
+    let duplicates = duplicates.map_err(|error| after_batches(error, sent))?;
     sent.duplicates += duplicates;
     sent.stored += (batch.len() as u64).saturating_sub(duplicates);
     Ok(())

@@ -60,6 +60,7 @@ pub trait MessageQueues: fmt::Debug + Send + Sync + 'static {
     ///
     /// The batch has at most [`BATCH_MESSAGES_MAX`] messages and [`BATCH_BYTES_MAX`] bytes. After
     /// an error, some messages may be stored, but none without the earlier ones of its key.
+    /// [`Error::stored`] names those that the engine knows of.
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error>;
 
     /// Creates the group if necessary, and returns one more consumer of it.

@@ -29,7 +29,7 @@ use tokio::sync::{Mutex, Semaphore};
 use self::consumer::Consumer;
 use self::link::{Endpoints, Link};
 use self::topology::{DEAD, Group};
-use crate::broker::{self, Envelope};
+use crate::broker::{self, Answers, Envelope, Waves};
 
 /// The longest heartbeat interval in seconds. The broker's own limit is 60 by default.
 const HEARTBEAT_MAX: u16 = 600;
@@ -125,37 +125,43 @@ impl Shared {
         Ok(exists)
     }
 
-    async fn send(&self, queue: &str, mut copies: &[Envelope]) -> Result<(), Error> {
-        let mut channel = self.channel().await?;
-        let mut is_sent = false;
+    async fn send(&self, queue: &str, mut copies: &[Envelope]) -> Result<Answers, Error> {
+        let (mut channel, mut answers) = (self.channel().await?, Answers::new());
         if self.cache.lock().known_queues.remove(queue) {
-            match self.publish(&channel, queue, copies).await {
-                Ok(()) => is_sent = true,
-                // The broker closes the channel if the exchange was deleted.
-                Err(error)
-                    if error.kind() == ErrorKind::Server && !channel.status().connected() =>
-                {
-                    channel = self.channel().await?;
-                }
-                Err(error) => return Err(error),
+            answers =
+                self.publish(&channel, queue, copies).await.unwrap_or_else(|it| vec![Err(it)]);
+            // The broker closes the channel if the exchange was deleted.
+            let is_rejected = |it: &Result<_, Error>| {
+                it.as_ref().is_err_and(|error| error.kind() == ErrorKind::Server)
+            };
+            if answers.iter().any(is_rejected) && !channel.status().connected() {
+                (channel, answers) = (self.channel().await?, Answers::new());
             }
         }
         // The first message goes alone. A group that appears during a batch would otherwise get
         // the end of the batch before its start is sent again.
-        if !is_sent && let Some(first) = copies.split_off(..1) {
+        if answers.is_empty()
+            && let Some(first) = copies.split_off(..1)
+        {
             if !self.link.limit(topology::has_queue(&channel, queue)).await? {
                 channel = self.channel().await?;
                 self.link.limit(topology::create_queue(&channel, queue)).await?;
             }
-            self.publish(&channel, queue, first).await?;
-            self.publish(&channel, queue, copies).await?;
+            answers = self.publish(&channel, queue, first).await?;
+            if answers.iter().all(Result::is_ok) {
+                let rest = self.publish(&channel, queue, copies).await;
+                answers.extend(rest.unwrap_or_else(|error| vec![Err(error)]));
+            }
+        }
+        if answers.iter().any(Result::is_err) {
+            return Ok(answers);
         }
         self.put_back(channel);
         let mut cache = self.cache.lock();
         if cache.known_queues.len() < KNOWN_QUEUES_MAX {
             cache.known_queues.insert(queue.to_owned());
         }
-        Ok(())
+        Ok(answers)
     }
 
     async fn create(&self, group: &Group) -> Result<(), Error> {
@@ -168,16 +174,16 @@ impl Shared {
         channel: &Channel,
         queue: &str,
         copies: &[Envelope],
-    ) -> Result<(), Error> {
+    ) -> Result<Answers, Error> {
         let exchange = topology::queue_exchange(queue);
         let publish = || topology::publish(channel, &exchange, copies.iter().map(topology::route));
-        if self.link.limit(publish()).await? {
-            return Ok(());
+        let mut confirms = self.link.limit(publish()).await?;
+        if topology::has_dropped(&confirms) {
+            self.create(&Group(GroupName::new(queue, GroupName::DEFAULT)?)).await?;
+            confirms = self.link.limit(publish()).await?;
         }
-        self.create(&Group(GroupName::new(queue, GroupName::DEFAULT)?)).await?;
-        let is_routed = self.link.limit(publish()).await?;
         let deleted = || Error::new(ErrorKind::Unknown, "the group was deleted while sending");
-        is_routed.then_some(()).ok_or_else(deleted)
+        Ok(topology::require_routed(confirms, deleted))
     }
 }
 
@@ -240,8 +246,12 @@ impl MessageQueues for RabbitMq {
 
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
         let _permit = self.pool.sends.acquire().await;
-        let copies: Vec<_> = messages.iter().map(Envelope::new).collect();
-        self.pool.shared().await?.send(queue, &copies).await.map(|()| 0)
+        let (shared, mut waves) = (self.pool.shared().await?, Waves::new(messages));
+        while let Some(wave) = waves.next_wave() {
+            let copies: Vec<_> = wave.iter().map(Envelope::new).collect();
+            waves.record(shared.send(queue, &copies).await)?;
+        }
+        Ok(0)
     }
 
     async fn subscribe(

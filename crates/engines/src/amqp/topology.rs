@@ -23,7 +23,7 @@ use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{BasicProperties, Channel, Confirmation, ExchangeKind};
 
 use super::link::{Link, failed, is_missing};
-use crate::broker::{Envelope, now_ms};
+use crate::broker::{Answers, Envelope, now_ms};
 
 /// The messages without a key.
 pub(super) const READY: &str = "ready";
@@ -151,10 +151,9 @@ impl Group {
         channel: &Channel,
         messages: impl IntoIterator<Item = (&'a str, &'a [u8], BasicProperties)>,
     ) -> Result<(), Error> {
-        match publish(channel, &self.exchange(), messages).await? {
-            true => Ok(()),
-            false => Err(Error::new(ErrorKind::Server, format!("the group {} is gone", self.0))),
-        }
+        let gone = || Error::new(ErrorKind::Server, format!("the group {} is gone", self.0));
+        let confirms = publish(channel, &self.exchange(), messages).await?;
+        require_routed(confirms, gone).into_iter().try_for_each(|answer| answer.map(drop))
     }
 
     fn arguments(&self, part: &str) -> FieldTable {
@@ -243,27 +242,37 @@ pub(super) fn route(envelope: &Envelope) -> (&str, &[u8], BasicProperties) {
     (part, &envelope.message.body, properties.with_headers(table(headers.into_iter().map(text))))
 }
 
-/// Publishes in order, and waits until a majority has the messages on disk. Returns whether each
-/// reached a queue, because the broker also confirms a message that it drops.
+/// For each message in order, whether it has reached a queue. The broker also confirms a message
+/// that it drops.
+pub(super) type Confirms = Vec<Result<bool, Error>>;
+
+/// Publishes in order, and waits until a majority has the messages on disk.
 pub(super) async fn publish<'a>(
     channel: &Channel,
     exchange: &ShortString,
     messages: impl IntoIterator<Item = (&'a str, &'a [u8], BasicProperties)>,
-) -> Result<bool, Error> {
+) -> Result<Confirms, Error> {
     let options = BasicPublishOptions { mandatory: true, immediate: false };
     let writes = messages.into_iter().map(|(key, body, properties)| {
         channel.basic_publish(exchange.clone(), key.into(), options, body, properties)
     });
     let confirms = write_in_order(writes.collect()).await?;
-    let mut is_routed = true;
-    for confirmation in join_all(confirms).await {
-        let Confirmation::Ack(returned) = confirmation.map_err(failed)? else {
-            return Err(Error::new(ErrorKind::Server, "RabbitMQ does not accept the message")
-                .with_hint("check the length limits of its policies, and its log"));
-        };
-        is_routed &= returned.is_none();
-    }
-    Ok(is_routed)
+    let is_routed = |confirmation: lapin::Result<_>| match confirmation.map_err(failed)? {
+        Confirmation::Ack(returned) => Ok(returned.is_none()),
+        _ => Err(Error::new(ErrorKind::Server, "RabbitMQ does not accept the message")
+            .with_hint("check the length limits of its policies, and its log")),
+    };
+    Ok(join_all(confirms).await.into_iter().map(is_routed).collect())
+}
+
+pub(super) fn has_dropped(confirms: &Confirms) -> bool {
+    confirms.iter().any(|confirm| matches!(confirm, Ok(false)))
+}
+
+/// Fails all messages with `error` if the broker has dropped one. The client library attaches a
+/// returned message to any confirm, so it is unknown which.
+pub(super) fn require_routed(confirms: Confirms, error: impl FnOnce() -> Error) -> Answers {
+    if has_dropped(&confirms) { vec![Err(error())] } else { confirms }
 }
 
 /// Queues all frames in order before it waits for the socket. The first poll queues a frame.

@@ -5,18 +5,19 @@ mod envelope;
 pub(crate) mod existing;
 #[cfg(any(feature = "kafka", feature = "nats"))]
 pub(crate) mod ledger;
+mod waves;
 mod window;
 
 pub(crate) use crate::hash::hash;
 pub(crate) use engine::engine;
 pub(crate) use envelope::Envelope;
+pub(crate) use waves::{Answers, Waves};
 pub(crate) use window::{Entry, Window};
 
-use std::collections::HashSet;
 use std::time::{Duration, SystemTime};
 
 use althing_engine_api::Error;
-use althing_engine_api::queue::{Feature, Message, QueueGuarantees, Stage};
+use althing_engine_api::queue::{Feature, QueueGuarantees, Stage};
 
 use crate::cursor::Cursor;
 
@@ -74,20 +75,4 @@ pub(crate) fn now_ms() -> u64 {
 /// Returns the value of [`now_ms`] that is at least `delay` ahead, or zero without a delay.
 pub(crate) fn after(delay: Duration) -> u64 {
     if delay.is_zero() { 0 } else { now_ms() + delay.as_millis() as u64 + 1 }
-}
-
-/// Splits a batch into parts in which no key repeats. A broker can reject one message and store the
-/// next, so the next message of a key must wait for the acknowledgement.
-pub(crate) fn waves(messages: &[Message]) -> Vec<&[Message]> {
-    let (mut waves, mut keys, mut start) = (Vec::new(), HashSet::new(), 0);
-    for (index, message) in messages.iter().enumerate() {
-        if let Some(key) = &message.key
-            && !keys.insert(key)
-        {
-            waves.push(&messages[start..index]);
-            (keys, start) = (HashSet::from([key]), index);
-        }
-    }
-    waves.push(&messages[start..]);
-    waves
 }

@@ -118,21 +118,24 @@ impl Client {
         }
     }
 
-    /// Waits until all in-sync replicas have the records. Returns the offset of the last.
+    /// Waits until all in-sync replicas have the records. Returns the offset of the last. Its
+    /// error names the records before the first that failed as stored.
     pub(super) async fn produce(
         &self,
         records: Vec<FutureRecord<'_, [u8], [u8]>>,
     ) -> Result<i64, Error> {
-        let producer = self.producer()?;
-        let deliveries = records.into_iter().map(|it| producer.send_result(it).map_err(|it| it.0));
-        let deliveries: Result<Vec<_>, _> = deliveries.collect();
+        let (producer, mut deliveries, mut stored) = (self.producer()?, Vec::new(), 0);
+        let queued = records.into_iter().try_for_each(|record| {
+            producer.send_result(record).map(|it| deliveries.push(it)).map_err(|it| it.0)
+        });
         let confirmed = async {
             let mut offset = 0;
-            for delivery in deliveries? {
+            for delivery in deliveries {
                 offset =
                     delivery.await.map_err(|_| KafkaError::Canceled)?.map_err(|it| it.0)?.offset;
+                stored += 1;
             }
-            Ok(offset)
+            queued.map(|()| offset)
         };
         // librdkafka looks for expired records once a second.
         let result = tokio::time::timeout(TIMEOUT + Duration::from_secs(2), confirmed).await;
@@ -141,7 +144,8 @@ impl Client {
             // Closing a producer blocks.
             tokio::task::spawn_blocking(|| drop(producer));
         }
-        result.unwrap_or(Err(KafkaError::Global(Code::MessageTimedOut))).map_err(failed)
+        let result = result.unwrap_or(Err(KafkaError::Global(Code::MessageTimedOut)));
+        result.map_err(|error| failed(error).with_stored((0..stored).collect()))
     }
 
     pub(super) fn producer(&self) -> Result<Arc<FutureProducer<Listener>>, Error> {

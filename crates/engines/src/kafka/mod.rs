@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 use self::client::Client;
 use self::group::{Cluster, Group, parse_groups};
 use crate::broker::ledger::Ledger;
-use crate::broker::{self, Envelope, waves};
+use crate::broker::{self, Envelope, Waves};
 
 /// The interval at which an idle consumer looks for messages.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -151,15 +151,19 @@ impl MessageQueues for Kafka {
             self.create_group(&name).await?;
         }
         group.check_shared_limits().await?;
-        for wave in waves(messages) {
+        let mut waves = Waves::new(messages);
+        while let Some(wave) = waves.next_wave() {
             let copies: Vec<_> = wave.iter().map(Envelope::new).collect();
-            if let Err(error) = group.messages.append(&copies).await {
-                if !matches!(group.messages.exists().await, Ok(false)) {
-                    return Err(error);
-                }
-                self.create_log(&group).await?;
-                group.messages.append(&copies).await?;
+            let mut appended = group.messages.append(&copies).await;
+            if appended.is_err() && matches!(group.messages.exists().await, Ok(false)) {
+                appended = match self.create_log(&group).await {
+                    Ok(()) => group.messages.append(&copies).await,
+                    Err(error) => Err(error.with_stored(Vec::new())),
+                };
             }
+            let stored = appended.as_ref().map_or_else(|it| it.stored().len(), |_| wave.len());
+            let answers = (0..stored).map(|_| Ok(true)).chain(appended.err().map(Err));
+            waves.record(Ok(answers.collect()))?;
         }
         Ok(0)
     }

@@ -18,7 +18,7 @@ use althing_engine_api::queue::{
 };
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use async_trait::async_trait;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use serde_json::{Value, json};
 
 use self::consumer::{Consumer, POLL_INTERVAL};
@@ -27,7 +27,7 @@ use self::link::{Connector, Link, Stored, number};
 use self::pull::pull;
 use self::streams::{AGAIN, DEAD, Group, LEASE_MIN, WAIT};
 use crate::broker::ledger::Ledger;
-use crate::broker::{self, Envelope, waves};
+use crate::broker::{self, Envelope, Waves};
 
 /// The part of the server's size limit that is reserved for the encoded headers and the reason.
 const OVERHEAD_BYTES: usize = 64 << 10;
@@ -208,16 +208,15 @@ impl MessageQueues for Nats {
         if messages.iter().any(|message| message.key.is_none()) {
             link.limit(limits::check(&link, group.stream("queue"))).await?;
         }
-        let mut duplicates = 0;
-        for wave in waves(messages) {
+        let mut waves = Waves::new(messages);
+        while let Some(wave) = waves.next_wave() {
             let wave = wave.iter().map(|message| {
                 let subject = group.subject(if message.key.is_some() { "keyed" } else { "queue" });
                 link.publish(subject, None, Envelope::new(message))
             });
-            let are_new = link.limit(try_join_all(wave)).await?;
-            duplicates += are_new.iter().filter(|is_new| !**is_new).count() as u64;
+            waves.record(link.limit(async { Ok(join_all(wave).await) }).await)?;
         }
-        Ok(duplicates)
+        Ok(waves.duplicates)
     }
 
     async fn subscribe(

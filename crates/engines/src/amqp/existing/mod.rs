@@ -14,10 +14,11 @@ use lapin::types::{FieldTable, ShortString};
 use lapin::{BasicProperties, Channel};
 
 use self::reader::{Reader, Tag};
+use super::Pool;
 use super::link::failed;
-use super::{Pool, topology};
+use super::topology::{self, Confirms};
+use crate::broker::Waves;
 use crate::broker::existing::{self, Broker, Existing, Fields, Holdings, Options, Template};
-use crate::broker::waves;
 
 #[derive(Debug)]
 pub(super) struct Settings {
@@ -90,13 +91,18 @@ struct Shared {
 type Outgoing<'a> = (ShortString, &'a [u8], BasicProperties);
 
 impl Shared {
-    /// Returns whether each message has reached a queue.
-    async fn publish(&self, exchange: &ShortString, batch: &[Outgoing<'_>]) -> Result<bool, Error> {
+    async fn publish(
+        &self,
+        exchange: &ShortString,
+        batch: &[Outgoing<'_>],
+    ) -> Result<Confirms, Error> {
         let (_permit, shared) = (self.pool.sends.acquire().await, self.pool.shared().await?);
         let channel = shared.channel().await?;
         let batch = batch.iter().map(|(key, body, rest)| (key.as_str(), *body, rest.clone()));
         let published = shared.link.limit(topology::publish(&channel, exchange, batch)).await;
-        published.map_err(about_existing).inspect(|_| shared.put_back(channel))
+        let confirms = published.map_err(about_existing)?;
+        shared.put_back(channel);
+        Ok(confirms.into_iter().map(|confirm| confirm.map_err(about_existing)).collect())
     }
 }
 
@@ -107,15 +113,19 @@ impl Broker for Queues {
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
         let Settings { exchange, routing_key, fields, is_mandatory, .. } = &self.0.settings;
         let exchange = short(exchange.as_ref().map(|it| it.name(queue)).unwrap_or_default())?;
-        for wave in waves(messages) {
+        let mut waves = Waves::new(messages);
+        while let Some(wave) = waves.next_wave() {
             let batch = wave.iter().map(|message| {
                 let key = short(routing_key.address(queue, message.key.as_deref())?)?;
                 Ok((key, &*message.body, properties::write(fields, message)?))
             });
-            let batch: Vec<_> = batch.collect::<Result<_, Error>>()?;
-            if !self.0.publish(&exchange, &batch).await? && *is_mandatory {
-                return Err(unroutable(&exchange, &routing_key.fill(queue, "KEY")));
-            }
+            let answers = async {
+                let batch: Vec<_> = batch.collect::<Result<_, Error>>()?;
+                let confirms = self.0.publish(&exchange, &batch).await?;
+                let error = || unroutable(&exchange, &routing_key.fill(queue, "KEY"));
+                Ok(if *is_mandatory { topology::require_routed(confirms, error) } else { confirms })
+            };
+            waves.record(answers.await)?;
         }
         Ok(0)
     }

@@ -23,6 +23,7 @@ use tokio::time::sleep;
 
 use super::{Shared, look, properties, rejected, short, unroutable};
 use crate::amqp::link::Link;
+use crate::amqp::topology::require_routed;
 use crate::amqp::topology::write_in_order;
 use crate::broker::existing::{Finish, Holdings, Received, Source, text};
 
@@ -244,9 +245,10 @@ impl Source for Reader {
     ) -> Result<(), Error> {
         let (shared, exchange) = (&self.task.shared, ShortString::default());
         let copy = properties::copy(&shared.settings.fields, (&tag.properties, message), headers)?;
-        let is_routed =
-            shared.publish(&exchange, &[(short(queue.into())?, &message.body, copy)]).await?;
-        is_routed.then_some(()).ok_or_else(|| unroutable(&exchange, queue))
+        let batch = [(short(queue.into())?, &*message.body, copy)];
+        let confirms = shared.publish(&exchange, &batch).await?;
+        let answers = require_routed(confirms, || unroutable(&exchange, queue));
+        answers.into_iter().try_for_each(|answer| answer.map(drop))
     }
 
     async fn stopped(&self) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use althing_engine_api::queue::{Counts, GroupName, Message, QueueGuarantees};
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use async_trait::async_trait;
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::json;
 use tokio::time::timeout;
@@ -17,8 +17,8 @@ use tokio::time::timeout;
 use self::durable::Durable;
 use self::reader::{Reader, Reply};
 use super::link::{Connector, Link, Published, number};
+use crate::broker::Waves;
 use crate::broker::existing::{self, Broker, Existing, Fields, Holdings, Options, Template};
-use crate::broker::waves;
 
 /// What a key cannot have as one token of a subject.
 const NO_TOKEN: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'.').add(b'*').add(b'>');
@@ -183,13 +183,12 @@ impl Broker for Streams {
         })?;
         let checked = check_subject(&template.fill(queue, "key"), false);
         checked.map_err(|error| error.with_kind(ErrorKind::NotFound))?;
-        let (link, mut duplicates) = (self.0.connector.link().await?, 0);
-        for wave in waves(messages) {
+        let (link, mut waves) = (self.0.connector.link().await?, Waves::new(messages));
+        while let Some(wave) = waves.next_wave() {
             let sends = wave.iter().map(|message| self.0.send(&link, (template, queue), message));
-            duplicates +=
-                limit(&link, try_join_all(sends)).await?.iter().filter(|it| !**it).count();
+            waves.record(limit(&link, async { Ok(join_all(sends).await) }).await)?;
         }
-        Ok(duplicates as u64)
+        Ok(waves.duplicates)
     }
 
     async fn find(&self, group: &GroupName) -> Result<(), Error> {
