@@ -68,8 +68,14 @@ impl Consumer {
         let start = clock::now();
         let link = Arc::new(self.endpoints.connect(heartbeat).await?);
         state.sessions += 1;
-        let Self { group, settings, signals, .. } = self;
-        let session = Session::open(link.clone(), state.sessions, group, settings, signals);
+        let Self { endpoints, group, settings, signals, .. } = self;
+        let session = Session::open(
+            (endpoints.clone(), link.clone()),
+            state.sessions,
+            group,
+            settings,
+            signals,
+        );
         (state.session, state.alive_at) = (Some(link.limit(session).await?), start);
         Ok(())
     }

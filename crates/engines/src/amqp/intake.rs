@@ -101,7 +101,7 @@ impl Intake {
             arrived.notify_one();
             std::future::ready(())
         });
-        let unacknowledged = self.unacknowledged.values().filter(|it| it.0 == consumer).count();
+        let unacknowledged = self.unacknowledged_of(consumer);
         self.consumers.insert(consumer, Running { prefetch, unacknowledged, has_ended });
         Ok(())
     }
@@ -118,6 +118,11 @@ impl Intake {
             let credit = usize::from(prefetch).saturating_sub(unacknowledged);
             Load { consumer: *consumer, unacknowledged, credit }
         })
+    }
+
+    /// Returns how many messages `consumer` still has, also if it is cancelled.
+    pub(super) fn unacknowledged_of(&self, consumer: ConsumerTag) -> usize {
+        self.unacknowledged.values().filter(|it| it.0 == consumer).count()
     }
 
     /// Returns how many of the messages with these delivery `tags` went to `consumer`.

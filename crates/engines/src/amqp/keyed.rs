@@ -5,28 +5,31 @@
 //! of them, so the consumer stores the attempts in the state queue for its successor.
 //!
 //! The broker does not wait until a consumer on a lost node has stopped. So the successor lets the
-//! messages that were leased wait for one lease of that consumer.
+//! messages that were leased wait for one lease of that consumer. If the record is missing, or an
+//! alarm may have kept it from being current, all returned messages wait.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::Error;
 use althing_engine_api::queue::{
     Claimed, ConsumerSettings, Counts, LEASE_EXPIRED_REASON, Outcome, Receipt,
 };
-use lapin::BasicProperties;
 
 use super::intake::Intake;
-use super::link::failed;
-use super::session::Budget;
+use super::link::Link;
+use super::outlet::{Moves, Outlet};
+use super::record::StateRecord;
+use super::session::{Budget, Signals};
 use super::takeover::Takeovers;
-use super::topology::{Group, KEYED, STATE};
+use super::topology::{Group, KEYED};
 use crate::broker::{Entry, Envelope, Window, after, now_ms};
 use crate::consuming::log_burial;
 
 /// The number of messages that the active consumer has. It must be the same in all consumers:
 /// messages that return from a smaller window would line up behind later ones.
-const WINDOW: u16 = 500;
+pub(super) const WINDOW: u16 = 500;
 
 #[derive(Debug)]
 pub(super) struct Keyed {
@@ -39,18 +42,42 @@ pub(super) struct Keyed {
     envelopes: HashMap<u64, Envelope>,
     /// The stored entries whose messages have not arrived yet, by serial. `None` until it is read.
     inherited: Option<HashMap<u64, Entry>>,
+    /// Until when a former consumer may work on any returned message, by [`now_ms`].
+    unsure_until: u64,
+    record: StateRecord,
+    outlet: Arc<Outlet>,
+    /// The dead messages whose copies are not stored yet. They still hold their keys.
+    burials: Moves,
 }
 
 impl Keyed {
     pub(super) async fn start(
-        mut intake: Intake,
-        group: Group,
+        (link, outlet): (&Link, &Arc<Outlet>),
+        group: &Group,
         settings: &ConsumerSettings,
+        signals: &Signals,
     ) -> Result<Self, Error> {
+        let mut intake = Intake::open(link, &signals.messages).await?;
         intake.consume(group.part(KEYED), WINDOW).await?;
-        let (window, envelopes) = Default::default();
-        let ConsumerSettings { attempts_max, lease, .. } = *settings;
-        Ok(Self { intake, group, attempts_max, lease, window, envelopes, inherited: None })
+        Ok(Self {
+            intake,
+            group: group.clone(),
+            attempts_max: settings.attempts_max,
+            lease: settings.lease,
+            window: Window::default(),
+            envelopes: HashMap::new(),
+            inherited: None,
+            unsure_until: 0,
+            record: StateRecord::open(link, group.clone(), outlet.clone()).await?,
+            outlet: outlet.clone(),
+            burials: Moves::default(),
+        })
+    }
+
+    /// Returns the messages, and lets the next consumer become active.
+    pub(super) async fn close(&self) -> Result<(), Error> {
+        self.record.close().await?;
+        self.intake.close().await
     }
 
     /// Adds the arrived messages to the window. Returns the number of messages on offer.
@@ -58,11 +85,12 @@ impl Keyed {
         while let Some((tag, envelope, identity)) = self.intake.next()? {
             let redeliveries = identity.redeliveries;
             takeovers.note(identity);
+            if self.inherited.is_none() {
+                self.inherit(redeliveries > 0).await?;
+            }
             if redeliveries == 0 {
                 // Returned messages come first, so the remaining entries are obsolete.
-                self.inherited = Some(HashMap::new());
-            } else if self.inherited.is_none() {
-                self.inherit().await?;
+                (self.inherited, self.unsure_until) = (Some(HashMap::new()), 0);
             }
             let mut entry = Entry::new(tag, &envelope);
             // Each active consumer has a range of tokens above that of its predecessors.
@@ -72,9 +100,11 @@ impl Keyed {
                 (entry.attempts, entry.is_leased) = (stored.attempts, stored.is_leased);
                 entry.until = stored.until;
             }
+            entry.until = entry.until.max(self.unsure_until);
             self.window.0.push(entry);
             self.envelopes.insert(tag, envelope);
         }
+        self.record.flush().await?;
         let offered = self.window.offered(now_ms());
         let entries = offered.iter().map(|index| self.window.0[*index]);
         let dead = Outcome::Dead { reason: LEASE_EXPIRED_REASON.to_owned(), result: None };
@@ -103,11 +133,11 @@ impl Keyed {
             budget.push(Claimed { message: message.clone(), attempt: entry.attempts, receipt });
             is_changed = true;
         }
-        if is_changed { self.save().await } else { Ok(()) }
+        if is_changed { self.save().await.map(drop) } else { Ok(()) }
     }
 
     pub(super) async fn settle(&mut self, outcomes: &[(u64, &Outcome)]) -> Result<(), Error> {
-        let (mut finished, mut dead, mut is_changed) = (Vec::new(), Vec::new(), false);
+        let (mut finished, mut is_changed) = (Vec::new(), false);
         for (tag, outcome) in outcomes {
             let Some(entry) = self.window.0.iter_mut().find(|it| it.number == *tag) else {
                 continue;
@@ -119,15 +149,15 @@ impl Keyed {
                 Outcome::Dead { reason, .. } => {
                     let Entry { attempts, token, .. } = *entry;
                     let envelope = self.envelopes[tag].clone().into_dead(reason);
-                    dead.push(Envelope { attempts, token, ..envelope });
-                    finished.push(*tag);
+                    self.burials.waiting.push((*tag, Envelope { attempts, token, ..envelope }));
+                    entry.until = u64::MAX;
                 }
             }
             is_changed |= !entry.is_leased;
         }
-        self.group.store(&self.intake.channel, &dead).await?;
+        finished.extend(self.burials.flush(&self.outlet).await?);
         self.remove(finished).await?;
-        if is_changed { self.save().await } else { Ok(()) }
+        if is_changed { self.save().await.map(drop) } else { Ok(()) }
     }
 
     pub(super) fn holds(&self, tag: u64, receipt: Receipt) -> bool {
@@ -161,28 +191,32 @@ impl Keyed {
     }
 
     /// Reads the state that the former active consumer stored, and stores it again.
-    async fn inherit(&mut self) -> Result<(), Error> {
-        let channel = self.intake.channel.clone();
-        let stored = channel.basic_get(self.group.part(STATE), Default::default()).await;
-        self.inherited = Some(HashMap::new());
-        let Some(stored) = stored.map_err(failed)? else { return Ok(()) };
-        let (Window(entries), fields) = Window::decode(&stored.data)?;
+    async fn inherit(&mut self, is_returned: bool) -> Result<(), Error> {
+        let stored = self.record.take().await?;
+        let (Window(entries), fields) =
+            stored.as_deref().map(Window::decode).transpose()?.unwrap_or_default();
         let lease = fields.first().map_or(self.lease, |ms| Duration::from_millis(*ms));
         let end = |until| if until == u64::MAX { after(lease) } else { until };
         let entries =
             entries.into_iter().map(|it| (it.number, Entry { until: end(it.until), ..it }));
         self.inherited = Some(entries.collect());
-        self.save().await?;
-        channel.basic_ack(stored.delivery_tag, Default::default()).await.map_err(failed)
+        self.unsure_until = fields.get(1).copied().unwrap_or(0);
+        if stored.is_none() && is_returned {
+            self.unsure_until = after(lease);
+        }
+        if !self.save().await? {
+            self.unsure_until = after(lease);
+        }
+        Ok(())
     }
 
-    async fn save(&self) -> Result<(), Error> {
+    /// Returns `false` during an alarm.
+    async fn save(&mut self) -> Result<bool, Error> {
         let tried = self.window.0.iter().filter(|entry| entry.attempts > 0);
         let tried = tried.map(|it| Entry { number: self.envelopes[&it.number].serial, ..*it });
         let inherited = self.inherited.iter().flat_map(HashMap::values).copied();
-        let state =
-            Window(tried.chain(inherited).collect()).encode(&[self.lease.as_millis() as u64]);
-        let message = (STATE, &state[..], BasicProperties::default().with_delivery_mode(2));
-        self.group.publish(&self.intake.channel, [message]).await
+        let fields = [self.lease.as_millis() as u64, self.unsure_until];
+        let state = Window(tried.chain(inherited).collect()).encode(&fields);
+        self.record.save(state).await
     }
 }

@@ -50,14 +50,28 @@ impl Endpoints {
 
     /// Connects to the first node that answers. The node may lower the `heartbeat` in seconds.
     pub(super) async fn connect(&self, heartbeat: u16) -> Result<Link, Error> {
+        self.connect_to(self.nodes.iter().enumerate(), heartbeat).await
+    }
+
+    /// Opens a second connection like `other`, to the same node.
+    pub(super) async fn connect_beside(&self, other: &Link) -> Result<Link, Error> {
+        let heartbeat = other.connection.configuration().heartbeat();
+        self.connect_to([(other.node, &self.nodes[other.node])], heartbeat).await
+    }
+
+    async fn connect_to(
+        &self,
+        nodes: impl IntoIterator<Item = (usize, &AMQPUri)>,
+        heartbeat: u16,
+    ) -> Result<Link, Error> {
         let mut failure = None;
-        for node in &self.nodes {
+        for (index, node) in nodes {
             let mut uri = node.clone();
             uri.query.heartbeat = Some(heartbeat);
             let (host, port) = (&node.authority.host, node.authority.port);
             let message = format!("cannot connect to RabbitMQ at {host}:{port}");
             let error = Error::new(ErrorKind::Unreachable, message);
-            failure = Some(match timeout(TIMEOUT / 2, self.dial(uri)).await {
+            failure = Some(match timeout(TIMEOUT / 2, self.dial(index, uri)).await {
                 Ok(Ok(link)) => return Ok(link),
                 Ok(Err(cause)) if matches!(code(&cause), Some(403 | 530)) => {
                     let hint = "check the user, the password and the virtual host";
@@ -71,7 +85,7 @@ impl Endpoints {
         Err(failure.expect("there is a node"))
     }
 
-    async fn dial(&self, uri: AMQPUri) -> lapin::Result<Link> {
+    async fn dial(&self, node: usize, uri: AMQPUri) -> lapin::Result<Link> {
         let socket = Socket::default();
         let (slot, tls) = (socket.0.clone(), self.tls.clone());
         let connection = Connection::connector(
@@ -90,7 +104,7 @@ impl Endpoints {
             },
             ConnectionProperties::default().with_connection_name("althing".into()),
         );
-        Ok(Link { connection: connection.await?, socket, runtime: RuntimeProbe::current() })
+        Ok(Link { connection: connection.await?, socket, node, runtime: RuntimeProbe::current() })
     }
 }
 
@@ -112,12 +126,19 @@ fn tls_config(url: &mut EngineUrl) -> Result<OwnedTLSConfig, Error> {
 pub(super) struct Link {
     socket: Socket,
     pub(super) connection: Connection,
+    /// The position of its node in the URL.
+    node: usize,
     runtime: RuntimeProbe,
 }
 
 impl Link {
     pub(super) fn is_open(&self) -> bool {
         self.connection.status().connected() && !self.runtime.is_shut_down()
+    }
+
+    /// Returns whether the broker has stopped reading, because it has published during an alarm.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.is_open() && self.connection.status().blocked()
     }
 
     /// Opens a channel on which the broker confirms each message.
@@ -134,7 +155,7 @@ impl Link {
     ) -> Result<T, Error> {
         timeout(TIMEOUT, request).await.unwrap_or_else(|_| {
             let error = Error::new(ErrorKind::Unknown, "RabbitMQ does not respond");
-            let is_blocked = self.connection.status().blocked();
+            let is_blocked = self.is_blocked();
             self.socket.cut();
             let hint = "it blocks publishers; check its memory and disk alarms";
             Err(if is_blocked { error.with_hint(hint) } else { error })

@@ -6,6 +6,8 @@ mod existing;
 mod intake;
 mod keyed;
 mod link;
+mod outlet;
+mod record;
 mod session;
 mod survey;
 mod takeover;
@@ -39,10 +41,15 @@ const LEASE_MIN: Duration = Duration::from_secs(4);
 const SENDS_MAX: usize = 32;
 /// Maximum number of queues for which a connection remembers that they have a group.
 const KNOWN_QUEUES_MAX: usize = 10_000;
+/// The default of the longest delay of a message with a key.
+const KEYED_DELAY_MAX: Duration = Duration::from_secs(60);
 const NO_DEDUPLICATION: &str = "RabbitMQ does not remember message IDs";
 
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let plain = existing::Settings::take(url)?;
+    let keyed_delay_max: Option<humantime::Duration> =
+        if plain.is_none() { url.take_parsed("keyed-delay-max")? } else { None };
+    let keyed_delay_max = keyed_delay_max.map_or(KEYED_DELAY_MAX, Into::into);
     let endpoints = Arc::new(Endpoints::new(url)?);
     let link = endpoints.connect(HEARTBEAT_MAX).await?;
     let lease_max = Duration::from_secs(2) * link.connection.configuration().heartbeat().into();
@@ -64,12 +71,13 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
         .collect(),
         ..QueueGuarantees::complete(Wakes::Told)
     };
-    Ok(broker::engine(description, RabbitMq { pool, guarantees }))
+    Ok(broker::engine(description, RabbitMq { pool, keyed_delay_max, guarantees }))
 }
 
 #[derive(Debug)]
 struct RabbitMq {
     pool: Pool,
+    keyed_delay_max: Duration,
     guarantees: QueueGuarantees,
 }
 
@@ -202,6 +210,21 @@ impl Pool {
 }
 
 impl RabbitMq {
+    /// A message with a key waits in the consumer's window, which a full one closes to all keys.
+    fn check_delay(&self, message: &Message) -> Result<(), Error> {
+        if message.key.is_none() || message.delay <= self.keyed_delay_max {
+            return Ok(());
+        }
+        let (limit, window) = (humantime::format_duration(self.keyed_delay_max), keyed::WINDOW);
+        let message = format!(
+            "RabbitMQ cannot delay a message with a key for more than {limit}: {window} of them \
+             would stop all other keys"
+        );
+        let hint = "leave out the key; if only a few wait at a time, add `keyed-delay-max=1day` \
+                    or more to the URL";
+        Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint))
+    }
+
     /// Returns the connection and the group, if that exists.
     async fn find(&self, name: &GroupName) -> Result<Option<(Arc<Shared>, Group)>, Error> {
         let (shared, group) = (self.pool.shared().await?, Group(name.clone()));
@@ -245,6 +268,7 @@ impl MessageQueues for RabbitMq {
     }
 
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
+        messages.iter().try_for_each(|message| self.check_delay(message))?;
         let _permit = self.pool.sends.acquire().await;
         let (shared, mut waves) = (self.pool.shared().await?, Waves::new(messages));
         while let Some(wave) = waves.next_wave() {

@@ -14,10 +14,11 @@ use tokio::sync::Notify;
 
 use super::intake::Intake;
 use super::keyed::Keyed;
-use super::link::{Link, failed};
+use super::link::{Endpoints, Link, failed};
+use super::outlet::Outlet;
 use super::survey::PURGE;
 use super::takeover::{self, Takeovers};
-use super::topology::{Group, KEYED, READY};
+use super::topology::{Group, KEYED, MEMBERS, READY};
 use super::unkeyed::Unkeyed;
 
 /// How long a consumer that claims nothing keeps messages from the others.
@@ -32,6 +33,7 @@ const KEYED_BIT: u64 = 1 << 43;
 pub(super) struct Session {
     /// It is dropped first, so that the broker takes all messages back in one step.
     pub(super) link: Arc<Link>,
+    outlet: Arc<Outlet>,
     group: Group,
     /// The upper bits of its handles.
     prefix: u64,
@@ -56,7 +58,7 @@ pub(super) struct Signals {
 
 impl Session {
     pub(super) async fn open(
-        link: Arc<Link>,
+        (endpoints, link): (Arc<Endpoints>, Arc<Link>),
         number: u64,
         group: &Group,
         settings: &ConsumerSettings,
@@ -73,13 +75,17 @@ impl Session {
         bound.await.map_err(failed)?;
         requests.consume(inbox, 0).await?;
 
-        let channel = link.connection.create_channel().await.map_err(failed)?;
-        let takeovers = Takeovers::new(channel, settings.lease);
+        // After the inbox, so that a counted consumer gets each later request.
+        group.create_members(&requests.channel).await?;
+        requests.consume(group.part(MEMBERS), 1).await?;
+
+        let outlet = Outlet::new(endpoints, link.clone(), group.clone());
+        let takeovers = Takeovers::new(outlet.clone(), settings.lease);
         let intake = Intake::open(&link, &signals.messages).await?;
-        let unkeyed = Unkeyed::new(intake, group.clone(), settings);
-        let intake = Intake::open(&link, &signals.messages).await?;
+        let unkeyed = Unkeyed::new(intake, outlet.clone(), group.clone(), settings);
         Ok(Self {
-            keyed: Keyed::start(intake, group.clone(), settings).await?,
+            keyed: Keyed::start((&link, &outlet), group, settings, signals).await?,
+            outlet,
             link,
             group: group.clone(),
             prefix: number.wrapping_mul(2 * KEYED_BIT),
@@ -97,7 +103,7 @@ impl Session {
     pub(super) async fn collect(&mut self, limit: usize) -> Result<(usize, bool), Error> {
         self.claimed_at = clock::now();
         self.unkeyed.request(limit).await?;
-        Ok((self.receive().await?, self.unkeyed.has_credit()))
+        Ok((self.receive().await?, self.unkeyed.has_credit() || self.unkeyed.is_full()))
     }
 
     async fn receive(&mut self) -> Result<usize, Error> {
@@ -166,7 +172,7 @@ impl Session {
     /// Answers requests, and gives up the messages that this consumer does not claim.
     pub(super) async fn tend(&mut self) -> Result<(), Error> {
         self.receive().await?;
-        self.takeovers.announce(&self.group).await?;
+        self.takeovers.announce().await?;
         self.answer().await?;
         let is_idle = clock::since(self.claimed_at) >= IDLE_MAX;
         if is_idle && self.unkeyed.is_stale() || self.unkeyed.endangers_message() {
@@ -175,11 +181,15 @@ impl Session {
         if !is_idle {
             return Ok(());
         }
-        if self.keyed.is_idle() && self.group.depth(&self.requests.channel, KEYED).await?.1 > 1 {
+        // During an alarm, the next consumer could not learn which messages are free.
+        if self.keyed.is_idle()
+            && !self.outlet.is_blocked().await
+            && self.group.depth(&self.requests.channel, MEMBERS).await?.1 > 1
+        {
             // A new consumer waits behind the others.
-            self.keyed.intake.close().await?;
-            let intake = Intake::open(&self.link, &self.signals.messages).await?;
-            self.keyed = Keyed::start(intake, self.group.clone(), &self.settings).await?;
+            self.keyed.close().await?;
+            let Self { link, outlet, group, settings, signals, .. } = self;
+            self.keyed = Keyed::start((link, outlet), group, settings, signals).await?;
             self.claimed_at = clock::now();
         }
         Ok(())

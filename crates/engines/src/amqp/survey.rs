@@ -60,24 +60,41 @@ async fn depths(channel: &Channel, group: &Group) -> Result<Counts, Error> {
 
 /// Returns the sum of the replies of all consumers.
 async fn ask(link: &Link, group: &Group, request: &str) -> Result<Counts, Error> {
-    let (start, mut purged) = (clock::now(), 0);
+    let (start, mut purged, mut was_incomplete) = (clock::now(), 0, false);
     while clock::since(start) < TIMEOUT {
-        let (counts, is_complete) = link.limit(ask_once(link, group, request)).await?;
+        let Replies { counts, senders, members, active } =
+            link.limit(ask_once(link, group, request)).await?;
         purged += counts.purged;
-        if is_complete {
+        let silent = members.saturating_sub(senders);
+        // RabbitMQ counts the consumers of a lost node until it is back. They hold nothing.
+        if senders >= active && (silent == 0 || was_incomplete) {
+            if silent > 0 {
+                let group = &group.0;
+                tracing::warn!(%group, silent, "paused or lost consumers are not included");
+            }
             return Ok(Counts { purged, ..counts });
         }
+        was_incomplete = true;
     }
     let message = format!("a consumer of {} does not report its messages", group.0);
     Err(Error::new(ErrorKind::Unknown, message).with_hint("try again after its lease has expired"))
 }
 
-async fn ask_once(link: &Link, group: &Group, request: &str) -> Result<(Counts, bool), Error> {
-    let (arrived, mut counts) = (Arc::new(Notify::new()), Counts::default());
+/// The result of one request.
+struct Replies {
+    counts: Counts,
+    senders: u64,
+    members: u64,
+    /// One if there is any consumer, also one of a version that joins no members.
+    active: u64,
+}
+
+async fn ask_once(link: &Link, group: &Group, request: &str) -> Result<Replies, Error> {
+    let (arrived, mut counts, mut senders) = (Arc::new(Notify::new()), Counts::default(), 0);
     let mut replies = Intake::open(link, &arrived).await?;
-    // Every consumer is subscribed to this queue, whether it is active or not.
-    let mut missing = group.depth(&replies.channel, KEYED).await?.1;
-    if missing > 0 {
+    let active = group.depth(&replies.channel, KEYED).await?.1;
+    let members = if active > 0 { group.members(&link.channel().await?).await? } else { 0 };
+    if active > 0 {
         replies.consume(REPLY_TO.into(), 0).await?;
         let properties = BasicProperties::default().with_reply_to(REPLY_TO.into());
         let (exchange, options, body) = (group.consumers(), Default::default(), request.as_bytes());
@@ -85,7 +102,7 @@ async fn ask_once(link: &Link, group: &Group, request: &str) -> Result<(Counts, 
         // The inbox of a consumer on a lost node stays, and fails the confirm. The replies count.
         drop(sent.await.map_err(failed)?);
     }
-    while missing > 0 {
+    while senders < active.max(members) {
         if let Some(reply) = replies.next_notice()? {
             let Counts { ready, leased, delayed, purged, .. } = &mut counts;
             let reply = String::from_utf8_lossy(&reply.data);
@@ -93,11 +110,11 @@ async fn ask_once(link: &Link, group: &Group, request: &str) -> Result<(Counts, 
             {
                 *sum += u64::from(number.parse::<u32>().unwrap_or(0));
             }
-            missing -= 1;
+            senders += 1;
         } else if timeout(ROUND, arrived.notified()).await.is_err() {
             break;
         }
     }
     replies.close().await?;
-    Ok((counts, missing == 0))
+    Ok(Replies { counts, senders, members, active })
 }

@@ -5,13 +5,12 @@
 //! a message announces it to all consumers for one lease, during which the message waits.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::{Error, clock};
-use lapin::{BasicProperties, Channel};
 
-use super::link::failed;
-use super::topology::Group;
+use super::outlet::{Outlet, Write};
 
 /// The start of an announcement. A line with the two numbers of an [`Identity`] follows for each
 /// message.
@@ -33,8 +32,8 @@ pub(super) struct Identity {
 /// The messages that one consumer has taken over.
 #[derive(Debug)]
 pub(super) struct Takeovers {
-    /// It has no confirms, because the inbox of a consumer on a lost node would reject them all.
-    channel: Channel,
+    outlet: Arc<Outlet>,
+    writing: Option<Write>,
     lease: Duration,
     /// Each with the time of its arrival.
     recent: VecDeque<(Identity, Duration)>,
@@ -42,8 +41,8 @@ pub(super) struct Takeovers {
 }
 
 impl Takeovers {
-    pub(super) const fn new(channel: Channel, lease: Duration) -> Self {
-        Self { channel, lease, recent: VecDeque::new(), announce_at: Duration::ZERO }
+    pub(super) const fn new(outlet: Arc<Outlet>, lease: Duration) -> Self {
+        Self { outlet, writing: None, lease, recent: VecDeque::new(), announce_at: Duration::ZERO }
     }
 
     /// Notes a message that has arrived.
@@ -57,24 +56,19 @@ impl Takeovers {
     }
 
     /// Announces the recent messages if that is due.
-    pub(super) async fn announce(&mut self, group: &Group) -> Result<(), Error> {
+    pub(super) async fn announce(&mut self) -> Result<(), Error> {
         self.recent.retain(|(_, arrival)| clock::since(*arrival) < self.lease);
-        if self.recent.is_empty() || clock::now() < self.announce_at {
+        if self.recent.is_empty()
+            || clock::now() < self.announce_at
+            || self.outlet.is_blocked().await
+        {
             return Ok(());
         }
         self.announce_at = clock::now() + self.lease / REPETITIONS;
         let lines =
             self.recent.iter().map(|(it, _)| format!("{} {}\n", it.serial, it.redeliveries));
         let body: String = [PREFIX.to_owned()].into_iter().chain(lines).collect();
-        let (options, properties) = (Default::default(), BasicProperties::default());
-        let sent = self.channel.basic_publish(
-            group.consumers(),
-            "".into(),
-            options,
-            body.as_bytes(),
-            properties,
-        );
-        sent.await.map_err(failed)?.await.map(drop).map_err(failed)
+        self.writing.insert(self.outlet.announce(body).await?).finish().await.map(drop)
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! althing:QUEUE -----------> althing:QUEUE:GROUP --> :ready <-- :wait-0 .. :wait-3 (by expiry)
-//!   | (fanout)                ^ (by routing key)     :keyed, :state, :dead
+//!   | (fanout)                ^ (by routing key)     :keyed, :state, :dead, :members
 //!   '-> althing:QUEUE::groups-'
 //! ```
 //!
@@ -32,6 +32,8 @@ pub(super) const KEYED: &str = "keyed";
 /// Holds one message: the attempts and back-offs of the oldest messages in [`KEYED`].
 pub(super) const STATE: &str = "state";
 pub(super) const DEAD: &str = "dead";
+/// Stays empty, and counts the consumers. [`KEYED`] reports only the active one.
+pub(super) const MEMBERS: &str = "members";
 /// The queues in which delayed messages wait, with the longest stay in milliseconds.
 ///
 /// Only the first message of a queue can expire. So a message enters a queue only if it can stay
@@ -122,11 +124,30 @@ impl Group {
         channel.queue_bind(name, self.exchange(), part.into(), options, none).await.map_err(failed)
     }
 
+    /// Creates the queue [`MEMBERS`], which a group has from its first consumer on.
+    pub(super) async fn create_members(&self, channel: &Channel) -> Result<(), Error> {
+        let (name, durable) = (self.part(MEMBERS), QueueDeclareOptions::durable());
+        channel
+            .queue_declare(name, durable, self.arguments(MEMBERS))
+            .await
+            .map(drop)
+            .map_err(failed)
+    }
+
+    /// Returns the number of consumers, with those on lost nodes. The channel can close.
+    pub(super) async fn members(&self, channel: &Channel) -> Result<u64, Error> {
+        let passive = QueueDeclareOptions::default().passive();
+        match channel.queue_declare(self.part(MEMBERS), passive, FieldTable::default()).await {
+            Err(error) if is_missing(&error) => Ok(0),
+            queue => Ok(queue.map_err(failed)?.consumer_count().into()),
+        }
+    }
+
     pub(super) async fn delete(&self, channel: &Channel) -> Result<(), Error> {
         for exchange in [self.consumers(), self.exchange()] {
             channel.exchange_delete(exchange, Default::default()).await.map_err(failed)?;
         }
-        for part in parts() {
+        for part in parts().chain([MEMBERS]) {
             channel.queue_delete(self.part(part), Default::default()).await.map_err(failed)?;
         }
         Ok(())
@@ -170,7 +191,7 @@ impl Group {
             _ => arguments.push(("x-overflow", text("reject-publish"))),
         }
         match part {
-            READY | STATE => {}
+            READY | STATE | MEMBERS => {}
             KEYED | DEAD => arguments.push(("x-single-active-consumer", AMQPValue::Boolean(true))),
             _ => arguments.extend([
                 ("x-dead-letter-strategy", text("at-least-once")),

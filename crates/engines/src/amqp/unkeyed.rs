@@ -21,6 +21,7 @@
 //! together, and one on its way would be dead. So no consumer has spare credit until they are back.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::queue::{
@@ -29,6 +30,7 @@ use althing_engine_api::queue::{
 use althing_engine_api::{Error, clock};
 
 use super::intake::{ConsumerTag, Intake, Load};
+use super::outlet::{Moves, Outlet};
 use super::session::{Budget, IDLE_MAX};
 use super::takeover::Takeovers;
 use super::topology::{Group, READY};
@@ -39,6 +41,8 @@ use crate::consuming::log_burial;
 const CONSUMERS_MAX: usize = 8;
 /// Maximum number of redelivered messages that wait in a consumer. Further ones wait as copies.
 const TAKEN_MAX: usize = 10 * BATCH_MESSAGES_MAX;
+/// Maximum number of messages that wait in a consumer for the end of an alarm.
+const MOVES_MAX: usize = 10 * BATCH_MESSAGES_MAX;
 /// How often and how long a consumer waits for messages on their way, before it is cancelled.
 const ARRIVAL_WAITS: (u32, Duration) = (100, Duration::from_millis(10));
 /// How long a prefetched message on its last attempt waits for a claim.
@@ -60,13 +64,18 @@ pub(super) struct Unkeyed {
     /// The redelivered messages whose former holders may still work, oldest first.
     taken: VecDeque<(u64, Envelope)>,
     held: HashMap<u64, Envelope>,
+    outlet: Arc<Outlet>,
+    /// Empty between two calls, except during an alarm.
+    moves: Moves,
 }
 
-/// The delivery tags of messages, and the copies that replace them.
-type Moves = (Vec<u64>, Vec<Envelope>);
-
 impl Unkeyed {
-    pub(super) fn new(intake: Intake, group: Group, settings: &ConsumerSettings) -> Self {
+    pub(super) fn new(
+        intake: Intake,
+        outlet: Arc<Outlet>,
+        group: Group,
+        settings: &ConsumerSettings,
+    ) -> Self {
         let (postponed, careful_until, buffer, taken, held, buffered_at) = Default::default();
         let ConsumerSettings { attempts_max, lease, .. } = *settings;
         Self {
@@ -80,6 +89,8 @@ impl Unkeyed {
             buffered_at,
             taken,
             held,
+            outlet,
+            moves: Moves::default(),
         }
     }
 
@@ -90,7 +101,7 @@ impl Unkeyed {
         let limit = if self.is_careful() { 1 } else { limit };
         let credit: usize = self.intake.loads().map(|load| load.credit).sum();
         let missing = limit.saturating_sub(self.buffer.len() + credit);
-        if missing == 0 {
+        if missing == 0 || self.is_full() {
             return Ok(());
         }
         self.postponed = 0;
@@ -107,13 +118,23 @@ impl Unkeyed {
     /// Buffers the arrived messages, and moves those that are not due or have no attempt left.
     /// Returns the size of the buffer.
     pub(super) async fn collect(&mut self, takeovers: &mut Takeovers) -> Result<usize, Error> {
-        let (mut moves, was_careful) = (Moves::default(), self.is_careful());
-        self.receive(takeovers, &mut moves)?;
-        self.replace(moves.0, &moves.1).await?;
+        let (was_careful, now) = (self.is_careful(), now_ms());
+        // A copy that an alarm holds back need not leave to be delivered again.
+        let is_ready = |(_, it): &mut (_, Envelope)| it.reason.is_none() && it.due <= now;
+        for (tag, envelope) in self.moves.waiting.extract_if(.., is_ready).collect::<Vec<_>>() {
+            self.offer(tag, envelope);
+        }
+        self.receive(takeovers)?;
+        self.replace(Vec::new()).await?;
         if self.is_careful() && !was_careful {
             self.give_back(takeovers).await?;
         }
         Ok(self.buffer.len())
+    }
+
+    /// Returns whether it takes no more messages until an alarm ends.
+    pub(super) fn is_full(&self) -> bool {
+        self.moves.len() >= MOVES_MAX
     }
 
     /// Returns whether more messages can arrive.
@@ -143,18 +164,21 @@ impl Unkeyed {
     }
 
     pub(super) async fn settle(&mut self, outcomes: &[(u64, &Outcome)]) -> Result<(), Error> {
-        let (mut tags, mut copies) = (Vec::new(), Vec::new());
+        let mut done = Vec::new();
         for (tag, outcome) in outcomes {
             let Some(envelope) = self.held.remove(tag) else { continue };
-            tags.push(*tag);
-            copies.extend(match outcome {
-                Outcome::Done { .. } => None,
-                Outcome::Retry { delay } => Some(Envelope { due: after(*delay), ..envelope }),
-                Outcome::Release => Some(Envelope { attempts: envelope.attempts - 1, ..envelope }),
-                Outcome::Dead { reason, .. } => Some(envelope.into_dead(reason)),
-            });
+            let copy = match outcome {
+                Outcome::Done { .. } => {
+                    done.push(*tag);
+                    continue;
+                }
+                Outcome::Retry { delay } => Envelope { due: after(*delay), ..envelope },
+                Outcome::Release => Envelope { attempts: envelope.attempts - 1, ..envelope },
+                Outcome::Dead { reason, .. } => envelope.into_dead(reason),
+            };
+            self.moves.waiting.push((*tag, copy));
         }
-        self.replace(tags, &copies).await
+        self.replace(done).await
     }
 
     pub(super) fn holds(&self, tag: u64) -> bool {
@@ -173,9 +197,8 @@ impl Unkeyed {
 
     /// Stops receiving, and hands the messages that are not held to the other consumers.
     pub(super) async fn give_back(&mut self, takeovers: &mut Takeovers) -> Result<(), Error> {
-        let mut moves = Moves::default();
         for _ in 0..ARRIVAL_WAITS.0 {
-            self.receive(takeovers, &mut moves)?;
+            self.receive(takeovers)?;
             if !self.has_credit() {
                 break;
             }
@@ -187,15 +210,14 @@ impl Unkeyed {
         }
         let mut cancelled = Vec::new();
         for Load { consumer, unacknowledged, credit } in self.intake.loads().collect::<Vec<_>>() {
-            let held = self.intake.share(consumer, self.held.keys());
-            if held < unacknowledged + credit {
+            if self.intake.share(consumer, self.held.keys()) < unacknowledged + credit {
                 self.intake.cancel(consumer).await?;
-                cancelled.push((consumer, held));
+                cancelled.push(consumer);
             }
         }
-        self.receive(takeovers, &mut moves)?;
-        moves.extend(self.buffer.drain(..).chain(self.taken.drain(..)));
-        self.replace(moves.0, &moves.1).await?;
+        self.receive(takeovers)?;
+        self.moves.waiting.extend(self.buffer.drain(..).chain(self.taken.drain(..)));
+        self.replace(Vec::new()).await?;
         self.resume(cancelled).await
     }
 
@@ -204,12 +226,12 @@ impl Unkeyed {
         let unheld = self.buffer.drain(..).chain(self.taken.drain(..));
         let tags: Vec<u64> = unheld.map(|(tag, _)| tag).collect();
         let count = tags.len() as u64;
-        self.replace(tags, &[]).await.map(|()| count)
+        self.replace(tags).await.map(|()| count)
     }
 
     pub(super) fn count(&self, counts: &mut Counts) {
         counts.ready += self.buffer.len() as u64;
-        counts.delayed += self.taken.len() as u64;
+        counts.delayed += (self.taken.len() + self.moves.len()) as u64;
         counts.leased += self.held.len() as u64;
     }
 
@@ -226,8 +248,8 @@ impl Unkeyed {
         envelope.attempts >= self.attempts_max.saturating_sub(1).max(1)
     }
 
-    /// Adds the arrived messages to the buffer, to the taken ones or to the `moves`.
-    fn receive(&mut self, takeovers: &mut Takeovers, moves: &mut Moves) -> Result<(), Error> {
+    /// Adds the arrived messages to the buffer, to the taken ones or to the moves.
+    fn receive(&mut self, takeovers: &mut Takeovers) -> Result<(), Error> {
         let now = now_ms();
         while let Some((tag, envelope)) = self.taken.pop_front_if(|(_, it)| it.due <= now) {
             self.offer(tag, envelope);
@@ -247,7 +269,7 @@ impl Unkeyed {
             let can_stay = !self.is_last_attempt(&envelope) && self.taken.len() < TAKEN_MAX;
             if crashes > 0 && envelope.attempts >= self.attempts_max {
                 log_burial(&self.group.0, envelope.message.id.as_deref(), envelope.attempts);
-                moves.extend([(tag, envelope.into_dead(LEASE_EXPIRED_REASON))]);
+                self.moves.waiting.push((tag, envelope.into_dead(LEASE_EXPIRED_REASON)));
             } else if envelope.due <= now {
                 self.offer(tag, envelope);
             } else if is_taken && can_stay {
@@ -256,7 +278,7 @@ impl Unkeyed {
                 if is_taken && self.is_last_attempt(&envelope) {
                     self.careful_until = clock::now() + 2 * self.lease;
                 }
-                moves.extend([(tag, envelope)]);
+                self.moves.waiting.push((tag, envelope));
             }
         }
         Ok(())
@@ -269,15 +291,16 @@ impl Unkeyed {
         self.buffer.push_back((tag, envelope));
     }
 
-    async fn replace(&mut self, tags: Vec<u64>, copies: &[Envelope]) -> Result<(), Error> {
-        self.group.store(&self.intake.channel, copies).await?;
+    /// Acknowledges the messages with these `tags`, and those whose copies it can store.
+    async fn replace(&mut self, mut tags: Vec<u64>) -> Result<(), Error> {
+        tags.extend(self.moves.flush(&self.outlet).await?);
         // A buffer that never runs empty shows that the prefetch exceeds the claims.
         let (is_shrinking, mut cancelled) = (self.is_stale(), Vec::new());
         for Load { consumer, unacknowledged, credit } in self.intake.loads().collect::<Vec<_>>() {
             let left = unacknowledged - self.intake.share(consumer, &tags);
             if credit == 0 && (left == 0 || is_shrinking && left < unacknowledged) {
                 self.intake.cancel(consumer).await?;
-                cancelled.push((consumer, left));
+                cancelled.push(consumer);
             }
         }
         self.intake.acknowledge(tags).await?;
@@ -285,9 +308,11 @@ impl Unkeyed {
     }
 
     /// Starts the cancelled consumers that still have messages again, without credit.
-    async fn resume(&mut self, cancelled: Vec<(ConsumerTag, usize)>) -> Result<(), Error> {
-        for (consumer, left) in cancelled.into_iter().filter(|(_, left)| *left > 0) {
-            self.intake.resume(consumer, self.group.part(READY), left as u16).await?;
+    async fn resume(&mut self, cancelled: Vec<ConsumerTag>) -> Result<(), Error> {
+        for consumer in cancelled {
+            if let left @ 1.. = self.intake.unacknowledged_of(consumer) {
+                self.intake.resume(consumer, self.group.part(READY), left as u16).await?;
+            }
         }
         Ok(())
     }
