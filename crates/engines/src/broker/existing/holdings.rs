@@ -18,6 +18,8 @@ use crate::broker::TIMEOUT;
 
 /// A confirmation is recent for this share of a lease.
 pub(super) const RECENT_SHARE: u32 = 6;
+/// How long ready messages wait for a confirmation before a claim calls that an outage.
+const UNCONFIRMED_MAX: Duration = Duration::from_millis(500);
 
 /// A message from the broker.
 pub(crate) struct Received<H> {
@@ -38,6 +40,8 @@ pub(super) struct State<H> {
     pub(super) backlog: Backlog<H>,
     /// The start of the last request that showed that the broker holds the messages for us.
     confirmed: Option<Duration>,
+    /// Since when claims have found ready messages without such a request.
+    unconfirmed: Option<Duration>,
     /// `None` until the reader has reached the broker or failed.
     health: Option<Result<(), Error>>,
     /// The limit of the claim that waits.
@@ -52,6 +56,7 @@ impl<H> Holdings<H> {
         let state = Mutex::new(State {
             backlog: Backlog::new(),
             confirmed: None,
+            unconfirmed: None,
             health: None,
             demand: 0,
             handover: None,
@@ -75,6 +80,9 @@ impl<H> Holdings<H> {
             let (now, due) = {
                 let (now, mut state) = (clock::now(), self.state.lock());
                 let may_lease = state.handover.is_none() && self.is_confirmed(&state);
+                let is_stalled =
+                    !may_lease && state.handover.is_none() && state.backlog.has_ready();
+                state.unconfirmed = is_stalled.then(|| state.unconfirmed.unwrap_or(now));
                 let claimed = match may_lease {
                     true => {
                         state.backlog.lease(limit, now..now + self.settings.lease, token_by_clock())
@@ -89,7 +97,9 @@ impl<H> Holdings<H> {
                     state.demand = 0;
                     let starting =
                         || Err(unreached("the consumer waits for its share of messages"));
-                    return state.health.clone().unwrap_or_else(starting).map(|()| claimed);
+                    state.health.clone().unwrap_or_else(starting)?;
+                    let is_out = state.unconfirmed.is_some_and(|it| now - it >= UNCONFIRMED_MAX);
+                    return if is_out { Err(unconfirmed()) } else { Ok(claimed) };
                 }
                 if std::mem::replace(&mut state.demand, limit) == 0 {
                     self.changed.notify_waiters();
@@ -104,7 +114,7 @@ impl<H> Holdings<H> {
         let (now, mut state) = (clock::now(), self.state.lock());
         let is_over = state.handover.is_some_and(|time| time <= now);
         if !is_over && state.confirmed.is_some() && !self.is_confirmed(&state) {
-            return Err(unreached("the broker does not confirm the consumer's session"));
+            return Err(unconfirmed());
         }
         let end = now + self.settings.lease;
         Ok(receipts.iter().map(|it| !is_over && state.backlog.renew(*it, end)).collect())
@@ -163,7 +173,9 @@ impl<H> Holdings<H> {
 
     /// Records that a request that began at `start` has found the session alive.
     pub(crate) fn confirm(&self, start: Duration) {
-        self.update(|state| state.confirmed = state.confirmed.max(Some(start)));
+        self.update(|state| {
+            (state.confirmed, state.unconfirmed) = (state.confirmed.max(Some(start)), None);
+        });
     }
 
     /// Returns whether the broker may have taken the held messages back.
@@ -229,6 +241,10 @@ fn token_by_clock() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_micros() as u64)
 }
 
+fn unconfirmed() -> Error {
+    unreached("the broker does not confirm the consumer's session")
+}
+
 fn unreached(message: &str) -> Error {
     Error::new(ErrorKind::Unreachable, message)
 }
@@ -251,5 +267,18 @@ mod tests {
         assert_eq!(wanted(), Some(3));
         assert!(claim.await.expect("the broker is there").is_empty());
         assert_eq!(wanted(), None);
+    }
+
+    #[tokio::test]
+    async fn messages_without_a_confirmed_session_are_an_outage() {
+        let (lease, retention) = (Duration::from_secs(600), Duration::ZERO);
+        let settings = ConsumerSettings { lease, attempts_max: 1, prefetch_max: 9, retention };
+        let holdings = Holdings::new(&settings, true);
+        holdings.report(Ok(()));
+        holdings.add([Received { handle: (), message: Message::new("a") }]);
+        let error = holdings.claim(1, 2 * UNCONFIRMED_MAX).await.expect_err("it is not empty");
+        assert!(error.is_transient());
+        holdings.confirm(clock::now());
+        assert_eq!(holdings.claim(1, Duration::ZERO).await.expect("it is confirmed").len(), 1);
     }
 }
