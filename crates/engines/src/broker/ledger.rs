@@ -21,8 +21,11 @@ use tokio::sync::Mutex;
 use super::{Entry, Envelope, Window, after, now_ms};
 use crate::consuming::log_burial;
 
-/// Maximum number of messages in the window. Later ones wait for room.
+/// Maximum number of messages in the window, without those that wait for a delay or a back-off.
+/// Later ones wait for room.
 const WINDOW_MAX: usize = 2000;
+/// An upper bound of the average size of an entry in the record.
+const ENTRY_BYTES: usize = 32;
 /// Maximum size of the bodies that a consumer keeps for later claims.
 const CACHE_BYTES_MAX: usize = 4 * BATCH_BYTES_MAX;
 /// How often a change is tried while other clients change the record.
@@ -48,6 +51,12 @@ pub(crate) trait Log: fmt::Debug + Send + Sync + 'static {
 
     /// Stores dead messages, each with its number in the log.
     async fn bury(&self, dead: Vec<(u64, Envelope)>) -> Result<(), Error>;
+
+    /// Returns the size to which waiting messages may grow the record. Without one, they count
+    /// like all others.
+    fn record_bytes_max(&self) -> Option<usize> {
+        None
+    }
 
     /// Starts to delete the messages that all groups have finished.
     fn trim(&self);
@@ -110,6 +119,8 @@ struct Cache {
     /// The version and the position of the record when this client saw it last.
     seen: (u64, u64),
     trimmed_at: Option<Duration>,
+    /// Whether the last claim found the window full of waiting messages.
+    is_stuck: bool,
 }
 
 impl<L: Log> Ledger<L> {
@@ -306,15 +317,24 @@ impl<L: Log> Ledger<L> {
         self.report_missing(range.start.saturating_sub(state.next));
         state.next = state.next.max(range.start);
         let (mut bytes, end) = (0, range.end.min(state.next + WINDOW_MAX as u64));
-        while state.next < end && state.window.0.len() < WINDOW_MAX && bytes < BATCH_BYTES_MAX {
-            let missing = limit.saturating_sub(state.window.offered(now_ms()).len());
-            if missing == 0 {
+        let entries_max = WINDOW_MAX.max(self.log.record_bytes_max().unwrap_or(0) / ENTRY_BYTES);
+        while state.next < end && bytes < BATCH_BYTES_MAX {
+            let (window, now) = (&state.window, now_ms());
+            let (missing, waiting) =
+                (limit.saturating_sub(window.offered(now).len()), window.waiting(now));
+            let room = entries_max.min(WINDOW_MAX + waiting).saturating_sub(window.0.len());
+            let is_stuck = room == 0 && waiting == window.0.len();
+            if is_stuck && !cache.is_stuck {
+                let group = &self.name;
+                tracing::warn!(%group, waiting, "delays and back-offs hold up later messages");
+            }
+            cache.is_stuck = is_stuck;
+            if missing == 0 || room == 0 {
                 break;
             }
             // If the messages so far only wait for their keys, the next ones probably do too.
             let count = if bytes > 0 { missing.max(32) } else { missing };
-            let count = count.min(WINDOW_MAX - state.window.0.len());
-            let numbers: Vec<u64> = (state.next..end).take(count).collect();
+            let numbers: Vec<u64> = (state.next..end).take(count.min(room)).collect();
             for number in &numbers[..self.fetch(&numbers, cache).await?] {
                 state.next = number + 1;
                 let Some(envelope) = cache.bodies.get(number) else { continue };

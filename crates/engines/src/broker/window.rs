@@ -76,6 +76,21 @@ impl Window {
         (0..self.0.len()).filter(|index| is_offered(&self.0[*index])).collect()
     }
 
+    /// Returns the number of messages that wait for their delay or back-off, or for that of an
+    /// earlier message of their key.
+    #[cfg(any(feature = "kafka", feature = "nats"))]
+    pub(crate) fn waiting(&self, now: u64) -> usize {
+        let mut keys = HashSet::new();
+        let mut waits = |entry: &&Entry| {
+            let is_early = entry.until > now && !entry.is_leased;
+            if is_early && entry.key != 0 {
+                keys.insert(entry.key);
+            }
+            is_early || keys.contains(&entry.key)
+        };
+        self.0.iter().filter(|entry| waits(entry)).count()
+    }
+
     /// Adds the messages to the counts of their states.
     pub(crate) fn count(&self, now: u64, counts: &mut Counts) {
         for entry in &self.0 {

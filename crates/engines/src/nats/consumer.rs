@@ -16,15 +16,15 @@ use althing_engine_api::queue::{
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, clock};
 use async_trait::async_trait;
-use futures_util::future::try_join_all;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::keyed::KeyedLog;
-use super::limits;
 use super::link::Link;
 use super::pull::{Pulled, pull};
+use super::response::is_full;
 use super::streams::{self, AGAIN, DEAD, Group, WAIT};
+use super::{limits, reserve};
 use crate::broker::ledger::Ledger;
 use crate::broker::{Entry, Envelope, after, now_ms};
 use crate::consuming::log_burial;
@@ -59,6 +59,8 @@ struct State {
     skips_keyed: bool,
     /// How many messages of the last pull of new ones were not due.
     postponed: usize,
+    /// Whether the storage had no room for the last copies.
+    is_full: bool,
 }
 
 impl Consumer {
@@ -144,7 +146,8 @@ impl Consumer {
     }
 
     /// Replaces each of `moves` by a copy with its envelope, and sends the other `acks`. Returns
-    /// for each move whether it was the first.
+    /// for each move whether it was the first. Without room for its copy, a message returns after
+    /// its lease, so that the others can still make room.
     async fn finish(
         &self,
         link: &Link,
@@ -152,21 +155,33 @@ impl Consumer {
         mut acks: Vec<(String, String)>,
     ) -> Result<Vec<bool>, Error> {
         if !moves.is_empty() {
-            limits::check(link, self.group().own_stream()).await?;
+            limits::check(link, self.group().own_stream(), None).await?;
         }
-        let (now, mut copies) = (now_ms(), Vec::new());
+        let (now, mut copies, mut replies) = (now_ms(), Vec::new(), Vec::new());
         for Pulled { reply, origin, envelope, .. } in moves {
             let part = match envelope.reason {
                 Some(_) => DEAD,
                 None if envelope.due > now => WAIT,
                 None => AGAIN,
             };
-            acks.push((reply, String::new()));
-            copies.push(link.publish(self.group().own_subject(part), Some(origin), envelope));
+            replies.push(reply);
+            copies.push((self.group().own_subject(part), origin, envelope));
         }
-        let are_first = try_join_all(copies).await?;
+        let (mut are_first, mut full) = (Vec::new(), None);
+        for (reply, answer) in replies.into_iter().zip(reserve::store_copies(link, &copies).await) {
+            are_first.push(matches!(answer, Ok(true)));
+            match answer {
+                Ok(_) => acks.push((reply, String::new())),
+                Err(error) if is_full(&error) => full = Some(error),
+                Err(error) => return Err(error),
+            }
+        }
         if !are_first.is_empty() {
-            self.state.lock().missed_at = None;
+            let mut state = self.state.lock();
+            if let Some(error) = full.as_ref().filter(|_| !state.is_full) {
+                tracing::warn!(group = %self.keyed.name, %error, "cannot store a copy; retrying");
+            }
+            (state.missed_at, state.is_full) = (None, full.is_some());
             self.settled.notify_one();
         }
         link.acknowledge(acks).await.map(|()| are_first)
@@ -178,7 +193,15 @@ impl Consumer {
         link.limit(self.wake(link)).await?;
         let mut claimed = link.limit(self.pull(link, again, limit, Duration::ZERO)).await?;
         if claimed.is_empty() {
-            claimed = self.keyed.claim(limit, &self.settings).await?;
+            claimed = match self.keyed.claim(limit, &self.settings).await {
+                // The messages without a key need no record, and make room for it.
+                Err(error) if is_full(&error) => {
+                    let main = self.group().main_consumer();
+                    let claimed = link.limit(self.pull(link, main, limit, Duration::ZERO)).await?;
+                    if claimed.is_empty() { Err(error) } else { Ok(claimed) }
+                }
+                claimed => claimed,
+            }?;
         }
         let mut state = self.state.lock();
         match claimed.is_empty() {

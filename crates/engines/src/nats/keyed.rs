@@ -9,9 +9,11 @@ use async_trait::async_trait;
 use futures_util::future::try_join_all;
 use serde_json::json;
 
-use super::limits;
-use super::link::{Connector, Link, Stored, number};
+use super::connector::Connector;
+use super::link::{Link, Stored};
+use super::response::{is_full, number};
 use super::streams::{self, DEAD, Group};
+use super::{limits, reserve};
 use crate::broker::ledger::{Log, State};
 use crate::broker::{Envelope, hash};
 
@@ -23,6 +25,8 @@ const READ_MAX: usize = 32;
 pub(super) struct KeyedLog {
     pub(super) connector: Arc<Connector>,
     pub(super) group: Group,
+    /// The size of the largest record that the server takes.
+    pub(super) record_bytes_max: usize,
 }
 
 impl KeyedLog {
@@ -33,9 +37,10 @@ impl KeyedLog {
 
     /// Prepares the stream for new messages. Consumers delete finished ones only while they work,
     /// so a full stream would stay full.
-    pub(super) async fn make_room(&self, link: &Link) -> Result<(), Error> {
-        let has_limit = link.limit(limits::check(link, self.group.stream("keyed"))).await?;
-        if has_limit { link.limit(self.delete_finished(link)).await } else { Ok(()) }
+    pub(super) async fn make_room(&self, link: &Link, replicas: Option<u8>) -> Result<(), Error> {
+        let has_limit =
+            link.limit(limits::check(link, self.group.stream("keyed"), replicas)).await?;
+        if has_limit { link.limit(self.delete_finished(link, None)).await } else { Ok(()) }
     }
 
     async fn record(&self, link: &Link, subject: &str) -> Result<(u64, Vec<u8>), Error> {
@@ -44,11 +49,19 @@ impl KeyedLog {
         Ok(stored.map(|it| (it.sequence, it.envelope.message.body)).unwrap_or_default())
     }
 
-    async fn delete_finished(&self, link: &Link) -> Result<(), Error> {
+    /// Deletes what no group needs. `own` is the record that this group is about to store.
+    pub(super) async fn delete_finished(
+        &self,
+        link: &Link,
+        own: Option<&[u8]>,
+    ) -> Result<(), Error> {
         let mut floor = self.range().await?.end;
         let subjects = streams::subjects(link, &self.group.stream("state")).await?;
         for subject in subjects.as_object().into_iter().flat_map(|subjects| subjects.keys()) {
-            let state = State::decode(&self.record(link, subject).await?.1)?;
+            let state = match own.filter(|_| *subject == self.group.state_subject()) {
+                Some(own) => State::decode(own)?,
+                None => State::decode(&self.record(link, subject).await?.1)?,
+            };
             floor = state.map_or(floor, |state| floor.min(state.floor()));
         }
         if floor > 1 && subjects.is_object() {
@@ -68,7 +81,19 @@ impl Log for KeyedLog {
 
     async fn store(&self, version: u64, bytes: Vec<u8>) -> Result<Option<u64>, Error> {
         let link = self.connector.link().await?;
-        link.limit(link.swap(self.group.state_subject(), version, bytes)).await
+        let swap = || link.limit(link.swap(self.group.state_subject(), version, bytes.clone()));
+        let is_done = |swapped: &Result<_, Error>| !swapped.as_ref().is_err_and(is_full);
+        let mut swapped = swap().await;
+        if !is_done(&swapped) {
+            // What the new record leaves behind is finished, even if another record wins.
+            link.limit(self.delete_finished(&link, Some(&bytes))).await?;
+            swapped = swap().await;
+        }
+        if !is_done(&swapped) {
+            reserve::release(&link).await;
+            swapped = swap().await;
+        }
+        swapped
     }
 
     async fn range(&self) -> Result<Range<u64>, Error> {
@@ -89,20 +114,26 @@ impl Log for KeyedLog {
     async fn bury(&self, dead: Vec<(u64, Envelope)>) -> Result<(), Error> {
         let link = self.connector.link().await?;
         if !dead.is_empty() {
-            link.limit(limits::check(&link, self.group.own_stream())).await?;
+            link.limit(limits::check(&link, self.group.own_stream(), None)).await?;
         }
         let copies = dead.into_iter().map(|(sequence, envelope)| {
             let id = format!("keyed/{sequence}/{}", envelope.serial);
-            link.publish(self.group.own_subject(DEAD), Some(id), Envelope { serial: 0, ..envelope })
+            (self.group.own_subject(DEAD), id, Envelope { serial: 0, ..envelope })
         });
-        link.limit(try_join_all(copies)).await.map(drop)
+        let copies: Vec<_> = copies.collect();
+        let answers = link.limit(async { Ok(reserve::store_copies(&link, &copies).await) }).await?;
+        answers.into_iter().try_for_each(|answer| answer.map(drop))
+    }
+
+    fn record_bytes_max(&self) -> Option<usize> {
+        Some(self.record_bytes_max)
     }
 
     fn trim(&self) {
         let log = self.clone();
         tokio::spawn(async move {
             let Ok(link) = log.connector.link().await else { return };
-            if let Err(error) = link.limit(log.delete_finished(&link)).await {
+            if let Err(error) = link.limit(log.delete_finished(&link, None)).await {
                 tracing::debug!(%error, "cannot delete finished messages");
             }
         });

@@ -10,7 +10,8 @@ use althing_engine_api::{Error, ErrorKind, clock};
 use serde_json::Value;
 use tokio::sync::Mutex;
 
-use super::link::{Link, number};
+use super::link::Link;
+use super::response::number;
 
 /// How long a connection relies on the settings that it has read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,9 +20,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct Checked(Mutex<HashMap<String, Duration>>);
 
-/// Fails if `stream` would delete unfinished messages. Returns `true`, at most once in each
-/// interval, if it rejects new ones at a limit.
-pub(super) async fn check(link: &Link, stream: String) -> Result<bool, Error> {
+/// Fails if `stream` would delete unfinished messages, or has fewer than these `replicas`. Returns
+/// `true`, at most once in each interval, if it rejects new ones at a limit.
+pub(super) async fn check(
+    link: &Link,
+    stream: String,
+    replicas: Option<u8>,
+) -> Result<bool, Error> {
     let is_recent = |time: &Duration| clock::since(*time) < CHECK_INTERVAL;
     if link.checked.0.lock().await.get(&stream).is_some_and(is_recent) {
         return Ok(false);
@@ -34,6 +39,7 @@ pub(super) async fn check(link: &Link, stream: String) -> Result<bool, Error> {
         return Err(Error::new(ErrorKind::Server, message).with_hint(hint));
     }
     require_lasting_consumers(&stream, &info["config"])?;
+    require_replicas(&stream, &info["config"], replicas)?;
     let mut checked = link.checked.0.lock().await;
     checked.retain(|_, time| is_recent(time));
     checked.insert(stream, start);
@@ -46,6 +52,26 @@ pub(super) async fn check(link: &Link, stream: String) -> Result<bool, Error> {
 pub(super) async fn check_consumers(link: &Link, stream: &str) -> Result<(), Error> {
     let info = link.api(format!("STREAM.INFO.{stream}"), Value::Null).await?.unwrap_or_default();
     require_lasting_consumers(stream, &info["config"])
+}
+
+/// Fails if `stream` exists with fewer than these `replicas`.
+pub(super) async fn check_replicas(link: &Link, stream: &str, replicas: u8) -> Result<(), Error> {
+    let info = link.api(format!("STREAM.INFO.{stream}"), Value::Null).await?.unwrap_or_default();
+    require_replicas(stream, &info["config"], Some(replicas))
+}
+
+fn require_replicas(stream: &str, config: &Value, replicas: Option<u8>) -> Result<(), Error> {
+    match (config["num_replicas"].as_u64(), replicas) {
+        (Some(found), Some(wanted)) if found < wanted.into() => {
+            let message = format!("the stream {stream} has {found} of the URL's {wanted} replicas");
+            let hint = format!(
+                "run `nats stream edit {stream} --replicas {wanted}`, and the same for the other \
+                 `althing-*` streams"
+            );
+            Err(Error::new(ErrorKind::Unsafe, message).with_hint(hint))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// A consumer inherits the stream's threshold, and its deletion takes the group's backlog with it.

@@ -1,15 +1,11 @@
-//! Connections to NATS, and the requests of the JetStream API.
+//! One connection to NATS, and the requests of the JetStream API.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::backoff::Backoff;
-use althing_engine_api::{EngineUrl, Error, ErrorKind, clock};
-use async_nats::{
-    Client, ConnectErrorKind, ConnectOptions, Event, HeaderMap, HeaderName, HeaderValue, Request,
-    RequestErrorKind,
-};
+use althing_engine_api::{Error, ErrorKind, clock};
+use async_nats::{Client, HeaderMap, HeaderName, HeaderValue, Request, RequestErrorKind};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
@@ -17,121 +13,27 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
 use super::limits::Checked;
+use super::reserve::Reserve;
+use super::response::{
+    ID_IN_PROCESS, interpret, is_full, no_response, no_stream, number, sequence,
+};
 use crate::broker::{Envelope, TIMEOUT};
-use crate::pem;
 use crate::runtime_probe::RuntimeProbe;
 
-/// The codes of JetStream's errors for a consumer, message or stream that does not exist.
-const NOT_FOUND: [u64; 4] = [10014, 10037, 10043, 10059];
-/// The codes for a consumer or stream that exists, and for a failed compare-and-swap.
-const CONFLICT: [u64; 5] = [10013, 10058, 10071, 10148, 10164];
-/// The codes for a server, an account or a stream that is full.
-const FULL: [u64; 4] = [10002, 10023, 10047, 10077];
-/// The code for a message whose ID belongs to one that the cluster has not stored yet.
-const ID_IN_PROCESS: u64 = 10158;
-/// The message of the error for a subject that no stream takes.
-pub(super) const NO_RESPONDERS: &str = "JetStream or one of its streams is unavailable";
 /// Maximum number of queues for which a connection remembers a consumer.
 const KNOWN_QUEUES_MAX: usize = 10_000;
-
-/// Replaces a broken connection. The client library would resend its buffer on the next one,
-/// long after the requests have failed.
-pub(super) struct Connector {
-    servers: Vec<String>,
-    login: (Option<String>, Option<String>),
-    requires_tls: bool,
-    /// The files of the options `ca`, `cert` and `key`.
-    files: [Option<String>; 3],
-    link: Mutex<Option<Arc<Link>>>,
-}
-
-impl Connector {
-    pub(super) fn new(url: &mut EngineUrl) -> Result<Self, Error> {
-        let mut file = |option, label| {
-            let path = url.take(option);
-            path.as_ref().map(|path| pem::read(path, option, label)).transpose().map(|_| path)
-        };
-        let files = [file("ca", "CERTIFICATE")?, file("cert", "CERTIFICATE")?, file("key", "KEY")?];
-        if files[1].is_some() != files[2].is_some() {
-            return Err(Error::new(ErrorKind::Input, "the URL needs both `cert` and `key`"));
-        }
-        if url.hosts().is_empty() || !url.path().is_empty() {
-            return Err(Error::new(ErrorKind::Input, "the URL needs a server, and no path")
-                .with_hint("write `nats://user:password@host:4222`"));
-        }
-        Ok(Self {
-            servers: url.hosts().iter().map(|host| host.with_port(4222)).collect(),
-            login: (url.user().map(str::to_owned), url.password().map(str::to_owned)),
-            requires_tls: url.take_parsed("tls")?.unwrap_or(false) || files != [None, None, None],
-            files,
-            link: Mutex::default(),
-        })
-    }
-
-    pub(super) async fn link(&self) -> Result<Arc<Link>, Error> {
-        let mut link = self.link.lock().await;
-        let is_open = |link: &Arc<Link>| !*link.broken.borrow() && !link.runtime.is_shut_down();
-        let open = match link.take().filter(is_open) {
-            Some(open) => open,
-            None => Arc::new(self.connect().await?),
-        };
-        Ok(link.insert(open).clone())
-    }
-
-    async fn connect(&self) -> Result<Link, Error> {
-        let broken = watch::Sender::new(false);
-        let signal = broken.clone();
-        let mut options = ConnectOptions::new()
-            .name("althing")
-            .require_tls(self.requires_tls)
-            .max_reconnects(self.servers.len())
-            .request_timeout(None)
-            .event_callback(move |event| {
-                if matches!(event, Event::Disconnected | Event::Closed) {
-                    signal.send_replace(true);
-                }
-                std::future::ready(())
-            });
-        options = match self.login.clone() {
-            (Some(user), Some(password)) => options.user_and_password(user, password),
-            (None, Some(token)) => options.token(token),
-            (Some(_), None) => {
-                return Err(Error::new(ErrorKind::Input, "the URL has a user without a password")
-                    .with_hint("write a token as `nats://:token@host`"));
-            }
-            (None, None) => options,
-        };
-        if let [Some(ca), ..] = &self.files {
-            options = options.add_root_certificates(ca.into());
-        }
-        if let [_, Some(cert), Some(key)] = &self.files {
-            options = options.add_client_certificate(cert.into(), key.into());
-        }
-        let client = options.connect(&self.servers).await.map_err(|error| {
-            let kind = match error.kind() {
-                ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
-                    ErrorKind::Denied
-                }
-                _ => ErrorKind::Unreachable,
-            };
-            let message = format!("cannot connect to NATS at {}", self.servers.join(","));
-            Error::new(kind, message).with_source(error)
-        })?;
-        let (consumers, checked) = Default::default();
-        Ok(Link { client, broken, runtime: RuntimeProbe::current(), consumers, checked })
-    }
-}
-
-althing_engine_api::debug_fields!(Connector, servers);
 
 /// One connection.
 pub(super) struct Link {
     pub(super) client: Client,
+    /// The start of the subjects of the JetStream API.
+    api_prefix: String,
     broken: watch::Sender<bool>,
     runtime: RuntimeProbe,
     /// A consumer of each stream that this connection has sent to.
     consumers: Mutex<HashMap<String, String>>,
     pub(super) checked: Checked,
+    pub(super) reserve: Reserve,
 }
 
 /// A message in a stream.
@@ -150,10 +52,26 @@ pub(super) struct Published {
 }
 
 impl Link {
+    pub(super) fn new(client: Client, domain: Option<&str>, broken: watch::Sender<bool>) -> Self {
+        let api_prefix = domain.map_or_else(|| "$JS.API".to_owned(), |it| format!("$JS.{it}.API"));
+        let (runtime, (consumers, checked, reserve)) =
+            (RuntimeProbe::current(), Default::default());
+        Self { client, api_prefix, broken, runtime, consumers, checked, reserve }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        !*self.broken.borrow() && !self.runtime.is_shut_down()
+    }
+
+    /// Returns the subject on which the leader of `consumer` takes requests for messages.
+    pub(super) fn pull_subject(&self, consumer: &str) -> String {
+        format!("{}.CONSUMER.MSG.NEXT.{consumer}", self.api_prefix)
+    }
+
     /// Calls the JetStream API. Returns `None` if the object is missing, or exists already.
     pub(super) async fn api(&self, call: String, body: Value) -> Result<Option<Value>, Error> {
         let body = if body.is_null() { Vec::new() } else { body.to_string().into() };
-        interpret(self.request(format!("$JS.API.{call}"), &[], body).await?)
+        interpret(self.request(format!("{}.{call}", self.api_prefix), &[], body).await?)
     }
 
     /// Stores `body` if the last message on `subject` has the sequence number `version`, and
@@ -172,11 +90,10 @@ impl Link {
     /// Succeeds if this server reaches the majority of a stream's replicas, which it shows by
     /// storing an empty message on `subject`. A full stream passes, so that it can be drained.
     pub(super) async fn reach_majority(&self, subject: String) -> Result<(), Error> {
-        let response = self.request(subject, &[], Vec::new()).await?;
-        if FULL.contains(&number(&response["error"]["err_code"])) {
-            return Ok(());
+        match interpret(self.request(subject, &[], Vec::new()).await?) {
+            Err(error) if is_full(&error) => Ok(()),
+            response => response?.as_ref().and_then(sequence).map(drop).ok_or_else(no_response),
         }
-        interpret(response)?.as_ref().and_then(sequence).map(drop).ok_or_else(no_response)
     }
 
     async fn request(
@@ -201,8 +118,7 @@ impl Link {
         let response =
             self.client.send_request(subject, request).await.map_err(|error| {
                 match error.kind() {
-                    RequestErrorKind::NoResponders => Error::new(ErrorKind::Server, NO_RESPONDERS)
-                        .with_hint("start the server with `--jetstream`, and check its log"),
+                    RequestErrorKind::NoResponders => no_stream(),
                     _ => no_response().with_source(error),
                 }
             })?;
@@ -216,7 +132,7 @@ impl Link {
         &self,
         subject: String,
         id: Option<String>,
-        envelope: Envelope,
+        envelope: &Envelope,
     ) -> Result<bool, Error> {
         let mut headers = envelope.headers();
         let own = || Some(headers.iter().find(|(name, _)| name == "althing-id")?.1.clone());
@@ -304,7 +220,7 @@ impl Link {
     /// Returns whether `consumer` has a leader. A cluster lists and describes a new consumer
     /// earlier, while that still misses new messages. Only a leader rejects a malformed pull.
     pub(super) async fn is_running(&self, consumer: &str) -> bool {
-        let answer = self.client.request(super::pull::subject(consumer), "{".into());
+        let answer = self.client.request(self.pull_subject(consumer), "{".into());
         matches!(timeout(Duration::from_secs(1), answer).await, Ok(Ok(_)))
     }
 
@@ -341,34 +257,8 @@ impl Link {
     }
 }
 
-/// Returns `None` if an object is missing or exists already, or if a compare-and-swap has failed.
-fn interpret(response: Value) -> Result<Option<Value>, Error> {
-    match response["error"]["err_code"].as_u64() {
-        _ if response["error"].is_null() => Ok(Some(response)),
-        Some(code) if NOT_FOUND.contains(&code) || CONFLICT.contains(&code) => Ok(None),
-        _ => {
-            let cause = response["error"]["description"].as_str().unwrap_or_default();
-            Err(Error::new(ErrorKind::Server, format!("NATS rejects the request: {cause}")))
-        }
-    }
-}
-
-/// Returns where a stream has stored a message. Nothing else in a response shows that it has.
-fn sequence(acknowledgement: &Value) -> Option<u64> {
-    acknowledgement["seq"].as_u64().filter(|sequence| *sequence > 0)
-}
-
 /// Returns the start of an acknowledgement's subject, which names the stream and the consumer.
 fn consumer_of(subject: &str) -> &str {
     let fields = if subject.matches('.').count() > 8 { 5 } else { 3 };
     subject.match_indices('.').nth(fields).map_or(subject, |(end, _)| &subject[..end])
-}
-
-pub(super) fn number(value: &Value) -> u64 {
-    value.as_u64().unwrap_or(0)
-}
-
-pub(super) fn no_response() -> Error {
-    Error::new(ErrorKind::Unknown, "NATS does not respond")
-        .with_hint("check the server, and the user's rights on `althing.>` and `$JS.>`")
 }

@@ -1,11 +1,14 @@
 //! Message queues on NATS JetStream 2.10 and later: `nats://`.
 
+mod connector;
 mod consumer;
 mod existing;
 mod keyed;
 mod limits;
 mod link;
 mod pull;
+mod reserve;
+mod response;
 mod streams;
 
 use std::sync::Arc;
@@ -21,11 +24,13 @@ use async_trait::async_trait;
 use futures_util::future::{join_all, try_join_all};
 use serde_json::{Value, json};
 
+use self::connector::Connector;
 use self::consumer::{Consumer, POLL_INTERVAL};
 use self::keyed::KeyedLog;
-use self::link::{Connector, Link, Stored, number};
+use self::link::{Link, Stored};
 use self::pull::pull;
-use self::streams::{AGAIN, DEAD, Group, LEASE_MIN, WAIT};
+use self::response::{is_full, number};
+use self::streams::{AGAIN, DEAD, Group, LEASE_MIN, Settings, WAIT};
 use crate::broker::ledger::Ledger;
 use crate::broker::{self, Envelope, Waves};
 
@@ -34,7 +39,10 @@ const OVERHEAD_BYTES: usize = 64 << 10;
 
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let (connector, plain) = (Arc::new(Connector::new(url)?), existing::Settings::take(url)?);
-    let replicas = if plain.is_none() { url.take_parsed("replicas")? } else { None };
+    if plain.is_some() {
+        url.finish()?;
+    }
+    let streams = Settings::take(url)?;
     url.finish()?;
     let client = connector.link().await?.client.clone();
     let description = format!("NATS {} at {url}", client.server_info().version);
@@ -63,7 +71,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     if let Some(settings) = plain {
         return Ok(broker::engine(description, existing::open(connector, guarantees, settings)));
     }
-    Ok(broker::engine(description, Nats { connector, replicas: replicas.unwrap_or(1), guarantees }))
+    Ok(broker::engine(description, Nats { connector, streams, guarantees }))
 }
 
 /// Only the system account can read `sync_interval`, so this is reported for every server.
@@ -82,14 +90,15 @@ fn fsync_weakness() -> Weakness {
 #[derive(Debug)]
 struct Nats {
     connector: Arc<Connector>,
-    /// The number of copies of each new stream.
-    replicas: u8,
+    streams: Settings,
     guarantees: QueueGuarantees,
 }
 
 impl Nats {
     fn ledger(&self, name: &GroupName) -> Ledger<KeyedLog> {
-        Ledger::new(KeyedLog { connector: self.connector.clone(), group: Group::new(name) }, name)
+        let (connector, group) = (self.connector.clone(), Group::new(name));
+        let record_bytes_max = self.guarantees.message_bytes_max;
+        Ledger::new(KeyedLog { connector, group, record_bytes_max }, name)
     }
 
     /// Returns whether the group has all its parts. An operator can delete each by itself.
@@ -114,7 +123,7 @@ impl Nats {
                 self.ledger(name).rewind(1).await?;
             }
         }
-        link.limit(log.group.create_log(link, self.replicas)).await
+        link.limit(log.group.create_log(link, &self.streams)).await
     }
 
     async fn complete(&self, link: &Link, name: &GroupName) -> Result<(), Error> {
@@ -122,7 +131,7 @@ impl Nats {
         let consumer = group.main_consumer();
         let is_established = link.limit(streams::consumer_info(link, &consumer)).await?.is_some();
         self.create_log(link, name).await?;
-        link.limit(group.create_streams(link, self.replicas)).await?;
+        link.limit(group.create_streams(link, &self.streams)).await?;
         ledger.create(is_established).await?;
         link.limit(streams::create_consumer(link, &consumer, None)).await
     }
@@ -159,6 +168,16 @@ impl MessageQueues for Nats {
         let (link, group) = (self.connector.link().await?, Group::new(name));
         if !self.is_complete(name).await? {
             self.complete(&link, name).await?;
+        }
+        // Only senders fail, so that a backlog can drain.
+        for stream in [group.stream("queue"), group.stream("state"), group.own_stream()] {
+            let Some(replicas @ 2..) = self.streams.replicas else { break };
+            if let Err(error) = link.limit(limits::check_replicas(&link, &stream, replicas)).await
+                && error.kind() == ErrorKind::Unsafe
+            {
+                tracing::warn!(%error, "a lost server can lose messages");
+                break;
+            }
         }
         // The group gets only the messages that are sent after its consumer has started.
         let started = async {
@@ -203,18 +222,29 @@ impl MessageQueues for Nats {
         }
         if messages.iter().any(|message| message.key.is_some()) {
             self.create_log(&link, &name).await?;
-            self.ledger(&name).log.make_room(&link).await?;
+            self.ledger(&name).log.make_room(&link, self.streams.replicas).await?;
         }
         if messages.iter().any(|message| message.key.is_none()) {
-            link.limit(limits::check(&link, group.stream("queue"))).await?;
+            link.limit(limits::check(&link, group.stream("queue"), self.streams.replicas)).await?;
+        }
+        let size = messages.iter().map(Message::size).max().unwrap_or(0);
+        if reserve::keep(&link, &self.streams, size).await.is_err() {
+            // Consumers delete finished messages only while they work.
+            link.limit(self.ledger(&name).log.delete_finished(&link, None)).await?;
+            reserve::keep(&link, &self.streams, size).await?;
         }
         let mut waves = Waves::new(messages);
         while let Some(wave) = waves.next_wave() {
-            let wave = wave.iter().map(|message| {
+            let wave = wave.iter().map(async |message| {
                 let subject = group.subject(if message.key.is_some() { "keyed" } else { "queue" });
-                link.publish(subject, None, Envelope::new(message))
+                link.publish(subject, None, &Envelope::new(message)).await
             });
-            waves.record(link.limit(async { Ok(join_all(wave).await) }).await)?;
+            let recorded = waves.record(link.limit(async { Ok(join_all(wave).await) }).await);
+            if recorded.as_ref().is_err_and(is_full) {
+                link.reserve.doubt();
+                let _ = link.limit(self.ledger(&name).log.delete_finished(&link, None)).await;
+            }
+            recorded?;
         }
         Ok(waves.duplicates)
     }
@@ -291,13 +321,13 @@ impl MessageQueues for Nats {
             let mut copy = dead.envelope.into_replayed();
             copy.group = copy.message.key.as_ref().map(|_| name.group().to_owned());
             let subject = if copy.group.is_some() {
-                self.ledger(name).log.make_room(&link).await?;
+                self.ledger(name).log.make_room(&link, None).await?;
                 group.subject("keyed")
             } else {
-                link.limit(limits::check(&link, stream.clone())).await?;
+                link.limit(limits::check(&link, stream.clone(), None)).await?;
                 group.own_subject(AGAIN)
             };
-            count += u64::from(link.limit(link.publish(subject, Some(dead.origin), copy)).await?);
+            count += u64::from(link.limit(link.publish(subject, Some(dead.origin), &copy)).await?);
             let selector = json!({ "seq": after, "no_erase": true });
             link.limit(link.api(format!("STREAM.MSG.DELETE.{stream}"), selector)).await?;
         }

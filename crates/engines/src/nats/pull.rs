@@ -9,7 +9,8 @@ use futures_util::StreamExt as _;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::link::{Link, no_response};
+use super::link::Link;
+use super::response::no_response;
 use crate::broker::{Envelope, TIMEOUT};
 
 /// A message that a JetStream consumer has delivered.
@@ -70,11 +71,6 @@ pub(super) async fn pull_plain(
     Ok(Vec::new())
 }
 
-/// Returns the subject on which the leader of `consumer` takes requests.
-pub(super) fn subject(consumer: &str) -> String {
-    format!("$JS.API.CONSUMER.MSG.NEXT.{consumer}")
-}
-
 /// Why the server has ended a request.
 #[derive(Debug)]
 enum End {
@@ -95,7 +91,11 @@ async fn receive(
 ) -> Result<(Vec<Delivered>, Option<End>), Error> {
     let inbox = link.client.new_inbox();
     let mut messages = link.client.subscribe(inbox.clone()).await.map_err(|_| no_response())?;
-    let sent = link.client.publish_with_reply(subject(consumer), inbox, request.to_string().into());
+    let sent = link.client.publish_with_reply(
+        link.pull_subject(consumer),
+        inbox,
+        request.to_string().into(),
+    );
     sent.await.map_err(|_| no_response())?;
     let batch = request["batch"].as_u64().unwrap_or(0) as usize;
     let (mut pulled, mut expected, mut end) = (Vec::new(), batch, None);

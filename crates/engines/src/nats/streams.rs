@@ -9,12 +9,13 @@
 
 use std::time::Duration;
 
-use althing_engine_api::Error;
 use althing_engine_api::queue::GroupName;
+use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use serde_json::{Value, json};
 
 use super::limits::check_consumers;
-use super::link::{Link, number};
+use super::link::Link;
+use super::response::{code, number};
 
 /// The copies that are ready for another attempt.
 pub(super) const AGAIN: &str = "again";
@@ -26,6 +27,40 @@ pub(super) const DEAD: &str = "dead";
 pub(super) const LEASE_MIN: Duration = Duration::from_secs(1);
 /// How long a message ID rejects duplicates. The server keeps the IDs in memory.
 const ID_WINDOW: Duration = Duration::from_secs(3600);
+/// The shortest such time. An ID also keeps two consumers from moving one message twice.
+const ID_WINDOW_MIN: Duration = Duration::from_secs(10);
+/// The codes for a configuration that the server refuses, and for a missing or excessive limit.
+const INVALID_CONFIG: u64 = 10052;
+const NEEDS_LIMIT: [u64; 2] = [10113, 10122];
+
+/// What the URL says about new streams.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Settings {
+    pub(super) replicas: Option<u8>,
+    id_window: Duration,
+    bytes_max: Option<u64>,
+}
+
+impl Settings {
+    pub(super) fn take(url: &mut EngineUrl) -> Result<Self, Error> {
+        let invalid = |option, hint| {
+            Error::new(ErrorKind::Input, format!("invalid option `{option}`")).with_hint(hint)
+        };
+        let id_window = url.take("duplicate-window").map(|text| {
+            let window = humantime::parse_duration(&text).ok().filter(|it| *it >= ID_WINDOW_MIN);
+            window.ok_or_else(|| invalid("duplicate-window", "write `10s` or more, such as `10m`"))
+        });
+        let bytes_max = url.take("max-bytes").map(|text| {
+            let bytes = parse_size::parse_size(&text).ok().filter(|it| (1..1 << 63).contains(it));
+            bytes.ok_or_else(|| invalid("max-bytes", "write a size, such as `256MiB`"))
+        });
+        Ok(Self {
+            replicas: url.take_parsed("replicas")?,
+            id_window: id_window.transpose()?.unwrap_or(ID_WINDOW),
+            bytes_max: bytes_max.transpose()?,
+        })
+    }
+}
 
 /// The names of a group, in an alphabet that subjects allow.
 #[derive(Clone, Debug)]
@@ -96,20 +131,24 @@ impl Group {
     }
 
     /// Creates the stream of the messages with a key.
-    pub(super) async fn create_log(&self, link: &Link, replicas: u8) -> Result<(), Error> {
+    pub(super) async fn create_log(&self, link: &Link, settings: &Settings) -> Result<(), Error> {
         let stream = (self.stream("keyed"), self.subject("keyed"), "limits", -1);
-        create_stream(link, stream, replicas).await
+        create_stream(link, stream, settings).await
     }
 
     /// Creates the other streams, and the consumers of the copies.
-    pub(super) async fn create_streams(&self, link: &Link, replicas: u8) -> Result<(), Error> {
+    pub(super) async fn create_streams(
+        &self,
+        link: &Link,
+        settings: &Settings,
+    ) -> Result<(), Error> {
         let states = format!("{}.*", self.subject("state"));
         for stream in [
             (self.stream("queue"), self.subject("queue"), "interest", -1),
             (self.stream("state"), states, "limits", 1),
             (self.own_stream(), self.own_subject("*"), "workqueue", -1),
         ] {
-            create_stream(link, stream, replicas).await?;
+            create_stream(link, stream, settings).await?;
         }
         for part in [AGAIN, WAIT] {
             create_consumer(link, &self.own_consumer(part), Some(self.own_subject(part))).await?;
@@ -134,14 +173,29 @@ impl Group {
 async fn create_stream(
     link: &Link,
     (name, subject, retention, per_subject): (String, String, &str, i8),
-    replicas: u8,
+    settings: &Settings,
 ) -> Result<(), Error> {
     let config = json!({
         "name": name, "subjects": [subject], "retention": retention, "storage": "file",
         "max_msgs_per_subject": per_subject, "discard": "new",
-        "duplicate_window": ID_WINDOW.as_nanos() as u64, "num_replicas": replicas,
+        "duplicate_window": settings.id_window.as_nanos() as u64,
+        "num_replicas": settings.replicas.unwrap_or(1),
+        "max_bytes": settings.bytes_max.map_or(-1, |bytes| bytes as i64),
     });
-    link.api(format!("STREAM.CREATE.{name}"), config).await.map(drop)
+    // A server checks its limits before it sees that the stream exists.
+    let Err(error) = link.api(format!("STREAM.CREATE.{name}"), config).await else { return Ok(()) };
+    if !state(link, &name).await?.is_null() {
+        return Ok(());
+    }
+    Err(match code(&error) {
+        Some(INVALID_CONFIG) if error.message().contains("window") => {
+            error.with_hint("add that limit to the URL, such as `duplicate-window=2m`")
+        }
+        Some(code) if NEEDS_LIMIT.contains(&code) => error.with_hint(
+            "add a size that the account allows for each stream to the URL: `max-bytes=256MiB`",
+        ),
+        _ => error,
+    })
 }
 
 /// Returns an object with the number of messages on each subject of `stream`.

@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 
 use super::{Settings, check_subject};
 use crate::broker::existing::{lease_within, name_on_broker};
-use crate::nats::link::{Link, no_response, number};
+use crate::nats::link::Link;
+use crate::nats::response::{no_response, number};
 
 /// Marks the consumers that Althing has created, and may change.
 const DESCRIPTION: &str = "created by Althing";

@@ -16,7 +16,9 @@ use tokio::time::timeout;
 
 use self::durable::Durable;
 use self::reader::{Reader, Reply};
-use super::link::{Connector, Link, Published, number};
+use super::connector::Connector;
+use super::link::{Link, Published};
+use super::response::{NO_RESPONDERS, TOO_LARGE, code, number};
 use crate::broker::Waves;
 use crate::broker::existing::{self, Broker, Existing, Fields, Holdings, Options, Template};
 
@@ -146,12 +148,12 @@ async fn store(
     headers: &[(String, String)],
     message: &Message,
 ) -> Result<Published, Error> {
-    link.store(subject, headers, &message.body).await.map_err(|error| match error.message() {
-        super::link::NO_RESPONDERS => {
+    link.store(subject, headers, &message.body).await.map_err(|error| match code(&error) {
+        Some(NO_RESPONDERS) => {
             Error::new(ErrorKind::Server, format!("no stream takes the subject `{subject}`"))
                 .with_hint("add it to a stream, or correct the URL; Althing creates no stream")
         }
-        text if text.ends_with("message size exceeds maximum allowed") => {
+        Some(TOO_LARGE) => {
             error.with_kind(ErrorKind::Input).with_hint("raise the stream's `max_msg_size`")
         }
         _ => error,
