@@ -17,7 +17,16 @@ pub fn nats() -> Option<Deployment> {
 
 /// Like [`nats`], with this configuration file.
 pub fn nats_with(configuration: &str) -> Option<Deployment> {
-    let mut command = Command::new(althing_testbed::nats(&suite_name())?);
+    Some(single(&althing_testbed::nats(&suite_name())?, configuration))
+}
+
+/// Like [`nats_with`], with a current version.
+pub fn nats_current_with(configuration: &str) -> Option<Deployment> {
+    Some(single(&althing_testbed::nats_current(&suite_name())?, configuration))
+}
+
+fn single(program: &Path, configuration: &str) -> Deployment {
+    let mut command = Command::new(program);
     let (folder, port) = (tempfile::tempdir().expect("a temporary folder"), free_port());
     command.args(["--addr", "127.0.0.1", "--port", &port.to_string(), "--jetstream"]);
     command.arg("--store_dir").arg(folder.path());
@@ -28,7 +37,7 @@ pub fn nats_with(configuration: &str) -> Option<Deployment> {
     }
     let node = Node::new(folder.path(), "nats", format!("127.0.0.1:{port}"), command);
     let url = |addresses: &[String]| format!("nats://{}?accept=fsync", addresses[0]);
-    Some(Deployment::start(folder, vec![node], url))
+    Deployment::start(folder, vec![node], url)
 }
 
 /// Starts three servers of NATS 2.10, and waits until they can store three replicas. Returns `None`

@@ -4,11 +4,14 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
+use althing::Althing;
 use althing_testbed::Process;
 
+use crate::runner::runtime;
 use crate::servers::suite_name;
-use crate::{Deployment, Node, free_port};
+use crate::{Deployment, Node, TEST_TIMEOUT, free_port};
 
 /// The broker would take every message back after a second, unless the engine prevents that.
 const SETTINGS: &str = "-rabbit consumer_timeout 1000 -rabbit channel_tick_interval 500";
@@ -18,7 +21,21 @@ pub fn rabbitmq() -> Option<Deployment> {
     start(1).map(|(deployment, _)| deployment)
 }
 
-/// Three nodes, of which a test can cut one off.
+/// Like [`rabbitmq`], with three nodes.
+pub fn rabbitmq_cluster() -> Option<Deployment> {
+    let deployment = start(3)?.0;
+    // A queue that is declared earlier has no replica on a later node.
+    for address in deployment.addresses().chunks(1) {
+        let (url, start) = (deployment.url_through(address), Instant::now());
+        while let Err(error) = runtime().block_on(Althing::connect(&url)) {
+            assert!(start.elapsed() < 4 * TEST_TIMEOUT, "{error:?}");
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+    Some(deployment.with_url(|addresses| format!("amqp://{}", addresses.join(","))))
+}
+
+/// Nodes that a test can configure and cut off.
 #[derive(Debug)]
 pub struct RabbitMqCluster {
     /// The nodes. Its URL names the first.
@@ -27,10 +44,23 @@ pub struct RabbitMqCluster {
 }
 
 impl RabbitMqCluster {
-    /// Starts the nodes, and does not wait until they are ready. Returns `None` if RabbitMQ is not
+    /// Starts three nodes, and does not wait until they are ready. Returns `None` if RabbitMQ is not
     /// installed.
     pub fn start() -> Option<Self> {
         start(3).map(|(deployment, erlang)| Self { deployment, erlang })
+    }
+
+    /// Like [`Self::start`], with one node.
+    pub fn start_one() -> Option<Self> {
+        start(1).map(|(deployment, erlang)| Self { deployment, erlang })
+    }
+
+    /// Runs `rabbitmqctl` on the node with this `index`.
+    pub fn control(&self, index: usize, arguments: &[&str]) {
+        let mut command = self.erlang.command("rabbitmqctl");
+        let output = command.args(["--node", &node_name(index)]).args(arguments).output();
+        let output = output.expect("rabbitmqctl starts");
+        assert!(output.status.success(), "{output:?}");
     }
 
     /// Disconnects the node with this `index` from the others, for `seconds`. Its clients still
@@ -44,10 +74,7 @@ impl RabbitMqCluster {
                  [begin erlang:set_cookie(N, Cookie), net_adm:ping(N) end || N <- Peers] end),
              2 = length(Peers)."
         );
-        let mut command = self.erlang.command("rabbitmqctl");
-        let output = command.args(["--node", &node_name(index), "eval", &script]).output();
-        let output = output.expect("rabbitmqctl starts");
-        assert!(output.status.success(), "{output:?}");
+        self.control(index, &["eval", &script]);
     }
 }
 

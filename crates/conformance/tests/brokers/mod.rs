@@ -4,7 +4,9 @@
 
 mod kafka;
 mod nats;
+mod nats_site;
 mod rabbitmq;
+mod rabbitmq_site;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -36,7 +38,11 @@ pub(crate) fn run() -> bool {
             replicated_deliveries_arrive_on_their_first_attempt
             senders_that_race_to_create_a_queue_lose_nothing
             a_renewal_needs_the_majority;
-        "rabbitmq", servers::rabbitmq, rabbitmq: one_node;
+        "nats", || Some(servers::nats_with as nats_site::Start), nats_site: a_site_sets_limits;
+        "nats_current", || Some(servers::nats_current_with as nats_site::Start), nats_site:
+            a_site_sets_limits;
+        "nats", servers::nats, nats_site: waiting_keys_hold_up_no_other;
+        "rabbitmq", RabbitMqCluster::start_one, rabbitmq: one_node;
         "kafka", servers::kafka, kafka: one_broker;
     };
     if std::env::var_os("ALTHING_SOAK").is_some() {
@@ -110,8 +116,13 @@ async fn claim(consumer: &dyn Subscription, count: usize) -> Vec<Claimed> {
 }
 
 async fn finish(consumer: &dyn Subscription, claimed: &[Claimed]) {
-    let done = claimed.iter().map(|it| (it.receipt, Outcome::Done { result: None }));
-    let held = consumer.settle(&done.collect::<Vec<_>>()).await.expect("the outcomes are stored");
+    settle(consumer, claimed, Outcome::Done { result: None }).await;
+}
+
+async fn settle(consumer: &dyn Subscription, claimed: &[Claimed], outcome: Outcome) {
+    let outcomes = claimed.iter().map(|it| (it.receipt, outcome.clone()));
+    let held =
+        consumer.settle(&outcomes.collect::<Vec<_>>()).await.expect("the outcomes are stored");
     assert!(!held.contains(&false));
 }
 

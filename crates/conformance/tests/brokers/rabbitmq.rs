@@ -11,21 +11,24 @@ use althing_conformance::{Deployment, Proxy};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::{assert_gone, assert_works, claim, finish, group, open, subscribe};
+use super::{assert_gone, assert_works, claim, finish, group, open, rabbitmq_site, subscribe};
 
 const LEASE: Duration = Duration::from_secs(12);
 
 /// The cases share a node, because it takes long to start.
-pub(super) async fn one_node(server: Deployment) {
+pub(super) async fn one_node(node: RabbitMqCluster) {
+    let server = &node.deployment;
     tokio::join!(
-        a_broken_connection_gives_no_message_two_holders(&server),
-        a_group_that_lost_a_part_is_gone_until_it_is_used_again(&server),
-        a_consumer_that_stops_costs_no_other_message_an_attempt(&server),
+        a_broken_connection_gives_no_message_two_holders(server),
+        a_group_that_lost_a_part_is_gone_until_it_is_used_again(server),
+        a_consumer_that_stops_costs_no_other_message_an_attempt(server),
     );
     tokio::join!(
-        an_interrupted_takeover_leaves_one_message(&server),
-        an_idle_group_outlives_the_exchange_of_its_queue(&server),
+        an_interrupted_takeover_leaves_one_message(server),
+        an_idle_group_outlives_the_exchange_of_its_queue(server),
+        rabbitmq_site::all_consumers_count_and_an_idle_one_gets_the_keys(server),
     );
+    rabbitmq_site::under_policies_and_alarms(&node).await;
 }
 
 async fn a_broken_connection_gives_no_message_two_holders(server: &Deployment) {
@@ -84,7 +87,7 @@ async fn an_idle_group_outlives_the_exchange_of_its_queue(server: &Deployment) {
     }
 }
 
-async fn operate(server: &Deployment) -> (lapin::Connection, lapin::Channel) {
+pub(super) async fn operate(server: &Deployment) -> (lapin::Connection, lapin::Channel) {
     let connection = lapin::Connection::connect(&server.url(), Default::default()).await;
     let connection = connection.expect("it connects");
     let channel = connection.create_channel().await.expect("a channel");
