@@ -25,6 +25,8 @@ fn main() -> ExitCode {
     ];
     if std::env::var_os("ALTHING_SOAK").is_some() {
         engines.push(("nats_cluster", servers::nats_current_cluster));
+        engines.push(("nats_2_10_cluster", servers::nats_cluster));
+        engines.push(("rabbitmq_cluster", servers::rabbitmq_cluster));
         engines.push(("kafka_cluster", servers::kafka_cluster));
     }
     let code = queue::run(&engines);

@@ -150,10 +150,57 @@ pub(super) async fn a_hundred_kills_lose_nothing(context: Context, servers: &mut
     }
     report.wait_for("sent", report.lines("sent").len() + 3).await;
     children[0].kill();
+    assert_nothing_is_lost(&context, &queue, &report).await;
+}
+
+/// Takes each of three nodes away in turn, so that every leader is among them. The same producer
+/// and consumers must work meanwhile.
+pub(super) async fn a_cluster_works_without_any_node(
+    context: Context,
+    servers: &mut Deployment,
+    take_away: fn(&mut Node),
+    bring_back: fn(&mut Node),
+) {
+    if !is_soak() || servers.nodes().len() != 3 {
+        return;
+    }
+    let (queue, report) = (context.queue().await, Report::new());
+    let mut children = ["produce", "apply", "apply"].map(|role| report.spawn(role, &context));
+    wait_for_new_messages(&report).await.expect("the whole cluster works");
+    for (index, node) in servers.nodes().iter_mut().enumerate() {
+        take_away(node);
+        let recovery = wait_for_new_messages(&report).await;
+        bring_back(node);
+        println!("without node {index}: {:?}", recovery.expect("two nodes work"));
+        // The node must catch up before the next one goes.
+        sleep(TEST_TIMEOUT / 3).await;
+        wait_for_new_messages(&report).await.expect("the node is back");
+    }
+    children[0].kill();
+    assert_nothing_is_lost(&context, &queue, &report).await;
+}
+
+/// Returns the time until a batch that is sent from now on is applied.
+async fn wait_for_new_messages(report: &Report) -> Result<Duration, String> {
+    let (start, first) = (Instant::now(), (report.lines("sent").len() as u64 + 1) * BATCH);
+    while start.elapsed() < 3 * TEST_TIMEOUT {
+        let applied = report.lines("applied");
+        if (first..first + BATCH).all(|number| applied.contains(&number.to_string())) {
+            return Ok(start.elapsed());
+        }
+        sleep(Duration::from_millis(200)).await;
+    }
+    let (sent, applied) =
+        (report.lines("sent").len() as u64 * BATCH, report.lines("applied").len());
+    Err(format!("{first} is not applied; {sent} are sent, and {applied} applied"))
+}
+
+/// Checks the deliveries after the producer has ended.
+async fn assert_nothing_is_lost(context: &Context, queue: &Queue, report: &Report) {
     // The last producer may have stored one more batch than it reported.
     let (last, has_keys) =
         (report.lines("sent").len() as u64, context.supports(Feature::OrderByKey));
-    send_until_stored(&queue, numbered(last * BATCH, has_keys).collect()).await;
+    send_until_stored(queue, numbered(last * BATCH, has_keys).collect()).await;
     let sent = (last + 1) * BATCH;
 
     let start = Instant::now();

@@ -28,7 +28,7 @@ use tokio::time::{sleep, timeout};
 pub use child::run_if_child;
 
 use crate::runner::runtime;
-use crate::{Deployment, TEST_TIMEOUT, connect};
+use crate::{Deployment, Node, TEST_TIMEOUT, connect};
 
 /// How long a case waits for something that must not happen.
 const BRIEFLY: Duration = Duration::from_millis(700);
@@ -107,6 +107,19 @@ const FAULT_CASES: &[FaultCase] = &[
     ("a_job_survives_dead_workers_and_a_server_restart", |context, deployment| {
         Box::pin(jobs::a_job_survives_dead_workers_and_a_server_restart(context, deployment))
     }),
+    ("a_cluster_works_while_any_node_is_dead", |context, deployment| {
+        Box::pin(faults::a_cluster_works_without_any_node(
+            context,
+            deployment,
+            Node::kill,
+            Node::start,
+        ))
+    }),
+    ("a_cluster_works_while_any_node_is_cut_off", |context, deployment| {
+        // A stopped process keeps its connections, and answers neither peers nor clients.
+        let (cut, heal) = (|node: &mut Node| node.pause(), |node: &mut Node| node.resume());
+        Box::pin(faults::a_cluster_works_without_any_node(context, deployment, cut, heal))
+    }),
     ("a_hundred_kills_lose_nothing", |context, deployment| {
         Box::pin(faults::a_hundred_kills_lose_nothing(context, deployment))
     }),
@@ -142,7 +155,9 @@ fn run_on((engine, start): Engine, arguments: &Arguments) -> bool {
     let faults = FAULT_CASES.iter().map(|&(name, case)| {
         trial(engine, name, &servers, move |context, servers| {
             let case = async |deployment: &mut Deployment| {
-                timeout(5 * TEST_TIMEOUT, case(context, deployment)).await.is_ok()
+                timeout(if is_soak() { 15 } else { 5 } * TEST_TIMEOUT, case(context, deployment))
+                    .await
+                    .is_ok()
             };
             servers.with(|deployment| runtime().block_on(case(deployment))).unwrap_or(true)
         })
