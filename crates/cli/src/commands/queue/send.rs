@@ -106,7 +106,9 @@ async fn send_lines(queue: &Queue, template: &Message) -> Result<(u64, u64), Fai
             message
         });
         let sent = queue.send_all(messages).await.map_err(|error| {
-            let failure = Failure::from(error);
+            // Those up to the first gap.
+            let known = (0..).zip(error.stored()).take_while(|(line, it)| line == *it).count();
+            let (failure, before) = (Failure::from(error), before + known as u64);
             let progress = format!("after {before} messages; some later ones may be stored too");
             Failure { message: format!("{} ({progress})", failure.message), ..failure }
         })?;
