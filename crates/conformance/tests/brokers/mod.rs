@@ -41,7 +41,9 @@ pub(crate) fn run() -> bool {
         "nats", || Some(servers::nats_with as nats_site::Start), nats_site: a_site_sets_limits;
         "nats_current", || Some(servers::nats_current_with as nats_site::Start), nats_site:
             a_site_sets_limits;
-        "nats", servers::nats, nats_site: waiting_keys_hold_up_no_other;
+        "nats", servers::nats, nats_site:
+            a_ready_message_waits_for_no_copy_of_a_delayed_one
+            waiting_keys_hold_up_no_other;
         "rabbitmq", RabbitMqCluster::start_one, rabbitmq: one_node;
         "kafka", servers::kafka, kafka: one_broker;
     };

@@ -144,6 +144,24 @@ fn jwt(issuer: &KeyPair, subject: &KeyPair, mut nats: Value) -> String {
     format!("{text}.{}", BASE64.encode(issuer.sign(text.as_bytes()).expect("it has a seed")))
 }
 
+pub(super) async fn a_ready_message_waits_for_no_copy_of_a_delayed_one(server: Deployment) {
+    let (queues, lease) = (open(&server.url()).await, Duration::from_secs(3600));
+    let reminders = vec![Message::new("reminder").delay(24 * lease); 600];
+    queues.send("q", &reminders).await.expect("they are stored");
+    let delayed = async || queues.counts(&group("q")).await.ok().flatten().map(|it| it.delayed);
+    for _ in 0..2 {
+        queues.send("q", &[Message::new("now")]).await.expect("it is stored");
+        let consumer = subscribe(&*queues, "q", lease).await;
+        finish(&*consumer, &claim(&*consumer, 1).await).await;
+        assert_eq!(delayed().await, Some(0));
+        consumer.close().await;
+    }
+    let idle = subscribe(&*queues, "q", lease).await;
+    while delayed().await != Some(600) {
+        assert!(idle.claim(1, Duration::ZERO).await.expect("an answer").is_empty());
+    }
+}
+
 pub(super) async fn waiting_keys_hold_up_no_other(server: Deployment) {
     let (queues, tomorrow) = (open(&server.url()).await, Duration::from_secs(86_400));
     let reminder = |number: u32| Message::new("reminder").key(number.to_string()).delay(tomorrow);

@@ -4,14 +4,17 @@
 //! out at most once: a redelivery, like a retry, moves the message into a new copy. A late
 //! acknowledgement then hits only the obsolete copy. The new copy has the old one's origin as its
 //! ID, so the server stores one successor even if two clients move the message.
+//!
+//! Each copy costs the server a write. So a consumer sets messages with a long delay aside, and
+//! copies them when it has nothing else to do.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use althing_engine_api::queue::{
-    BATCH_MESSAGES_MAX, ClaimOptions, Claimed, ConsumerSettings, LEASE_EXPIRED_REASON, Outcome,
-    Receipt, Subscription,
+    BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ClaimOptions, Claimed, ConsumerSettings,
+    LEASE_EXPIRED_REASON, Outcome, Receipt, Subscription,
 };
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, clock};
@@ -33,6 +36,10 @@ use crate::consuming::log_burial;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which a consumer checks the acknowledgement timeout, which others may change.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum number and size of the delayed messages that a consumer sets aside.
+const ASIDE_MAX: (usize, usize) = (50_000, 4 * BATCH_BYTES_MAX);
+/// How many of them an idle consumer copies before it looks for ready messages again.
+const ASIDE_STEP: usize = 250;
 /// The first handle of messages without a key. Those with a key have their sequence number.
 const UNKEYED: u64 = 1 << 63;
 
@@ -59,8 +66,31 @@ struct State {
     skips_keyed: bool,
     /// How many messages of the last pull of new ones were not due.
     postponed: usize,
+    /// The delayed messages that have no copy yet, each with the end of its lease.
+    aside: VecDeque<(Pulled, Duration)>,
+    aside_bytes: usize,
     /// Whether the storage had no room for the last copies.
     is_full: bool,
+}
+
+impl State {
+    /// Removes the messages that cannot stay aside until `time`, and at least `least`.
+    fn take_aside(&mut self, time: Duration, least: usize) -> Vec<Pulled> {
+        let mut taken = Vec::new();
+        while let Some((_, deadline)) = self.aside.front()
+            && (taken.len() < least
+                || *deadline < time
+                || self.aside.len() > ASIDE_MAX.0
+                || self.aside_bytes > ASIDE_MAX.1)
+            && taken.len() < BATCH_MESSAGES_MAX
+            && let Some((pulled, deadline)) = self.aside.pop_front()
+        {
+            self.aside_bytes -= pulled.envelope.message.size();
+            // The server delivers the others again, perhaps to a consumer that has copied them.
+            taken.extend((clock::now() < deadline).then_some(pulled));
+        }
+        taken
+    }
 }
 
 impl Consumer {
@@ -117,7 +147,20 @@ impl Consumer {
         if is_main {
             self.state.lock().postponed = pulled.iter().filter(|it| it.envelope.due > now).count();
         }
+        let is_idle = pulled.is_empty();
         for mut pulled in pulled {
+            if is_main && pulled.envelope.due > 0 {
+                // It runs only as a copy, because this one also returns after it was set aside.
+                pulled.envelope.token += u64::from(pulled.is_redelivered);
+                if needs_timers || pulled.envelope.due < after(2 * lease) {
+                    moves.push(pulled);
+                } else {
+                    let mut state = self.state.lock();
+                    state.aside_bytes += pulled.envelope.message.size();
+                    state.aside.push_back((pulled, deadline));
+                }
+                continue;
+            }
             if claimed.len() == limit && !pulled.is_redelivered {
                 moves.push(pulled);
                 continue;
@@ -141,6 +184,10 @@ impl Consumer {
                 pulled.envelope = pulled.envelope.into_dead(LEASE_EXPIRED_REASON);
             }
             moves.push(pulled);
+        }
+        if is_main {
+            let least = if is_idle { ASIDE_STEP } else { 0 };
+            moves.extend(self.state.lock().take_aside(deadline - lease / 2, least));
         }
         self.finish(link, moves, timers).await.map(|_| claimed)
     }
@@ -281,7 +328,9 @@ impl Subscription for Consumer {
                 expects_others,
             )
         };
-        let (main, wait) = (|| self.group().main_consumer(), wait.min(poll));
+        let has_work = !self.state.lock().aside.is_empty();
+        let wait = if has_work { Duration::ZERO } else { wait.min(poll) };
+        let main = || self.group().main_consumer();
         if skips_keyed || has_missed && expects_others {
             let claimed = link.limit(self.pull(&link, main(), limit, Duration::ZERO)).await?;
             if !claimed.is_empty() {
@@ -338,6 +387,21 @@ impl Subscription for Consumer {
         }
         let unkeyed = self.settle_unkeyed(&unkeyed).await?;
         Ok(merge(outcomes.iter().map(|(receipt, _)| receipt), held, unkeyed))
+    }
+
+    async fn close(&self) {
+        let aside = {
+            let mut state = self.state.lock();
+            state.aside_bytes = 0;
+            std::mem::take(&mut state.aside)
+        };
+        let returns: Vec<_> = aside.into_iter().map(|(it, _)| (it.reply, "-NAK".into())).collect();
+        // After an error, they return at the end of their lease.
+        if !returns.is_empty()
+            && let Ok(link) = self.keyed.log.connector.link().await
+        {
+            let _ = link.limit(link.acknowledge(returns)).await;
+        }
     }
 }
 
