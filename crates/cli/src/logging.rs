@@ -43,7 +43,8 @@ fn log_subscriber(
     let log_filter = std::env::var("ALTHING_LOG").ok();
     let log_filter = log_filter.map(|text| input::split_list(&text).collect::<Vec<_>>().join(","));
     let log_filter = log_filter.and_then(|text| EnvFilter::try_new(text).ok());
-    let log_filter = log_filter.unwrap_or_else(|| EnvFilter::new(level));
+    // RabbitMQ's client logs each closed channel, also one that only shows a queue to be missing.
+    let log_filter = log_filter.unwrap_or_else(|| EnvFilter::new(format!("{level},lapin=off")));
     let to_stderr = fmt::layer().with_ansi(uses_colour()).with_writer(std::io::stderr);
     let is_audit = filter_fn(|metadata| metadata.target() == AUDIT_TARGET);
     let to_file = audit.map(|file| {
