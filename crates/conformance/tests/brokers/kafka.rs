@@ -19,6 +19,7 @@ pub(super) async fn one_broker(servers: Deployment) {
     tokio::join!(
         a_limit_that_drops_messages_stops_the_sender_and_no_consumer(&kafka),
         finished_messages_are_deleted(&kafka),
+        super::existing::options_of_a_topic(&kafka.url, &kafka.admin),
         a_group_that_lost_a_topic_is_gone_until_it_is_used_again(&kafka),
     );
 }

@@ -2,6 +2,7 @@
 //!
 //! The cases call the engines directly, so that no retry of the library hides an answer.
 
+mod existing;
 mod kafka;
 mod nats;
 mod nats_site;
@@ -44,6 +45,7 @@ pub(crate) fn run() -> bool {
         "nats", servers::nats, nats_site:
             a_ready_message_waits_for_no_copy_of_a_delayed_one
             waiting_keys_hold_up_no_other;
+        "nats", servers::nats, existing: options_of_a_stream;
         "rabbitmq", RabbitMqCluster::start_one, rabbitmq: one_node;
         "kafka", servers::kafka, kafka: one_broker;
     };

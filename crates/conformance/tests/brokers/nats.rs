@@ -199,7 +199,7 @@ async fn configure(servers: &Deployment, stream: &str, settings: Value) {
 }
 
 /// Calls the JetStream API as an operator does, and expects success.
-async fn api(servers: &Deployment, call: &str, body: &str) -> Value {
+pub(super) async fn api(servers: &Deployment, call: &str, body: &str) -> Value {
     let response = request(servers, call, body).await;
     assert!(response.is_object() && response["error"].is_null(), "{call}: {response}");
     response
