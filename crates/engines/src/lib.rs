@@ -88,7 +88,8 @@ pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
         #[cfg(feature = "zookeeper")]
         "zookeeper" => zookeeper::open(url).await,
         #[cfg(feature = "redis")]
-        "redis" | "rediss" => redis::open(url).await,
+        "redis" | "rediss" | "redis+sentinel" | "rediss+sentinel" | "redis+cluster"
+        | "rediss+cluster" => redis::open(url).await,
         #[cfg(feature = "mysql")]
         "mysql" => mysql::open(url).await,
         #[cfg(feature = "postgres")]
@@ -106,7 +107,7 @@ pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
 }
 
 /// Every URL scheme with its cargo feature.
-const SCHEMES: [(&str, Option<&str>); 15] = [
+const SCHEMES: [(&str, Option<&str>); 19] = [
     ("mem", None),
     ("althing", Some("embedded")),
     ("sqlite", Some("sqlite")),
@@ -115,6 +116,10 @@ const SCHEMES: [(&str, Option<&str>); 15] = [
     ("zookeeper", Some("zookeeper")),
     ("redis", Some("redis")),
     ("rediss", Some("redis")),
+    ("redis+sentinel", Some("redis")),
+    ("rediss+sentinel", Some("redis")),
+    ("redis+cluster", Some("redis")),
+    ("rediss+cluster", Some("redis")),
     ("postgres", Some("postgres")),
     ("postgresql", Some("postgres")),
     ("mysql", Some("mysql")),

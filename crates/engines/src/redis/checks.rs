@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use althing_engine_api::engine::{Durability, Guarantees, Reach, Wakes, Weakness};
 use althing_engine_api::{Error, ErrorKind};
+use futures_util::future::try_join_all;
 use redis::InfoDict;
 
+use super::failure::{CLUSTER_HINT, REPLICAS_HINT, SENTINEL_HINT};
+use super::node::Node;
 use super::server::Server;
 use super::wait_queues::{LEASE_MAX, LEASE_MIN};
 
@@ -18,43 +21,56 @@ struct ServerInfo {
     pauses_sync: bool,
 }
 
-/// Reads the server's settings and derives its guarantees.
+/// Reads the settings of each primary, and derives the guarantees from the weakest.
 ///
 /// # Errors
-/// The server is unreachable or cannot store locks at all.
+/// A primary is unreachable or cannot store locks at all.
 pub(super) async fn check_server(server: &Server) -> Result<Guarantees, Error> {
-    let info =
-        |mut connection| async move { redis::cmd("INFO").query_async(&mut connection).await };
-    let info: InfoDict = server.send(info).await?;
-    let sync = |mut connection| async move {
-        let mut request = redis::cmd("CONFIG");
-        request.arg("GET").arg("*appendfsync*").query_async(&mut connection).await
-    };
-    let sync: Result<BTreeMap<String, String>, Error> = server.send(sync).await;
-    let mut settings = match sync {
-        Err(error) if error.is_transient() => return Err(error),
-        // Hosted servers often hide their settings.
-        settings => settings.unwrap_or_default(),
-    };
-    let pauses_sync = settings.get("no-appendfsync-on-rewrite").is_some_and(|it| it == "yes");
-    let server_info = ServerInfo { info, sync: settings.remove("appendfsync"), pauses_sync };
-    let engine = format!("{} at {}", server_info.product_and_version(), server.address());
-    server_info.check_role(&engine)?;
+    let primaries = server.primaries().await?;
+    let infos = try_join_all(primaries.iter().map(|node| ServerInfo::read(node))).await?;
+    let mut weaknesses = Vec::new();
+    for (node, info) in primaries.iter().zip(&infos) {
+        let engine = format!("{} at {}", info.product_and_version(), node.address());
+        info.check_role(&engine, server)?;
+        for mut weakness in info.weaknesses(server.replicas()) {
+            if server.is_cluster() {
+                weakness.found = format!("on {}, {}", node.address(), weakness.found);
+            }
+            weaknesses.push(weakness);
+        }
+    }
+    if server.is_cluster() {
+        weaknesses.sort_by_key(|weakness| (weakness.word, !weakness.is_grave));
+        weaknesses.dedup_by_key(|weakness| weakness.word);
+    }
+    let first = infos.first().expect("a server has a primary");
     Ok(Guarantees {
-        engine,
+        engine: format!("{} at {}", first.product_and_version(), server.description()),
         reach: Reach::Network,
-        durability: server_info.durability(),
+        durability: infos.iter().map(ServerInfo::durability).fold(Durability::Restart, Ord::min),
         is_fair: true,
         wakes: Wakes::Told,
         lease: (LEASE_MIN, LEASE_MAX),
         has_expiring_entries: true,
         ends_with_connection: false,
         refused: Vec::new(),
-        weaknesses: server_info.weaknesses(),
+        weaknesses,
     })
 }
 
 impl ServerInfo {
+    async fn read(node: &Node) -> Result<Self, Error> {
+        let info = node.query(&redis::cmd("INFO")).await?;
+        let sync = node.query(redis::cmd("CONFIG").arg("GET").arg("*appendfsync*")).await;
+        let mut settings: BTreeMap<String, String> = match sync {
+            Err(error) if error.is_transient() => return Err(error),
+            // Hosted servers often hide their settings.
+            settings => settings.unwrap_or_default(),
+        };
+        let pauses_sync = settings.get("no-appendfsync-on-rewrite").is_some_and(|it| it == "yes");
+        Ok(Self { info, sync: settings.remove("appendfsync"), pauses_sync })
+    }
+
     fn text(&self, key: &str) -> String {
         self.info.get(key).unwrap_or_default()
     }
@@ -70,25 +86,27 @@ impl ServerInfo {
         }
     }
 
-    /// Rejects cluster nodes, sentinels and read-only replicas. The `accept` option cannot override
-    /// this.
-    fn check_role(&self, engine: &str) -> Result<(), Error> {
+    /// Rejects a server that is not what the URL says. The `accept` option cannot override this.
+    fn check_role(&self, engine: &str, server: &Server) -> Result<(), Error> {
         // Valkey calls the field `server_mode`.
         let mode = self.text("redis_mode") + &self.text("server_mode");
-        let (what, hint) = match (&*mode, &*self.text("role")) {
-            ("cluster", _) => (
-                "is a Redis cluster node, which can lose the latest locks in a failover",
-                "use a standalone server for locks",
-            ),
-            ("sentinel", _) => {
-                ("is a sentinel and stores no keys", "name the server that it monitors")
+        let (kind, what, hint) = match (&*mode, &*self.text("role")) {
+            ("cluster", _) if !server.is_cluster() => {
+                (ErrorKind::Unsupported, "is a cluster node", CLUSTER_HINT)
+            }
+            ("sentinel", _) => (ErrorKind::Unsupported, "is a sentinel", SENTINEL_HINT),
+            (_, "slave") if server.follows_failovers() => {
+                (ErrorKind::Unreachable, "has become a replica", "try again after the failover")
             }
             (_, "slave") if self.text("slave_read_only") != "0" => {
-                ("is a replica and rejects writes", "name the primary")
+                (ErrorKind::Unsupported, "is a replica and rejects writes", "name the primary")
+            }
+            _ if self.number("connected_slaves") < server.replicas().into() => {
+                (ErrorKind::Unreachable, "has fewer replicas than the URL asks for", REPLICAS_HINT)
             }
             _ => return Ok(()),
         };
-        Err(Error::new(ErrorKind::Unsupported, format!("{engine} {what}")).with_hint(hint))
+        Err(Error::new(kind, format!("{engine} {what}")).with_hint(hint))
     }
 
     fn durability(&self) -> Durability {
@@ -96,7 +114,7 @@ impl ServerInfo {
         if is_kept && !self.pauses_sync { Durability::Restart } else { Durability::Process }
     }
 
-    fn weaknesses(&self) -> Vec<Weakness> {
+    fn weaknesses(&self, awaited_replicas: u32) -> Vec<Weakness> {
         let mut found = Vec::new();
         let mut weak = |word, is_grave, what: String, remedy: &str| {
             found.push(Weakness { word, found: what, remedy: remedy.to_owned(), is_grave });
@@ -134,14 +152,14 @@ impl ServerInfo {
             weak("restart", false, what, "set `no-appendfsync-on-rewrite no`");
         }
         let replicas = self.number("connected_slaves");
-        if replicas > 0 {
+        if replicas > 0 && awaited_replicas == 0 {
             let what =
                 format!("a failover to one of its {replicas} replicas can lose the latest locks");
             weak(
                 "failover",
                 false,
                 what,
-                "check fencing tokens at the protected resource, or use a server without replicas",
+                "check fencing tokens at the protected resource, or add `replicas=1` to the URL",
             );
         }
         found

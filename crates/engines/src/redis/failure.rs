@@ -1,17 +1,33 @@
 //! Maps Redis errors to [`Error`].
 
 use althing_engine_api::{Error, ErrorKind};
-use redis::{ErrorKind as Kind, RedisError};
+use redis::{ErrorKind as Kind, RedisError, RedisResult};
 
-use super::server::Server;
+use super::node::Node;
 
 const NOT_RUNNING_HINT: &str = "is Redis running there? Check the host and the port";
+pub(super) const REPLICAS_HINT: &str =
+    "start the missing replicas, or lower the URL option `replicas`";
+pub(super) const SENTINEL_HINT: &str = "write `redis+sentinel://HOST,HOST/SERVICE`";
+pub(super) const CLUSTER_HINT: &str = "write `redis+cluster://HOST,HOST`";
+
+/// A failed request.
+pub(super) struct Failure {
+    pub(super) error: Error,
+    /// The cluster node that has the request's slot, as `host:port`, if the response named it.
+    pub(super) moved_to: Option<String>,
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self { error, moved_to: None }
+    }
+}
 
 /// Returns the error for a connection attempt that timed out.
-pub(super) fn connect_timeout_error(server: &Server) -> Error {
-    let error =
-        Error::new(ErrorKind::Unreachable, format!("{} cannot be reached", server.address()));
-    match server.uses_tls() {
+pub(super) fn connect_timeout_error(node: &Node) -> Error {
+    let error = Error::new(ErrorKind::Unreachable, format!("{} cannot be reached", node.address()));
+    match node.uses_tls() {
         true => {
             error.with_hint("does that port use TLS? If not, use `redis:` instead of `rediss:`")
         }
@@ -20,11 +36,24 @@ pub(super) fn connect_timeout_error(server: &Server) -> Error {
 }
 
 /// Returns the error for a request that timed out.
-pub(super) fn response_timeout_error(server: &Server) -> Error {
+pub(super) fn response_timeout_error(node: &Node) -> Error {
     Error::new(
         ErrorKind::Unknown,
-        format!("timed out waiting for a response from {}", server.address()),
+        format!("timed out waiting for a response from {}", node.address()),
     )
+}
+
+/// Returns the error for a script that ran, but that too few replicas acknowledged.
+pub(super) fn unreplicated_error(node: &Node, count: RedisResult<u32>, replicas: u32) -> Error {
+    let unknown = |what: String| {
+        Error::new(ErrorKind::Unknown, format!("{} {what}", node.address()))
+            .with_hint(REPLICAS_HINT)
+    };
+    match count {
+        Ok(count) => unknown(format!("reached only {count} of {replicas} replicas in time")),
+        Err(error) if code(&error) == "NOPERM" => from_redis(node, error, true).error,
+        Err(error) => unknown("failed before its replicas responded".to_owned()).with_source(error),
+    }
 }
 
 /// Returns whether a new connection may avoid the error.
@@ -34,11 +63,18 @@ pub(super) fn is_connection_error(error: &RedisError) -> bool {
 }
 
 /// Maps a Redis error. `was_sent` means that the server may have executed the request.
-pub(super) fn from_redis(server: &Server, error: RedisError, was_sent: bool) -> Error {
+pub(super) fn from_redis(node: &Node, error: RedisError, was_sent: bool) -> Failure {
+    let moved_to = error.redirect_node().filter(|_| code(&error) == "MOVED");
+    let moved_to = moved_to.map(|(address, _)| address.to_owned());
     let (kind, what, hint) = match error.kind() {
         Kind::Io if was_sent => {
             (ErrorKind::Unknown, "closed the connection before it responded", "")
         }
+        Kind::Io if error.to_string().contains("received fatal alert") => (
+            ErrorKind::Denied,
+            "rejected the TLS connection",
+            "pass a client certificate that the server trusts: `?cert=FILE&key=FILE`",
+        ),
         Kind::Io if error.to_string().contains("certificate") => (
             ErrorKind::Denied,
             "presented an untrusted certificate",
@@ -51,8 +87,8 @@ pub(super) fn from_redis(server: &Server, error: RedisError, was_sent: bool) -> 
         }
         _ => describe_code(code(&error)),
     };
-    let mapped = Error::new(kind, format!("{} {what}", server.address())).with_source(error);
-    if hint.is_empty() { mapped } else { mapped.with_hint(hint) }
+    let mapped = Error::new(kind, format!("{} {what}", node.address())).with_source(error);
+    Failure { error: if hint.is_empty() { mapped } else { mapped.with_hint(hint) }, moved_to }
 }
 
 /// Returns the Redis error code, such as `NOAUTH`.
@@ -63,8 +99,23 @@ fn code(error: &RedisError) -> &str {
     if denials.iter().any(|denial| detail.contains(denial)) {
         return "NOPERM";
     }
-    if detail.starts_with("DB index") {
-        return "NODB";
+    let uncoded = [
+        ("DB index", "NODB"),
+        ("SELECT is not allowed in cluster mode", "ISCLUSTER"),
+        ("This instance has cluster support disabled", "NOCLUSTER"),
+        ("No such master", "NOSERVICE"),
+    ];
+    if let Some((_, code)) = uncoded.iter().find(|(start, _)| detail.starts_with(start)) {
+        return code;
+    }
+    // The versions differ in case and quotes.
+    let words = detail.to_ascii_lowercase().replace(['`', '\''], "");
+    let commands =
+        [("select", "ISSENTINEL"), ("cluster", "ISSENTINEL"), ("sentinel", "NOSENTINEL")];
+    for (command, code) in commands {
+        if words.starts_with(&format!("unknown command {command}")) {
+            return code;
+        }
     }
     // Before Redis 7, the code of an error inside a script is in the middle of the message.
     let inner = detail.split_once(": -").and_then(|(_, inner)| inner.split(' ').next());
@@ -88,7 +139,8 @@ fn describe_code(code: &str) -> (ErrorKind, &'static str, &'static str) {
             ErrorKind::Denied,
             "denied permission for a command, key or channel that Althing needs",
             "grant access, with your `prefix` in the braces if the URL sets one: `ACL SETUSER \
-             name ~{althing}* resetchannels &{althing}* +@all -@dangerous +info`",
+             name ~{althing}* resetchannels &{althing}* +@all -@dangerous +info`; a cluster also \
+             needs `~{althing/* &{althing/*`",
         ),
         "NODB" => (
             ErrorKind::Input,
@@ -114,6 +166,37 @@ fn describe_code(code: &str) -> (ErrorKind, &'static str, &'static str) {
         "NOREPLICAS" => {
             (ErrorKind::Server, "rejects writes because too few replicas are connected", "")
         }
+        _ => describe_topology_code(code),
+    }
+}
+
+/// Like [`describe_code`], for the codes of sentinels and cluster nodes.
+fn describe_topology_code(code: &str) -> (ErrorKind, &'static str, &'static str) {
+    const CHECK_HINT: &str = "if that lasts, run `redis-cli --cluster check HOST:PORT`";
+    match code {
+        "MOVED" => (ErrorKind::Unreachable, "does not have the slot of these keys", CHECK_HINT),
+        "ASK" => (ErrorKind::Unreachable, "is moving the slot of these keys", CHECK_HINT),
+        "CLUSTERDOWN" => (ErrorKind::Unreachable, "reports that the cluster is down", CHECK_HINT),
+        "NOQUORUM" => (
+            ErrorKind::Unreachable,
+            "reaches too few other sentinels to know the primary",
+            "start the missing sentinels; `SENTINEL RESET` forgets those that were removed",
+        ),
+        "NOSERVICE" => (
+            ErrorKind::Input,
+            "monitors no service with the name in the URL",
+            "`SENTINEL MASTERS` lists the names",
+        ),
+        "ISCLUSTER" => (ErrorKind::Unsupported, "is a cluster node", CLUSTER_HINT),
+        "ISSENTINEL" => (ErrorKind::Unsupported, "is a sentinel", SENTINEL_HINT),
+        "NOCLUSTER" => {
+            (ErrorKind::Unsupported, "is not a cluster node", "write `redis://HOST` for one server")
+        }
+        "NOSENTINEL" => (
+            ErrorKind::Unsupported,
+            "is not a sentinel",
+            "name the sentinels, whose usual port is 26379, or write `redis://HOST` for one server",
+        ),
         _ => (ErrorKind::Server, "failed", ""),
     }
 }

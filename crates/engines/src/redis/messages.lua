@@ -583,4 +583,33 @@ function operations.configure()
   return 1
 end
 
-return operations[ARGV[1]]()
+-- The remaining operations are for a cluster. See `directory.rs`.
+
+-- Like `send`, but returns nothing instead of creating the queue.
+function operations.send_to_existing()
+  return call('EXISTS', root .. 'queues') == 1 and operations.send()
+end
+
+-- Returns whether the queue has no group. If so, deletes its counter, unless that is ahead of the
+-- clock.
+function operations.tidy()
+  local is_unused = call('EXISTS', root .. 'queues') == 0
+  if is_unused and call('EXISTS', root .. 'back') == 0 then
+    call('DEL', root .. 'last')
+  end
+  return is_unused and 1 or 0
+end
+
+function operations.enlist()
+  call('SADD', root .. 'directory', name)
+end
+
+function operations.delist()
+  call('SREM', root .. 'directory', name)
+end
+
+function operations.directory()
+  return call('SMEMBERS', root .. 'directory')
+end
+
+return respond(operations[ARGV[1]]())

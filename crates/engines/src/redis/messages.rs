@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use redis::{FromRedisValue, RedisWrite, Script, ToRedisArgs};
 
+use super::directory::Directory;
 use super::pubsub::Listener;
 use super::server::Server;
 use super::wait_queues::microseconds;
@@ -24,7 +25,7 @@ use crate::idle::{Idle, SAFETY_POLL};
 
 static GUARANTEES: QueueGuarantees = QueueGuarantees::complete(Wakes::Told);
 
-/// The queues on one server.
+/// The queues of one client.
 #[derive(Clone, Debug)]
 pub(super) struct Queues {
     server: Arc<Server>,
@@ -33,8 +34,8 @@ pub(super) struct Queues {
 
 impl Queues {
     pub(super) fn new(server: Arc<Server>) -> Self {
-        let script = concat!(include_str!("prelude.lua"), include_str!("messages.lua"));
-        Self { server, script: Arc::new(Script::new(script)) }
+        let script = Arc::new(server.script(include_str!("messages.lua")));
+        Self { server, script }
     }
 
     async fn run<T: FromRedisValue>(
@@ -43,7 +44,13 @@ impl Queues {
         group: &GroupName,
         arguments: impl ToRedisArgs,
     ) -> Result<T, Error> {
-        self.server.run(&self.script, operation, (group.to_string(), arguments)).await
+        let root = self.server.queue_root(group.queue());
+        self.server.run(&self.script, &root, operation, (group.to_string(), arguments)).await
+    }
+
+    /// Returns the list of queues, if they are spread over a cluster.
+    fn directory(&self) -> Option<Directory<'_>> {
+        self.server.is_cluster().then(|| Directory::new(&self.server, &self.script))
     }
 }
 
@@ -54,15 +61,28 @@ impl MessageQueues for Queues {
     }
 
     async fn create_group(&self, group: &GroupName) -> Result<(), Error> {
-        self.run("create", group, None::<&str>).await
+        let create = self.run("create", group, None::<&str>);
+        match self.directory() {
+            Some(directory) => directory.add(group.queue(), create).await,
+            None => create.await,
+        }
     }
 
     async fn delete_group(&self, group: &GroupName) -> Result<(), Error> {
-        self.run("delete", group, None::<&str>).await
+        self.run::<()>("delete", group, None::<&str>).await?;
+        match self.directory() {
+            Some(directory) => directory.remove_if_unused(group.queue()).await,
+            None => Ok(()),
+        }
     }
 
     async fn groups(&self) -> Result<Vec<GroupName>, Error> {
-        let names: Vec<String> = self.server.run(&self.script, "groups", None::<&str>).await?;
+        let names: Vec<String> = match self.directory() {
+            Some(directory) => directory.groups().await?,
+            None => {
+                self.server.run(&self.script, self.server.root(), "groups", None::<&str>).await?
+            }
+        };
         let names = names.iter().filter_map(|name| name.split_once('/'));
         let mut groups = names
             .map(|(queue, group)| GroupName::new(queue, group))
@@ -72,7 +92,14 @@ impl MessageQueues for Queues {
     }
 
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
-        self.server.run(&self.script, "send", (queue, Messages(messages))).await
+        let root = self.server.queue_root(queue);
+        let arguments = || (queue, Messages(messages));
+        let send = self.server.run(&self.script, &root, "send", arguments());
+        let Some(directory) = self.directory() else { return send.await };
+        match self.server.run(&self.script, &root, "send_to_existing", arguments()).await? {
+            Some(duplicates) => Ok(duplicates),
+            None => directory.add(queue, send).await,
+        }
     }
 
     async fn subscribe(
@@ -81,7 +108,7 @@ impl MessageQueues for Queues {
         settings: &ConsumerSettings,
     ) -> Result<Arc<dyn Subscription>, Error> {
         self.create_group(group).await?;
-        let listener = self.server.register_listener([format!("q:{group}")], "");
+        let listener = self.server.register_queue_listener(group);
         let (queues, group, settings) = (self.clone(), group.clone(), settings.clone());
         let (idle, is_limited) = Default::default();
         Ok(Arc::new(Consumer { queues, group, settings, listener, idle, is_limited }))

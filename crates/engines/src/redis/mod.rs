@@ -1,4 +1,4 @@
-//! The `redis://` engine, for a single Redis or Valkey server.
+//! The `redis://` engine, for Redis and Valkey: one server, Sentinel or Cluster.
 //!
 //! Every operation is one atomic call of the script `state.lua`, which also documents the key
 //! layout. A claim gets its token in the same step in which it joins the queue. An uncontended lock
@@ -19,15 +19,26 @@
 //! A lock that the server loses can be acquired again. Connecting determines what survives a
 //! restart or a failover, and reports it in the [`Guarantees`].
 //!
+//! **Sentinel and Cluster** only decide which node gets a script. The `redis` crate's clients for
+//! them are not used. Its cluster client repeats a request whose response was lost, sends scripts
+//! into a slot that is half moved, and keeps a node that hangs. Its sentinel client believes a
+//! sentinel that is cut off, and does not ask again while a connection is open.
+//!
 //! **Redlock**, a majority of independent servers, is not supported. Such servers cannot agree on
 //! queue order, on the last permit of a semaphore or on a conditional write, and one that restarts
-//! empty breaks the majority. Use `etcd:` for replication.
+//! empty breaks the majority.
 
+mod access;
 mod checks;
+mod cluster;
+mod directory;
 mod entries;
 mod failure;
 mod messages;
+mod node;
 mod pubsub;
+mod replicas;
+mod sentinel;
 mod server;
 mod wait_queues;
 
@@ -44,17 +55,15 @@ use tokio::time::timeout;
 use pubsub::Listener;
 use server::Server;
 
-/// The engine on one Redis server.
+/// The engine on Redis.
 #[derive(Debug)]
 struct Redis {
     server: Arc<Server>,
     guarantees: Guarantees,
 }
 
-/// Connects to `redis://user:password@host:port/database`, or `rediss://` for TLS.
-///
-/// The option `prefix` separates applications that share a server. `ca` names a CA certificate
-/// file. `socket` names a Unix socket in place of the host.
+/// Connects to `redis://user:password@host:port/database`, `redis+sentinel://a,b/service/database`
+/// or `redis+cluster://a,b`. `rediss` in place of `redis` selects TLS.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let server = Arc::new(Server::new(url)?);
     url.finish()?;

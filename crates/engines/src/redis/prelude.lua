@@ -1,4 +1,7 @@
 -- The start of both scripts: the key prefix, the clock, tokens and wakeups.
+--
+-- KEYS[1] names the cluster slot of all keys, and never exists itself. A node that is giving the
+-- slot away therefore refuses the whole script, which would otherwise see only some of its keys.
 
 local root = KEYS[1] .. ':'
 local call = redis.call
@@ -31,4 +34,18 @@ end
 -- poll.
 local function tell(channel, message)
   redis.pcall('PUBLISH', root .. channel, message or '')
+end
+
+-- Ends a script. The client defines GUARD before this file: `primary` makes a server that was
+-- demoted refuse even a read. `replicas` also gives each call a write for WAIT to confirm, so that
+-- no response rests on an earlier write that the replicas lack.
+local function respond(result)
+  if GUARD ~= 'none' then
+    call('DEL', root .. 'nothing')
+  end
+  if GUARD == 'replicas' then
+    call('SET', root .. 'nothing', '')
+    call('DEL', root .. 'nothing')
+  end
+  return result
 end

@@ -238,4 +238,4 @@ end
 for _, what in ipairs(call('ZRANGEBYSCORE', root .. 'ends', '-inf', text(now))) do
   finish(what)
 end
-return operations[ARGV[1]](unpack(ARGV, 2, 8))
+return respond(operations[ARGV[1]](unpack(ARGV, 2, 8)))

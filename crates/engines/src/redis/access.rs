@@ -1,0 +1,138 @@
+//! The login and TLS settings with which a client reaches its nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_engine_api::{EngineUrl, Error, ErrorKind, Host};
+use redis::io::tcp::TcpSettings;
+use redis::io::tcp::socket2::TcpKeepalive;
+use redis::{
+    Client, ClientTlsConfig, ConnectionAddr, IntoConnectionInfo as _, ProtocolVersion,
+    RedisConnectionInfo, TlsCertificates,
+};
+
+use super::node::{Events, Node};
+use crate::pem;
+
+/// The default port of a server.
+pub(super) const PORT: u16 = 6379;
+
+/// Creates the [`Node`] for an address.
+pub(super) struct Access {
+    settings: RedisConnectionInfo,
+    tls: Option<TlsCertificates>,
+    connect_timeout: Duration,
+    events: Arc<Events>,
+}
+
+impl Access {
+    /// Takes the login and the options `ca`, `cert` and `key`.
+    pub(super) fn new(
+        url: &mut EngineUrl,
+        connect_timeout: Duration,
+        events: Arc<Events>,
+    ) -> Result<Self, Error> {
+        let settings = login(url.user(), url.password());
+        Ok(Self { settings, tls: take_tls(url)?, connect_timeout, events })
+    }
+
+    /// Selects a database by its number. An empty text selects 0.
+    pub(super) fn with_database(mut self, number: &str) -> Result<Self, Error> {
+        let number = match number {
+            "" => 0,
+            _ => number.parse().map_err(|_| input_error("the URL's database is not a number"))?,
+        };
+        self.settings = self.settings.set_db(number);
+        Ok(self)
+    }
+
+    /// Takes the options `sentinel_user` and `sentinel_password`, and returns the sentinels'
+    /// access. Their connections do not concern waiters or holders.
+    pub(super) fn for_sentinels(&self, url: &mut EngineUrl) -> Result<Self, Error> {
+        let (user, password) = (url.take("sentinel_user"), url.take("sentinel_password"));
+        if user.is_some() && password.is_none() {
+            return Err(input_error("the option `sentinel_user` needs `sentinel_password`"));
+        }
+        Ok(Self {
+            settings: login(user.as_deref(), password.as_deref()),
+            tls: self.tls.clone(),
+            connect_timeout: self.connect_timeout,
+            events: Arc::default(),
+        })
+    }
+
+    /// Returns the node at `host`. `port` is the default if the host has none.
+    pub(super) fn node(&self, host: &Host, port: u16) -> Result<Arc<Node>, Error> {
+        let (address, port) = (host.with_port(port), host.port.unwrap_or(port));
+        let host = host.name.clone();
+        let to = match self.tls {
+            Some(_) => ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None },
+            None => ConnectionAddr::Tcp(host, port),
+        };
+        self.node_at(to, address)
+    }
+
+    /// Returns the node at a Unix socket.
+    pub(super) fn socket_node(&self, path: String) -> Result<Arc<Node>, Error> {
+        if self.tls.is_some() {
+            return Err(input_error("TLS is not supported on a Unix socket; use `redis:`"));
+        }
+        self.node_at(ConnectionAddr::Unix(path.clone().into()), path)
+    }
+
+    fn node_at(&self, to: ConnectionAddr, address: String) -> Result<Arc<Node>, Error> {
+        let invalid = |error| {
+            input_error(&format!("cannot configure the connection to {address}")).with_source(error)
+        };
+        // The connection for subscriptions can be idle for longer than a NAT remembers it.
+        let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(10));
+        let info = to.into_connection_info().map_err(invalid)?;
+        let info = info
+            .set_redis_settings(self.settings.clone())
+            .set_tcp_settings(TcpSettings::default().set_nodelay(true).set_keepalive(keepalive));
+        let client = match &self.tls {
+            Some(certificates) => Client::build_with_tls(info, certificates.clone()),
+            None => Client::open(info),
+        };
+        let client = client.map_err(invalid)?;
+        Ok(Arc::new(Node::new(client, address, self.connect_timeout, self.events.clone())))
+    }
+}
+
+pub(super) fn input_error(message: &str) -> Error {
+    Error::new(ErrorKind::Input, message)
+}
+
+fn login(user: Option<&str>, password: Option<&str>) -> RedisConnectionInfo {
+    let mut settings = RedisConnectionInfo::default().set_protocol(ProtocolVersion::RESP3);
+    if let Some(user) = user {
+        settings = settings.set_username(user);
+    }
+    if let Some(password) = password {
+        settings = settings.set_password(password);
+    }
+    settings
+}
+
+fn take_tls(url: &mut EngineUrl) -> Result<Option<TlsCertificates>, Error> {
+    let uses_tls = url.scheme().starts_with("rediss");
+    let mut file = |option, label| match url.take(option) {
+        Some(_) if !uses_tls => {
+            let scheme = url.scheme().replacen("redis", "rediss", 1);
+            Err(input_error(&format!("the option `{option}` requires a `{scheme}:` URL")))
+        }
+        Some(path) => Ok(Some(pem::read(&path, option, label)?.into_bytes())),
+        None => Ok(None),
+    };
+    let root_cert = file("ca", "CERTIFICATE")?;
+    let client_tls = match (file("cert", "CERTIFICATE")?, file("key", "KEY")?) {
+        (Some(client_cert), Some(client_key)) => Some(ClientTlsConfig { client_cert, client_key }),
+        (None, None) => None,
+        _ => return Err(input_error("the URL needs both `cert` and `key`")),
+    };
+    if uses_tls {
+        // This keeps a crypto provider that the program has already installed.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+    }
+    Ok(uses_tls.then_some(TlsCertificates { client_tls, root_cert }))
+}
