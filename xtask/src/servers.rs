@@ -1,4 +1,4 @@
-//! Installs etcd 3.5, Kubernetes, NATS, RabbitMQ and Kafka for the tests, in the target folder.
+//! Installs the servers that Debian 12 lacks for the tests, in the target folder.
 //!
 //! They are not installed on the system, where the tests expect Debian's older etcd.
 //! `crates/testbed/src/tools.rs` finds them.
@@ -28,7 +28,9 @@ const NATS_PACKAGES: [(&str, &str); 1] = [(
 )];
 /// Packages from conda-forge.
 const KUBERNETES_PACKAGES: [&str; 2] = ["kubernetes-server=1.34", "kubernetes-client=1.34"];
+const MYSQL_PACKAGES: [&str; 1] = ["mysql-server=9.6"];
 const RABBITMQ_PACKAGES: [&str; 1] = ["rabbitmq-server=4.2"];
+const VALKEY_PACKAGES: [&str; 1] = ["valkey-server=9.1"];
 /// A current NATS replicates its deliveries, unlike 2.10. Debian and conda-forge have none.
 const NATS_MODULE: &str = "github.com/nats-io/nats-server/v2@v2.15.1";
 /// The broker, its command-line clients and their logger, from Maven Central.
@@ -51,7 +53,9 @@ pub(crate) fn install(root: &Path) -> Result<()> {
     debian_programs(root, "ALTHING_NATS", "nats", &NATS_PACKAGES)?;
     for (variable, name, packages) in [
         ("ALTHING_KUBERNETES", "kubernetes", &KUBERNETES_PACKAGES[..]),
+        ("ALTHING_MYSQL", "mysql", &MYSQL_PACKAGES),
         ("ALTHING_RABBITMQ", "rabbitmq", &RABBITMQ_PACKAGES),
+        ("ALTHING_VALKEY", "valkey", &VALKEY_PACKAGES),
     ] {
         if std::env::var_os(variable).is_none() {
             install_once(&folder.join(name), packages, |it| install_from_conda(it, packages))?;

@@ -11,6 +11,8 @@ pub struct Deployment {
     url: Box<UrlBuilder>,
     /// Processes that the servers need, and that no test kills.
     helpers: Vec<Process>,
+    /// Whether the servers tell their clients each other's ports.
+    names_ports: bool,
     /// Holds the servers' data.
     _folder: Option<TempDir>,
 }
@@ -26,6 +28,7 @@ impl Deployment {
             nodes: Vec::new(),
             url: Box::new(move |_| url.clone()),
             helpers: Vec::new(),
+            names_ports: false,
             _folder: None,
         }
     }
@@ -37,7 +40,13 @@ impl Deployment {
         url: impl Fn(&[String]) -> String + Send + Sync + 'static,
     ) -> Self {
         nodes.iter_mut().for_each(Node::start);
-        Self { nodes, url: Box::new(url), helpers: Vec::new(), _folder: Some(folder) }
+        Self {
+            nodes,
+            url: Box::new(url),
+            helpers: Vec::new(),
+            names_ports: false,
+            _folder: Some(folder),
+        }
     }
 
     /// Replaces the function that builds the URL.
@@ -50,6 +59,15 @@ impl Deployment {
     pub(crate) fn with_helper(mut self, helper: Process) -> Self {
         self.helpers.push(helper);
         self
+    }
+
+    /// Records that the servers tell their clients each other's ports, in Redis's protocol.
+    pub(crate) fn naming_ports(self) -> Self {
+        Self { names_ports: true, ..self }
+    }
+
+    pub(crate) const fn names_ports(&self) -> bool {
+        self.names_ports
     }
 
     /// Returns the engine URL.

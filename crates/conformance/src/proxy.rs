@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -18,8 +18,12 @@ pub struct Proxy {
     state: Arc<watch::Sender<State>>,
     /// Signals the currently open connections to hang forever.
     hang: watch::Sender<()>,
+    replacements: Arc<Replacements>,
     _accepting: JoinSet<()>,
 }
+
+/// Pairs of a text in responses and its replacement, of equal length.
+type Replacements = OnceLock<Vec<(String, String)>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
@@ -55,8 +59,27 @@ impl Proxy {
         let mut accepting = JoinSet::new();
         let hang = watch::Sender::new(());
         let target = watch::Sender::new(target.into());
-        accepting.spawn(accept(listener, target.subscribe(), state.clone(), hang.subscribe()));
-        Self { address, target, state, hang, _accepting: accepting }
+        let replacements = Arc::<Replacements>::default();
+        let (targets, hangs) = (target.subscribe(), hang.subscribe());
+        accepting.spawn(accept(listener, targets, state.clone(), hangs, replacements.clone()));
+        Self { address, target, state, hang, replacements, _accepting: accepting }
+    }
+
+    /// Replaces the servers' ports with those of their proxies in Redis's responses. Otherwise a
+    /// sentinel or a cluster node would send the client around the proxies.
+    pub(crate) fn hide_redis_ports(proxies: &[Self]) {
+        let mut pairs = Vec::new();
+        for proxy in proxies {
+            let target: SocketAddr = proxy.target.borrow().parse().expect("an IP address");
+            // A port is a number, the end of an address, or a string.
+            for start in [':', '\n'] {
+                let text = |address: SocketAddr| format!("{start}{}\r\n", address.port());
+                pairs.push((text(target), text(proxy.address)));
+            }
+        }
+        for proxy in proxies {
+            proxy.replacements.set(pairs.clone()).expect("the ports are hidden once");
+        }
     }
 
     /// Returns the address that clients connect to.
@@ -117,6 +140,7 @@ async fn accept(
     target: watch::Receiver<Arc<str>>,
     state: Arc<watch::Sender<State>>,
     mut hang: watch::Receiver<()>,
+    replacements: Arc<Replacements>,
 ) {
     let mut connections = JoinSet::new();
     loop {
@@ -128,6 +152,7 @@ async fn accept(
             target.borrow().clone(),
             state.clone(),
             hang.clone(),
+            replacements.clone(),
         ));
     }
 }
@@ -137,6 +162,7 @@ async fn serve_connection(
     target: Arc<str>,
     state: Arc<watch::Sender<State>>,
     mut hang: watch::Receiver<()>,
+    replacements: Arc<Replacements>,
 ) {
     if *state.borrow() == State::Cut {
         return;
@@ -146,8 +172,9 @@ async fn serve_connection(
     let _ = (from.set_nodelay(true), to.set_nodelay(true));
     let ((from_read, from_write), (to_read, to_write)) = (from.into_split(), to.into_split());
     // Pinned outside the `select!`, so that the sockets of a hanging connection stay open.
-    let requests = pin!(forward(from_read, to_write, &state, true));
-    let responses = pin!(forward(to_read, from_write, &state, false));
+    let requests = pin!(forward(from_read, to_write, &state, true, &[]));
+    let replacements = replacements.get().map_or(&[][..], Vec::as_slice);
+    let responses = pin!(forward(to_read, from_write, &state, false, replacements));
     let mut watched = state.subscribe();
     let is_hanging = tokio::select! {
         () = requests => false,
@@ -166,9 +193,17 @@ async fn forward(
     mut to: OwnedWriteHalf,
     state: &watch::Sender<State>,
     is_request: bool,
+    replacements: &[(String, String)],
 ) {
     let mut buffer = vec![0; 16 << 10];
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
+        for (old, new) in replacements {
+            while let Some(at) =
+                buffer[..length].windows(old.len()).position(|it| it == old.as_bytes())
+            {
+                buffer[at..at + old.len()].copy_from_slice(new.as_bytes());
+            }
+        }
         let is_open = |state: &State| match state {
             State::Forwarding | State::CutAfter(_) => true,
             State::Mute => is_request,

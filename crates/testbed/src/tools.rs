@@ -39,6 +39,26 @@ pub fn kubernetes(test: &str, program: &str) -> Option<PathBuf> {
     installed(test, program, "ALTHING_KUBERNETES", "kubernetes/bin", source)
 }
 
+/// Finds `mysqld` of MySQL, in the folder named by `ALTHING_MYSQL` or where `cargo xtask test`
+/// installs it. If it is missing, reports `test` as skipped.
+///
+/// # Panics
+/// Panics if the variable names a folder without the program.
+pub fn mysql(test: &str) -> Option<PathBuf> {
+    let source = "mysql-server from conda-forge with micromamba";
+    installed(test, "mysqld", "ALTHING_MYSQL", "mysql/bin", source)
+}
+
+/// Finds a program of Valkey, in the folder named by `ALTHING_VALKEY` or where `cargo xtask test`
+/// installs it. If `program` is missing, reports `test` as skipped.
+///
+/// # Panics
+/// Panics if the variable names a folder without `program`.
+pub fn valkey(test: &str, program: &str) -> Option<PathBuf> {
+    let source = "valkey-server from conda-forge with micromamba";
+    installed(test, program, "ALTHING_VALKEY", "valkey/bin", source)
+}
+
 /// Finds a program of RabbitMQ 4, in the folder named by `ALTHING_RABBITMQ` or where `cargo xtask
 /// test` installs it. If `program` is missing, reports `test` as skipped.
 ///

@@ -15,6 +15,9 @@ use crate::{CaseContext, Deployment, Proxy, TEST_TIMEOUT};
 async fn open_proxies(deployment: &Deployment) -> (Vec<Proxy>, String) {
     let addresses = deployment.addresses();
     let proxies = join_all(addresses.iter().map(|address| Proxy::open(address))).await;
+    if deployment.names_ports() {
+        Proxy::hide_redis_ports(&proxies);
+    }
     let through: Vec<String> = proxies.iter().map(|proxy| proxy.address().to_string()).collect();
     (proxies, deployment.url_through(&through))
 }

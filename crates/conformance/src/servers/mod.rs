@@ -9,6 +9,7 @@ mod nats;
 mod postgres;
 mod rabbitmq;
 mod redis;
+mod redis_failover;
 mod sqlite;
 mod zookeeper;
 
@@ -18,13 +19,13 @@ pub use etcd::etcd;
 pub use kafka::{kafka, kafka_cluster};
 #[expect(deprecated, reason = "they are aliases for older tests")]
 pub use kafka::{kafka_mock, kafka_tansu};
-pub use mysql::{mysql, mysql_on, mysql_with};
+pub use mysql::{mysql, mysql_on, mysql_with, oracle_mysql};
 pub use nats::{nats, nats_cluster, nats_current_cluster, nats_current_with, nats_with};
 pub use postgres::{
     pgbouncer, postgres, postgres_advisory, postgres_on, postgres_standby, postgres_with,
 };
 pub use rabbitmq::{RabbitMqCluster, rabbitmq, rabbitmq_cluster};
-pub use redis::{redis, redis_with, redis_with_tls};
+pub use redis::{RedisSetup, redis, redis_with, redis_with_tls};
 pub use sqlite::sqlite;
 pub use zookeeper::{zookeeper, zookeeper_with};
 

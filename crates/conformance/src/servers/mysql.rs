@@ -1,14 +1,18 @@
-//! Starts MariaDB from Debian's package.
+//! Starts MariaDB from Debian's package, or MySQL.
 
 use std::os::unix::fs::chown;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use super::{account_ids_if_root, tool};
+use tempfile::TempDir;
+
+use super::{account_ids_if_root, suite_name, tool};
 use crate::{Deployment, Node, free_port};
 
-/// Starts one server with an empty database. Returns `None` if MariaDB is not installed.
+const LIMITS: [&str; 2] = ["--max-connections=400", "--innodb-buffer-pool-size=32M"];
+
+/// Starts one MariaDB server with an empty database. Returns `None` if it is not installed.
 pub fn mysql() -> Option<Deployment> {
     mysql_with(&[])
 }
@@ -22,7 +26,7 @@ pub fn mysql_with(options: &[&str]) -> Option<Deployment> {
 pub fn mysql_on(parent: &Path, options: &[&str]) -> Option<Deployment> {
     let install = tool("mariadb-install-db", "mariadb-server")?;
     let program = tool("mariadbd", "mariadb-server")?;
-    let folder = tempfile::TempDir::new_in(parent).expect("a temporary folder");
+    let folder = TempDir::new_in(parent).expect("a temporary folder");
     // The server refuses to run as root.
     let account = account_ids_if_root("mysql");
     if let Some((user, group)) = account {
@@ -44,18 +48,45 @@ pub fn mysql_on(parent: &Path, options: &[&str]) -> Option<Deployment> {
         .output()
         .expect("mariadb-install-db runs");
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    let first = folder.path().join("first.sql");
-    std::fs::write(&first, "CREATE DATABASE IF NOT EXISTS app;\n").expect("the file is written");
-    let port = free_port();
     let mut server = command(program);
+    server.args(LIMITS).arg("--innodb-log-file-size=16M").args(options);
+    Some(start(folder, "mariadb", server, ""))
+}
+
+/// Like [`mysql`], with Oracle's MySQL in place of MariaDB.
+pub fn oracle_mysql() -> Option<Deployment> {
+    let program = althing_testbed::mysql(&suite_name())?;
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let command = || {
+        let mut command = Command::new(&program);
+        command.arg("--no-defaults").arg(format!("--datadir={}/data", folder.path().display()));
+        command.arg(format!("--tmpdir={}", folder.path().display()));
+        // Another account may not be able to read the target folder.
+        command.args(rustix::process::geteuid().is_root().then_some("--user=root"));
+        command.arg("--innodb-redo-log-capacity=16M");
+        command
+    };
+    let made = command().arg("--initialize-insecure").output().expect("mysqld runs");
+    assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    let mut server = command();
+    server.args(LIMITS).arg("--mysqlx=OFF");
+    let user = "CREATE USER IF NOT EXISTS root@'127.0.0.1';\n\
+                GRANT ALL ON *.* TO root@'127.0.0.1' WITH GRANT OPTION;\n";
+    Some(start(folder, "mysql", server, user))
+}
+
+/// Starts `server`, which runs `statements` at each start.
+fn start(folder: TempDir, name: &str, mut server: Command, statements: &str) -> Deployment {
+    let first = folder.path().join("first.sql");
+    let statements = format!("CREATE DATABASE IF NOT EXISTS app;\n{statements}");
+    std::fs::write(&first, statements).expect("the file is written");
+    let port = free_port();
     server
         .arg(format!("--init-file={}", first.display()))
         .arg(format!("--socket={}", folder.path().join("socket").display()))
         .arg(format!("--port={port}"))
-        .args(["--bind-address=127.0.0.1", "--skip-name-resolve", "--max-connections=400"])
-        .args(["--innodb-buffer-pool-size=32M", "--innodb-log-file-size=16M"])
-        .args(options);
-    let node = Node::new(folder.path(), "mariadb", format!("127.0.0.1:{port}"), server);
+        .args(["--bind-address=127.0.0.1", "--skip-name-resolve"]);
+    let node = Node::new(folder.path(), name, format!("127.0.0.1:{port}"), server);
     let url = |addresses: &[String]| format!("mysql://root@{}/app", addresses[0]);
-    Some(Deployment::start(folder, vec![node], url))
+    Deployment::start(folder, vec![node], url)
 }

@@ -1,13 +1,14 @@
-//! Starts Redis from Debian's package.
+//! Starts Redis from Debian's package, or Valkey.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::free_port;
-use crate::servers::tool;
-use crate::{Deployment, Node};
+use crate::servers::{suite_name, tool};
+use crate::{Deployment, Node, free_port};
 
 /// Starts one server that fsyncs every write. Returns `None` if Redis is not installed.
 pub fn redis() -> Option<Deployment> {
@@ -16,47 +17,145 @@ pub fn redis() -> Option<Deployment> {
 
 /// Like [`redis`], with extra command-line arguments.
 pub fn redis_with(settings: &[&str]) -> Option<Deployment> {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let port = free_port();
-    let mut node = server_command(folder.path())?;
-    node.args(["--port", &port.to_string()]).args(settings);
-    Some(start(folder, port, node, |address| format!("redis://{address}")))
+    Some(RedisSetup::redis()?.with_settings(settings).single())
 }
 
 /// Starts a TLS-only server with a self-signed certificate, which the URL names as its CA.
 pub fn redis_with_tls() -> Option<Deployment> {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let port = free_port();
-    let mut node = server_command(folder.path())?;
-    let made = Command::new(tool("openssl", "openssl")?)
-        .current_dir(folder.path())
-        .args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"])
-        .args(["-nodes", "-keyout", "key.pem", "-out", "certificate.pem", "-days", "2"])
-        .args(["-subj", "/CN=redis", "-addext", "subjectAltName=IP:127.0.0.1"])
-        .args(["-addext", "basicConstraints=critical,CA:FALSE"])
-        .output();
-    assert!(made.as_ref().is_ok_and(|made| made.status.success()), "{made:?}");
-    node.args(["--port", "0", "--tls-port", &port.to_string(), "--tls-auth-clients", "no"]);
-    node.args(["--tls-cert-file", "certificate.pem", "--tls-key-file", "key.pem"]);
-    node.args(["--tls-ca-cert-file", "certificate.pem"]);
-    let ca = folder.path().join("certificate.pem").display().to_string();
-    Some(start(folder, port, node, move |address| format!("rediss://{address}?ca={ca}")))
+    let mut setup = RedisSetup::redis()?.with_tls()?.with_settings(&["--tls-auth-clients", "no"]);
+    setup.has_client_certificate = false;
+    Some(setup.single())
 }
 
-/// Returns the command with the options that all servers share.
-fn server_command(folder: &Path) -> Option<Command> {
-    let mut command = Command::new(tool("redis-server", "redis-server")?);
-    command.current_dir(folder).args(["--bind", "127.0.0.1", "--save", ""]);
-    command.args(["--appendonly", "yes", "--appendfsync", "always"]);
-    Some(command)
+/// The program and settings of the Redis servers of one deployment.
+#[derive(Clone, Debug)]
+pub struct RedisSetup {
+    server: PathBuf,
+    client: PathBuf,
+    settings: Vec<String>,
+    /// The folder of `certificate.pem` and `key.pem`, which all servers and clients use.
+    certificates: Option<Arc<TempDir>>,
+    has_client_certificate: bool,
+    /// The time after which a silent server counts as failed.
+    pub(super) patience: Duration,
 }
 
-fn start(
-    folder: TempDir,
-    port: u16,
-    command: Command,
-    url: impl Fn(&str) -> String + Send + Sync + 'static,
-) -> Deployment {
-    let node = Node::new(folder.path(), "redis", format!("127.0.0.1:{port}"), command);
-    Deployment::start(folder, vec![node], move |addresses| url(&addresses[0]))
+impl RedisSetup {
+    /// Selects Redis. Returns `None` if it is not installed.
+    pub fn redis() -> Option<Self> {
+        Some(Self::new(tool("redis-server", "redis-server")?, tool("redis-cli", "redis-server")?))
+    }
+
+    /// Selects Valkey. Returns `None` if it is not installed.
+    pub fn valkey() -> Option<Self> {
+        let program = |name| althing_testbed::valkey(&suite_name(), name);
+        Some(Self::new(program("valkey-server")?, program("valkey-cli")?))
+    }
+
+    const fn new(server: PathBuf, client: PathBuf) -> Self {
+        Self {
+            server,
+            client,
+            settings: Vec::new(),
+            certificates: None,
+            has_client_certificate: true,
+            // Neither a busy machine nor a restart causes a failover.
+            patience: Duration::from_secs(15),
+        }
+    }
+
+    /// Adds command-line arguments to each server, but not to sentinels.
+    #[must_use]
+    pub fn with_settings(mut self, settings: &[&str]) -> Self {
+        self.settings.extend(settings.iter().map(|it| (*it).to_owned()));
+        self
+    }
+
+    /// Makes a failover start two seconds after a failure.
+    #[must_use]
+    pub const fn with_quick_failover(mut self) -> Self {
+        self.patience = Duration::from_secs(2);
+        self
+    }
+
+    /// Requires TLS and a client certificate. Returns `None` if OpenSSL is not installed.
+    pub fn with_tls(mut self) -> Option<Self> {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let made = Command::new(tool("openssl", "openssl")?)
+            .current_dir(folder.path())
+            .args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"])
+            .args(["-nodes", "-keyout", "key.pem", "-out", "certificate.pem", "-days", "2"])
+            .args(["-subj", "/CN=redis", "-addext", "subjectAltName=IP:127.0.0.1"])
+            .args(["-addext", "basicConstraints=critical,CA:FALSE"])
+            .output();
+        assert!(made.as_ref().is_ok_and(|made| made.status.success()), "{made:?}");
+        self.certificates = Some(folder.into());
+        Some(self)
+    }
+
+    /// Starts one server.
+    pub fn single(&self) -> Deployment {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let node = self.server(folder.path(), free_port(), &[]);
+        let setup = self.clone();
+        Deployment::start(folder, vec![node], move |it| setup.url("", &it[0], &[]))
+    }
+
+    /// Runs the command-line client against `address`. Returns its output, which includes errors.
+    pub fn command(&self, address: &str, words: &[&str]) -> String {
+        let (host, port) = address.split_once(':').expect("host:port");
+        let mut client = Command::new(&self.client);
+        if let Some((certificate, key)) = self.certificate_files() {
+            client.args(["--tls", "--cacert", &certificate, "--cert", &certificate, "--key", &key]);
+        }
+        let output = client.args(["-h", host, "-p", port]).args(words).output();
+        let output = output.expect("the client runs");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim_end().to_owned()
+    }
+
+    /// Describes a server that fsyncs every write, with its data below `parent`.
+    pub(super) fn server(&self, parent: &Path, port: u16, arguments: &[&str]) -> Node {
+        let durable = ["--save", "", "--appendonly", "yes", "--appendfsync", "always"];
+        let settings = self.settings.iter().map(String::as_str);
+        let all: Vec<_> = durable.into_iter().chain(settings).collect();
+        self.node(parent, port, "repl-diskless-sync-delay 0", &[&all, arguments].concat())
+    }
+
+    /// Describes a process with this configuration file, which it can rewrite.
+    pub(super) fn node(&self, parent: &Path, port: u16, file: &str, arguments: &[&str]) -> Node {
+        let (name, folder) = (format!("redis-{port}"), parent.join(port.to_string()));
+        std::fs::create_dir(&folder).expect("the folder is new");
+        let listening = match self.certificate_files() {
+            Some((certificate, key)) => format!(
+                "port 0\ntls-port {port}\ntls-cert-file {certificate}\ntls-key-file {key}\n\
+                 tls-ca-cert-file {certificate}\ntls-replication yes\ntls-cluster yes"
+            ),
+            None => format!("port {port}"),
+        };
+        let path = folder.join("redis.conf");
+        std::fs::write(&path, format!("bind 127.0.0.1\n{listening}\n{file}\n")).expect("a file");
+        let mut command = Command::new(&self.server);
+        command.current_dir(folder).arg(path).args(arguments);
+        Node::new(parent, &name, format!("127.0.0.1:{port}"), command)
+    }
+
+    /// Returns a URL. `topology` is the end of its scheme.
+    pub(super) fn url(&self, topology: &str, location: &str, options: &[&str]) -> String {
+        let mut options: Vec<_> = options.iter().map(|it| (*it).to_owned()).collect();
+        let mut scheme = "redis";
+        if let Some((certificate, key)) = self.certificate_files() {
+            scheme = "rediss";
+            options.push(format!("ca={certificate}"));
+            if self.has_client_certificate {
+                options.push(format!("cert={certificate}&key={key}"));
+            }
+        }
+        let url = format!("{scheme}{topology}://{location}?{}", options.join("&"));
+        url.trim_end_matches('?').to_owned()
+    }
+
+    fn certificate_files(&self) -> Option<(String, String)> {
+        let folder = self.certificates.as_ref()?.path().display();
+        Some((format!("{folder}/certificate.pem"), format!("{folder}/key.pem")))
+    }
 }
