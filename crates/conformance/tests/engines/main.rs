@@ -8,5 +8,7 @@ mod full_disk;
 mod mysql_server;
 mod postgres_queues;
 mod postgres_server;
+mod redis_failover;
 mod redis_server;
+mod redis_urls;
 mod sqlite_file;

@@ -173,19 +173,6 @@ fn a_release_lost_in_a_failover_is_repeated() {
 }
 
 #[test]
-fn a_node_of_a_cluster_is_refused() {
-    // The cluster bus needs a second free port.
-    let Some(other) = servers::redis() else { return };
-    let port = other.addresses()[0].rsplit(':').next().expect("host:port").to_owned();
-    drop(other);
-    on_redis(&["--cluster-enabled", "yes", "--cluster-port", &port], async |deployment| {
-        let refused = refusal(&deployment.url()).await;
-        assert_eq!(refused.kind(), ErrorKind::Unsupported);
-        assert!(refused.to_string().contains("cluster"), "{refused}");
-    });
-}
-
-#[test]
 fn authentication_and_acl_errors_name_their_cause() {
     on_redis(&["--requirepass", "secret"], async |deployment| {
         let address = &deployment.addresses()[0];
