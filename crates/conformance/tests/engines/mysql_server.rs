@@ -4,6 +4,7 @@ use std::future::IntoFuture as _;
 use std::time::Duration;
 
 use althing::engine::Kind;
+use althing::queue::Message;
 use althing::{Althing, ErrorKind};
 use althing_conformance::{
     Deployment, TEST_TIMEOUT, eventually, outlast_connections_that_hang, retry, servers,
@@ -221,4 +222,21 @@ async fn missing_tables_are_reported_and_recreated() {
 async fn connections_that_hang_lose_no_lock() {
     let Some((deployment, _)) = start(&[]).await else { return };
     outlast_connections_that_hang(&deployment).await;
+}
+
+/// A relay sends its last batch again after a crash. If the search for known IDs is quadratic, that
+/// request exceeds its timeout at every attempt.
+#[tokio::test(flavor = "multi_thread")]
+async fn mysql_accepts_a_resent_batch_for_many_groups() {
+    let Some(deployment) = servers::oracle_mysql() else { return };
+    let queue = althing_conformance::connect(&deployment.url()).await.queue("orders");
+    for number in 0..16 {
+        queue.group(&format!("group-{number}")).create().await.expect("a new group");
+    }
+    let messages: Vec<_> = (0..1000).map(|id| Message::new("").id(format!("m{id}"))).collect();
+    // The last new message keeps the server from skipping the batch as a whole.
+    for batch in messages[..999].chunks(100).chain([&messages[..]]) {
+        retry(async || queue.send_all(batch.to_vec()).await).await;
+    }
+    assert_eq!(queue.group("group-0").counts().await.expect("the counts").sent, 1000);
 }

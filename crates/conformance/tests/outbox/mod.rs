@@ -34,12 +34,8 @@ pub(crate) fn run() -> bool {
             let sqlx = sqlx::PgConnection::connect(&url).await.expect("it connects");
             check_database(&url, native, sqlx).await;
         }),
-        trial("mysql_relays_what_commits", servers::mysql, async |database| {
-            let url = database.url();
-            let native = mysql_async::Conn::from_url(&url).await.expect("it connects");
-            let sqlx = sqlx::MySqlConnection::connect(&url).await.expect("it connects");
-            check_database(&url, native, sqlx).await;
-        }),
+        trial("mysql_relays_what_commits", servers::oracle_mysql, check_mysql),
+        trial("mariadb_relays_what_commits", servers::mysql, check_mysql),
         trial("a_failing_queue_holds_up_no_other", servers::postgres, async |database| {
             a_failing_queue_holds_up_no_other(&database.url()).await;
         }),
@@ -58,6 +54,13 @@ pub(crate) fn run() -> bool {
     ];
     trials.retain(|trial| !arguments.is_filtered_out(trial));
     trials.is_empty() || !libtest_mimic::run(&arguments, trials).has_failed()
+}
+
+async fn check_mysql(database: Deployment) {
+    let url = database.url();
+    let native = mysql_async::Conn::from_url(&url).await.expect("it connects");
+    let sqlx = sqlx::MySqlConnection::connect(&url).await.expect("it connects");
+    check_database(&url, native, sqlx).await;
 }
 
 fn trial(
