@@ -1,18 +1,29 @@
 //! Runs the suite of locks and keys on every engine.
 
+use althing_conformance::queue::Engine;
+use althing_conformance::servers::RedisSetup;
 use althing_conformance::{Deployment, run_on_each, servers};
 
 fn main() -> std::process::ExitCode {
-    run_on_each(&[
+    let mut engines: Vec<Engine> = vec![
         ("memory", || Some(Deployment::local("mem:"))),
         ("sqlite", servers::sqlite),
         ("postgres", servers::postgres),
         ("postgres_advisory", servers::postgres_advisory),
-        ("mysql", servers::mysql),
+        ("mysql", servers::oracle_mysql),
+        ("mariadb", servers::mysql),
         ("redis", servers::redis),
+        ("redis_sentinel", || Some(RedisSetup::redis()?.sentinel())),
+        ("redis_cluster", || Some(RedisSetup::redis()?.cluster())),
         ("zookeeper", servers::zookeeper),
         ("etcd", servers::etcd),
         ("althing_raft", || Some(servers::althing("raft"))),
         ("althing_paxos", || Some(servers::althing("paxos"))),
-    ])
+    ];
+    if std::env::var_os("ALTHING_SOAK").is_some() {
+        engines.push(("valkey", || Some(RedisSetup::valkey()?.single())));
+        engines.push(("valkey_sentinel", || Some(RedisSetup::valkey()?.sentinel())));
+        engines.push(("valkey_cluster", || Some(RedisSetup::valkey()?.cluster())));
+    }
+    run_on_each(&engines)
 }

@@ -5,6 +5,7 @@ mod outbox;
 
 use std::process::ExitCode;
 
+use althing_conformance::servers::RedisSetup;
 use althing_conformance::{Deployment, orders, queue, servers};
 
 fn main() -> ExitCode {
@@ -15,8 +16,11 @@ fn main() -> ExitCode {
         ("memory", || Some(Deployment::local("mem:"))),
         ("sqlite", servers::sqlite),
         ("postgres", servers::postgres),
-        ("mysql", servers::mysql),
+        ("mysql", servers::oracle_mysql),
+        ("mariadb", servers::mysql),
         ("redis", servers::redis),
+        ("redis_sentinel", || Some(RedisSetup::redis()?.sentinel())),
+        ("redis_cluster", || Some(RedisSetup::redis()?.cluster())),
         ("etcd", servers::etcd),
         ("althing", || Some(servers::althing("raft"))),
         ("nats", servers::nats),
@@ -24,6 +28,9 @@ fn main() -> ExitCode {
         ("kafka", servers::kafka),
     ];
     if std::env::var_os("ALTHING_SOAK").is_some() {
+        engines.push(("valkey", || Some(RedisSetup::valkey()?.single())));
+        engines.push(("valkey_sentinel", || Some(RedisSetup::valkey()?.sentinel())));
+        engines.push(("valkey_cluster", || Some(RedisSetup::valkey()?.cluster())));
         engines.push(("nats_cluster", servers::nats_current_cluster));
         engines.push(("nats_2_10_cluster", servers::nats_cluster));
         engines.push(("rabbitmq_cluster", servers::rabbitmq_cluster));

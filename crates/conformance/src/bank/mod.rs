@@ -44,8 +44,13 @@ const CREATE_TABLES: [&str; 2] = [
 impl Bank {
     /// Starts both servers and creates the accounts. Returns `None` if a server is not installed.
     pub async fn open() -> Option<Self> {
+        Self::open_with(servers::mysql).await
+    }
+
+    /// Like [`Bank::open`], with the server that `start_mysql` starts in place of MariaDB.
+    pub async fn open_with(start_mysql: fn() -> Option<Deployment>) -> Option<Self> {
         let postgres = servers::postgres_with(&["max_prepared_transactions=400"])?;
-        let mysql = servers::mysql()?;
+        let mysql = start_mysql()?;
         let folder = tempfile::tempdir().expect("a temporary folder");
         let (postgres_url, mysql_url) = (postgres.url(), mysql.url());
         let bank = Self { postgres, mysql, postgres_url, mysql_url, folder };

@@ -1,5 +1,5 @@
-//! Transactions over PostgreSQL and MariaDB while the coordinator, the databases and the network
-//! fail.
+//! Transactions over PostgreSQL and MariaDB or MySQL while the coordinator, the databases and the
+//! network fail.
 
 mod cancelled;
 mod crashes;
@@ -14,6 +14,8 @@ use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 
 use althing_conformance::bank::{Bank, run_coordinator_if_child};
+use althing_conformance::queue::Engine;
+use althing_conformance::servers;
 use libtest_mimic::{Arguments, Trial};
 use tokio::runtime::{Builder, Runtime};
 
@@ -75,18 +77,29 @@ fn main() -> ExitCode {
     if let Some(code) = run_coordinator_if_child() {
         return code;
     }
+    let is_soak = std::env::var_os("ALTHING_SOAK").is_some();
+    let on_mariadb = run_on(("", servers::mysql), |_| true);
+    // Each test with its own servers would initialize MySQL again.
+    let is_quick = |test: &Test| matches!(test, Test::Together(_));
+    let on_mysql = run_on(("mysql::", servers::oracle_mysql), |test| is_soak || is_quick(test));
+    if on_mariadb == ExitCode::SUCCESS { on_mysql } else { on_mariadb }
+}
+
+fn run_on((prefix, start): Engine, is_selected: impl Fn(&Test) -> bool) -> ExitCode {
     let shared: Arc<OnceLock<Option<Bank>>> = Arc::default();
     let trial = |(name, test): &'static (&str, Test)| {
         let shared = shared.clone();
-        Trial::test(*name, move || {
+        Trial::test(format!("{prefix}{name}"), move || {
             let runtime = Builder::new_multi_thread().enable_all().build().expect("a runtime");
             match test {
                 Test::Alone(test) => {
-                    let Some(bank) = runtime.block_on(Bank::open()) else { return Ok(()) };
+                    let Some(bank) = runtime.block_on(Bank::open_with(start)) else {
+                        return Ok(());
+                    };
                     test(&runtime, bank);
                 }
                 Test::Together(test) => {
-                    let open = || runtime.block_on(Bank::open());
+                    let open = || runtime.block_on(Bank::open_with(start));
                     let Some(bank) = shared.get_or_init(open) else { return Ok(()) };
                     test(&runtime, bank);
                 }
@@ -97,7 +110,7 @@ fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     // The tests mostly wait for a disk or a restarting server.
     arguments.test_threads.get_or_insert(4);
-    let trials = TESTS.iter().map(trial).collect();
+    let trials = TESTS.iter().filter(|(_, test)| is_selected(test)).map(trial).collect();
     let run = || libtest_mimic::run(&arguments, trials).exit_code();
     let conclusion = catch_unwind(AssertUnwindSafe(run));
     // Stop the shared servers even after a panic.
