@@ -7,11 +7,11 @@ use althing_engine_api::{EngineUrl, Error, ErrorKind, Host};
 use redis::io::tcp::TcpSettings;
 use redis::io::tcp::socket2::TcpKeepalive;
 use redis::{
-    Client, ClientTlsConfig, ConnectionAddr, IntoConnectionInfo as _, ProtocolVersion,
-    RedisConnectionInfo, TlsCertificates,
+    Client, ClientTlsConfig, ConnectionAddr, ConnectionInfo, IntoConnectionInfo as _,
+    ProtocolVersion, RedisConnectionInfo, RedisResult, TlsCertificates,
 };
 
-use super::node::{Events, Node};
+use super::node::{Events, Node, Target};
 use crate::pem;
 
 /// The default port of a server.
@@ -61,15 +61,42 @@ impl Access {
         })
     }
 
-    /// Returns the node at `host`. `port` is the default if the host has none.
-    pub(super) fn node(&self, host: &Host, port: u16) -> Result<Arc<Node>, Error> {
-        let (address, port) = (host.with_port(port), host.port.unwrap_or(port));
-        let host = host.name.clone();
-        let to = match self.tls {
+    pub(super) const fn certificates(&self) -> Option<&TlsCertificates> {
+        self.tls.as_ref()
+    }
+
+    pub(super) const fn settings(&self) -> &RedisConnectionInfo {
+        &self.settings
+    }
+
+    pub(super) fn events(&self) -> &Events {
+        &self.events
+    }
+
+    /// Returns the address of `host`. `port` is the default if the host has none.
+    pub(super) fn address(&self, host: &Host, port: u16) -> ConnectionAddr {
+        let (host, port) = (host.name.clone(), host.port.unwrap_or(port));
+        match self.tls {
             Some(_) => ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None },
             None => ConnectionAddr::Tcp(host, port),
-        };
-        self.node_at(to, address)
+        }
+    }
+
+    /// Adds the login to an address.
+    pub(super) fn info(&self, to: ConnectionAddr) -> RedisResult<ConnectionInfo> {
+        let info = to.into_connection_info()?;
+        Ok(info.set_redis_settings(self.settings.clone()).set_tcp_settings(tcp_settings()))
+    }
+
+    /// Returns the node at `host`. `port` is the default if the host has none.
+    pub(super) fn node(&self, host: &Host, port: u16) -> Result<Arc<Node>, Error> {
+        self.node_at(self.address(host, port), host.with_port(port))
+    }
+
+    /// Returns the node that `client` connects to.
+    pub(super) fn node_of(&self, client: Client, address: String) -> Arc<Node> {
+        let target = Target::Single(client);
+        Arc::new(Node::new(target, address, self.connect_timeout, self.events.clone()))
     }
 
     /// Returns the node at a Unix socket.
@@ -84,19 +111,20 @@ impl Access {
         let invalid = |error| {
             input_error(&format!("cannot configure the connection to {address}")).with_source(error)
         };
-        // The connection for subscriptions can be idle for longer than a NAT remembers it.
-        let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(10));
-        let info = to.into_connection_info().map_err(invalid)?;
-        let info = info
-            .set_redis_settings(self.settings.clone())
-            .set_tcp_settings(TcpSettings::default().set_nodelay(true).set_keepalive(keepalive));
+        let info = self.info(to).map_err(invalid)?;
         let client = match &self.tls {
             Some(certificates) => Client::build_with_tls(info, certificates.clone()),
             None => Client::open(info),
         };
         let client = client.map_err(invalid)?;
-        Ok(Arc::new(Node::new(client, address, self.connect_timeout, self.events.clone())))
+        Ok(self.node_of(client, address))
     }
+}
+
+pub(super) fn tcp_settings() -> TcpSettings {
+    // The connection for subscriptions can be idle for longer than a NAT remembers it.
+    let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(10));
+    TcpSettings::default().set_nodelay(true).set_keepalive(keepalive)
 }
 
 pub(super) fn input_error(message: &str) -> Error {

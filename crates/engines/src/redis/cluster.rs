@@ -1,37 +1,41 @@
-//! Finds the node of a Redis Cluster that has a slot.
+//! Sets up the `redis` crate's cluster client, which keeps the map of slots.
 //!
-//! A client uses few slots, so it keeps no map of them all. It asks any node, and remembers where
-//! `MOVED` sent it. It never follows `ASK`: a script must wait until all its keys have moved.
+//! Its retries are off. They would repeat a script whose response was lost, and follow `ASK` into a
+//! slot that is half moved.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{EngineUrl, Error, ErrorKind, Host};
-use redis::{Value, from_redis_value_ref};
+use futures_util::future::join_all;
+use redis::aio::AsyncPushSender;
+use redis::cluster::ClusterClient;
+use redis::cluster_async::ClusterConnection;
+use redis::cluster_routing::{
+    MultipleNodeRoutingInfo as Nodes, ResponsePolicy, Route, RoutingInfo, SlotAddr,
+};
+use redis::{Pipeline, RedisError, RedisResult, ServerErrorKind, Value};
+use tokio::time::timeout;
 
-use super::access::{Access, PORT, input_error};
-use super::failure::CLUSTER_HINT;
-use super::node::Node;
+use super::access::{Access, PORT, input_error, tcp_settings};
+use super::failure::{self, CLUSTER_HINT};
+use super::link::Call;
+use super::node::{Node, REQUEST_TIMEOUT};
+use super::replicas::wait_command;
 
-/// Maximum number of remembered owners. Beyond it, all are learned again.
-const OWNERS_MAX: usize = 16_384;
-/// Maximum number of nodes that are remembered beside those of the URL.
-const LEARNED_MAX: usize = 256;
+/// Maximum time to connect to one node. The client sends no request until each node has connected
+/// or failed.
+const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The nodes of one cluster.
+/// What is needed to connect to one cluster.
 pub(super) struct Cluster {
     access: Access,
     /// The nodes of the URL. They are never forgotten, because their names can get new addresses.
-    seeds: Vec<Arc<Node>>,
-    routes: Mutex<Routes>,
-}
-
-struct Routes {
-    /// The first gets the requests without a known owner. A node that fails goes to the end.
-    nodes: Vec<Arc<Node>>,
-    /// The node of each key prefix.
-    owners: HashMap<String, Arc<Node>>,
+    seeds: Vec<Host>,
+    /// The nodes that the last client reached. They start the next one if the seeds are gone.
+    reached: Mutex<Vec<Host>>,
 }
 
 impl Cluster {
@@ -41,106 +45,133 @@ impl Cluster {
             let message = "the URL of a cluster needs a host, and no database";
             return Err(input_error(message).with_hint(CLUSTER_HINT));
         }
-        let seeds = url.hosts().iter().map(|host| access.node(host, PORT));
-        let seeds: Vec<_> = seeds.collect::<Result<_, _>>()?;
-        let routes = Mutex::new(Routes { nodes: seeds.clone(), owners: HashMap::new() });
-        Ok(Self { access, seeds, routes })
+        Ok(Self { access, seeds: url.hosts().to_vec(), reached: Mutex::default() })
     }
 
-    /// Returns at least one primary. Also learns the replicas, to ask them if the others fail.
-    pub(super) async fn primaries(&self) -> Result<Vec<Arc<Node>>, Error> {
-        let mut errors = Vec::new();
-        for seed in &self.seeds {
-            match self.primaries_known_to(seed).await {
-                Ok(primaries) => return Ok(primaries),
-                Err(error) => errors.push(error),
-            }
-            self.routes.lock().put_last(seed);
-        }
-        Err(errors.into_iter().min_by_key(Error::is_transient).expect("the URL has a host"))
+    /// Returns the name of the cluster in messages.
+    pub(super) fn name(&self) -> String {
+        self.seeds.iter().map(|host| host.with_port(PORT)).collect::<Vec<_>>().join(",")
     }
 
-    /// Returns the node to ask for the keys that start with `root`.
-    pub(super) fn node_for(&self, root: &str) -> Arc<Node> {
-        let routes = self.routes.lock();
-        routes.owners.get(root).unwrap_or(&routes.nodes[0]).clone()
+    pub(super) const fn uses_tls(&self) -> bool {
+        self.access.certificates().is_some()
     }
 
-    /// Records that `node` has sent the request for `root` to `address`.
-    pub(super) fn follow(&self, root: &str, node: &Node, address: &str) -> Result<(), Error> {
-        let (name, port) = address.rsplit_once(':').unwrap_or_default();
-        let owner = self.learn(node, name, port.parse().map_err(|_| layout_error(node))?)?;
-        let owners = &mut self.routes.lock().owners;
-        if owners.len() >= OWNERS_MAX {
-            owners.clear();
-        }
-        owners.insert(root.to_owned(), owner);
-        Ok(())
-    }
-
-    /// Makes the next request for `root` ask another node than the one that has failed.
-    pub(super) fn avoid(&self, root: &str, node: &Arc<Node>) {
-        let mut routes = self.routes.lock();
-        routes.owners.remove(root);
-        routes.put_last(node);
-    }
-
-    async fn primaries_known_to(&self, seed: &Node) -> Result<Vec<Arc<Node>>, Error> {
-        let ranges: Vec<Vec<Value>> = seed.query(redis::cmd("CLUSTER").arg("SLOTS")).await?;
-        let mut primaries = BTreeMap::new();
-        // A range has its first and last slot, its primary, and its replicas.
-        for (index, fields) in ranges.iter().flat_map(|range| range.iter().skip(2).enumerate()) {
-            let (name, port) = parse_endpoint(fields).ok_or_else(|| layout_error(seed))?;
-            let node = self.learn(seed, &name, port)?;
-            if index == 0 {
-                primaries.insert(node.address().to_owned(), node);
-            }
-        }
-        if primaries.is_empty() {
-            let message = format!("the cluster of {} has no slots assigned", seed.address());
-            return Err(Error::new(ErrorKind::Unreachable, message)
-                .with_hint("run `redis-cli --cluster create`"));
-        }
-        Ok(primaries.into_values().collect())
-    }
-
-    /// Returns the node that `source` has named. An empty name means the host of `source`.
-    fn learn(&self, source: &Node, name: &str, port: u16) -> Result<Arc<Node>, Error> {
-        let name = match name {
-            "" => source.address().parse::<Host>()?.name,
-            "?" => return Err(layout_error(source)),
-            _ => name.trim_matches(['[', ']']).to_owned(),
+    /// Starts a new client.
+    pub(super) async fn connect(
+        &self,
+        pushes: impl AsyncPushSender,
+    ) -> Result<ClusterConnection, Error> {
+        let mut connection = match self.start_client(pushes).await {
+            Ok(connection) => connection,
+            Err(error) => return Err(self.explain(error).await),
         };
-        let host = Host { name, port: Some(port) };
-        let (address, nodes) = (host.with_port(PORT), &mut self.routes.lock().nodes);
-        if let Some(known) = nodes.iter().find(|node| node.address() == address) {
-            return Ok(known.clone());
+        if let Ok(reached) = addresses(&mut connection, Nodes::AllNodes).await {
+            *self.reached.lock() = reached;
         }
-        let is_learned = |node: &Arc<Node>| !self.seeds.iter().any(|it| Arc::ptr_eq(it, node));
-        if nodes.len() >= self.seeds.len() + LEARNED_MAX
-            && let Some(last) = nodes.iter().rposition(is_learned)
-        {
-            nodes.remove(last);
+        Ok(connection)
+    }
+
+    /// Returns the primaries that `connection` reaches: at least one.
+    pub(super) async fn primaries(
+        &self,
+        mut connection: ClusterConnection,
+    ) -> Result<Vec<Arc<Node>>, Error> {
+        let hosts = addresses(&mut connection, Nodes::AllMasters).await.map_err(|error| {
+            let message = format!("no primary of the cluster at {} responds", self.name());
+            Error::new(ErrorKind::Unreachable, message)
+                .with_hint("a new cluster needs `redis-cli --cluster create`")
+                .with_source(error)
+        })?;
+        hosts.iter().map(|host| self.access.node(host, PORT)).collect()
+    }
+
+    async fn start_client(&self, pushes: impl AsyncPushSender) -> RedisResult<ClusterConnection> {
+        let mut hosts = [&self.seeds[..], &self.reached.lock()].concat();
+        let mut seen = BTreeSet::new();
+        hosts.retain(|host| seen.insert(host.with_port(PORT)));
+        let nodes = hosts.iter().map(|host| self.access.info(self.access.address(host, PORT)));
+        let mut builder = ClusterClient::builder(nodes.collect::<RedisResult<Vec<_>>>()?)
+            .retries(0)
+            .connection_timeout(NODE_TIMEOUT)
+            .response_timeout(REQUEST_TIMEOUT)
+            .tcp_settings(tcp_settings())
+            .push_sender(pushes);
+        if let Some(certificates) = self.access.certificates() {
+            builder = builder.certs(certificates.clone());
         }
-        let node = self.access.node(&host, PORT)?;
-        nodes.push(node.clone());
-        Ok(node)
+        builder.build()?.get_async_connection().await
+    }
+
+    /// The client reports a rejected login or certificate as an I/O error. A plain connection to a
+    /// seed tells them apart.
+    async fn explain(&self, error: RedisError) -> Error {
+        let ask = |host| async move {
+            let node = self.access.node(host, PORT)?;
+            timeout(NODE_TIMEOUT, node.check_login()).await.unwrap_or(Ok(()))
+        };
+        let answers = join_all(self.seeds.iter().map(ask)).await;
+        let lasting = answers.into_iter().filter_map(Result::err).find(|it| !it.is_transient());
+        lasting.unwrap_or_else(|| failure::from_redis(&self.name(), error, false))
     }
 }
 
-impl Routes {
-    fn put_last(&mut self, node: &Arc<Node>) {
-        self.nodes.sort_by_key(|other| Arc::ptr_eq(other, node));
+/// Runs a script. Returns its result, and the number of replicas that have its writes.
+///
+/// `WAIT` is in the script's pipeline, because two requests can use different connections.
+pub(super) async fn run(
+    connection: &mut ClusterConnection,
+    call: &Call<'_>,
+) -> RedisResult<(Value, RedisResult<u32>)> {
+    let is_missing = |error: &RedisError| error.kind() == ServerErrorKind::NoScript.into();
+    match run_after(Pipeline::new(), connection, call).await {
+        // The crate would load the script on all nodes, and fail if one is down.
+        Err(error) if is_missing(&error) => {
+            let mut load = Pipeline::new();
+            load.load_script(call.script);
+            run_after(load, connection, call).await
+        }
+        result => result,
     }
 }
 
-fn parse_endpoint(fields: &Value) -> Option<(String, u16)> {
-    let [name, port, ..] = fields.as_sequence()? else { return None };
-    let name: Option<String> = from_redis_value_ref(name).ok()?;
-    Some((name.unwrap_or_default(), from_redis_value_ref(port).ok()?))
+async fn run_after(
+    mut pipeline: Pipeline,
+    connection: &mut ClusterConnection,
+    call: &Call<'_>,
+) -> RedisResult<(Value, RedisResult<u32>)> {
+    pipeline.invoke_script(&call.invocation);
+    if call.replicas > 0 {
+        pipeline.add_command(wait_command(call.replicas));
+    }
+    let (count, route) = (pipeline.len(), Route::with_key(call.root, SlotAddr::Master));
+    let responses = connection.route_pipeline(pipeline, 0, count, Some(route).into()).await;
+    let mut responses = responses.map_err(doubt_unless_refused)?;
+    let acknowledged = match responses.pop_if(|_| call.replicas > 0) {
+        Some(count) => count.extract_error().and_then(|it| Ok(redis::from_redis_value(it)?)),
+        None => Ok(0),
+    };
+    let result = responses.into_iter().try_fold(Value::Nil, |_, it| it.extract_error())?;
+    Ok((result, acknowledged))
 }
 
-fn layout_error(node: &Node) -> Error {
-    Error::new(ErrorKind::Server, format!("{} named a node without an address", node.address()))
-        .with_hint("check `cluster-announce-hostname` and `cluster-preferred-endpoint-type`")
+/// The client also fails the requests in flight if it cannot read the map of slots. Only an error
+/// about the keys proves that a script did not run.
+fn doubt_unless_refused(error: RedisError) -> RedisError {
+    let is_refusal =
+        matches!(error.code(), Some("MOVED" | "ASK" | "TRYAGAIN" | "CLUSTERDOWN" | "READONLY"));
+    if is_refusal { error } else { std::io::Error::other(error).into() }
+}
+
+/// Returns the addresses of the nodes that the client is connected to.
+async fn addresses(connection: &mut ClusterConnection, nodes: Nodes) -> RedisResult<Vec<Host>> {
+    let routing = RoutingInfo::MultiNode((nodes, Some(ResponsePolicy::Special)));
+    let responses = timeout(NODE_TIMEOUT, connection.route_command(redis::cmd("PING"), routing));
+    let responses = responses.await.map_err(std::io::Error::from)??;
+    let parse = |(address, _): (&Value, &Value)| {
+        let address: String = redis::from_redis_value_ref(address).ok()?;
+        let (name, port) = address.rsplit_once(':')?;
+        Some(Host { name: name.trim_matches(['[', ']']).to_owned(), port: port.parse().ok() })
+    };
+    Ok(responses.as_map_iter().into_iter().flatten().filter_map(parse).collect())
 }

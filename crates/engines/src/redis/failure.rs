@@ -11,19 +11,6 @@ pub(super) const REPLICAS_HINT: &str =
 pub(super) const SENTINEL_HINT: &str = "write `redis+sentinel://HOST,HOST/SERVICE`";
 pub(super) const CLUSTER_HINT: &str = "write `redis+cluster://HOST,HOST`";
 
-/// A failed request.
-pub(super) struct Failure {
-    pub(super) error: Error,
-    /// The cluster node that has the request's slot, as `host:port`, if the response named it.
-    pub(super) moved_to: Option<String>,
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        Self { error, moved_to: None }
-    }
-}
-
 /// Returns the error for a connection attempt that timed out.
 pub(super) fn connect_timeout_error(node: &Node) -> Error {
     let error = Error::new(ErrorKind::Unreachable, format!("{} cannot be reached", node.address()));
@@ -51,7 +38,7 @@ pub(super) fn unreplicated_error(node: &Node, count: RedisResult<u32>, replicas:
     };
     match count {
         Ok(count) => unknown(format!("reached only {count} of {replicas} replicas in time")),
-        Err(error) if code(&error) == "NOPERM" => from_redis(node, error, true).error,
+        Err(error) if code(&error) == "NOPERM" => from_redis(node.address(), error, true),
         Err(error) => unknown("failed before its replicas responded".to_owned()).with_source(error),
     }
 }
@@ -59,13 +46,13 @@ pub(super) fn unreplicated_error(node: &Node, count: RedisResult<u32>, replicas:
 /// Returns whether a new connection may avoid the error.
 pub(super) fn is_connection_error(error: &RedisError) -> bool {
     // After a failover, the host name may resolve to the new primary.
-    error.is_io_error() || code(error) == "READONLY"
+    error.is_io_error()
+        || error.kind() == Kind::ClusterConnectionNotFound
+        || code(error) == "READONLY"
 }
 
 /// Maps a Redis error. `was_sent` means that the server may have executed the request.
-pub(super) fn from_redis(node: &Node, error: RedisError, was_sent: bool) -> Failure {
-    let moved_to = error.redirect_node().filter(|_| code(&error) == "MOVED");
-    let moved_to = moved_to.map(|(address, _)| address.to_owned());
+pub(super) fn from_redis(address: &str, error: RedisError, was_sent: bool) -> Error {
     let (kind, what, hint) = match error.kind() {
         Kind::Io if was_sent => {
             (ErrorKind::Unknown, "closed the connection before it responded", "")
@@ -80,15 +67,20 @@ pub(super) fn from_redis(node: &Node, error: RedisError, was_sent: bool) -> Fail
             "presented an untrusted certificate",
             "pass the CA certificate in the URL: `?ca=FILE`",
         ),
-        Kind::Io => (ErrorKind::Unreachable, "cannot be reached", NOT_RUNNING_HINT),
+        Kind::Io | Kind::ClusterConnectionNotFound => {
+            (ErrorKind::Unreachable, "cannot be reached", NOT_RUNNING_HINT)
+        }
+        Kind::MasterNameNotFoundBySentinel => {
+            (ErrorKind::Unreachable, "is down, or is no longer the primary", "")
+        }
         Kind::AuthenticationFailed => describe_code("WRONGPASS"),
         Kind::RESP3NotSupported => {
             (ErrorKind::Unsupported, "is too old", "Althing needs Redis 6.0 or Valkey")
         }
         _ => describe_code(code(&error)),
     };
-    let mapped = Error::new(kind, format!("{} {what}", node.address())).with_source(error);
-    Failure { error: if hint.is_empty() { mapped } else { mapped.with_hint(hint) }, moved_to }
+    let mapped = Error::new(kind, format!("{address} {what}")).with_source(error);
+    if hint.is_empty() { mapped } else { mapped.with_hint(hint) }
 }
 
 /// Returns the Redis error code, such as `NOAUTH`.

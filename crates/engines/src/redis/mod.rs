@@ -19,10 +19,8 @@
 //! A lock that the server loses can be acquired again. Connecting determines what survives a
 //! restart or a failover, and reports it in the [`Guarantees`].
 //!
-//! **Sentinel and Cluster** only decide which node gets a script. The `redis` crate's clients for
-//! them are not used. Its cluster client repeats a request whose response was lost, sends scripts
-//! into a slot that is half moved, and keeps a node that hangs. Its sentinel client believes a
-//! sentinel that is cut off, and does not ask again while a connection is open.
+//! **Sentinel and Cluster** only decide which node gets a script. The `redis` crate's clients find
+//! that node. A request is sent again only if no node has executed it.
 //!
 //! **Redlock**, a majority of independent servers, is not supported. Such servers cannot agree on
 //! queue order, on the last permit of a semaphore or on a conditional write, and one that restarts
@@ -34,6 +32,7 @@ mod cluster;
 mod directory;
 mod entries;
 mod failure;
+mod link;
 mod messages;
 mod node;
 mod pubsub;

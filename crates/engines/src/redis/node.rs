@@ -1,32 +1,35 @@
-//! Connections to one Redis process, with timeouts and reconnection.
+//! Connections to one Redis process or one cluster, with timeouts and reconnection.
 
+use std::collections::{HashMap, HashSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use althing_engine_api::Error;
-use futures_util::future::try_join;
-use redis::aio::MultiplexedConnection;
+use althing_engine_api::{Error, sync};
+use futures_util::future::{BoxFuture, try_join};
+use redis::aio::AsyncPushSender;
+use redis::cluster_routing::Slot;
 use redis::{
     AsyncConnectionConfig, Client, Cmd, ConnectionAddr, FromRedisValue, PushInfo, PushKind,
-    RedisResult, ScriptInvocation,
+    RedisError, RedisResult,
 };
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use super::failure::{self, Failure};
+use super::cluster::Cluster;
+use super::failure;
+use super::link::{Call, Link};
 use super::pubsub::{Listener, PubSub};
-use super::replicas::Acknowledgements;
 use crate::runtime_probe::RuntimeProbe;
 
 /// Maximum duration of one request, including connecting.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The client of one server or sentinel. It replaces connections that become unusable.
+/// The client of one server, sentinel or cluster. It replaces connections that become unusable.
 pub(super) struct Node {
-    client: Client,
-    /// `host:port` or the socket path.
+    target: Target,
+    /// `host:port`, the socket path, or the seeds of a cluster.
     address: String,
     connect_timeout: Duration,
     events: Arc<Events>,
@@ -34,9 +37,18 @@ pub(super) struct Node {
     subscriptions: Mutex<Option<Connection>>,
     /// The number of times the command connection was replaced.
     breaks: AtomicU64,
-    /// Whether too few replicas acknowledged the last script.
-    lacks_replicas: AtomicBool,
+    /// Where too few replicas acknowledged the last script.
+    lacks_replicas: sync::Mutex<HashSet<Part>>,
 }
+
+/// What a [`Node`] connects to.
+pub(super) enum Target {
+    Single(Client),
+    Cluster(Cluster),
+}
+
+/// What can fail while the rest works: a slot of a cluster. Other targets fail as a whole.
+type Part = Option<Slot>;
 
 /// What all nodes of one client report to.
 #[derive(Debug, Default)]
@@ -44,6 +56,14 @@ pub(super) struct Events {
     pub(super) pubsub: Arc<PubSub>,
     /// The number of times that requests may have started to reach another server.
     pub(super) breaks: AtomicU64,
+}
+
+impl Events {
+    /// Makes holders check their claims, and waiters subscribe again.
+    pub(super) fn record_break(&self) {
+        self.breaks.fetch_add(1, Ordering::Relaxed);
+        self.pubsub.wake_all();
+    }
 }
 
 /// Subscriptions use a separate connection, because the server disconnects a subscribed client
@@ -57,12 +77,12 @@ enum ConnectionPurpose {
 /// A connection with its health state.
 #[derive(Clone)]
 struct Connection {
-    connection: MultiplexedConnection,
+    link: Link,
+    opened_at: Instant,
     is_retired: Arc<AtomicBool>,
     /// The time of the last response.
-    last_response: Arc<althing_engine_api::sync::Mutex<Instant>>,
+    last_response: Arc<sync::Mutex<HashMap<Part, Instant>>>,
     runtime_probe: Arc<RuntimeProbe>,
-    acknowledgements: Arc<Acknowledgements>,
     /// The node's reconnect count when this connection opened. Each reconnect can reach another
     /// server.
     breaks: u64,
@@ -75,21 +95,21 @@ impl Connection {
             && !self.runtime_probe.is_shut_down()
     }
 
-    fn last_response(&self) -> Instant {
-        *self.last_response.lock()
+    fn last_response(&self, part: Part) -> Instant {
+        self.last_response.lock().get(&part).copied().unwrap_or(self.opened_at)
     }
 
-    fn record_response(&self) {
-        *self.last_response.lock() = Instant::now();
+    fn record_response(&self, part: Part) {
+        self.last_response.lock().insert(part, Instant::now());
     }
 
     /// Returns `true` once no response has arrived for `long`, counted from now. Returns `false` if
     /// `deadline` comes first.
-    async fn wait_for_stall(&self, long: Duration, deadline: Instant) -> bool {
+    async fn wait_for_stall(&self, part: Part, long: Duration, deadline: Instant) -> bool {
         let mut since = Instant::now();
         while since + long < deadline {
             sleep_until(since + long).await;
-            let last_response = self.last_response();
+            let last_response = self.last_response(part);
             if last_response <= since {
                 return true;
             }
@@ -107,36 +127,54 @@ impl Node {
 
     /// Does not connect.
     pub(super) fn new(
-        client: Client,
+        target: Target,
         address: String,
         connect_timeout: Duration,
         events: Arc<Events>,
     ) -> Self {
         Self {
-            client,
+            target,
             address,
             connect_timeout,
             events,
             commands: Mutex::default(),
             subscriptions: Mutex::default(),
             breaks: AtomicU64::new(0),
-            lacks_replicas: AtomicBool::new(false),
+            lacks_replicas: sync::Mutex::default(),
         }
     }
 
-    /// Returns `host:port` or the socket path.
+    /// Returns the name in messages.
     pub(super) fn address(&self) -> &str {
         &self.address
     }
 
     pub(super) fn uses_tls(&self) -> bool {
-        let address = self.client.get_connection_info().addr();
-        matches!(address, ConnectionAddr::TcpTls { .. })
+        match &self.target {
+            Target::Single(client) => {
+                matches!(client.get_connection_info().addr(), ConnectionAddr::TcpTls { .. })
+            }
+            Target::Cluster(cluster) => cluster.uses_tls(),
+        }
     }
 
-    /// Returns whether too few replicas acknowledged the last script.
-    pub(super) fn lacks_replicas(&self) -> bool {
-        self.lacks_replicas.load(Ordering::Relaxed)
+    pub(super) const fn is_cluster(&self) -> bool {
+        matches!(self.target, Target::Cluster(_))
+    }
+
+    /// Returns the processes behind this node that accept writes: at least one.
+    pub(super) async fn primaries(self: Arc<Self>) -> Result<Vec<Arc<Self>>, Error> {
+        if let Target::Cluster(cluster) = &self.target
+            && let Link::Cluster(link) = self.connection(ConnectionPurpose::Commands).await?.link
+        {
+            return cluster.primaries(link).await.inspect_err(|_| self.reconnect());
+        }
+        Ok(vec![self])
+    }
+
+    /// Returns whether too few replicas acknowledged the last script on the keys of `root`.
+    pub(super) fn lacks_replicas(&self, root: &str) -> bool {
+        self.lacks_replicas.lock().contains(&self.part(root))
     }
 
     /// Makes the next requests use new connections.
@@ -144,68 +182,63 @@ impl Node {
         self.breaks.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Sends one command.
-    pub(super) async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Error> {
-        let query =
-            |mut open: Connection| async move { command.query_async(&mut open.connection).await };
-        self.send(ConnectionPurpose::Commands, query).await.map_err(|failure| failure.error)
+    /// Fails if the process rejects a connection.
+    pub(super) fn check_login(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async { self.connection(ConnectionPurpose::Commands).await.map(drop) })
     }
 
-    /// Runs a script, and waits until this number of replicas has its writes.
-    pub(super) async fn run<T: FromRedisValue>(
-        &self,
-        script: &ScriptInvocation<'_>,
-        replicas: u32,
-    ) -> Result<T, Failure> {
-        let run = |mut open: Connection| async move {
-            let result: T = script.invoke_async(&mut open.connection).await?;
-            Ok((result, open.acknowledgements.wait(&mut open.connection, replicas).await))
-        };
-        let (result, acknowledged) = self.send(ConnectionPurpose::Commands, run).await?;
-        let is_replicated = acknowledged.as_ref().is_ok_and(|count| *count >= replicas);
-        self.lacks_replicas.store(!is_replicated, Ordering::Relaxed);
-        if is_replicated {
-            Ok(result)
-        } else {
-            Err(failure::unreplicated_error(self, acknowledged, replicas).into())
+    /// Sends one command.
+    pub(super) async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Error> {
+        self.send(ConnectionPurpose::Commands, None, |link| link.query(command)).await
+    }
+
+    /// Runs a script, and waits until enough replicas have its writes.
+    pub(super) async fn run<T: FromRedisValue>(&self, call: &Call<'_>) -> Result<T, Error> {
+        let part = self.part(call.root);
+        let (result, acknowledged) =
+            self.send(ConnectionPurpose::Commands, part, |link| link.run(call)).await?;
+        if !acknowledged.as_ref().is_ok_and(|count| *count >= call.replicas) {
+            self.lacks_replicas.lock().insert(part);
+            return Err(failure::unreplicated_error(self, acknowledged, call.replicas));
         }
+        self.lacks_replicas.lock().remove(&part);
+        T::from_redis_value(result)
+            .map_err(|error| failure::from_redis(&self.address, error.into(), true))
     }
 
     /// Subscribes to the listener's channels and unsubscribes from unused ones.
-    pub(super) async fn subscribe(&self, listener: &Listener) -> Result<(), Failure> {
-        let subscribe = |Connection { mut connection, .. }| {
-            let mut other = connection.clone();
-            async move {
-                let unsubscribe = self.events.pubsub.take_unused();
-                let leave = async {
-                    if !unsubscribe.channels().is_empty() {
-                        other.unsubscribe(unsubscribe.channels()).await?;
-                    }
-                    unsubscribe.confirm();
-                    Ok(())
-                };
-                try_join(leave, connection.subscribe(listener.channels())).await.map(|_| ())
-            }
+    pub(super) async fn subscribe(&self, listener: &Listener) -> Result<(), Error> {
+        let subscribe = |link: Link| async move {
+            let (unsubscribe, other) = (self.events.pubsub.take_unused(), link.clone());
+            let leave = async {
+                other.unsubscribe(unsubscribe.channels()).await?;
+                unsubscribe.confirm();
+                Ok(())
+            };
+            try_join(leave, link.subscribe(listener.channels())).await.map(|_| ())
         };
-        self.send(ConnectionPurpose::Subscriptions, subscribe).await
+        let part = listener.channels().first().and_then(|channel| self.part(channel));
+        self.send(ConnectionPurpose::Subscriptions, part, subscribe).await
+    }
+
+    fn part(&self, key: &str) -> Part {
+        self.is_cluster().then(|| Slot::for_key(key))
     }
 
     /// Sends one request. It completes or fails within [`REQUEST_TIMEOUT`].
     async fn send<T, Response: Future<Output = RedisResult<T>>>(
         &self,
         purpose: ConnectionPurpose,
-        request: impl FnOnce(Connection) -> Response,
-    ) -> Result<T, Failure> {
+        part: Part,
+        request: impl FnOnce(Link) -> Response,
+    ) -> Result<T, Error> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
-        let connected = timeout(self.connect_timeout, self.get_or_connect(purpose)).await;
-        let connection = connected
-            .map_err(|_| failure::connect_timeout_error(self))?
-            .map_err(|error| failure::from_redis(self, error, false))?;
-        let mut response = pin!(request(connection.clone()));
+        let connection = self.connection(purpose).await?;
+        let mut response = pin!(request(connection.link.clone()));
         let outcome = tokio::select! {
             biased;
             response = &mut response => Ok(response),
-            has_stalled = connection.wait_for_stall(Self::STALL_TIMEOUT, deadline) => {
+            has_stalled = connection.wait_for_stall(part, Self::STALL_TIMEOUT, deadline) => {
                 if has_stalled {
                     self.retire(&connection.is_retired);
                 }
@@ -213,17 +246,32 @@ impl Node {
             }
         };
         let response = outcome.map_err(|_| failure::response_timeout_error(self))?;
-        connection.record_response();
+        connection.record_response(part);
         response.map_err(|error| {
-            if failure::is_connection_error(&error) {
-                self.retire(&connection.is_retired);
-            }
-            failure::from_redis(self, error, true)
+            self.record_error(&connection, &error);
+            failure::from_redis(&self.address, error, true)
         })
     }
 
+    fn record_error(&self, connection: &Connection, error: &RedisError) {
+        // A cluster client keeps asking a node that is cut off from the others. A new client may
+        // ask another.
+        let is_cut_off = error.code() == Some("CLUSTERDOWN")
+            && connection.opened_at.elapsed() > Self::STALL_TIMEOUT;
+        if is_cut_off || failure::is_connection_error(error) {
+            self.retire(&connection.is_retired);
+        } else if error.code() == Some("MOVED") {
+            self.events.record_break();
+        }
+    }
+
+    async fn connection(&self, purpose: ConnectionPurpose) -> Result<Connection, Error> {
+        let connected = timeout(self.connect_timeout, self.get_or_connect(purpose)).await;
+        connected.map_err(|_| failure::connect_timeout_error(self))?
+    }
+
     /// Returns the connection for `purpose`, opening one if there is no usable one.
-    async fn get_or_connect(&self, purpose: ConnectionPurpose) -> RedisResult<Connection> {
+    async fn get_or_connect(&self, purpose: ConnectionPurpose) -> Result<Connection, Error> {
         let mut current = match purpose {
             ConnectionPurpose::Commands => self.commands.lock().await,
             ConnectionPurpose::Subscriptions => self.subscriptions.lock().await,
@@ -242,11 +290,7 @@ impl Node {
             pubsub.dispatch(&push);
             Ok::<_, std::convert::Infallible>(())
         };
-        let config = AsyncConnectionConfig::new()
-            .set_connection_timeout(None)
-            .set_response_timeout(None)
-            .set_push_sender(dispatch);
-        let connection = self.client.get_multiplexed_async_connection_with_config(&config).await?;
+        let link = self.connect(dispatch).await?;
         if current.is_some() {
             if purpose == ConnectionPurpose::Commands {
                 self.breaks.fetch_add(1, Ordering::Relaxed);
@@ -256,14 +300,31 @@ impl Node {
             self.events.pubsub.wake_all();
         }
         let open = Connection {
-            connection,
+            link,
+            opened_at: Instant::now(),
             is_retired,
-            last_response: Arc::new(althing_engine_api::sync::Mutex::new(Instant::now())),
+            last_response: Arc::default(),
             runtime_probe: Arc::new(RuntimeProbe::current()),
-            acknowledgements: Arc::default(),
             breaks: self.breaks.load(Ordering::Relaxed),
         };
         Ok(current.insert(open).clone())
+    }
+
+    async fn connect(&self, pushes: impl AsyncPushSender) -> Result<Link, Error> {
+        let client = match &self.target {
+            Target::Single(client) => client,
+            Target::Cluster(cluster) => {
+                return Box::pin(cluster.connect(pushes)).await.map(Link::Cluster);
+            }
+        };
+        let config = AsyncConnectionConfig::new()
+            .set_connection_timeout(None)
+            .set_response_timeout(None)
+            .set_push_sender(pushes);
+        match client.get_multiplexed_async_connection_with_config(&config).await {
+            Ok(connection) => Ok(Link::Single(connection, Arc::default())),
+            Err(error) => Err(failure::from_redis(&self.address, error, false)),
+        }
     }
 
     /// Stops using a connection for new requests. Pending requests may still complete.

@@ -2,12 +2,16 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
+use redis::{Cmd, RedisResult};
 use tokio::sync::Mutex;
 
 /// Maximum wait for replicas, in milliseconds.
 const WAIT_MS: u32 = 3000;
+
+pub(super) fn wait_command(replicas: u32) -> Cmd {
+    redis::cmd("WAIT").arg(replicas).arg(WAIT_MS).take()
+}
 
 /// The `WAIT` commands of one connection. `WAIT` covers the earlier writes of its own connection
 /// only, and blocks that connection, so concurrent requests share one.
@@ -34,8 +38,7 @@ impl Acknowledgements {
         let mut last = self.last.lock().await;
         if last.0 < number {
             let written = self.written.load(Ordering::SeqCst);
-            let mut wait = redis::cmd("WAIT");
-            *last = (written, wait.arg(replicas).arg(WAIT_MS).query_async(connection).await?);
+            *last = (written, wait_command(replicas).query_async(connection).await?);
         }
         Ok(last.1)
     }

@@ -1,19 +1,22 @@
 //! Finds the primary through Redis Sentinel.
 //!
-//! A primary that is cut off from its sentinels keeps accepting writes after they have replaced it,
-//! and its connections stay open. The client therefore relies on an address for one second only.
-//! It believes only a sentinel that reaches a majority of the others, because a sentinel that is
-//! cut off with the old primary keeps naming it.
+//! The `redis` crate's sentinel client finds the primary and checks its role. It does not notice
+//! that the sentinels replace a primary that is cut off, which keeps its connections open and keeps
+//! accepting writes. This module therefore has the address confirmed once it is a second old. Only
+//! a sentinel that reaches a majority of the others counts, because a sentinel that is cut off with
+//! the old primary keeps naming it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use althing_engine_api::{EngineUrl, Error, ErrorKind, Host};
+use redis::sentinel::{SentinelClientBuilder, SentinelServerType};
+use redis::{Client, ConnectionAddr, RedisResult, TlsMode};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::access::{Access, PORT, input_error};
+use super::access::{Access, PORT, input_error, tcp_settings};
 use super::failure::{self, SENTINEL_HINT};
 use super::node::{Node, REQUEST_TIMEOUT};
 
@@ -27,6 +30,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Sentinels {
     service: String,
     access: Access,
+    to_sentinels: Access,
     state: Mutex<State>,
     /// Whether a request to the primary has failed since the last answer.
     is_doubted: AtomicBool,
@@ -34,7 +38,7 @@ pub(super) struct Sentinels {
 
 struct State {
     /// The first is asked until it fails, so that two opinions do not alternate in a failover.
-    sentinels: Vec<Arc<Node>>,
+    sentinels: Vec<(Host, Arc<Node>)>,
     /// The primary, and the time at which the client last asked for it.
     primary: Option<(Arc<Node>, Instant)>,
 }
@@ -49,11 +53,15 @@ impl Sentinels {
             let message = "the URL needs the sentinels and the name of the service";
             return Err(input_error(message).with_hint(SENTINEL_HINT));
         }
-        let sentinels = url.hosts().iter().map(|host| to_sentinels.node(host, SENTINEL_PORT));
-        let state = State { sentinels: sentinels.collect::<Result<_, _>>()?, primary: None };
+        let sentinels = url
+            .hosts()
+            .iter()
+            .map(|host| Ok((host.clone(), to_sentinels.node(host, SENTINEL_PORT)?)));
+        let state = State { sentinels: sentinels.collect::<Result<_, Error>>()?, primary: None };
         Ok(Self {
             service: service.to_owned(),
             access: access.with_database(database)?,
+            to_sentinels,
             state: Mutex::new(state),
             is_doubted: AtomicBool::new(false),
         })
@@ -83,14 +91,14 @@ impl Sentinels {
         let mut errors = Vec::new();
         for _ in 0..state.sentinels.len() {
             let asked_at = Instant::now();
-            match self.ask(&state.sentinels[0]).await {
-                Ok(host) => {
-                    let primary = match &state.primary {
-                        Some((known, _)) if known.address() == host.with_port(PORT) => {
-                            known.clone()
-                        }
-                        _ => self.access.node(&host, PORT)?,
-                    };
+            let ((host, sentinel), known) = (&state.sentinels[0], state.primary.as_ref());
+            let found = match (self.ask(sentinel).await, known) {
+                (Ok(named), Some((known, _))) if known.address() == named => Ok(known.clone()),
+                (Ok(named), _) => Box::pin(self.discover(host, &named)).await,
+                (Err(error), _) => Err(error),
+            };
+            match found {
+                Ok(primary) => {
                     state.primary = Some((primary.clone(), asked_at));
                     return Ok(primary);
                 }
@@ -104,7 +112,58 @@ impl Sentinels {
         Err(error.expect("the URL has a sentinel"))
     }
 
-    async fn ask(&self, sentinel: &Node) -> Result<Host, Error> {
+    /// Returns the primary that the crate's client finds through `sentinel`, which has just named
+    /// the address `named`.
+    async fn discover(&self, sentinel: &Host, named: &str) -> Result<Arc<Node>, Error> {
+        let client = self.find_client(sentinel).await.map_err(|error| match error.code() {
+            Some("NOPERM") => explain_denial(failure::from_redis(
+                &sentinel.with_port(SENTINEL_PORT),
+                error,
+                false,
+            )),
+            _ => failure::from_redis(named, error, false),
+        })?;
+        let address = match client.get_connection_info().addr() {
+            ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
+                Host { name: host.clone(), port: Some(*port) }.with_port(PORT)
+            }
+            other => other.to_string(),
+        };
+        self.access.events().record_break();
+        Ok(self.access.node_of(client, address))
+    }
+
+    async fn find_client(&self, sentinel: &Host) -> RedisResult<Client> {
+        let (server, finder) = (self.access.settings(), self.to_sentinels.settings());
+        let sentinels = [self.to_sentinels.address(sentinel, SENTINEL_PORT)];
+        let mut builder =
+            SentinelClientBuilder::new(sentinels, &self.service, SentinelServerType::Master)?
+                .set_client_to_redis_db(server.db())
+                .set_client_to_redis_protocol(server.protocol())
+                .set_client_to_redis_tcp_settings(tcp_settings());
+        if let Some(user) = server.username() {
+            builder = builder.set_client_to_redis_username(user);
+        }
+        if let Some(password) = server.password() {
+            builder = builder.set_client_to_redis_password(password);
+        }
+        if let Some(user) = finder.username() {
+            builder = builder.set_client_to_sentinel_username(user);
+        }
+        if let Some(password) = finder.password() {
+            builder = builder.set_client_to_sentinel_password(password);
+        }
+        if let Some(certificates) = self.access.certificates() {
+            builder = builder
+                .set_client_to_redis_tls_mode(TlsMode::Secure)
+                .set_client_to_redis_certificates(certificates.clone())
+                .set_client_to_sentinel_certificates(certificates.clone());
+        }
+        builder.build()?.async_get_client().await
+    }
+
+    /// Returns the address of the primary, if `sentinel` reaches a majority.
+    async fn ask(&self, sentinel: &Node) -> Result<String, Error> {
         let command = |name| redis::cmd("SENTINEL").arg(name).arg(&self.service).take();
         let ask = async {
             sentinel.query::<()>(&command("CKQUORUM")).await?;
@@ -112,7 +171,7 @@ impl Sentinels {
         };
         let answer = timeout(ANSWER_TIMEOUT, ask).await;
         match answer.inspect_err(|_| sentinel.reconnect()) {
-            Ok(Ok((name, port))) => Ok(Host { name, port: Some(port) }),
+            Ok(Ok((name, port))) => Ok(Host { name, port: Some(port) }.with_port(PORT)),
             Ok(Err(error)) if error.kind() == ErrorKind::Denied => Err(explain_denial(error)),
             Ok(Err(error)) if error.kind() != ErrorKind::Unknown => Err(error),
             // The caller's own request was not sent.
@@ -128,6 +187,6 @@ fn explain_denial(error: Error) -> Error {
     }
     error.with_hint(
         "the sentinels have their own login, `?sentinel_user=NAME&sentinel_password=PASSWORD`, \
-         which needs `+sentinel|ckquorum +sentinel|get-master-addr-by-name`",
+         which needs `+role +sentinel|masters +sentinel|ckquorum +sentinel|get-master-addr-by-name`",
     )
 }

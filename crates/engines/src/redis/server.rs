@@ -2,20 +2,20 @@
 //! name, or a shard of a cluster.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use althing_engine_api::queue::GroupName;
-use althing_engine_api::sync::Mutex;
 use althing_engine_api::{EngineUrl, Error, ErrorKind, Host};
 use redis::{FromRedisValue, Script, ToRedisArgs};
 use tokio::time::{Instant, sleep};
 
 use super::access::{Access, PORT, input_error};
 use super::cluster::Cluster;
-use super::failure::{Failure, REPLICAS_HINT};
-use super::node::{Events, Node, REQUEST_TIMEOUT};
+use super::failure::REPLICAS_HINT;
+use super::link::Call;
+use super::node::{Events, Node, REQUEST_TIMEOUT, Target};
 use super::pubsub::Listener;
 use super::sentinel::Sentinels;
 
@@ -40,14 +40,12 @@ pub(super) struct Server {
     /// A script that changes nothing.
     probe: Script,
     events: Arc<Events>,
-    /// The node that last served `root`.
-    home: Mutex<Weak<Node>>,
 }
 
 enum Topology {
     Single(Arc<Node>),
     Sentinel(Sentinels),
-    Cluster(Cluster),
+    Cluster(Arc<Node>),
 }
 
 impl Server {
@@ -73,7 +71,6 @@ impl Server {
             probe: build_script(&topology, replicas, "return respond()"),
             topology,
             events,
-            home: Mutex::default(),
         })
     }
 
@@ -116,10 +113,7 @@ impl Server {
 
     /// Returns the nodes that accept writes now: at least one.
     pub(super) async fn primaries(&self) -> Result<Vec<Arc<Node>>, Error> {
-        match &self.topology {
-            Topology::Cluster(cluster) => cluster.primaries().await,
-            _ => Ok(vec![self.node_for(&self.root).await?]),
-        }
+        self.node().await?.primaries().await
     }
 
     /// Returns the script that runs `prelude.lua` and then `body`.
@@ -145,14 +139,15 @@ impl Server {
         arguments: impl ToRedisArgs,
     ) -> Result<T, Error> {
         let mut invocation = script.key(root);
-        let invocation = &*invocation.arg(operation).arg(arguments);
+        invocation.arg(operation).arg(arguments);
+        let call = &Call { script, invocation, root, replicas: self.replicas };
         let run = |node: Arc<Node>| async move {
-            if node.lacks_replicas() {
+            if node.lacks_replicas(root) {
                 self.check_replicas(&node, root).await?;
             }
-            node.run(invocation, self.replicas).await
+            node.run(call).await
         };
-        self.route(root, run).await
+        self.route(run).await
     }
 
     /// Registers a listener for messages on these channels that start with `prefix`. Sends no
@@ -175,90 +170,53 @@ impl Server {
     /// Subscribes to the listener's channels. Afterwards the listener gets every message, or is
     /// woken to subscribe again.
     ///
-    /// A cluster passes each message to all nodes, so one node serves all subscriptions, also while
-    /// slots move.
+    /// A cluster passes each message to all nodes, so a subscription outlasts a move of its slot.
     pub(super) async fn subscribe(&self, listener: &Listener) -> Result<(), Error> {
-        self.route(&self.root, |node| async move { node.subscribe(listener).await }).await
+        self.route(|node| async move { node.subscribe(listener).await }).await
     }
 
     /// Keeps requests from a node whose replicas are missing. Otherwise each claim would use up an
     /// attempt of messages that no consumer gets, and each repeated send would store a copy.
-    async fn check_replicas(&self, node: &Node, root: &str) -> Result<(), Failure> {
-        match node.run(&self.probe.key(root), self.replicas).await {
-            Err(Failure { error, .. }) if error.kind() == ErrorKind::Unknown => {
-                let refused = Error::new(ErrorKind::Unreachable, error.message());
-                Err(refused.with_hint(REPLICAS_HINT).into())
+    async fn check_replicas(&self, node: &Node, root: &str) -> Result<(), Error> {
+        let (script, replicas) = (&self.probe, self.replicas);
+        match node.run(&Call { script, invocation: script.key(root), root, replicas }).await {
+            Err(error) if error.kind() == ErrorKind::Unknown => {
+                Err(Error::new(ErrorKind::Unreachable, error.message()).with_hint(REPLICAS_HINT))
             }
             checked => checked,
         }
     }
 
-    /// Sends a request to the node of `root`. Tries other nodes for a while, but never after the
-    /// request may have been executed.
-    async fn route<T, Response: Future<Output = Result<T, Failure>>>(
+    /// Sends a request. During a failover it tries again for a while, but never after the request
+    /// may have been executed.
+    async fn route<T, Response: Future<Output = Result<T, Error>>>(
         &self,
-        root: &str,
         request: impl Fn(Arc<Node>) -> Response,
     ) -> Result<T, Error> {
-        let (start, mut was_moved) = (Instant::now(), false);
+        let start = Instant::now();
         loop {
-            let failure = match self.node_for(root).await {
-                Ok(node) => match request(node.clone()).await {
-                    Ok(response) => {
-                        self.record_success(root, &node);
-                        return Ok(response);
-                    }
-                    Err(failure) => self.record_failure(root, &node, failure)?,
-                },
-                Err(error) => error.into(),
+            let error = match async { request(self.node().await?).await }.await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
             };
+            if let Topology::Sentinel(sentinels) = &self.topology
+                && error.is_transient()
+            {
+                sentinels.doubt();
+            }
             let may_retry = self.follows_failovers() && start.elapsed() < RETRY_PERIOD;
-            if !may_retry || failure.error.kind() != ErrorKind::Unreachable {
-                return Err(failure.error);
+            if !may_retry || error.kind() != ErrorKind::Unreachable {
+                return Err(error);
             }
-            // Two nodes can name each other for a moment.
-            if failure.moved_to.is_none() || was_moved {
-                sleep(RETRY_PAUSE).await;
-            }
-            was_moved = failure.moved_to.is_some();
+            sleep(RETRY_PAUSE).await;
         }
     }
 
-    async fn node_for(&self, root: &str) -> Result<Arc<Node>, Error> {
+    async fn node(&self) -> Result<Arc<Node>, Error> {
         match &self.topology {
-            Topology::Single(node) => Ok(node.clone()),
+            Topology::Single(node) | Topology::Cluster(node) => Ok(node.clone()),
             Topology::Sentinel(sentinels) => sentinels.primary().await,
-            Topology::Cluster(cluster) => Ok(cluster.node_for(root)),
         }
-    }
-
-    /// If the locks are on another node now, makes holders check their claims, and waiters
-    /// subscribe there.
-    fn record_success(&self, root: &str, node: &Arc<Node>) {
-        if !self.follows_failovers() || root != self.root {
-            return;
-        }
-        let node = Arc::downgrade(node);
-        if !std::mem::replace(&mut *self.home.lock(), node.clone()).ptr_eq(&node) {
-            self.events.breaks.fetch_add(1, Ordering::Relaxed);
-            self.events.pubsub.wake_all();
-        }
-    }
-
-    fn record_failure(
-        &self,
-        root: &str,
-        node: &Arc<Node>,
-        failure: Failure,
-    ) -> Result<Failure, Error> {
-        match (&self.topology, &failure.moved_to) {
-            _ if !failure.error.is_transient() => {}
-            (Topology::Single(_), _) => {}
-            (Topology::Sentinel(sentinels), _) => sentinels.doubt(),
-            (Topology::Cluster(cluster), Some(address)) => cluster.follow(root, node, address)?,
-            (Topology::Cluster(cluster), None) => cluster.avoid(root, node),
-        }
-        Ok(failure)
     }
 }
 
@@ -266,13 +224,16 @@ althing_engine_api::debug_fields!(Server, description, root);
 
 impl Topology {
     fn new(url: &mut EngineUrl, events: Arc<Events>) -> Result<Self, Error> {
-        if url.scheme().contains('+') {
+        if url.scheme().ends_with("+sentinel") {
             let access = Access::new(url, FAILOVER_CONNECT_TIMEOUT, events)?;
-            return if url.scheme().ends_with("+sentinel") {
-                Sentinels::new(url, access).map(Self::Sentinel)
-            } else {
-                Cluster::new(url, access).map(Self::Cluster)
-            };
+            return Sentinels::new(url, access).map(Self::Sentinel);
+        }
+        if url.scheme().ends_with("+cluster") {
+            let access = Access::new(url, FAILOVER_CONNECT_TIMEOUT, Arc::default())?;
+            let cluster = Cluster::new(url, access)?;
+            let name = cluster.name();
+            let node = Node::new(Target::Cluster(cluster), name, REQUEST_TIMEOUT, events);
+            return Ok(Self::Cluster(Arc::new(node)));
         }
         let access = Access::new(url, REQUEST_TIMEOUT, events)?;
         let access = access.with_database(url.path().trim_matches('/'))?;

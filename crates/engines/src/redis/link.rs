@@ -1,0 +1,70 @@
+//! The two kinds of connection: to one process, or to all nodes of a cluster.
+
+use std::sync::Arc;
+
+use futures_util::future::try_join_all;
+use redis::aio::MultiplexedConnection;
+use redis::cluster_async::ClusterConnection;
+use redis::{Cmd, FromRedisValue, RedisResult, Script, ScriptInvocation, Value};
+
+use super::cluster;
+use super::replicas::Acknowledgements;
+
+/// One call of a script.
+pub(super) struct Call<'a> {
+    pub(super) script: &'a Script,
+    pub(super) invocation: ScriptInvocation<'a>,
+    /// The start of all keys that the script uses.
+    pub(super) root: &'a str,
+    /// The number of replicas that must have its writes.
+    pub(super) replicas: u32,
+}
+
+#[derive(Clone)]
+pub(super) enum Link {
+    Single(MultiplexedConnection, Arc<Acknowledgements>),
+    Cluster(ClusterConnection),
+}
+
+impl Link {
+    pub(super) async fn query<T: FromRedisValue>(self, command: &Cmd) -> RedisResult<T> {
+        match self {
+            Self::Single(mut connection, _) => command.query_async(&mut connection).await,
+            Self::Cluster(mut connection) => command.query_async(&mut connection).await,
+        }
+    }
+
+    /// Returns the script's result, and the number of replicas that have its writes.
+    pub(super) async fn run(self, call: &Call<'_>) -> RedisResult<(Value, RedisResult<u32>)> {
+        match self {
+            Self::Single(mut connection, acknowledgements) => {
+                let result = call.invocation.invoke_async(&mut connection).await?;
+                Ok((result, acknowledgements.wait(&mut connection, call.replicas).await))
+            }
+            Self::Cluster(mut connection) => cluster::run(&mut connection, call).await,
+        }
+    }
+
+    /// The channels must share a hash tag.
+    pub(super) async fn subscribe(self, channels: &[String]) -> RedisResult<()> {
+        match self {
+            Self::Single(mut connection, _) => connection.subscribe(channels).await,
+            Self::Cluster(mut connection) => connection.subscribe(channels).await,
+        }
+    }
+
+    pub(super) async fn unsubscribe(self, channels: &[String]) -> RedisResult<()> {
+        match self {
+            _ if channels.is_empty() => Ok(()),
+            Self::Single(mut connection, _) => connection.unsubscribe(channels).await,
+            // The client sends a command to the node of its first channel.
+            Self::Cluster(connection) => {
+                let leave = |channel| {
+                    let mut connection = connection.clone();
+                    async move { connection.unsubscribe(channel).await }
+                };
+                try_join_all(channels.iter().map(leave)).await.map(drop)
+            }
+        }
+    }
+}
