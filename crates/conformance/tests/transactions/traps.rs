@@ -157,6 +157,8 @@ pub(crate) async fn a_branch_with_an_open_connection_stays_in_doubt(bank: &Bank)
     let mut owner = mysql_async::Conn::from_url(bank.mysql.url()).await.expect("it exists");
     let name = format!("'{id}','1',1634497640");
     for statement in [
+        // By default, MySQL detaches a prepared branch from its connection. MariaDB skips this.
+        "/*!80029 SET SESSION xa_detach_on_prepare = OFF */".to_owned(),
         format!("XA START {name}"),
         format!("INSERT INTO journal VALUES ('{id}', 0)"),
         format!("INSERT INTO althing_transactions (id) VALUES ('{id}:1')"),
