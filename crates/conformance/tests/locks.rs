@@ -10,17 +10,17 @@ fn main() -> std::process::ExitCode {
         ("sqlite", servers::sqlite),
         ("postgres", servers::postgres),
         ("postgres_advisory", servers::postgres_advisory),
-        ("mysql", servers::oracle_mysql),
         ("mariadb", servers::mysql),
         ("redis", servers::redis),
-        ("redis_sentinel", || Some(RedisSetup::redis()?.sentinel())),
-        ("redis_cluster", || Some(RedisSetup::redis()?.cluster())),
         ("zookeeper", servers::zookeeper),
         ("etcd", servers::etcd),
         ("althing_raft", || Some(servers::althing("raft"))),
         ("althing_paxos", || Some(servers::althing("paxos"))),
     ];
     if std::env::var_os("ALTHING_SOAK").is_some() {
+        engines.push(("mysql", servers::oracle_mysql));
+        engines.push(("redis_sentinel", || Some(RedisSetup::redis()?.sentinel())));
+        engines.push(("redis_cluster", || Some(RedisSetup::redis()?.cluster())));
         engines.push(("valkey", || Some(RedisSetup::valkey()?.single())));
         engines.push(("valkey_sentinel", || Some(RedisSetup::valkey()?.sentinel())));
         engines.push(("valkey_cluster", || Some(RedisSetup::valkey()?.cluster())));

@@ -16,11 +16,8 @@ fn main() -> ExitCode {
         ("memory", || Some(Deployment::local("mem:"))),
         ("sqlite", servers::sqlite),
         ("postgres", servers::postgres),
-        ("mysql", servers::oracle_mysql),
         ("mariadb", servers::mysql),
         ("redis", servers::redis),
-        ("redis_sentinel", || Some(RedisSetup::redis()?.sentinel())),
-        ("redis_cluster", || Some(RedisSetup::redis()?.cluster())),
         ("etcd", servers::etcd),
         ("althing", || Some(servers::althing("raft"))),
         ("nats", servers::nats),
@@ -28,6 +25,9 @@ fn main() -> ExitCode {
         ("kafka", servers::kafka),
     ];
     if std::env::var_os("ALTHING_SOAK").is_some() {
+        engines.push(("mysql", servers::oracle_mysql));
+        engines.push(("redis_sentinel", || Some(RedisSetup::redis()?.sentinel())));
+        engines.push(("redis_cluster", || Some(RedisSetup::redis()?.cluster())));
         engines.push(("valkey", || Some(RedisSetup::valkey()?.single())));
         engines.push(("valkey_sentinel", || Some(RedisSetup::valkey()?.sentinel())));
         engines.push(("valkey_cluster", || Some(RedisSetup::valkey()?.cluster())));

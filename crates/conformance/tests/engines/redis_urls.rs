@@ -4,6 +4,8 @@ use althing::{Althing, Error, ErrorKind};
 use althing_conformance::servers::RedisSetup;
 use althing_conformance::{connect, retry};
 
+use crate::redis_failover::{products, redis_in_soak};
+
 /// Checks the first error that a starting server cannot cause.
 async fn assert_refused(url: &str, kind: ErrorKind, advice: &str) {
     let refused: Error = retry(async || match Althing::connect(url).await {
@@ -57,7 +59,7 @@ async fn an_incomplete_url_says_what_to_write() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_url_of_the_wrong_topology_says_what_to_write() {
-    for setup in RedisSetup::redis().into_iter().chain(RedisSetup::valkey()) {
+    for setup in products() {
         let (monitored, cluster) = (setup.sentinel(), setup.cluster());
         let (addresses, node) = (monitored.addresses(), &cluster.addresses()[0]);
         let (server, sentinel) = (&addresses[0], &addresses[3]);
@@ -102,7 +104,7 @@ async fn client_certificates_and_the_documented_user_work_on_every_topology() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sentinels_have_their_own_login_and_the_layout_of_one_server() {
-    let Some(setup) = RedisSetup::redis() else { return };
+    let Some(setup) = redis_in_soak() else { return };
     let setup = setup.with_settings(&["--user", "app", "on", ">secret-a", "~*", "&*", "+@all"]);
     let deployment = setup.sentinel();
     let addresses = deployment.addresses();

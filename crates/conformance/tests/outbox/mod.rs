@@ -34,7 +34,6 @@ pub(crate) fn run() -> bool {
             let sqlx = sqlx::PgConnection::connect(&url).await.expect("it connects");
             check_database(&url, native, sqlx).await;
         }),
-        trial("mysql_relays_what_commits", servers::oracle_mysql, check_mysql),
         trial("mariadb_relays_what_commits", servers::mysql, check_mysql),
         trial("a_failing_queue_holds_up_no_other", servers::postgres, async |database| {
             a_failing_queue_holds_up_no_other(&database.url()).await;
@@ -52,6 +51,9 @@ pub(crate) fn run() -> bool {
             println!("{}; killed {:?}", shop.finish().await, shop.kills);
         }),
     ];
+    if std::env::var_os("ALTHING_SOAK").is_some() {
+        trials.push(trial("mysql_relays_what_commits", servers::oracle_mysql, check_mysql));
+    }
     trials.retain(|trial| !arguments.is_filtered_out(trial));
     trials.is_empty() || !libtest_mimic::run(&arguments, trials).has_failed()
 }

@@ -77,15 +77,15 @@ fn main() -> ExitCode {
     if let Some(code) = run_coordinator_if_child() {
         return code;
     }
-    let is_soak = std::env::var_os("ALTHING_SOAK").is_some();
-    let on_mariadb = run_on(("", servers::mysql), |_| true);
-    // Each test with its own servers would initialize MySQL again.
-    let is_quick = |test: &Test| matches!(test, Test::Together(_));
-    let on_mysql = run_on(("mysql::", servers::oracle_mysql), |test| is_soak || is_quick(test));
+    let on_mariadb = run_on(("", servers::mysql));
+    if std::env::var_os("ALTHING_SOAK").is_none() {
+        return on_mariadb;
+    }
+    let on_mysql = run_on(("mysql::", servers::oracle_mysql));
     if on_mariadb == ExitCode::SUCCESS { on_mysql } else { on_mariadb }
 }
 
-fn run_on((prefix, start): Engine, is_selected: impl Fn(&Test) -> bool) -> ExitCode {
+fn run_on((prefix, start): Engine) -> ExitCode {
     let shared: Arc<OnceLock<Option<Bank>>> = Arc::default();
     let trial = |(name, test): &'static (&str, Test)| {
         let shared = shared.clone();
@@ -110,7 +110,7 @@ fn run_on((prefix, start): Engine, is_selected: impl Fn(&Test) -> bool) -> ExitC
     let mut arguments = Arguments::from_args();
     // The tests mostly wait for a disk or a restarting server.
     arguments.test_threads.get_or_insert(4);
-    let trials = TESTS.iter().filter(|(_, test)| is_selected(test)).map(trial).collect();
+    let trials = TESTS.iter().map(trial).collect();
     let run = || libtest_mimic::run(&arguments, trials).exit_code();
     let conclusion = catch_unwind(AssertUnwindSafe(run));
     // Stop the shared servers even after a panic.

@@ -1,4 +1,6 @@
 //! Failovers of Redis Sentinel and Redis Cluster, and resharding.
+//!
+//! Without `ALTHING_SOAK`, only one failover of Sentinel and one resharding run.
 
 mod load;
 
@@ -12,10 +14,25 @@ use tokio::time::{sleep, timeout};
 
 use load::{Load, QUEUES};
 
+fn is_soak() -> bool {
+    std::env::var_os("ALTHING_SOAK").is_some()
+}
+
 /// Returns Redis, and in a soak also Valkey.
+pub(crate) fn products() -> impl Iterator<Item = RedisSetup> {
+    RedisSetup::redis().into_iter().chain(is_soak().then(RedisSetup::valkey).flatten())
+}
+
 fn setups() -> impl Iterator<Item = RedisSetup> {
-    let valkey = std::env::var_os("ALTHING_SOAK").and_then(|_| RedisSetup::valkey());
-    RedisSetup::redis().into_iter().chain(valkey).map(RedisSetup::with_quick_failover)
+    products().map(RedisSetup::with_quick_failover)
+}
+
+fn setups_in_soak() -> impl Iterator<Item = RedisSetup> {
+    is_soak().then(setups).into_iter().flatten()
+}
+
+pub(crate) fn redis_in_soak() -> Option<RedisSetup> {
+    is_soak().then(RedisSetup::redis).flatten()
 }
 
 /// Runs a command that must succeed.
@@ -84,6 +101,9 @@ async fn work_goes_on_through_sentinel_failovers() {
         let first = primary(&setup, &deployment);
         node_at(&mut deployment, &first).kill();
         load.expect_progress().await;
+        if !is_soak() {
+            return load.finish().await;
+        }
         node_at(&mut deployment, &first).start();
         eventually("the old primary does not become a replica", async || {
             setup.command(&first, &["INFO", "replication"]).contains("master_link_status:up")
@@ -112,6 +132,9 @@ async fn work_goes_on_through_resharding_and_a_cluster_failover() {
             move_slot(&setup, &addresses, &key).await;
             load.expect_progress().await;
         }
+        if !is_soak() {
+            return load.finish().await;
+        }
         let (_, home) = place_of(&setup, &addresses, "{althing}");
         node_at(&mut deployment, &home).pause();
         // The replica that takes over needs a replica itself.
@@ -128,7 +151,7 @@ async fn work_goes_on_through_resharding_and_a_cluster_failover() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queues_spread_over_the_shards_and_are_listed() {
-    let Some(setup) = RedisSetup::redis() else { return };
+    let Some(setup) = redis_in_soak() else { return };
     let deployment = setup.cluster();
     let (addresses, althing) = (deployment.addresses(), connect(&deployment.url()).await);
     let names: Vec<_> = ('a'..='l').map(String::from).collect();
@@ -156,7 +179,7 @@ async fn queues_spread_over_the_shards_and_are_listed() {
 /// Without `replicas`, the old primary grants a lock that the new one does not have.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_that_is_cut_off_is_left_and_its_holder_is_told() {
-    for setup in setups() {
+    for setup in setups_in_soak() {
         let (setup, mut deployment, url) = sentinel_with_user(setup);
         let althing = connect(&url.replace("replicas=1", "")).await;
         // The lease reaches the replicas, so only the lock itself is lost.
@@ -184,7 +207,7 @@ async fn a_primary_that_is_cut_off_is_left_and_its_holder_is_told() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_served_without_the_replicas_or_a_majority_of_sentinels() {
-    let Some(setup) = RedisSetup::redis() else { return };
+    let Some(setup) = redis_in_soak() else { return };
     let mut deployment = setup.with_quick_failover().sentinel();
     let althing = connect(&deployment.url()).await;
     let kv = althing.kv();
@@ -212,7 +235,7 @@ async fn nothing_is_served_without_the_replicas_or_a_majority_of_sentinels() {
 /// The URL has no `replicas`, so a shard works on without its replica.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_client_leaves_its_only_seed_when_that_hangs() {
-    for setup in setups() {
+    for setup in setups_in_soak() {
         let mut deployment = setup.cluster();
         connect(&deployment.url()).await;
         let (_, seed) = place_of(&setup, &deployment.addresses(), "{althing}");
