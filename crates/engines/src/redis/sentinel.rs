@@ -187,6 +187,7 @@ fn explain_denial(error: Error) -> Error {
     }
     error.with_hint(
         "the sentinels have their own login, `?sentinel_user=NAME&sentinel_password=PASSWORD`, \
-         which needs `+role +sentinel|masters +sentinel|ckquorum +sentinel|get-master-addr-by-name`",
+         which needs `+role +sentinel|masters +sentinel|ckquorum \
+         +sentinel|get-master-addr-by-name`",
     )
 }

@@ -241,7 +241,8 @@ impl Topology {
             (_, [_, _, ..]) => {
                 let scheme = url.scheme();
                 let hint = format!(
-                    "write `{scheme}+sentinel://HOST,HOST/SERVICE` or `{scheme}+cluster://HOST,HOST`"
+                    "write `{scheme}+sentinel://HOST,HOST/SERVICE` or \
+                     `{scheme}+cluster://HOST,HOST`"
                 );
                 Err(input_error(&format!("a `{scheme}:` URL takes only one host")).with_hint(hint))
             }
