@@ -111,13 +111,20 @@ impl Topic {
     pub(super) async fn range(self: &Arc<Self>) -> Result<Option<Range<u64>>, Error> {
         let topic = self.clone();
         blocking(move || {
-            if !topic.exists.load(Ordering::Relaxed) && !topic.is_in_metadata()? {
-                return Ok(None);
+            let start = Instant::now();
+            while topic.exists.load(Ordering::Relaxed) || topic.is_in_metadata()? {
+                let offsets =
+                    topic.client.producer()?.client().fetch_watermarks(&topic.name, 0, TIMEOUT);
+                topic.exists.store(offsets.is_ok(), Ordering::Relaxed);
+                match offsets {
+                    Ok((first, end)) => return Ok(Some(first.max(0) as u64..end.max(0) as u64)),
+                    Err(error) if is_moving(&error) && start.elapsed() < TIMEOUT / 2 => {
+                        std::thread::sleep(Duration::from_millis(50));
+                    }
+                    Err(error) => return Err(failed(error)),
+                }
             }
-            let offsets =
-                topic.client.producer()?.client().fetch_watermarks(&topic.name, 0, TIMEOUT);
-            topic.exists.store(offsets.is_ok(), Ordering::Relaxed);
-            offsets.map(|(first, end)| Some(first.max(0) as u64..end.max(0) as u64)).map_err(failed)
+            Ok(None)
         })
         .await
     }
@@ -225,6 +232,20 @@ impl fmt::Debug for Topic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)
     }
+}
+
+/// Returns whether the brokers do not agree yet on a new topic or a new leader.
+fn is_moving(error: &KafkaError) -> bool {
+    matches!(
+        error.rdkafka_error_code(),
+        Some(
+            Code::UnknownPartition
+                | Code::UnknownTopicOrPartition
+                | Code::LeaderNotAvailable
+                | Code::NotLeaderForPartition
+                | Code::OffsetNotAvailable
+        )
+    )
 }
 
 /// Returns the first record from the offset `wanted` on, with its offset.
