@@ -102,14 +102,21 @@ pub fn run_if_child() -> Option<ExitCode> {
         }
         let queue = althing.queue(name);
         let consumer = queue.consumer().lease(lease);
+        let mut last_failure = String::new();
         loop {
-            // An error comes from a server that was killed.
-            let _ = match role {
+            let ended = match role {
                 "produce" => produce(&queue, Path::new(path), &report).await,
                 "apply" => apply(consumer.clone().attempts(1000), &report).await,
                 "crash" => crash(consumer.clone().attempts(2), &report).await,
                 _ => hold(consumer.clone().attempts(2), &report).await,
             };
+            // An error comes from a server that was killed.
+            if let Some(failure) = ended.err().map(|error| error.to_string().replace('\n', " "))
+                && failure != last_failure
+            {
+                report(format!("fails as {role}: {failure}"));
+                last_failure = failure;
+            }
             sleep(Duration::from_millis(50)).await;
         }
     })

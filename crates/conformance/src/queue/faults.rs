@@ -192,7 +192,8 @@ async fn wait_for_new_messages(report: &Report) -> Result<Duration, String> {
     }
     let (sent, applied) =
         (report.lines("sent").len() as u64 * BATCH, report.lines("applied").len());
-    Err(format!("{first} is not applied; {sent} are sent, and {applied} applied"))
+    let failures: Vec<_> = report.lines("fails").into_iter().rev().take(5).collect();
+    Err(format!("{first} is not applied; {sent} are sent, {applied} applied; last: {failures:?}"))
 }
 
 /// Checks the deliveries after the producer has ended.
