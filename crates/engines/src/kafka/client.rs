@@ -157,6 +157,15 @@ impl Client {
         get_or_create(&self.admin, || self.config.create_with_context(Listener::default()))
     }
 
+    /// Translates the error of an admin request, and has the next one use a new client. librdkafka
+    /// keeps sending them to the broker that it has chosen, also when that is dead.
+    pub(super) fn admin_failed(&self, error: KafkaError) -> Error {
+        let admin = self.admin.lock().take();
+        // Closing a client blocks.
+        tokio::task::spawn_blocking(|| drop(admin));
+        failed(error)
+    }
+
     pub(super) fn consumer_config(&self, group: &str) -> ClientConfig {
         let mut config = self.consumer_config.clone();
         config.set("group.id", group);

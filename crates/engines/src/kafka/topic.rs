@@ -71,7 +71,7 @@ impl Topic {
         topic.config.extend(settings);
         let (admin, options) = (self.client.admin()?, admin_options());
         let created = admin.create_topics([&topic], &options).await;
-        match created.map_err(failed)?.pop() {
+        match created.map_err(|it| self.client.admin_failed(it))?.pop() {
             None | Some(Ok(_) | Err((_, Code::TopicAlreadyExists))) => Ok(()),
             Some(Err((_, code))) => Err(failed(KafkaError::Global(code))),
         }
@@ -98,7 +98,12 @@ impl Topic {
         let (admin, options) = (self.client.admin()?, admin_options());
         let topic = [ResourceSpecifier::Topic(&self.name)];
         let described = admin.describe_configs(&topic, &options);
-        let entries = described.await.map_err(failed)?.into_iter().flatten().map(|it| it.entries);
+        let entries = described
+            .await
+            .map_err(|it| self.client.admin_failed(it))?
+            .into_iter()
+            .flatten()
+            .map(|it| it.entries);
         Ok(entries.flatten().filter_map(|it| Some((it.name, it.value?))).collect())
     }
 
@@ -201,7 +206,7 @@ impl Topic {
     pub(super) async fn delete_before(&self, offset: u64) -> Result<(), Error> {
         let (admin, options) = (self.client.admin()?, admin_options());
         let deleted = admin.delete_records(&self.at(offset)?, &options);
-        let partitions = deleted.await.map_err(failed)?;
+        let partitions = deleted.await.map_err(|it| self.client.admin_failed(it))?;
         partitions.elements().iter().try_for_each(|it| it.error()).map_err(failed)
     }
 
