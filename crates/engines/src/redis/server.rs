@@ -44,7 +44,7 @@ pub(super) struct Server {
 
 enum Topology {
     Single(Arc<Node>),
-    Sentinel(Sentinels),
+    Sentinel(Box<Sentinels>),
     Cluster(Arc<Node>),
 }
 
@@ -226,7 +226,7 @@ impl Topology {
     fn new(url: &mut EngineUrl, events: Arc<Events>) -> Result<Self, Error> {
         if url.scheme().ends_with("+sentinel") {
             let access = Access::new(url, FAILOVER_CONNECT_TIMEOUT, events)?;
-            return Sentinels::new(url, access).map(Self::Sentinel);
+            return Sentinels::new(url, access).map(Box::new).map(Self::Sentinel);
         }
         if url.scheme().ends_with("+cluster") {
             let access = Access::new(url, FAILOVER_CONNECT_TIMEOUT, Arc::default())?;
