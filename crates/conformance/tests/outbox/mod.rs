@@ -131,7 +131,9 @@ impl Driver for SqliteConnection {
 }
 
 async fn check_database(url: &str, mut one: impl Driver, mut two: impl Driver) {
-    let (outbox, broker) = (Outbox::open(url).await.expect("a valid URL"), connect("mem:").await);
+    let outbox = Outbox::open(url).await.expect("a valid URL");
+    // The cases run in parallel, and all of one process share an unnamed `mem:`.
+    let broker = connect(&format!("mem:{}", rand::random::<u64>())).await;
     let missing = outbox.relay(&broker).await.expect_err("there is no table");
     assert!(missing.next_step().is_some_and(|it| it.contains("outbox init")), "{missing:?}");
     assert!(one.write("mail", "lost".into()).await.is_err());
