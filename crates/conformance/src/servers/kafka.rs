@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
+use crate::runner::runtime;
+use crate::servers::nats::create_queue;
 use crate::servers::{suite_name, tool};
 use crate::{Deployment, Node, free_port};
 
@@ -15,7 +17,11 @@ pub fn kafka() -> Option<Deployment> {
 
 /// Like [`kafka`], with three brokers of which two must have each record.
 pub fn kafka_cluster() -> Option<Deployment> {
-    start(3)
+    let deployment = start(3)?;
+    // A topic cannot have three replicas until all brokers have registered.
+    let is_ready = |_| runtime().block_on(create_queue(&deployment.url())).is_ok();
+    assert!((0..4).any(is_ready), "the Kafka cluster does not start");
+    Some(deployment)
 }
 
 /// The former name of [`kafka`].

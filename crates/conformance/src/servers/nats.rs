@@ -77,7 +77,8 @@ fn cluster(program: &Path) -> Deployment {
     panic!("the NATS cluster does not start");
 }
 
-async fn create_queue(url: &str) -> Result<(), althing::Error> {
+/// Succeeds once the cluster can store a queue.
+pub(super) async fn create_queue(url: &str) -> Result<(), althing::Error> {
     let (queue, start) = (connect(url).await.queue("ready"), Instant::now());
     loop {
         match queue.create().await {
