@@ -44,8 +44,8 @@ pub struct RabbitMqCluster {
 }
 
 impl RabbitMqCluster {
-    /// Starts three nodes, and does not wait until they are ready. Returns `None` if RabbitMQ is not
-    /// installed.
+    /// Starts three nodes, and does not wait until they are ready. Returns `None` if RabbitMQ is
+    /// not installed.
     pub fn start() -> Option<Self> {
         start(3).map(|(deployment, erlang)| Self { deployment, erlang })
     }

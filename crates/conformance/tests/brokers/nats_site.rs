@@ -69,7 +69,8 @@ async fn fill(queues: &dyn MessageQueues, key: Option<&str>) -> u64 {
 async fn a_hint_names_the_option_that_a_limit_needs(start: Start) {
     let configuration = "no_auth_user: a\n\
         jetstream { domain: hub, limits { duplicate_window: \"10m\", max_ack_pending: 100 } }\n\
-        accounts { A { jetstream { max_bytes_required: true }, users: [{ user: a, password: a }] } }";
+        accounts { A { jetstream { max_bytes_required: true }, \
+                       users: [{ user: a, password: a }] } }";
     let server = start(configuration).expect("it is installed");
     let mut url = server.url() + "&domain=hub";
     for _ in 0..2 {

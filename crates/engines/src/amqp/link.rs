@@ -1,10 +1,12 @@
 //! Connections to RabbitMQ, and the translation of their errors.
 
 use std::net::{Shutdown, TcpStream};
+use std::ops::Range;
 use std::os::fd::AsFd as _;
 use std::sync::{Arc, OnceLock};
 
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
+use futures_util::future::BoxFuture;
 use lapin::options::ConfirmSelectOptions;
 use lapin::tcp::{OwnedIdentity, OwnedTLSConfig};
 use lapin::uri::{AMQPScheme, AMQPUri};
@@ -49,23 +51,21 @@ impl Endpoints {
     }
 
     /// Connects to the first node that answers. The node may lower the `heartbeat` in seconds.
-    pub(super) async fn connect(&self, heartbeat: u16) -> Result<Link, Error> {
-        self.connect_to(self.nodes.iter().enumerate(), heartbeat).await
+    pub(super) fn connect(&self, heartbeat: u16) -> BoxFuture<'_, Result<Link, Error>> {
+        // The library's types are so deep that a caller's future would exceed the recursion limit.
+        Box::pin(self.connect_to(0..self.nodes.len(), heartbeat))
     }
 
     /// Opens a second connection like `other`, to the same node.
     pub(super) async fn connect_beside(&self, other: &Link) -> Result<Link, Error> {
         let heartbeat = other.connection.configuration().heartbeat();
-        self.connect_to([(other.node, &self.nodes[other.node])], heartbeat).await
+        self.connect_to(other.node..other.node + 1, heartbeat).await
     }
 
-    async fn connect_to(
-        &self,
-        nodes: impl IntoIterator<Item = (usize, &AMQPUri)>,
-        heartbeat: u16,
-    ) -> Result<Link, Error> {
+    async fn connect_to(&self, nodes: Range<usize>, heartbeat: u16) -> Result<Link, Error> {
         let mut failure = None;
-        for (index, node) in nodes {
+        for index in nodes {
+            let node = &self.nodes[index];
             let mut uri = node.clone();
             uri.query.heartbeat = Some(heartbeat);
             let (host, port) = (&node.authority.host, node.authority.port);
