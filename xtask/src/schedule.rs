@@ -180,7 +180,7 @@ impl Results {
         println!("{name}: {:.1} s\n{output}\n", elapsed.as_secs_f64());
         output.lines().for_each(|line| results.1.add_line(line));
         if !status.success() {
-            results.0.push(format!("FAILED: {name}: {status}"));
+            results.0.push(format!("{}FAILED: {name}: {status}", causes(output)));
         }
     }
 
@@ -190,6 +190,15 @@ impl Results {
         failed.iter().for_each(|program| println!("{program}"));
         (failed.is_empty(), tally)
     }
+}
+
+/// Returns the first panics and errors of a program's output, for the end of a long log.
+fn causes(output: &str) -> String {
+    let lines: Vec<&str> = output.lines().collect();
+    let is_cause = |line: &str| line.contains(" panicked at ") || line.starts_with("---- ");
+    let starts = (0..lines.len()).filter(|index| is_cause(lines[*index])).take(6);
+    let shown = starts.flat_map(|start| lines[start..].iter().take(4));
+    shown.map(|line| format!("{line:.500}\n")).collect()
 }
 
 #[cfg(test)]
@@ -211,6 +220,12 @@ mod tests {
             assert!(passes(["true", "true", "true"], priority));
             assert!(!passes(["true", "false", "true"], priority));
         }
+    }
+
+    #[test]
+    fn the_causes_of_a_failure_are_repeated() {
+        let cause = "thread 'b' panicked at b.rs:1:1:\nassertion failed\n  left: 1\n right: 2\n";
+        assert_eq!(causes(&format!("test a ... ok\n{cause}test c ... ok\n")), cause);
     }
 
     #[test]
