@@ -18,7 +18,7 @@ pub(super) async fn one_broker(servers: Deployment) {
     let kafka = Kafka { url: servers.url(), admin: config.create().expect("a client") };
     tokio::join!(
         a_limit_that_drops_messages_stops_the_sender_and_no_consumer(&kafka),
-        finished_messages_are_deleted(&kafka),
+        finished_messages_are_deleted_except_the_last(&kafka),
         super::existing::options_of_a_topic(&kafka.url, &kafka.admin),
         a_group_that_lost_a_topic_is_gone_until_it_is_used_again(&kafka),
     );
@@ -51,15 +51,20 @@ async fn a_limit_that_drops_messages_stops_the_sender_and_no_consumer(kafka: &Ka
     }
 }
 
-async fn finished_messages_are_deleted(kafka: &Kafka) {
+/// If all brokers crash, an empty partition can start again at an offset that a group has passed.
+async fn finished_messages_are_deleted_except_the_last(kafka: &Kafka) {
     let queues = open(&kafka.url).await;
-    queues.send("finished", &vec![Message::new("a"); 3]).await.expect("they are stored");
-    let consumer = subscribe(&*queues, "finished", TEST_TIMEOUT).await;
-    finish(&*consumer, &claim(&*consumer, 3).await[..2]).await;
-    let (client, start) = (kafka.admin.inner(), Instant::now());
-    while client.fetch_watermarks("althing.queue.finished", 0, TEST_TIMEOUT) != Ok((2, 3)) {
-        assert!(start.elapsed() < TEST_TIMEOUT, "the topic does not hold only the last message");
-        sleep(Duration::from_millis(100)).await;
+    for (queue, finished, first) in [("finished-some", 2, 2), ("finished-all", 4, 3)] {
+        queues.send(queue, &vec![Message::new("a"); 4]).await.expect("they are stored");
+        let consumer = subscribe(&*queues, queue, TEST_TIMEOUT).await;
+        finish(&*consumer, &claim(&*consumer, 4).await[..finished]).await;
+        let (topic, start) = (format!("althing.queue.{queue}"), Instant::now());
+        let range = || kafka.admin.inner().fetch_watermarks(&topic, 0, TEST_TIMEOUT);
+        while !range().is_ok_and(|it| it.0 > 0) {
+            assert!(start.elapsed() < TEST_TIMEOUT, "{topic} keeps all messages");
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(range(), Ok((first, 4)));
     }
 }
 

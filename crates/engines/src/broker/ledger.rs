@@ -121,6 +121,9 @@ struct Cache {
     trimmed_at: Option<Duration>,
     /// Whether the last claim found the window full of waiting messages.
     is_stuck: bool,
+    /// The group's position if the last claim found it after the end of the log, and for how many
+    /// claims in a row.
+    overshoot: (u64, u32),
 }
 
 impl<L: Log> Ledger<L> {
@@ -315,6 +318,11 @@ impl<L: Log> Ledger<L> {
         cache: &mut Cache,
     ) -> Result<(), Error> {
         self.report_missing(range.start.saturating_sub(state.next));
+        if cache.finds_lost_end(state.next, range.end) {
+            let (group, count) = (&self.name, state.next - range.end);
+            let hint = "delete the group and create it again";
+            tracing::warn!(%group, count, hint, "the broker has lost messages; new ones are skipped");
+        }
         state.next = state.next.max(range.start);
         let (mut bytes, end) = (0, range.end.min(state.next + WINDOW_MAX as u64));
         let entries_max = WINDOW_MAX.max(self.log.record_bytes_max().unwrap_or(0) / ENTRY_BYTES);
@@ -435,6 +443,15 @@ impl<L: Log> Ledger<L> {
 }
 
 impl Cache {
+    /// Returns `true` once if the log keeps ending before the group's position. One such answer
+    /// can be older than the record. The group stays where it is, because so can many from a
+    /// former leader, and going back would give running messages a second holder.
+    fn finds_lost_end(&mut self, next: u64, end: u64) -> bool {
+        let before = if self.overshoot.0 == next { self.overshoot.1 } else { 0 };
+        self.overshoot = (next, if end < next { before.saturating_add(1) } else { 0 });
+        self.overshoot.1 == 5
+    }
+
     /// Keeps the oldest bodies that the group still needs.
     fn evict(&mut self, version: u64, state: &State) {
         // After the broker has lost its data, the same numbers name other messages.
@@ -456,4 +473,20 @@ impl Cache {
 pub(crate) fn contended() -> Error {
     Error::new(ErrorKind::Unreachable, "too many clients change the group at the same time")
         .with_hint("use fewer consumers, each with more concurrency")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_log_that_keeps_ending_before_one_position_has_lost_its_end() {
+        let reports = |claims: &mut dyn Iterator<Item = (u64, u64)>| {
+            let mut cache = Cache::default();
+            claims.filter(|(next, end)| cache.finds_lost_end(*next, *end)).count()
+        };
+        assert_eq!(reports(&mut (0..99).map(|_| (7, 7))), 0);
+        assert_eq!(reports(&mut (0..99).map(|end| (end + 1, end))), 0);
+        assert_eq!(reports(&mut (0..99).map(|claim| (70, claim / 2))), 1);
+    }
 }

@@ -199,23 +199,22 @@ impl Group {
             Ok((Window::default().encode(&fields), (before - dead.count(), start)))
         };
         let (count, start) = self.removed.update(change).await?;
-        if start > range.start
-            && let Err(error) = self.dead.delete_before(start).await
-        {
+        if let Err(error) = self.dead.delete_before(start, range).await {
             self.cluster.log_failed_deletion(&error);
         }
         Ok(count)
     }
 
     async fn delete_finished(&self) -> Result<(), Error> {
-        let Range { start, end: mut floor } = self.range().await?;
+        let range = self.range().await?;
+        let mut floor = range.end;
         let groups = parse_groups(&self.groups.load().await?.1);
         for name in &groups {
             let state = self.cluster.register(topic_name("state", &[name.queue(), name.group()]));
             floor =
                 State::decode(&state.load().await?.1)?.map_or(floor, |it| floor.min(it.floor()));
         }
-        if floor > start { self.messages.delete_before(floor).await } else { Ok(()) }
+        self.messages.delete_before(floor, range).await
     }
 }
 

@@ -202,8 +202,13 @@ impl Topic {
         .await
     }
 
-    /// Deletes the records before `offset`.
-    pub(super) async fn delete_before(&self, offset: u64) -> Result<(), Error> {
+    /// Deletes the records before `offset`, except the last of the topic's `range`. If all brokers
+    /// crash, an empty partition can start again at an earlier offset, which readers have passed.
+    pub(super) async fn delete_before(&self, offset: u64, range: Range<u64>) -> Result<(), Error> {
+        let offset = offset.min(range.end.saturating_sub(1));
+        if offset <= range.start {
+            return Ok(());
+        }
         let (admin, options) = (self.client.admin()?, admin_options());
         let deleted = admin.delete_records(&self.at(offset)?, &options);
         let partitions = deleted.await.map_err(|it| self.client.admin_failed(it))?;
