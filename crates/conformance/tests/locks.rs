@@ -1,7 +1,6 @@
 //! Runs the suite of locks and keys on every engine.
 
 use althing_conformance::queue::Engine;
-use althing_conformance::servers::RedisSetup;
 use althing_conformance::{Deployment, run_on_each, servers};
 
 fn main() -> std::process::ExitCode {
@@ -18,12 +17,7 @@ fn main() -> std::process::ExitCode {
         ("althing_paxos", || Some(servers::althing("paxos"))),
     ];
     if std::env::var_os("ALTHING_SOAK").is_some() {
-        engines.push(("mysql", servers::oracle_mysql));
-        engines.push(("redis_sentinel", || Some(RedisSetup::redis()?.sentinel())));
-        engines.push(("redis_cluster", || Some(RedisSetup::redis()?.cluster())));
-        engines.push(("valkey", || Some(RedisSetup::valkey()?.single())));
-        engines.push(("valkey_sentinel", || Some(RedisSetup::valkey()?.sentinel())));
-        engines.push(("valkey_cluster", || Some(RedisSetup::valkey()?.cluster())));
+        engines.extend(servers::VARIANTS);
     }
     run_on_each(&engines)
 }

@@ -5,7 +5,6 @@ mod outbox;
 
 use std::process::ExitCode;
 
-use althing_conformance::servers::RedisSetup;
 use althing_conformance::{Deployment, orders, queue, servers};
 
 fn main() -> ExitCode {
@@ -25,12 +24,7 @@ fn main() -> ExitCode {
         ("kafka", servers::kafka),
     ];
     if std::env::var_os("ALTHING_SOAK").is_some() {
-        engines.push(("mysql", servers::oracle_mysql));
-        engines.push(("redis_sentinel", || Some(RedisSetup::redis()?.sentinel())));
-        engines.push(("redis_cluster", || Some(RedisSetup::redis()?.cluster())));
-        engines.push(("valkey", || Some(RedisSetup::valkey()?.single())));
-        engines.push(("valkey_sentinel", || Some(RedisSetup::valkey()?.sentinel())));
-        engines.push(("valkey_cluster", || Some(RedisSetup::valkey()?.cluster())));
+        engines.extend(servers::VARIANTS);
         engines.push(("nats_cluster", servers::nats_current_cluster));
         engines.push(("nats_2_10_cluster", servers::nats_cluster));
         engines.push(("rabbitmq_cluster", servers::rabbitmq_cluster));

@@ -161,7 +161,7 @@ pub(super) async fn a_cluster_works_without_any_node(
     take_away: fn(&mut Node),
     bring_back: fn(&mut Node),
 ) {
-    if !is_soak() || servers.nodes().len() != 3 {
+    if servers.nodes().len() != 3 {
         return;
     }
     let (queue, report) = (context.queue().await, Report::new());

@@ -107,6 +107,13 @@ const FAULT_CASES: &[FaultCase] = &[
     ("a_job_survives_dead_workers_and_a_server_restart", |context, deployment| {
         Box::pin(jobs::a_job_survives_dead_workers_and_a_server_restart(context, deployment))
     }),
+    ("a_hundred_kills_lose_nothing", |context, deployment| {
+        Box::pin(faults::a_hundred_kills_lose_nothing(context, deployment))
+    }),
+];
+
+/// Like [`FAULT_CASES`], only in a soak.
+const SOAK_CASES: &[FaultCase] = &[
     ("a_cluster_works_while_any_node_is_dead", |context, deployment| {
         Box::pin(faults::a_cluster_works_without_any_node(
             context,
@@ -119,9 +126,6 @@ const FAULT_CASES: &[FaultCase] = &[
         // A stopped process keeps its connections, and answers neither peers nor clients.
         let (cut, heal) = (|node: &mut Node| node.pause(), |node: &mut Node| node.resume());
         Box::pin(faults::a_cluster_works_without_any_node(context, deployment, cut, heal))
-    }),
-    ("a_hundred_kills_lose_nothing", |context, deployment| {
-        Box::pin(faults::a_hundred_kills_lose_nothing(context, deployment))
     }),
 ];
 
@@ -152,7 +156,8 @@ fn run_on((engine, start): Engine, arguments: &Arguments) -> bool {
         table::assert_row_up_to_date(engine, &context.guarantees);
         true
     });
-    let faults = FAULT_CASES.iter().map(|&(name, case)| {
+    let soak_cases = if is_soak() { SOAK_CASES } else { &[] };
+    let faults = FAULT_CASES.iter().chain(soak_cases).map(|&(name, case)| {
         trial(engine, name, &servers, move |context, servers| {
             let case = async |deployment: &mut Deployment| {
                 timeout(if is_soak() { 15 } else { 5 } * TEST_TIMEOUT, case(context, deployment))

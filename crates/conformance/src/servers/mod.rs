@@ -31,6 +31,18 @@ pub use zookeeper::{zookeeper, zookeeper_with};
 
 use std::path::PathBuf;
 
+use crate::queue::Engine;
+
+/// The other products and topologies of the MySQL and Redis engines, for a soak.
+pub const VARIANTS: [Engine; 6] = [
+    ("mysql", oracle_mysql),
+    ("redis_sentinel", || Some(RedisSetup::redis()?.sentinel())),
+    ("redis_cluster", || Some(RedisSetup::redis()?.cluster())),
+    ("valkey", || Some(RedisSetup::valkey()?.single())),
+    ("valkey_sentinel", || Some(RedisSetup::valkey()?.sentinel())),
+    ("valkey_cluster", || Some(RedisSetup::valkey()?.cluster())),
+];
+
 /// Finds the program `name`. If it is missing, reports the suite as skipped, also in the file named
 /// by `ALTHING_SKIPPED`, and names the Debian `package` to install.
 pub fn tool(name: &str, package: &str) -> Option<PathBuf> {
