@@ -26,6 +26,8 @@ pub(super) async fn options_of_a_queue(server: &Deployment) {
     {
         arguments.insert(name.into(), AMQPValue::LongString(value.into()));
     }
+    // The test's broker would take a message back after a second.
+    arguments.insert("x-consumer-timeout".into(), AMQPValue::LongLongInt(3_600_000));
     for (name, arguments) in [("old", arguments), ("old-dead", FieldTable::default())] {
         let durable = QueueDeclareOptions::durable();
         operator.queue_declare(name.into(), durable, arguments).await.expect("a queue");
