@@ -55,6 +55,42 @@ pub(super) async fn options_of_a_queue(server: &Deployment) {
     }
 }
 
+/// Each consumer that ends counts against the delivery limit of all messages that it has.
+pub(super) async fn a_dead_message_takes_no_other_to_the_delivery_limit(server: &Deployment) {
+    let (_connection, operator) = operate(server).await;
+    let mut arguments = FieldTable::default();
+    arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
+    arguments.insert("x-delivery-limit".into(), AMQPValue::LongLongInt(6));
+    arguments.insert("x-consumer-timeout".into(), AMQPValue::LongLongInt(3_600_000));
+    let declared =
+        operator.queue_declare("limited".into(), QueueDeclareOptions::durable(), arguments);
+    declared.await.expect("a queue");
+    let queues = open(&format!("{}?queue={{queue}}&delivery-limit=6", server.url())).await;
+    let messages: Vec<_> = (0..60).map(|number| Message::new([number]).key("k")).collect();
+    queues.send("limited", &messages).await.expect("they are stored");
+    // Two consumers end after ten messages, and each later one at the dead message.
+    let (mut next, dead) = (0, Outcome::Dead { reason: "bad".into(), result: None });
+    for round in 0..20 {
+        let consumer = subscribe(&*queues, "limited", LEASE).await;
+        while next < if round < 2 { 10 * (round + 1) } else { 60 } {
+            let claimed = claim(&*consumer, 1).await;
+            if claimed[0].message.body == [20] {
+                next = next.max(21);
+                settle(&*consumer, &claimed, dead.clone()).await;
+                break;
+            }
+            assert_eq!(claimed[0].message.body, [next]);
+            finish(&*consumer, &claimed).await;
+            next += 1;
+        }
+        consumer.close().await;
+        if next == 60 {
+            return;
+        }
+    }
+    panic!("{next} does not arrive");
+}
+
 pub(super) async fn options_of_a_stream(server: Deployment) {
     let url = format!("{}&subject=old.{{queue}}", server.url());
     let queues = open(&format!("{url}&order=none&dead=reject&key-header=tenant")).await;

@@ -318,12 +318,18 @@ pub(super) fn open(delivery: Delivery) -> (Envelope, u32) {
     let texts = headers.into_iter().flatten().filter_map(|(name, value)| {
         Some((name.as_str(), str::from_utf8(value.as_long_string()?.as_bytes()).ok()?))
     });
+    let redeliveries = redeliveries(&delivery);
+    (Envelope::parse(delivery.data, texts), redeliveries)
+}
+
+/// Only a quorum queue counts beyond one.
+pub(super) fn redeliveries(delivery: &Delivery) -> u32 {
+    let headers = delivery.properties.headers().as_ref().map(FieldTable::inner);
     // From 4.3 on, `x-delivery-count` leaves out some redeliveries.
     let counts = ["x-acquired-count", "x-delivery-count"].map(|name| match headers?.get(name)? {
         AMQPValue::LongLongInt(count) => u32::try_from(*count).ok(),
         AMQPValue::LongInt(count) => u32::try_from(*count).ok(),
         _ => None,
     });
-    let count = counts.into_iter().flatten().fold(1, u32::max);
-    (Envelope::parse(delivery.data, texts), if delivery.redelivered { count } else { 0 })
+    if delivery.redelivered { counts.into_iter().flatten().fold(1, u32::max) } else { 0 }
 }

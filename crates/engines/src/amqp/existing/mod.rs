@@ -1,5 +1,6 @@
 //! Queues on exchanges and queues that exist: `amqp://host?exchange=NAME` and `?queue=NAME`.
 
+mod prefetch;
 mod properties;
 mod reader;
 
@@ -30,6 +31,8 @@ pub(super) struct Settings {
     is_mandatory: bool,
     fields: Fields,
     options: Options,
+    /// That of the queue, which AMQP does not show.
+    delivery_limit: Option<u32>,
 }
 
 impl Settings {
@@ -53,8 +56,17 @@ impl Settings {
         let [id, key] = [("id-header", ""), ("key-header", "key")]
             .map(|(option, default)| Fields::take(url, option, default));
         let is_mandatory = url.take_parsed("mandatory")?.unwrap_or(true);
+        let delivery_limit = url.take_parsed("delivery-limit")?.unwrap_or(20_i32).try_into().ok();
         let (fields, options) = (Fields { id, key }, Options::take(url)?);
-        Ok(Some(Self { exchange, routing_key, queue, is_mandatory, fields, options }))
+        Ok(Some(Self {
+            exchange,
+            routing_key,
+            queue,
+            is_mandatory,
+            fields,
+            options,
+            delivery_limit,
+        }))
     }
 
     fn queue_of(&self, group: &GroupName) -> Result<ShortString, Error> {

@@ -12,7 +12,6 @@ use althing_engine_api::queue::{GroupName, Message};
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind, clock};
 use async_trait::async_trait;
-use futures_util::stream::SelectAll;
 use futures_util::{FutureExt as _, StreamExt as _};
 use lapin::message::Delivery;
 use lapin::options::BasicRejectOptions;
@@ -21,15 +20,17 @@ use lapin::{BasicProperties, Channel};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::prefetch::Prefetch;
 use super::{Shared, look, properties, rejected, short, unroutable};
 use crate::amqp::link::Link;
-use crate::amqp::topology::require_routed;
-use crate::amqp::topology::write_in_order;
+use crate::amqp::topology::{redeliveries, require_routed, write_in_order};
 use crate::broker::existing::{Finish, Holdings, Received, Source, text};
 
 const PAUSE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 /// The time in which a consumer that has found the queue unused at the same moment shows itself.
 const RIVAL_TIME: Duration = Duration::from_millis(200);
+/// The name of the one consumer on a channel.
+const CONSUMER_TAG: &str = "althing";
 
 /// A received message.
 #[derive(Clone, Debug)]
@@ -61,6 +62,10 @@ struct Session {
     number: u64,
     link: Link,
     channel: Channel,
+    prefetch: Mutex<Prefetch>,
+    /// Keeps acknowledgements from giving credit to a consumer that is about to be cancelled. A
+    /// quorum queue would put the messages on their way behind later ones.
+    turn: tokio::sync::Mutex<()>,
 }
 
 impl Reader {
@@ -108,52 +113,92 @@ impl Task {
         let channel =
             link.limit(async { link.connection.create_channel().await.map_err(rejected) });
         let channel = channel.await?;
-        let session = Arc::new(Session { number, link, channel });
+        let (is_ordered, limit) = (self.holdings.is_ordered, self.shared.settings.delivery_limit);
+        let prefetch = Prefetch::new(self.holdings.settings.prefetch_max, is_ordered, limit);
+        let prefetch = Mutex::new(prefetch);
+        let session = Arc::new(Session { number, link, channel, prefetch, turn: ().into() });
         *self.session.lock() = Some(session.clone());
-        let (is_ordered, prefetch_max) =
-            (self.holdings.is_ordered, self.holdings.settings.prefetch_max);
-        while is_ordered && self.consumers(&session).await? > 0 {
+        while is_ordered && self.has_rival(&session).await? {
             self.holdings.report(Err(self.occupied()));
             sleep(RIVAL_TIME.mul_f32(rand::random_range(1.0..5.0))).await;
         }
-        // Beside other consumers, it takes only what it needs.
-        let mut prefetch = if is_ordered { prefetch_max } else { 1 };
-        let mut deliveries = SelectAll::new();
-        deliveries.push(self.consume(&session, prefetch).await?);
-        if is_ordered {
-            sleep(RIVAL_TIME).await;
-        }
-        if self.confirm(&session).await? > 1 && is_ordered {
-            return Err(self.occupied());
-        }
-        self.holdings.report(Ok(()));
-        let receive = async {
-            loop {
-                let is_full = |held| held >= prefetch && prefetch < prefetch_max;
-                tokio::select! {
-                    first = deliveries.next() => {
-                        let more = std::iter::from_fn(|| deliveries.next().now_or_never()?);
-                        let first = first.ok_or_else(|| self.cancelled())?;
-                        let batch = [first].into_iter().chain(more.take(prefetch));
-                        let batch = batch.map(|it| it.map(|it| self.open(number, it)));
-                        self.holdings.add(batch.collect::<Result<Vec<_>, _>>().map_err(rejected)?);
-                    }
-                    // The limit of a consumer is fixed, so a second one adds to it.
-                    _ = self.holdings.demand(is_full) => {
-                        let more = prefetch.min(prefetch_max - prefetch);
-                        deliveries.push(self.consume(&session, more).await?);
-                        prefetch += more;
-                    }
-                }
-            }
-        };
+        let deliveries = self.consume(&session, 1).await?;
         tokio::select! {
-            failure = receive => failure,
+            failure = self.keep_receiving(&session, deliveries) => failure,
             failure = self.keep_confirming(&session) => failure,
         }
     }
 
+    /// It looks twice, because a consumer is gone for a moment while its prefetch grows.
+    async fn has_rival(&self, session: &Session) -> Result<bool, Error> {
+        if self.consumers(session).await? > 0 {
+            return Ok(true);
+        }
+        sleep(RIVAL_TIME).await;
+        Ok(self.consumers(session).await? > 0)
+    }
+
+    async fn keep_receiving(
+        &self,
+        session: &Session,
+        mut deliveries: lapin::Consumer,
+    ) -> Result<Infallible, Error> {
+        let mut has_warned = false;
+        loop {
+            if session.prefetch.lock().is_held_up() && !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(
+                    queue = self.names.1.as_str(),
+                    hint = "add `dead-to=NAME` for dead messages, or the queue's `delivery-limit`",
+                    "a message nears the delivery limit, so the consumer takes one at a time; \
+                     keys can lose their order when it ends"
+                );
+            }
+            let must_grow = async {
+                if !(self.holdings.is_ordered && session.prefetch.lock().can_grow()) {
+                    self.holdings.demand(|_| session.prefetch.lock().can_grow()).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                first = deliveries.next() => {
+                    let more = std::iter::from_fn(|| deliveries.next().now_or_never()?);
+                    let first = first.ok_or_else(|| self.cancelled())?;
+                    self.add(session, [first].into_iter().chain(more).collect())?;
+                }
+                () = must_grow => {
+                    let _turn = session.turn.lock().await;
+                    let Some(prefetch) = session.prefetch.lock().grow() else { continue };
+                    // The limit of a consumer is fixed. One with the same tag keeps its messages.
+                    let rest = session.link.limit(async {
+                        let (tag, options) = (CONSUMER_TAG.into(), Default::default());
+                        session.channel.basic_cancel(tag, options).await.map_err(rejected)?;
+                        Ok(deliveries.collect().await)
+                    });
+                    self.add(session, rest.await?)?;
+                    deliveries = self.consume(session, prefetch).await?;
+                }
+            }
+        }
+    }
+
+    fn add(&self, session: &Session, batch: Vec<lapin::Result<Delivery>>) -> Result<(), Error> {
+        let open = |delivery: lapin::Result<Delivery>| {
+            let delivery = delivery.map_err(rejected)?;
+            session.prefetch.lock().receive(delivery.delivery_tag, redeliveries(&delivery));
+            Ok(self.open(session.number, delivery))
+        };
+        self.holdings.add(batch.into_iter().map(open).collect::<Result<Vec<_>, Error>>()?);
+        Ok(())
+    }
+
     async fn keep_confirming(&self, session: &Session) -> Result<Infallible, Error> {
+        if self.holdings.is_ordered {
+            sleep(RIVAL_TIME).await;
+        }
+        if self.confirm(session).await? > 1 && self.holdings.is_ordered {
+            return Err(self.occupied());
+        }
+        self.holdings.report(Ok(()));
         let mut has_warned = !self.holdings.is_ordered;
         loop {
             sleep(self.holdings.confirm_interval()).await;
@@ -169,8 +214,8 @@ impl Task {
         link.limit(async {
             channel.basic_qos(prefetch as u16, Default::default()).await.map_err(rejected)?;
             let (options, arguments) = Default::default();
-            let queue = self.names.1.clone();
-            channel.basic_consume(queue, "".into(), options, arguments).await.map_err(rejected)
+            let (queue, tag) = (self.names.1.clone(), CONSUMER_TAG.into());
+            channel.basic_consume(queue, tag, options, arguments).await.map_err(rejected)
         })
         .await
     }
@@ -181,7 +226,7 @@ impl Task {
 
     /// Returns the number of consumers. A node that cannot reach the queue's leader counts none.
     async fn confirm(&self, session: &Session) -> Result<u32, Error> {
-        let start = clock::now();
+        let (_turn, start) = (session.turn.lock().await, clock::now());
         let count = self.consumers(session).await?;
         if count > 0 {
             self.holdings.confirm(start);
@@ -224,7 +269,8 @@ impl Source for Reader {
         let session = self.task.session.lock().clone();
         let session = session.filter(|it| messages.iter().all(|(tag, _)| tag.session == it.number));
         let session = session.ok_or_else(|| self.task.cancelled())?;
-        let channel = &session.channel;
+        let (channel, turn) = (&session.channel, session.turn.lock().await);
+        messages.iter().for_each(|(tag, _)| session.prefetch.lock().finish(tag.number));
         let writes = messages.into_iter().map(async |(Tag { number, .. }, finish)| match finish {
             Finish::Acknowledge => channel.basic_ack(number, Default::default()).await,
             Finish::Reject => {
@@ -232,6 +278,7 @@ impl Source for Reader {
             }
         });
         session.link.limit(write_in_order(writes.collect())).await?;
+        drop(turn);
         // An acknowledgement has no response, but the channel handles it before the next request.
         self.task.confirm(&session).await.map(drop)
     }

@@ -1,0 +1,63 @@
+//! How many messages a consumer lets the broker send ahead.
+//!
+//! A quorum queue counts a delivery against each message that a consumer has when it ends, and
+//! drops a message at its delivery limit. So the prefetch starts at one, and does not grow behind a
+//! message that has used half of the limit. That one would take all later ones with it.
+//!
+//! Otherwise a consumer that keeps the order takes its whole share at once. The queue puts returned
+//! messages behind those that have returned earlier, so each consumer must have all of them.
+
+use std::collections::HashSet;
+
+#[derive(Debug)]
+pub(super) struct Prefetch {
+    count: usize,
+    count_max: usize,
+    is_ordered: bool,
+    delivery_limit: Option<u32>,
+    unacknowledged: usize,
+    /// The delivery tags of the unacknowledged messages that keep returning.
+    worn: HashSet<u64>,
+}
+
+impl Prefetch {
+    pub(super) fn new(count_max: usize, is_ordered: bool, delivery_limit: Option<u32>) -> Self {
+        let worn = HashSet::new();
+        Self { count: 1, count_max, is_ordered, delivery_limit, unacknowledged: 0, worn }
+    }
+
+    pub(super) fn receive(&mut self, tag: u64, redeliveries: u32) {
+        self.unacknowledged += 1;
+        // A classic queue has no limit, and tells only that a message has returned.
+        let is_worn = self.delivery_limit.is_some_and(|limit| redeliveries >= (limit / 2).max(2));
+        self.worn.extend(is_worn.then_some(tag));
+    }
+
+    pub(super) fn finish(&mut self, tag: u64) {
+        self.unacknowledged = self.unacknowledged.saturating_sub(1);
+        self.worn.remove(&tag);
+    }
+
+    /// Returns whether the broker sends no more, and a larger prefetch is allowed.
+    pub(super) fn can_grow(&self) -> bool {
+        self.is_full() && self.worn.is_empty()
+    }
+
+    /// Returns whether only a message that keeps returning prevents that.
+    pub(super) fn is_held_up(&self) -> bool {
+        self.is_full() && !self.worn.is_empty()
+    }
+
+    /// Returns the new prefetch, if it can grow.
+    pub(super) fn grow(&mut self) -> Option<usize> {
+        self.can_grow().then(|| {
+            let wanted = if self.is_ordered { self.count_max } else { 2 * self.count };
+            self.count = self.count_max.min(wanted);
+            self.count
+        })
+    }
+
+    const fn is_full(&self) -> bool {
+        self.unacknowledged >= self.count && self.count < self.count_max
+    }
+}
