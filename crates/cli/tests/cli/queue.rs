@@ -281,6 +281,28 @@ fn a_group_that_lost_a_part_is_not_listed_as_empty() {
 }
 
 #[test]
+fn a_header_beyond_the_environment_stops_no_consumer() {
+    let Some(server) = servers::nats() else { return };
+    let url = format!("{}&subject={{queue}}&dead=reject", server.url());
+    let queue = |line: &str| {
+        feed(althing().arg("queue").args(line.split(' ')).env("ALTHING_ENGINE", &url), b"")
+    };
+    wait_until("NATS is ready", || stderr(&queue("send mail a")).contains("no stream"));
+    let mut other = std::net::TcpStream::connect(&server.addresses()[0]).expect("it connects");
+    let mut write = |text: String| std::io::Write::write_all(&mut other, text.as_bytes());
+    let create = "PUB $JS.API.STREAM.CREATE.mail me 15\r\n{\"name\":\"mail\"}";
+    write(format!("CONNECT {{\"headers\":true}}\r\n{create}\r\n")).expect("it is sent");
+    wait_until("the stream exists", || queue("create mail").status.success());
+    // Each of these bytes takes three as text, and Linux allows 128 KiB in a variable.
+    let headers = format!("NATS/1.0\r\nlarge: {}\r\n\r\n", "\u{1}".repeat(50_000));
+    let size = headers.len();
+    write(format!("HPUB mail {size} {size}\r\n{headers}\r\nPUB mail 4\r\nnext\r\n")).expect("sent");
+    let output = queue("run mail --wait 3s -- cat");
+    assert_eq!((code(&output), &output.stdout[..]), (Some(0), &b"next"[..]), "{output:?}");
+    assert!(stderr(&output).contains("do not fit in the environment"), "{output:?}");
+}
+
+#[test]
 fn an_outage_does_not_look_like_an_empty_queue() {
     let Some(mut redis) = servers::redis() else { return };
     let url = redis.url();

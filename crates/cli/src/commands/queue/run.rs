@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::future::pending;
-use std::io;
+use std::io::ErrorKind::{ArgumentListTooLong, InvalidInput};
 use std::num::NonZero;
 use std::time::Duration;
 
@@ -209,23 +209,31 @@ async fn handle(
         finished = running.instrument(delivery.span()) => Some(finished),
         () = delivery.lost() => None,
     };
-    let finished = finished.transpose().map_err(|error: io::Error| {
-        Failure::new(Kind::Other, format!("cannot run `{}`", words[0].display())).cause(error)
-    })?;
     let Some(finished) = finished else {
         // The engine has usually taken the message already.
         let _ = delivery.give_up().await;
         return Ok(());
     };
-    let reason = || reason::describe(&finished, limit);
     let id = delivery.message().id.clone().unwrap_or_default();
-    let settled = match finished.status {
-        _ if is_overdue => delivery.retry(reason()),
-        _ if finished.was_terminated => delivery.release(),
-        status if status.success() => delivery.done(),
-        status if status.code() == Some(REJECT_CODE) => delivery.reject(reason()),
-        status if runner.is_part_of_stop(status).await => delivery.release(),
-        _ => delivery.retry(reason()),
+    let settled = match finished {
+        Ok(finished) => {
+            let reason = || reason::describe(&finished, limit);
+            match finished.status {
+                _ if is_overdue => delivery.retry(reason()),
+                _ if finished.was_terminated => delivery.release(),
+                status if status.success() => delivery.done(),
+                status if status.code() == Some(REJECT_CODE) => delivery.reject(reason()),
+                status if runner.is_part_of_stop(status).await => delivery.release(),
+                _ => delivery.retry(reason()),
+            }
+        }
+        // Other clients of a broker can send what would stop every consumer in turn.
+        Err(error) if matches!(error.kind(), ArgumentListTooLong | InvalidInput) => delivery
+            .reject(format!("its ID, key or headers do not fit in the environment: {error}")),
+        Err(error) => {
+            let message = format!("cannot run `{}`", words[0].display());
+            return Err(Failure::new(Kind::Other, message).cause(error));
+        }
     };
     if let Err(error) = settled.await {
         warn(&format!("the outcome of the message `{id}` may not be stored: {}", error.message()));
