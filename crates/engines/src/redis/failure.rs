@@ -70,8 +70,10 @@ pub(super) fn from_redis(address: &str, error: RedisError, was_sent: bool) -> Er
         Kind::Io | Kind::ClusterConnectionNotFound => {
             (ErrorKind::Unreachable, "cannot be reached", NOT_RUNNING_HINT)
         }
+        // The library's text would suggest a wrong name.
         Kind::MasterNameNotFoundBySentinel => {
-            (ErrorKind::Unreachable, "is down, or is no longer the primary", "")
+            let message = format!("{address} is down, or is no longer the primary");
+            return Error::new(ErrorKind::Unreachable, message);
         }
         Kind::AuthenticationFailed => describe_code("WRONGPASS"),
         Kind::RESP3NotSupported => {

@@ -55,6 +55,18 @@ impl Durable {
         link.api(format!("CONSUMER.INFO.{}", self.path()), Value::Null).await
     }
 
+    /// Like [`Self::prepare`], for a consumer that has existed.
+    pub(super) async fn restore(&self, link: &Link, ack_wait: Duration) -> Result<(), Error> {
+        let was_deleted = self.info(link).await?.is_none();
+        self.prepare(link, Some(ack_wait)).await?;
+        if was_deleted {
+            let start = if self.starts_at_end { "skips" } else { "starts again with" };
+            let consumer = self.path();
+            tracing::warn!(consumer, "the consumer was deleted; a new one {start} older messages");
+        }
+        Ok(())
+    }
+
     /// Creates the consumer if it is missing. Fails unless it fits the URL and `ack_wait`.
     pub(super) async fn prepare(
         &self,

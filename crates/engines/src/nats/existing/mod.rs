@@ -150,8 +150,8 @@ async fn store(
 ) -> Result<Published, Error> {
     link.store(subject, headers, &message.body).await.map_err(|error| match code(&error) {
         Some(NO_RESPONDERS) => {
-            Error::new(ErrorKind::Server, format!("no stream takes the subject `{subject}`"))
-                .with_hint("add it to a stream, or correct the URL; Althing creates no stream")
+            Error::new(ErrorKind::Server, format!("no stream takes the subject `{subject}` now"))
+                .with_hint("add it to a stream, or correct the URL; in a cluster, check its stream")
         }
         Some(TOO_LARGE) => {
             error.with_kind(ErrorKind::Input).with_hint("raise the stream's `max_msg_size`")

@@ -101,7 +101,7 @@ impl Task {
         let (link, session) =
             (self.shared.connector.link().await?, self.holdings.session_timeout());
         if must_check {
-            limit(&link, self.durable.prepare(&link, Some(session))).await?;
+            limit(&link, self.durable.restore(&link, session)).await?;
         }
         let (start, path) = (clock::now(), self.durable.path());
         let mut pulled = limit(&link, pull_plain(&link, &path, wanted, PULL_WAIT)).await?;
