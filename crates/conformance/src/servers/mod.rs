@@ -16,7 +16,7 @@ mod zookeeper;
 pub use althing_testbed::SmallDisk;
 pub use cluster::althing;
 pub use etcd::etcd;
-pub use kafka::{kafka, kafka_cluster};
+pub use kafka::{SecuredKafka, kafka, kafka_cluster};
 #[expect(deprecated, reason = "they are aliases for older tests")]
 pub use kafka::{kafka_mock, kafka_tansu};
 pub use mysql::{mysql, mysql_on, mysql_with, oracle_mysql};
@@ -30,6 +30,9 @@ pub use sqlite::sqlite;
 pub use zookeeper::{zookeeper, zookeeper_with};
 
 use std::path::PathBuf;
+use std::process::Command;
+
+use tempfile::TempDir;
 
 use crate::queue::Engine;
 
@@ -47,6 +50,20 @@ pub const VARIANTS: [Engine; 6] = [
 /// by `ALTHING_SKIPPED`, and names the Debian `package` to install.
 pub fn tool(name: &str, package: &str) -> Option<PathBuf> {
     althing_testbed::tool(&suite_name(), name, package)
+}
+
+/// Returns a folder with a self-signed `certificate.pem` for 127.0.0.1, and its `key.pem`.
+fn certificate() -> Option<TempDir> {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let made = Command::new(tool("openssl", "openssl")?)
+        .current_dir(folder.path())
+        .args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"])
+        .args(["-nodes", "-keyout", "key.pem", "-out", "certificate.pem", "-days", "2"])
+        .args(["-subj", "/CN=server", "-addext", "subjectAltName=IP:127.0.0.1"])
+        .args(["-addext", "basicConstraints=critical,CA:FALSE"])
+        .output();
+    assert!(made.as_ref().is_ok_and(|made| made.status.success()), "{made:?}");
+    Some(folder)
 }
 
 /// Returns the user and group ID of the account `name`, for a server that refuses to run as root.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::servers::{suite_name, tool};
+use crate::servers::{certificate, suite_name, tool};
 use crate::{Deployment, Node, free_port};
 
 /// Starts one server that fsyncs every write. Returns `None` if Redis is not installed.
@@ -80,16 +80,7 @@ impl RedisSetup {
 
     /// Requires TLS and a client certificate. Returns `None` if OpenSSL is not installed.
     pub fn with_tls(mut self) -> Option<Self> {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let made = Command::new(tool("openssl", "openssl")?)
-            .current_dir(folder.path())
-            .args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"])
-            .args(["-nodes", "-keyout", "key.pem", "-out", "certificate.pem", "-days", "2"])
-            .args(["-subj", "/CN=redis", "-addext", "subjectAltName=IP:127.0.0.1"])
-            .args(["-addext", "basicConstraints=critical,CA:FALSE"])
-            .output();
-        assert!(made.as_ref().is_ok_and(|made| made.status.success()), "{made:?}");
-        self.certificates = Some(folder.into());
+        self.certificates = Some(certificate()?.into());
         Some(self)
     }
 

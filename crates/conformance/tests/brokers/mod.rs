@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use althing::queue::engine::{Claimed, ConsumerSettings, MessageQueues, Outcome, Subscription};
 use althing::queue::{GroupName, Message};
-use althing_conformance::servers::{self, RabbitMqCluster};
+use althing_conformance::servers::{self, RabbitMqCluster, SecuredKafka};
 use althing_conformance::{TEST_TIMEOUT, connect};
 use libtest_mimic::{Arguments, Trial};
 use tokio::time::{sleep, timeout};
@@ -47,7 +47,7 @@ pub(crate) fn run() -> bool {
             waiting_keys_hold_up_no_other;
         "nats", servers::nats, existing: options_of_a_stream;
         "rabbitmq", RabbitMqCluster::start_one, rabbitmq: one_node;
-        "kafka", servers::kafka, kafka: one_broker;
+        "kafka", SecuredKafka::start, kafka: one_broker;
     };
     if std::env::var_os("ALTHING_SOAK").is_some() {
         trials.extend(trials! {

@@ -1,4 +1,4 @@
-//! The connections to a cluster, and the translation of their errors.
+//! The connections to a cluster.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use rdkafka::message::{BorrowedMessage, Header, Headers as _};
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer as _};
 use rdkafka::{ClientConfig, ClientContext, Message as _};
 
+use super::failure::{ended, failed};
 use crate::broker::TIMEOUT;
 
 /// The settings of librdkafka that a URL can have: for all clients, for readers and for senders.
@@ -24,6 +25,7 @@ const OPTIONS: [&[&str]; 3] = [
         "ssl.ca.location",
         "ssl.certificate.location",
         "ssl.key.location",
+        "ssl.key.password",
     ],
     &["fetch.wait.max.ms"],
     &["compression.type"],
@@ -45,6 +47,9 @@ impl Client {
     /// With `is_plain`, records go where Java's client would put them, and one that fails stops all
     /// later ones.
     pub(super) fn new(url: &mut EngineUrl, is_plain: bool) -> Result<Self, Error> {
+        // OpenSSL would otherwise free itself at the exit, under librdkafka's running threads.
+        #[cfg(feature = "kafka-tls")]
+        openssl_sys::init();
         let config = shared_config(url)?;
         let (mut consumer, mut producer) = (config.clone(), config.clone());
         consumer.set("enable.auto.commit", "false").set("auto.offset.reset", "earliest");
@@ -80,8 +85,11 @@ impl Client {
         let connected = blocking(move || {
             let (producer, mut wait) = (client.producer()?, Duration::from_millis(500));
             while let Err(error) = producer.client().fetch_metadata(None, wait) {
-                let cause = client.listener.0.lock().clone().unwrap_or_else(|| failed(error));
-                if !cause.is_transient() || clock::since(start) >= TIMEOUT {
+                let reported = client.listener.0.lock().clone();
+                // A caller's own time limit must not hide what the brokers have said.
+                let limit = if reported.is_some() { TIMEOUT / 3 } else { TIMEOUT };
+                let cause = reported.unwrap_or_else(|| failed(error));
+                if !cause.is_transient() || clock::since(start) >= limit {
                     return Err(cause);
                 }
                 wait = (wait * 2).min(TIMEOUT / 2);
@@ -91,7 +99,9 @@ impl Client {
         connected.await.map_err(|cause| {
             let kind = if cause.is_transient() { ErrorKind::Unreachable } else { cause.kind() };
             let error = Error::new(kind, format!("cannot connect to {description}"));
-            let hint = cause.next_step().unwrap_or("check the addresses and `security.protocol`");
+            let hint = cause.next_step().unwrap_or(
+                "check the addresses, `security.protocol`, and the user or the client certificate",
+            );
             error.with_hint(hint).with_source(cause)
         })
     }
@@ -109,7 +119,7 @@ impl Client {
     /// Returns the number of partitions, or `None` if the topic does not exist. It blocks.
     pub(super) fn partitions(&self, topic: &str) -> Result<Option<i32>, Error> {
         let metadata = self.producer()?.client().fetch_metadata(Some(topic), TIMEOUT);
-        let metadata = metadata.map_err(failed)?;
+        let metadata = self.with_cause(metadata.map_err(failed))?;
         let Some(found) = metadata.topics().first() else { return Ok(None) };
         match found.error().map(Code::from) {
             Some(Code::UnknownTopicOrPartition | Code::UnknownTopic) => Ok(None),
@@ -125,6 +135,7 @@ impl Client {
         records: Vec<FutureRecord<'_, [u8], [u8]>>,
     ) -> Result<i64, Error> {
         let (producer, mut deliveries, mut stored) = (self.producer()?, Vec::new(), 0);
+        let topic = records.first().map_or("", |record| record.topic);
         let queued = records.into_iter().try_for_each(|record| {
             producer.send_result(record).map(|it| deliveries.push(it)).map_err(|it| it.0)
         });
@@ -139,13 +150,31 @@ impl Client {
         };
         // librdkafka looks for expired records once a second.
         let result = tokio::time::timeout(TIMEOUT + Duration::from_secs(2), confirmed).await;
-        if result.is_err() || producer.client().fatal_error().is_some() {
+        let fatal = producer.client().fatal_error();
+        if result.is_err() || fatal.is_some() {
             self.producer.lock().take_if(|it| Arc::ptr_eq(it, &producer));
             // Closing a producer blocks.
             tokio::task::spawn_blocking(|| drop(producer));
         }
         let result = result.unwrap_or(Err(KafkaError::Global(Code::MessageTimedOut)));
-        result.map_err(|error| failed(error).with_stored((0..stored).collect()))
+        let result = result.map_err(|error| match (failed(error), fatal) {
+            (error, Some((code, reason))) if error.is_transient() => ended(code, &reason, topic),
+            (error, _) => error,
+        });
+        self.with_cause(result).map_err(|error| error.with_stored((0..stored).collect()))
+    }
+
+    /// Tells why a request has timed out, if the brokers have since rejected the login.
+    fn with_cause<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        let mut last = self.listener.0.lock();
+        last.take_if(|cause| result.is_ok() || cause.is_transient());
+        result.map_err(|error| match last.as_ref().filter(|_| error.is_transient()) {
+            Some(cause) => {
+                let error = Error::new(error.kind(), format!("Kafka does not respond: {cause}"));
+                cause.next_step().into_iter().fold(error, Error::with_hint)
+            }
+            None => error,
+        })
     }
 
     pub(super) fn producer(&self) -> Result<Arc<FutureProducer<Listener>>, Error> {
@@ -259,51 +288,4 @@ pub(super) async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|error| {
         Error::new(ErrorKind::Unknown, "the Kafka client has stopped").with_source(error)
     })?
-}
-
-pub(super) fn failed(error: KafkaError) -> Error {
-    let code = match &error {
-        KafkaError::ClientConfig(_, cause, ..) | KafkaError::ClientCreation(cause) => {
-            let hint = match cfg!(feature = "kafka-tls") {
-                true => "the options of the URL are those of librdkafka",
-                false => "TLS and SCRAM need the feature `kafka-tls`",
-            };
-            let message = format!("invalid Kafka setting: {cause}");
-            return Error::new(ErrorKind::Input, message).with_hint(hint);
-        }
-        KafkaError::AdminOp(code) => Some(*code),
-        other => other.rdkafka_error_code(),
-    };
-    let message = format!("a request to Kafka failed: {error}");
-    let (kind, hint) = match code {
-        Some(Code::Authentication | Code::SaslAuthenticationFailed) => {
-            (ErrorKind::Denied, "check the user, the password and `sasl.mechanism`")
-        }
-        Some(Code::SSL) => (ErrorKind::Denied, "check `ssl.ca.location` and the certificates"),
-        Some(Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed) => {
-            (ErrorKind::Denied, "check the name of the topic, and the user's ACLs on it")
-        }
-        Some(Code::GroupAuthorizationFailed) => {
-            (ErrorKind::Denied, "check the user's ACLs on the consumer group")
-        }
-        Some(Code::MessageSizeTooLarge) => {
-            (ErrorKind::Input, "raise the topic's `max.message.bytes`")
-        }
-        Some(Code::InvalidRecord) => (ErrorKind::Input, "a compacted topic needs a key"),
-        Some(Code::InvalidTopic) => (
-            ErrorKind::Server,
-            "name a topic with up to 249 ASCII letters, digits, `-`, `_` and `.`",
-        ),
-        Some(Code::InvalidSessionTimeout) => {
-            (ErrorKind::Input, "choose a lease within the broker's `group.*.session.timeout.ms`")
-        }
-        Some(Code::InconsistentGroupProtocol) => {
-            (ErrorKind::Input, "choose another group, or give its other members the range assignor")
-        }
-        Some(Code::PolicyViolation | Code::InvalidReplicationFactor | Code::InvalidConfig) => {
-            return Error::new(ErrorKind::Server, message);
-        }
-        _ => return Error::new(ErrorKind::Unknown, message),
-    };
-    Error::new(kind, message).with_hint(hint)
 }

@@ -6,6 +6,7 @@
 
 mod client;
 mod existing;
+mod failure;
 mod group;
 mod limits;
 mod register;

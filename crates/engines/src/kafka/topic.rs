@@ -17,7 +17,8 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, FutureRecord, Producer as _};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 
-use super::client::{Client, Listener, admin_options, blocking, failed, headers};
+use super::client::{Client, Listener, admin_options, blocking, headers};
+use super::failure::failed;
 use super::limits::KEEPING;
 use crate::broker::{Envelope, TIMEOUT};
 

@@ -26,10 +26,11 @@ use tokio::time::timeout;
 
 use super::progress::Progress;
 use super::record::{self, Position};
-use super::{Shared, missing};
+use super::{Shared, missing, offsets};
 use crate::broker::TIMEOUT;
 use crate::broker::existing::{Finish, Holdings, Source, name_on_broker};
-use crate::kafka::client::{Listener, failed};
+use crate::kafka::client::Listener;
+use crate::kafka::failure::failed;
 
 /// The default of the broker's `group.min.session.timeout.ms`.
 const SESSION_MIN: Duration = Duration::from_secs(6);
@@ -68,9 +69,6 @@ impl Member {
         config.set("queued.max.messages.kbytes", "1024").set("fetch.max.bytes", "8388608");
         config.set("enable.partition.eof", "true").set("enable.auto.offset.store", "false");
         config.set("topic.metadata.refresh.interval.ms", "30000");
-        if shared.settings.starts_at_end {
-            config.set("auto.offset.reset", "latest");
-        }
         let consumer: BaseConsumer<Context> =
             config.create_with_context(Context::default()).map_err(failed)?;
         let topic = shared.settings.topic.name(group.queue());
@@ -253,6 +251,14 @@ impl Reader {
     }
 
     fn assign(&mut self, list: &TopicPartitionList) -> KafkaResult<()> {
+        if self.shared.settings.starts_at_end
+            && let Err(error) = offsets::start_new_group_at_end(&self.consumer, &self.topic)
+        {
+            // It would read from the beginning, so it takes no partition and joins again.
+            self.consumer.assign(&TopicPartitionList::new())?;
+            self.consumer.unsubscribe();
+            return self.consumer.subscribe(&[&self.topic]).and(Err(error));
+        }
         // Without the last commit, finished records are only delivered again.
         let commits =
             self.consumer.committed_offsets(list.clone(), TIMEOUT / 2).unwrap_or_default();

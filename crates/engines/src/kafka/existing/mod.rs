@@ -1,6 +1,7 @@
 //! Queues on topics that exist, with any number of partitions: `kafka://host?topic=NAME`.
 
 mod member;
+mod offsets;
 mod progress;
 mod record;
 
@@ -12,14 +13,12 @@ use althing_engine_api::queue::{Counts, Feature, GroupName, Message};
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use async_trait::async_trait;
-use rdkafka::consumer::{BaseConsumer, Consumer as _};
-use rdkafka::{Offset, TopicPartitionList};
+use rdkafka::consumer::BaseConsumer;
 
 use self::member::Member;
-use self::progress::Progress;
 use self::record::Position;
-use super::client::{Client, Listener, blocking, failed};
-use crate::broker::TIMEOUT;
+use super::client::{Client, Listener, blocking};
+use super::failure::failed;
 use crate::broker::existing::{
     self, Broker, Existing, Fields, Holdings, Options, Template, name_on_broker,
 };
@@ -34,7 +33,7 @@ pub(super) struct Settings {
     topic: Template,
     fields: Fields,
     options: Options,
-    /// Where a group without an offset starts.
+    /// Where a group without any offset on the topic starts.
     starts_at_end: bool,
 }
 
@@ -122,29 +121,7 @@ impl Broker for Topics {
         blocking(move || {
             let consumer: BaseConsumer<_> =
                 config.create_with_context(Listener::default()).map_err(failed)?;
-            let all = |offset| {
-                let mut list = TopicPartitionList::new();
-                list.add_partition_range(&topic, 0, partitions - 1);
-                list.set_all_offsets(offset).map(|()| list)
-            };
-            let edge = |offset| consumer.offsets_for_times(all(offset)?, TIMEOUT);
-            let committed =
-                all(Offset::Invalid).and_then(|it| consumer.committed_offsets(it, TIMEOUT));
-            let lists = [committed, edge(Offset::Beginning), edge(Offset::End)];
-            let [committed, firsts, ends] = lists.map(|list| list.map_err(failed));
-            let (committed, firsts, ends) = (committed?, firsts?, ends?);
-            let mut ready = 0;
-            for commit in committed.elements() {
-                let offset = |list: &TopicPartitionList| {
-                    let found = list.find_partition(&topic, commit.partition());
-                    let found = found.expect("the lists have the same partitions");
-                    found.error().map(|()| found.offset().to_raw().unwrap_or(0)).map_err(failed)
-                };
-                let (floor, first, end) = (offset(&committed)?, offset(&firsts)?, offset(&ends)?);
-                if floor >= 0 || !starts_at_end {
-                    ready += Progress::restore(floor, commit.metadata()).unread(first..end);
-                }
-            }
+            let ready = offsets::lag(&consumer, (&topic, partitions), starts_at_end)?;
             Ok(Counts { ready, ..Counts::default() })
         })
         .await
