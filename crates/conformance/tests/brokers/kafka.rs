@@ -89,6 +89,7 @@ async fn a_user_needs_one_right_and_is_told_of_a_missing_one(kafka: &Kafka, brok
     let without_tls = without_tls.split('?').next().expect("a start");
     let error = Althing::connect(without_tls).await.expect_err("the broker needs TLS");
     assert!(error.next_step().is_some_and(|it| it.contains("security.protocol")), "{error}");
+    assert!(format!("{error:?}").contains("Disconnected"), "{error:?}");
 }
 
 async fn a_limit_that_drops_messages_stops_the_sender_and_no_consumer(kafka: &Kafka) {

@@ -254,6 +254,11 @@ pub(super) struct Listener(Arc<Mutex<Option<Error>>>);
 impl ClientContext for Listener {
     fn log(&self, _: RDKafkaLogLevel, facility: &str, text: &str) {
         tracing::debug!(facility, "librdkafka: {text}");
+        // A broker closes a connection with the wrong protocol, which is no error to librdkafka.
+        if facility == "FAIL" {
+            let reason = text.split_once("]: ").map_or(text, |(_thread, reason)| reason);
+            self.0.lock().get_or_insert_with(|| Error::new(ErrorKind::Unknown, reason));
+        }
     }
 
     fn error(&self, error: KafkaError, reason: &str) {

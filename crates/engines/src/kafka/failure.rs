@@ -10,6 +10,7 @@ pub(super) fn failed(error: KafkaError) -> Error {
                 true if cause.contains("ssl.key.location") => {
                     "name a PEM file, and give an encrypted key its `ssl.key.password`"
                 }
+                true if cause.contains(".location") => "name a PEM file that exists",
                 true => "the options of the URL are those of librdkafka",
                 false => "TLS and SCRAM need the feature `kafka-tls`",
             };

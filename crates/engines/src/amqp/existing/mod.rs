@@ -193,6 +193,9 @@ fn about_existing(error: Error) -> Error {
         ErrorKind::Server if error.message().contains("NOT_FOUND - no ") => {
             error.with_kind(ErrorKind::NotFound).with_hint(CREATE_HINT)
         }
+        ErrorKind::Server if error.message().contains("acknowledgement on channel") => {
+            error.with_hint("raise the queue's `consumer-timeout`; a dead message can be the cause")
+        }
         _ => error,
     }
 }
