@@ -11,8 +11,8 @@
 //! - `ring` compares Althing's ring with other consistent-hashing crates.
 //! - `locks` compares its locks with the usual ones on each engine.
 //! - `jobs` measures the speed-up, survival, growth and cost of jobs.
-//! - `queues` compares its queues with each engine's bare client. So does `delivery`, and
-//!   `queue-peers` compares them with other libraries.
+//! - `queues` compares its queues with each engine's bare client. So do `delivery` and `topic`,
+//!   and `queue-peers` compares them with other libraries.
 //! - `transactions` measures transfers between two PostgreSQL servers.
 
 mod cluster;
@@ -88,6 +88,11 @@ Example: cargo run --release -p althing-bench --features queues -- queues --engi
     #[command(after_help = "\
 Example: cargo run --release -p althing-bench --features queues -- delivery --engines redis")]
     Delivery(queues::delivery::Options),
+    /// Compare the relay to a Kafka topic, and a consumer of it, with the bare client
+    #[cfg(feature = "queues")]
+    #[command(after_help = "\
+Example: cargo run --release -p althing-bench --features queues -- topic --partitions 12")]
+    Topic(queues::topic::Options),
     /// Compare queues on PostgreSQL with River and graphile-worker; needs Go and Node.js 22
     #[cfg(feature = "queues")]
     #[command(after_help = "\
@@ -186,6 +191,8 @@ fn main() -> ExitCode {
         Benchmark::Queues(options) => queues::run(&options),
         #[cfg(feature = "queues")]
         Benchmark::Delivery(options) => queues::delivery::run(&options),
+        #[cfg(feature = "queues")]
+        Benchmark::Topic(options) => queues::topic::run(&options),
         #[cfg(feature = "queues")]
         Benchmark::QueuePeers(options) => queues::peers::run(&options),
         #[cfg(feature = "jobs")]

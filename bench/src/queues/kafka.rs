@@ -11,7 +11,7 @@ use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
 use super::Plan;
 
-fn config(url: &str) -> ClientConfig {
+pub(super) fn config(url: &str) -> ClientConfig {
     let servers = url.trim_start_matches("kafka://").split('?').next().unwrap_or_default();
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", servers).set("socket.nagle.disable", "true");

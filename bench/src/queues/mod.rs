@@ -13,13 +13,14 @@ mod rabbitmq;
 mod redis;
 mod relay;
 mod sqlite;
+pub(crate) mod topic;
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::time::{Duration, Instant};
 
 use althing::Queue;
 use althing_conformance::{Deployment, TEST_TIMEOUT, connect, servers};
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum};
 use comfy_table::Table;
 use futures_util::future::LocalBoxFuture;
@@ -122,7 +123,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         let mut row = runtime.block_on(compare(*engine, &deployment.url(), options))?;
         if let Some(outbox) = &outbox {
             let plan = options.plan("relayed".to_owned());
-            let time = runtime.block_on(relay::measure(&outbox.url(), &deployment.url(), &plan))?;
+            let (from, to) = (outbox.url(), deployment.url());
+            let time = runtime.block_on(relay::measure(&from, &to, &plan, None))?;
             row["relay"] = json!((f64::from(options.messages) / time.as_secs_f64()) as u64);
         }
         eprintln!("{row}");
@@ -159,9 +161,7 @@ async fn compare(engine: Engine, url: &str, options: &Options) -> Result<Value> 
         rounds.push((ours, bare));
     }
     let median = |figure: &dyn Fn([f64; 2], [f64; 2]) -> f64| {
-        let mut values: Vec<f64> = rounds.iter().map(|(ours, bare)| figure(*ours, *bare)).collect();
-        values.sort_by(f64::total_cmp);
-        values[values.len() / 2]
+        median(rounds.iter().map(|(ours, bare)| figure(*ours, *bare)))
     };
     let rate = |seconds: f64| (f64::from(options.messages) / seconds) as u64;
     let ratio = median(&|ours, bare| (bare[0] + bare[1]) / (ours[0] + ours[1]));
@@ -195,31 +195,45 @@ async fn library(queue: &Queue, plan: &Plan) -> Result<[f64; 2]> {
         }
         Ok(())
     };
-    let consume = async {
-        let consumer = queue.consumer().prefetch(plan.batch).start().await?;
-        let (count, finished) = (Cell::new(0), Notify::new());
-        let handler = async |_: &_| {
-            count.set(count.get() + 1);
-            if count.get() == plan.count {
-                finished.notify_one();
-            }
-            anyhow::Ok(())
-        };
-        tokio::select! {
-            ended = consumer.run(1, handler) => match ended? {},
-            () = finished.notified() => {}
-        }
-        consumer.close().await;
-        Ok(())
-    };
+    let consume = async { consume(queue, plan).await.map(drop) };
     let times = [seconds(send).await?, seconds(consume).await?];
-    // Some brokers update their counts every few seconds.
+    wait_until_finished(queue).await.map(|()| times)
+}
+
+/// Consumes until every outcome is stored. Returns when the first message came.
+async fn consume(queue: &Queue, plan: &Plan) -> Result<Instant> {
+    let consumer = queue.consumer().prefetch(plan.batch).start().await?;
+    let (count, first, finished) = (Cell::new(0), OnceCell::new(), Notify::new());
+    let handler = async |_: &_| {
+        first.get_or_init(Instant::now);
+        count.set(count.get() + 1);
+        if count.get() == plan.count {
+            finished.notify_one();
+        }
+        anyhow::Ok(())
+    };
+    tokio::select! {
+        ended = consumer.run(1, handler) => match ended? {},
+        () = finished.notified() => {}
+    }
+    consumer.close().await;
+    first.into_inner().context("no message")
+}
+
+/// Some brokers update their counts every few seconds.
+async fn wait_until_finished(queue: &Queue) -> Result<()> {
     let start = Instant::now();
     while queue.counts().await?.unfinished() > 0 {
         ensure!(start.elapsed() < TEST_TIMEOUT, "the consumer left messages unfinished");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    Ok(times)
+    Ok(())
+}
+
+fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
 }
 
 async fn seconds(work: impl Future<Output = Result<()>>) -> Result<f64> {

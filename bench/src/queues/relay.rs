@@ -8,20 +8,17 @@ use anyhow::{Result, ensure};
 
 use super::{Plan, postgres};
 
-/// Fills the outbox with `plan.count` rows, each with an ID, and relays them to `to_url`.
+/// Fills the outbox, and relays its rows to `to_url`.
 pub(super) async fn measure(
     from_postgres_url: &str,
     to_url: &str,
     plan: &Plan,
+    keys: Option<i64>,
 ) -> Result<Duration> {
-    connect(from_postgres_url).await;
-    let (outbox, destination) = (Outbox::open(from_postgres_url).await?, connect(to_url).await);
-    outbox.create_tables().await?;
+    let destination = connect(to_url).await;
     destination.queue(&plan.queue).create().await?;
+    let outbox = fill(from_postgres_url, plan, keys).await?;
     let client = postgres::connect(from_postgres_url).await?;
-    let fill = "INSERT INTO althing_outbox (queue, body)
-                SELECT $1, $2 FROM generate_series(1, $3::bigint)";
-    client.execute(fill, &[&plan.queue, &plan.body, &i64::try_from(plan.count)?]).await?;
     let relay = outbox.relay(&destination).await?;
     let start = Instant::now();
     let emptied = async {
@@ -40,4 +37,17 @@ pub(super) async fn measure(
     };
     relay.close().await;
     time
+}
+
+/// Replaces the outbox's rows with `plan.count` new ones, each with an ID and one of the `keys`.
+pub(super) async fn fill(postgres_url: &str, plan: &Plan, keys: Option<i64>) -> Result<Outbox> {
+    connect(postgres_url).await;
+    let outbox = Outbox::open(postgres_url).await?;
+    outbox.create_tables().await?;
+    let client = postgres::connect(postgres_url).await?;
+    client.batch_execute("TRUNCATE althing_outbox").await?;
+    let fill = "INSERT INTO althing_outbox (queue, body, order_key)
+                SELECT $1, $2, (n % $4)::text FROM generate_series(1, $3::bigint) n";
+    client.execute(fill, &[&plan.queue, &plan.body, &i64::try_from(plan.count)?, &keys]).await?;
+    Ok(outbox)
 }
