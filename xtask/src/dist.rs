@@ -196,7 +196,10 @@ mod tests {
             }
         }
         assert!(list(&made[0]).lines().all(|it| it.starts_with("althing-")), "it has one folder");
-        assert!(notices::text(root).expect("cargo works").contains("Mozilla Public License"));
+        let notices = notices::text(root).expect("cargo works");
+        for expected in ["Mozilla Public License", "Magnus Edenhill", "openssl-src v"] {
+            assert!(notices.contains(expected), "the notices lack {expected}");
+        }
         fs::remove_dir_all(folder).expect("the test folder can be removed");
     }
 }

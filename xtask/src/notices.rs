@@ -9,14 +9,23 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use crate::command::cargo;
+use crate::python::COMMAND_FEATURES;
 
 /// The name of the file in a package.
 pub(crate) const FILE: &str = "THIRD-PARTY-LICENSES";
 
+/// The crates that compile a C library into the command, each with that library's licence.
+const LIBRARIES: [(&str, &str); 4] = [
+    ("libz-sys", "src/zlib/LICENSE"),
+    ("openssl-src", "openssl/LICENSE.txt"),
+    ("rdkafka-sys", "librdkafka/LICENSES.txt"),
+    ("zstd-sys", "zstd/LICENSE"),
+];
+
 /// Lists each crate of the command and the Python module, and then each text once.
 pub(crate) fn text(root: &Path) -> Result<String> {
     let print = |arguments: &str| {
-        let arguments: Vec<_> = arguments.split(' ').collect();
+        let arguments: Vec<_> = arguments.split(' ').chain(["-F", COMMAND_FEATURES]).collect();
         let output = cargo(root, &arguments).stderr(Stdio::inherit()).output()?;
         ensure!(output.status.success(), "cargo {} failed", arguments[0]);
         Ok(String::from_utf8(output.stdout)?)
@@ -29,11 +38,18 @@ pub(crate) fn text(root: &Path) -> Result<String> {
     for package in metadata["packages"].as_array().context("cargo metadata: no packages")? {
         let field = |name: &str| package[name].as_str().unwrap_or_default();
         let name = format!("{} v{}", field("name"), field("version"));
-        if package["source"].is_null() || !used.lines().any(|line| line == name) {
+        let library = LIBRARIES.iter().find(|it| it.0 == field("name")).map(|it| it.1);
+        let is_used = library.is_some() || used.lines().any(|line| line == name);
+        if package["source"].is_null() || !is_used {
             continue;
         }
         list += &format!("{name}: {}\n", field("license"));
-        for file in Path::new(field("manifest_path")).with_file_name("").read_dir()? {
+        let folder = Path::new(field("manifest_path")).with_file_name("");
+        if let Some(file) = library {
+            let text = fs::read(folder.join(file)).with_context(|| format!("{name}: {file}"))?;
+            texts.entry(text).or_default().push(name.clone());
+        }
+        for file in folder.read_dir()? {
             let (path, starts) = (file?.path(), ["LICEN", "COPY", "NOTICE", "UNLICEN"]);
             let file = path.file_name().unwrap_or_default().to_string_lossy().to_uppercase();
             if path.is_file() && starts.iter().any(|it| file.starts_with(it)) {

@@ -29,6 +29,8 @@ const RELEASE_TOOLS: [&str; 3] = ["cargo-zigbuild==0.24.1", "maturin==1.17.0", "
 
 /// The minor version of the oldest glibc on which a release runs.
 pub(crate) const GLIBC: u32 = 28;
+/// The features of the packaged command. With its own OpenSSL it needs no library of the system.
+pub(crate) const COMMAND_FEATURES: &str = "althing-cli/kafka-tls-vendored";
 
 /// Runs ruff and mypy. Returns whether they pass.
 pub(crate) fn check(root: &Path) -> Result<bool> {
@@ -118,6 +120,7 @@ pub(crate) fn build_portable_command(root: &Path) -> Result<(PathBuf, PathBuf, S
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let mut build = tool(root, &zig, "cargo-zigbuild");
     build.args(["zigbuild", "--locked", "--profile", "dist", "--package", "althing-cli"]);
+    build.args(["--features", COMMAND_FEATURES]);
     build.env("ALTHING_LAB_PAGE", crate::lab::build(root)?);
     run(&mut nice(build.args(["--target", &format!("{target}.2.{GLIBC}")])))?;
     Ok((target_dir(root).join(&target).join("dist/althing"), zig, target))

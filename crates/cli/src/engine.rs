@@ -19,9 +19,9 @@ use crate::output::{Format, redact, shell_quote, warn};
 pub(crate) struct EngineArguments {
     /// Use this engine: sqlite:FILE, postgres://USER@HOST/DB, mysql://USER@HOST/DB, redis://HOST,
     /// redis+sentinel://A,B,C/SERVICE, redis+cluster://A,B,C or etcd://A,B,C. Locks also take
-    /// zookeeper://A,B,C, and queues amqp://HOST and nats://HOST. The default is the cluster; jobs
-    /// without --endpoints use a local file. Put a URL with a password in the environment: other
-    /// users can read command lines
+    /// zookeeper://A,B,C, and queues amqp://HOST, nats://HOST and kafka://HOST. The default is the
+    /// cluster; jobs without --endpoints use a local file. Put a URL with a password in the
+    /// environment: other users can read command lines
     #[arg(long, value_name = "URL", env = "ALTHING_ENGINE", hide_env_values = true)]
     engine: Option<String>,
 }
