@@ -321,7 +321,7 @@ impl<L: Log> Ledger<L> {
         if cache.finds_lost_end(state.next, range.end) {
             let (group, count) = (&self.name, state.next - range.end);
             let hint = "delete the group and create it again";
-            tracing::warn!(%group, count, hint, "the broker has lost messages; new ones are skipped");
+            tracing::warn!(%group, count, hint, "the log has lost its end; new messages are lost");
         }
         state.next = state.next.max(range.start);
         let (mut bytes, end) = (0, range.end.min(state.next + WINDOW_MAX as u64));

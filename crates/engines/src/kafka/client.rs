@@ -211,6 +211,8 @@ fn shared_config(url: &mut EngineUrl) -> Result<ClientConfig, Error> {
     }
     let servers: Vec<_> = url.hosts().iter().map(|host| host.with_port(9092)).collect();
     let mut config = ClientConfig::new();
+    // The listeners need these lines, whatever the program logs.
+    config.set_log_level(RDKafkaLogLevel::Info);
     config.set("bootstrap.servers", servers.join(",")).set("client.id", "althing");
     config.set("socket.nagle.disable", "true").set("allow.auto.create.topics", "false");
     if let (Some(user), Some(password)) = (url.user(), url.password()) {
