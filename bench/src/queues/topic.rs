@@ -50,7 +50,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             let plan = Plan { queue, count, batch: BATCH_MESSAGES_MAX, body: vec![b'x'; 100] };
             times[side] = runtime.block_on(async {
                 servers.create_topic(&plan.queue, options.partitions).await?;
-                if side == 0 { servers.library(&plan).await } else { servers.bare(&plan).await }
+                if side == 0 { servers.althing(&plan).await } else { servers.bare(&plan).await }
             })?;
         }
         eprintln!("round {round}: Althing {:.2?}, bare {:.2?}", times[0], times[1]);
@@ -98,7 +98,7 @@ impl Servers {
         format!("{}?topic={{queue}}", self.broker)
     }
 
-    async fn library(&self, plan: &Plan) -> Result<[Duration; 2]> {
+    async fn althing(&self, plan: &Plan) -> Result<[Duration; 2]> {
         let relayed = relay::measure(&self.database, &self.plain_url(), plan, Some(KEYS)).await?;
         let queue = connect(&self.plain_url()).await.queue(&plan.queue);
         let consumed = consume(&queue, plan).await?.elapsed();
