@@ -17,35 +17,36 @@ pub(super) struct Prefetch {
     delivery_limit: Option<u32>,
     unacknowledged: usize,
     /// The delivery tags of the unacknowledged messages that keep returning.
-    worn: HashSet<u64>,
+    returning: HashSet<u64>,
 }
 
 impl Prefetch {
     pub(super) fn new(count_max: usize, is_ordered: bool, delivery_limit: Option<u32>) -> Self {
-        let worn = HashSet::new();
-        Self { count: 1, count_max, is_ordered, delivery_limit, unacknowledged: 0, worn }
+        let returning = HashSet::new();
+        Self { count: 1, count_max, is_ordered, delivery_limit, unacknowledged: 0, returning }
     }
 
     pub(super) fn receive(&mut self, tag: u64, redeliveries: u32) {
         self.unacknowledged += 1;
         // A classic queue has no limit, and tells only that a message has returned.
-        let is_worn = self.delivery_limit.is_some_and(|limit| redeliveries >= (limit / 2).max(2));
-        self.worn.extend(is_worn.then_some(tag));
+        if self.delivery_limit.is_some_and(|limit| redeliveries >= (limit / 2).max(2)) {
+            self.returning.insert(tag);
+        }
     }
 
     pub(super) fn finish(&mut self, tag: u64) {
         self.unacknowledged = self.unacknowledged.saturating_sub(1);
-        self.worn.remove(&tag);
+        self.returning.remove(&tag);
     }
 
     /// Returns whether the broker sends no more, and a larger prefetch is allowed.
     pub(super) fn can_grow(&self) -> bool {
-        self.is_full() && self.worn.is_empty()
+        self.is_full() && self.returning.is_empty()
     }
 
     /// Returns whether only a message that keeps returning prevents that.
     pub(super) fn is_held_up(&self) -> bool {
-        self.is_full() && !self.worn.is_empty()
+        self.is_full() && !self.returning.is_empty()
     }
 
     /// Returns the new prefetch, if it can grow.
