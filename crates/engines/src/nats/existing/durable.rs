@@ -57,8 +57,9 @@ impl Durable {
 
     /// Like [`Self::prepare`], for a consumer that has existed.
     pub(super) async fn restore(&self, link: &Link, ack_wait: Duration) -> Result<(), Error> {
-        let was_deleted = self.info(link).await?.is_none();
-        self.prepare(link, Some(ack_wait)).await?;
+        let info = self.info(link).await?;
+        let was_deleted = info.is_none();
+        self.adopt(link, info, Some(ack_wait)).await?;
         if was_deleted {
             let start = if self.starts_at_end { "skips" } else { "starts again with" };
             let consumer = self.path();
@@ -73,7 +74,15 @@ impl Durable {
         link: &Link,
         ack_wait: Option<Duration>,
     ) -> Result<(), Error> {
-        let mut info = self.info(link).await?;
+        self.adopt(link, self.info(link).await?, ack_wait).await
+    }
+
+    async fn adopt(
+        &self,
+        link: &Link,
+        mut info: Option<Value>,
+        ack_wait: Option<Duration>,
+    ) -> Result<(), Error> {
         if info.is_none() {
             let config = json!({
                 "durable_name": self.name,
