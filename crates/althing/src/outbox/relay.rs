@@ -5,12 +5,16 @@
 //! stored, or ahead in the same batch. The first copies of a key's messages therefore arrive in
 //! order even if several relays send the same rows. Sharing the keys only avoids duplicates, so it
 //! needs no fencing.
+//!
+//! During a backlog, a relay reads the next batch while it sends one, and uses it only if all of
+//! that one was stored.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use althing_engine_api::backoff::Backoff;
+use althing_engine_api::queue::BATCH_MESSAGES_MAX;
 use althing_engines::outbox::{Notifications, Pending, Selection, Share, Table};
 use tokio::time::{sleep, timeout};
 
@@ -114,17 +118,19 @@ impl Relay {
         let has_trigger = self.table.has_trigger().await?;
         let membership = self.relays.join("").lease(self.lease).await?;
         let (mut share, mut shared_at) = (self.share(&membership).await?, clock::now());
-        let (mut pause, mut report) = (POLL_FIRST, String::new());
+        let (mut pause, mut report, mut ahead) = (POLL_FIRST, String::new(), None);
         loop {
             let start = clock::now();
-            let is_busy = self.relay_once(share, progress).await?;
+            let is_busy = self.relay_once(share, &mut ahead, progress).await?;
             // Another relay may reach the destination. The last one stays to say why none does.
             if let Some(error) = progress.obstacles.outage.take().filter(|_| share.count > 1) {
                 return Err(error);
             }
             progress.retry_pause.reset();
             if clock::since(shared_at) > if is_busy { SHARE_INTERVAL.0 } else { SHARE_INTERVAL.1 } {
-                (share, shared_at) = (self.share(&membership).await?, clock::now());
+                let previous = std::mem::replace(&mut share, self.share(&membership).await?);
+                ahead.take_if(|_| share != previous);
+                shared_at = clock::now();
             }
             if progress.obstacles.encode() != report {
                 report = progress.obstacles.encode();
@@ -148,11 +154,37 @@ impl Relay {
     }
 
     /// Relays one batch, and gives each queue that has failed its turn. Returns whether a row went.
-    async fn relay_once(&self, share: Share, progress: &mut Progress) -> Result<bool, Error> {
+    async fn relay_once(
+        &self,
+        share: Share,
+        ahead: &mut Option<Vec<Pending>>,
+        progress: &mut Progress,
+    ) -> Result<bool, Error> {
         let Progress { obstacles, queues, .. } = progress;
-        let rows = self.table.oldest(share, Selection::Except(&obstacles.queues())).await?;
-        record_ages(&rows, queues, &obstacles.queues());
+        let skipped = obstacles.queues();
+        let rows = match ahead.take() {
+            Some(rows) => rows,
+            None => self.table.oldest(share, Selection::Except(&skipped)).await?,
+        };
+        record_ages(&rows, queues, &skipped);
         let mut is_busy = !rows.is_empty();
+        let is_backlog = rows.len() == BATCH_MESSAGES_MAX && skipped.is_empty();
+        let sending = is_backlog.then(|| rows.iter().map(|it| it.sequence).collect());
+        // A read that fails here is repeated, and reported, with the next batch.
+        let read_ahead =
+            async { self.table.following(share, Selection::Except(&[]), sending?).await.ok()? };
+        let (following, sent) = tokio::join!(read_ahead, self.send_batch(rows, obstacles));
+        sent?;
+        *ahead = following.filter(|rows| !rows.is_empty() && obstacles.queues().is_empty());
+        for queue in obstacles.due_queues() {
+            let rows = self.table.oldest(share, Selection::Only(&queue, CAREFUL_TURN.0)).await?;
+            record_age(&queue, rows.first().map_or(Duration::ZERO, |it| it.age));
+            is_busy |= self.send_each(&queue, rows, obstacles).await?;
+        }
+        Ok(is_busy)
+    }
+
+    async fn send_batch(&self, rows: Vec<Pending>, obstacles: &mut Obstacles) -> Result<(), Error> {
         for (queue, (sequences, messages)) in self.sort_out(rows).await? {
             match self.destination.queue(&queue).send_all(messages).await {
                 Ok(_) => self.delete(&queue, &sequences).await?,
@@ -163,12 +195,7 @@ impl Relay {
                 }
             }
         }
-        for queue in obstacles.due_queues() {
-            let rows = self.table.oldest(share, Selection::Only(&queue, CAREFUL_TURN.0)).await?;
-            record_age(&queue, rows.first().map_or(Duration::ZERO, |it| it.age));
-            is_busy |= self.send_each(&queue, rows, obstacles).await?;
-        }
-        Ok(is_busy)
+        Ok(())
     }
 
     async fn share(&self, membership: &Guard) -> Result<Share, Error> {

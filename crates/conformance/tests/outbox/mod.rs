@@ -183,10 +183,15 @@ async fn a_failing_queue_holds_up_no_other(url: &str) {
     let (mut client, connection) =
         tokio_postgres::connect(url, tokio_postgres::NoTls).await.expect("it connects");
     tokio::spawn(connection);
+    // The queue would take its 500 rows of the second batch, which the relay has read ahead.
     let statements = "
-      ALTER TABLE althing_queue_groups ADD CONSTRAINT is_full CHECK (queue <> 'full' OR sent <= 50);
+      ALTER TABLE althing_queue_groups
+        ADD CONSTRAINT is_full CHECK (queue <> 'full' OR sent <= 50 OR sent = 500);
       INSERT INTO althing_outbox (queue, body, order_key)
-      SELECT 'full', n::text::bytea, 'k' FROM generate_series(1, 2500) n;
+      SELECT 'full', n::text::bytea, 'k' FROM generate_series(1, 1500) n;
+      INSERT INTO althing_outbox (queue, body) SELECT 'other', '' FROM generate_series(1, 500);
+      INSERT INTO althing_outbox (queue, body, order_key)
+      SELECT 'full', n::text::bytea, 'k' FROM generate_series(1501, 2500) n;
       INSERT INTO althing_outbox (queue, body) VALUES ('mail', 'behind them')";
     client.sql(statements).await;
     assert_eq!(outbox.obstacles().await.expect("answered"), None);

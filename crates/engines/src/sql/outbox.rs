@@ -177,7 +177,7 @@ impl Dialect {
     /// Returns an expression for the microseconds since `time`.
     fn age(self, time: &str) -> String {
         match self {
-            Self::Postgres => format!("(extract(epoch FROM now() - {time}) * 1000000)::bigint"),
+            Self::Postgres => format!("(date_part('epoch', now() - {time}) * 1e6::float8)::bigint"),
             Self::MySql => format!("TIMESTAMPDIFF(MICROSECOND, {time}, UTC_TIMESTAMP(6))"),
             Self::Sqlite => {
                 format!("CAST((julianday('now') - julianday({time})) * 86400e6 AS INTEGER)")
@@ -186,6 +186,7 @@ impl Dialect {
     }
 
     /// Returns the query for the oldest rows of a share, whose arguments are its count and index.
+    /// On PostgreSQL, a third one lists rows to leave out.
     fn select_oldest(self, selection: Selection<'_>) -> String {
         let (bytes, age) = (BATCH_BYTES_MAX, self.age("created_at"));
         let quote = |name: &str| format!("'{}'", name.replace(['\'', '\\'], ""));
@@ -200,7 +201,12 @@ impl Dialect {
             }
         };
         let (delay, created) = match self {
-            Self::Postgres => ("delay_ms", "(extract(epoch FROM created_at) * 1000)::bigint"),
+            // `extract` computes in decimal, which is slow, and only a row without an ID needs it.
+            Self::Postgres => (
+                "delay_ms",
+                "CASE WHEN COALESCE(id, '') = ''
+                      THEN (extract(epoch FROM created_at) * 1000)::bigint END",
+            ),
             Self::MySql => {
                 ("delay_ms", "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', created_at) DIV 1000")
             }
@@ -219,7 +225,9 @@ impl Dialect {
             // With few, it would sort the whole table for each batch.
             Self::Postgres => {
                 let part = "COALESCE(abs(hashtext(NULLIF(order_key, ''))::bigint), seq) % $1";
-                (format!("({is_wanted} AND {part} = $2)::int <> 0"), "body")
+                // Before version 15, `<> ALL` compares each row with each element.
+                let is_new = "seq NOT IN (SELECT unnest($3))";
+                (format!("({is_wanted} AND {part} = $2 AND {is_new})::int <> 0"), "body")
             }
             Self::MySql => (
                 format!("{is_wanted} AND COALESCE(CRC32(NULLIF(order_key, '')), seq) % ? = ?"),
@@ -241,7 +249,7 @@ impl Dialect {
             "SELECT seq, {age}, size, queue, id, order_key, {delay},
                     CASE WHEN size <= {bytes} THEN headers END,
                     CASE WHEN size <= {bytes} THEN {body} END, {created}
-               FROM (SELECT oldest.*, SUM(size) OVER (ORDER BY found) AS total
+               FROM (SELECT oldest.*, SUM(size) OVER (ORDER BY found ROWS UNBOUNDED PRECEDING) AS total
                        FROM (SELECT {columns}, {size} AS size FROM althing_outbox {index}
                               WHERE {filter} ORDER BY seq LIMIT {rows}) oldest) measured {join}
               WHERE total - size < {bytes}"
@@ -314,8 +322,35 @@ impl Table {
         share: Share,
         selection: Selection<'_>,
     ) -> Result<Vec<Pending>, Error> {
-        let arguments = [share.count, share.index].map(|number| Value::Number(number.into()));
-        let rows = self.run(self.dialect.select_oldest(selection), arguments.into()).await?;
+        self.read(share, selection, Vec::new()).await
+    }
+
+    /// Returns what [`Self::oldest`] would return if the rows `sending` were deleted, or `None` on
+    /// a database other than PostgreSQL.
+    ///
+    /// # Errors
+    /// See [`Self::create`].
+    pub async fn following(
+        &self,
+        share: Share,
+        selection: Selection<'_>,
+        sending: Vec<i64>,
+    ) -> Result<Option<Vec<Pending>>, Error> {
+        match self.dialect {
+            Dialect::Postgres => self.read(share, selection, sending).await.map(Some),
+            Dialect::MySql | Dialect::Sqlite => Ok(None),
+        }
+    }
+
+    async fn read(
+        &self,
+        share: Share,
+        selection: Selection<'_>,
+        left_out: Vec<i64>,
+    ) -> Result<Vec<Pending>, Error> {
+        let mut arguments = vec![i64::from(share.count).into(), i64::from(share.index).into()];
+        arguments.extend((self.dialect == Dialect::Postgres).then_some(Value::Numbers(left_out)));
+        let rows = self.run(self.dialect.select_oldest(selection), arguments).await?;
         let pending = |mut row: Row| {
             let (sequence, age) = (row.number(0)?, row.duration(1).unwrap_or_default());
             Ok(Pending { sequence, age, content: read_content(&mut row) })
@@ -330,17 +365,23 @@ impl Table {
     /// # Errors
     /// See [`Self::create`].
     pub async fn delete(&self, sequences: &[i64]) -> Result<(), Error> {
-        let list = sequences.iter().map(i64::to_string).collect::<Vec<_>>().join(",");
+        let list = || sequences.iter().map(i64::to_string).collect::<Vec<_>>().join(",");
+        let mut arguments = Vec::new();
         let statement = match self.dialect {
+            Dialect::Postgres => {
+                arguments.push(Value::Numbers(sequences.to_vec()));
+                "DELETE FROM althing_outbox WHERE seq = ANY ($1)".to_owned()
+            }
             // A scan would wait for the rows of open transactions.
             Dialect::MySql => format!(
                 "DELETE althing_outbox
-                   FROM JSON_TABLE('[{list}]', '$[*]' COLUMNS (sent BIGINT PATH '$')) j
-                   STRAIGHT_JOIN althing_outbox FORCE INDEX (PRIMARY) ON seq = sent"
+                   FROM JSON_TABLE('[{}]', '$[*]' COLUMNS (sent BIGINT PATH '$')) j
+                   STRAIGHT_JOIN althing_outbox FORCE INDEX (PRIMARY) ON seq = sent",
+                list()
             ),
-            _ => format!("DELETE FROM althing_outbox WHERE seq IN ({list})"),
+            Dialect::Sqlite => format!("DELETE FROM althing_outbox WHERE seq IN ({})", list()),
         };
-        self.run(statement, Vec::new()).await.map(drop)
+        self.run(statement, arguments).await.map(drop)
     }
 
     /// Keeps a row from the relays, and records why.

@@ -13,7 +13,7 @@ pub(crate) enum Value {
     Number(i64),
     Text(String),
     Bytes(Vec<u8>),
-    /// A list. Lists are only arguments, and only of the routines of message queues.
+    /// A list. Lists are only arguments, of the routines of message queues or on PostgreSQL.
     Numbers(Vec<i64>),
     Texts(Vec<Option<String>>),
     Blobs(Vec<Option<Vec<u8>>>),
