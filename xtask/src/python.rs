@@ -13,8 +13,10 @@ use crate::servers::install_once;
 use crate::tally::Tally;
 
 /// The packages that check, build and test the wheel.
-const TOOLS: [&str; 9] = [
+const TOOLS: [&str; 12] = [
     "celery==5.7.0",
+    "eventlet==0.41.4",
+    "gevent==26.9.0",
     "gunicorn==27.0.1",
     "maturin==1.17.0",
     "mypy==2.5.0",
@@ -22,6 +24,7 @@ const TOOLS: [&str; 9] = [
     "pytest-timeout==2.4.0",
     "redis==8.2.1",
     "ruff==0.17.8",
+    "uwsgi==2.0.31",
     "wheel==0.48.0",
 ];
 /// The packages that link against an older glibc than the one of this machine.

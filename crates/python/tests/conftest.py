@@ -1,22 +1,18 @@
 """Real servers, and a client for each engine and each of the two APIs."""
 
-import os
-import shutil
 import signal
-import subprocess
-import tempfile
 import uuid
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 from typing import cast
 
 import pytest
 
 import althing
+import servers
 from althing import aio
 from blocking import Blocking, stop_loops
-from support import eventually, free_port, running
 
 pytest_plugins = ["althing.testing"]
 
@@ -24,37 +20,22 @@ pytest_plugins = ["althing.testing"]
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def is_up(url: str) -> bool:
-    try:
-        althing.connect(url).close()
-    except (althing.Unreachable, althing.ServerError, althing.Unknown):
-        return False
-    return True
+def server_fixture(start: Callable[[Path], AbstractContextManager[str]]) -> object:
+    @pytest.fixture(scope="session")
+    def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+        with start(tmp_path_factory.mktemp("server")) as url:
+            yield url
+
+    return server
 
 
-@pytest.fixture(scope="session")
-def redis_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    port, folder = free_port(), tmp_path_factory.mktemp("redis")
-    command = f"redis-server --bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always"
-    with running(command.split(), cwd=folder):
-        eventually(lambda: is_up(f"redis://127.0.0.1:{port}"))
-        yield f"redis://127.0.0.1:{port}"
-
-
-@pytest.fixture(scope="session")
-def postgres_url() -> Iterator[str]:
-    # Debian keeps the server's programs out of PATH, and the server refuses to run as root.
-    initdb = Path(shutil.which("initdb") or max(Path("/usr/lib/postgresql").glob("*/bin/initdb")))
-    user, port = "postgres" if os.geteuid() == 0 else None, free_port()
-    with tempfile.TemporaryDirectory() as folder:
-        if user:
-            shutil.chown(folder, user)
-        options = ["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8"]
-        subprocess.run([initdb, *options, folder], check=True, user=user, cwd=folder)
-        command = [str(initdb.with_name("postgres")), "-D", folder, "-k", folder, "-p", str(port)]
-        with running([*command, "-h", "127.0.0.1"], signal.SIGQUIT, user=user, cwd=folder):
-            eventually(lambda: is_up(f"postgres://postgres@127.0.0.1:{port}/postgres"))
-            yield f"postgres://postgres@127.0.0.1:{port}/postgres"
+cluster_url = server_fixture(servers.cluster)
+mariadb_url = server_fixture(servers.mariadb)
+nats_url = server_fixture(servers.nats)
+postgres_url = server_fixture(lambda _: servers.postgres())
+rabbitmq_url = server_fixture(servers.rabbitmq)
+redis_url = server_fixture(servers.redis)
+zookeeper_url = server_fixture(servers.zookeeper)
 
 
 @pytest.fixture(params=["mem", "sqlite", "redis", "postgres"])

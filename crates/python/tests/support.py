@@ -28,8 +28,8 @@ REPOSITORY = TESTS.parents[2]
 across_processes = pytest.mark.parametrize("url", ["sqlite", "redis", "postgres"], indirect=True)
 
 
-def eventually(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT
+def eventually(condition: Callable[[], object], seconds: float = TIMEOUT) -> None:
+    deadline = time.monotonic() + seconds
     while not condition():
         assert time.monotonic() < deadline, "the condition never holds"
         time.sleep(0.01)

@@ -2,9 +2,6 @@
 
 import inspect
 import json
-import os
-import re
-import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -14,9 +11,9 @@ import pytest
 
 import althing
 from althing import aio
-from support import TIMEOUT, line, running, samples
+from servers import COMMAND
+from support import TIMEOUT, samples
 
-COMMAND = str(Path(sys.executable).with_name("althing"))
 PAGES = ["README.md", "crates/python/README.md", "docs/python.md", "docs/redis-lock.md"]
 
 
@@ -29,20 +26,17 @@ def test_the_samples_run(page: str, redis_url: str, tmp_path: Path) -> None:
         (tmp_path / "sample.py").write_text(sample)
         runner = ["-m", "pytest"] if "def test_" in sample else ["-W", "error"]
         command = [sys.executable, *runner, "sample.py"]
-        ran = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT)
-        assert (ran.returncode, ran.stderr) == (0, ""), sample + ran.stdout
+        for _ in range(2):
+            ran = subprocess.run(
+                command, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT
+            )
+            assert (ran.returncode, ran.stderr) == (0, ""), sample + ran.stdout
 
 
-def test_the_command_starts_a_cluster_that_python_uses(tmp_path: Path) -> None:
-    variables = {"PATH": os.defpath, "HOME": str(tmp_path), "TMPDIR": str(tmp_path)}
-    command = [COMMAND, "dev", "--ports", "random"]
-    with running(command, signal.SIGINT, stdout=subprocess.PIPE, env=variables) as dev:
-        while "ALTHING_ENDPOINTS=" not in (printed := line(dev)):
-            pass
-        addresses = ",".join(re.findall(r"127\.0\.0\.1:\d+", printed))
-        with althing.connect(f"etcd://{addresses}") as client, client.lock("shared"):
-            locking = [COMMAND, "lock", "--engine", f"etcd://{addresses}", "--no-wait", "shared"]
-            assert subprocess.run([*locking, "--", "true"], timeout=TIMEOUT).returncode == 10
+def test_the_command_starts_a_cluster_that_python_uses(cluster_url: str) -> None:
+    with althing.connect(cluster_url) as client, client.lock("shared"):
+        locking = [COMMAND, "lock", "--engine", cluster_url, "--no-wait", "shared"]
+        assert subprocess.run([*locking, "--", "true"], timeout=TIMEOUT).returncode == 10
 
 
 def test_the_ring_agrees_with_the_command() -> None:
