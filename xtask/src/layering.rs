@@ -42,6 +42,7 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
     (&["althing-etcd-api", "althing-keyspace"], &["althing-etcd-file"]),
     (&["althing-etcd-file"], &["althing-node"]),
     (&["althing-node", "althing-etcd-client", "althing-engine-api"], &["althing-engines"]),
+    (&["async-io", "async-net"], &["althing-engines"]),
     (&["althing-engines"], &["althing"]),
     (&["althing-node", "althing", "althing-sim"], &["althing-cli"]),
     (&["althing", "althing-ring"], &["althing-python"]),
