@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use althing::{Error, ErrorKind};
 use pyo3::prelude::*;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::task::TaskTracker;
 
 use crate::call::Call;
@@ -83,7 +83,9 @@ impl<T> Local<T> {
 impl<T> Drop for Local<T> {
     fn drop(&mut self) {
         let value = self.value.take();
-        if self.process.is_current() {
+        // uWSGI finalizes Python in a C exit handler, after the end of the thread's local values.
+        let is_exiting = Handle::try_current().is_err_and(|it| it.is_thread_local_destroyed());
+        if self.process.is_current() && !is_exiting {
             let _context = self.process.runtime.enter();
             drop(value);
         } else {

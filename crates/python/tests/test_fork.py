@@ -2,9 +2,12 @@
 
 import json
 import os
+import re
 import socket
 import sys
+from importlib.metadata import files
 from pathlib import Path
+from subprocess import PIPE
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
@@ -13,6 +16,14 @@ from celery import Celery
 import althing
 from support import TESTS, TIMEOUT, across_processes, eventually, line, running, script
 
+UWSGI_APPLICATION = """
+import althing
+client, guards = althing.connect("sqlite:locks.db"), []
+def application(_, start_response):
+    guards.append(client.lock("worker", lease=600).hold())
+    start_response("204 No Content", [])
+    return []
+"""
 MULTIPROCESSING = """
 import forked, multiprocessing, time
 multiprocessing.get_context("fork").Pool(2).apply(forked.report)
@@ -105,3 +116,52 @@ def test_children_of_a_busy_parent_take_turns_on_sqlite_after_its_exit(
         _, errors = parent.communicate("x" * 10, TIMEOUT)
     with althing.connect(url) as client:
         assert [entry.value for entry in client.kv.list("count")] == [b"x" * 10], errors
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("engine", ["mariadb", "zookeeper", "cluster", "nats", "rabbitmq", "redis"])
+def test_a_child_connects_again_also_after_closing_its_descriptors(
+    engine: str, request: pytest.FixtureRequest, name: str
+) -> None:
+    source = """
+        client = althing.connect(url)
+        def use(text):
+            if not url.startswith(("amqp", "nats")):
+                with client.lock(name, wait=50):
+                    client.kv.put(name, text)
+            if not url.startswith("zookeeper"):
+                queue = client.queue(name)
+                queue.put(text)
+                with queue.get() as delivery:
+                    text = delivery.text
+                queue.close()
+            print(text)
+        use("parent")
+        for last in (2, 1023):
+            if os.fork() == 0:
+                os.closerange(3, last + 1)
+                use("child")
+                sys.exit()
+            assert os.wait()[1] == 0
+        use("parent")
+        """
+    with script(source, request.getfixturevalue(f"{engine}_url"), name) as process:
+        output, errors = process.communicate(timeout=2 * TIMEOUT)
+    assert output.split() == ["parent", "child", "child", "parent"], errors
+
+
+def test_a_worker_of_uwsgi_frees_its_lock_when_it_ends(tmp_path: Path) -> None:
+    (tmp_path / "app.py").write_text(UWSGI_APPLICATION)
+    program = next(it.locate() for it in files("uwsgi") or [] if it.name == "uwsgi")
+    options = "--master --enable-threads --die-on-term --max-requests 1 --min-worker-lifetime 0"
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        descriptor, port = listener.fileno(), listener.getsockname()[1]
+        options += f" --http-socket fd://{descriptor} --module app --need-app"
+        command = [str(program), "--virtualenv", sys.prefix, *options.split()]
+        with running(command, cwd=tmp_path, pass_fds=[descriptor], stderr=PIPE) as uwsgi:
+            for _ in range(3):
+                opener = build_opener(ProxyHandler({}))
+                opener.open(f"http://127.0.0.1:{port}", timeout=TIMEOUT).close()
+            uwsgi.terminate()
+            log = uwsgi.communicate(timeout=TIMEOUT)[1]
+    assert not re.search("panicked|killed by signal|Traceback", log), log
