@@ -1,4 +1,4 @@
-//! An operation that runs on the runtime, and the two ways to wait for it.
+//! An operation that runs on the runtime, and the ways to wait for it.
 
 use std::io::{Read as _, Write as _};
 use std::os::fd::{AsRawFd as _, RawFd};
@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use althing::{Error, ErrorKind};
 use futures_util::FutureExt as _;
-use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
+use pyo3::types::PyDict;
+use pyo3::{IntoPyObjectExt as _, intern};
 use tokio::task::AbortHandle;
 
 use crate::convert::raise;
@@ -83,8 +85,18 @@ impl Call {
 
 #[pymethods]
 impl Call {
-    /// Blocks until the result is there. An exception of a signal handler cancels the call.
-    fn wait(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+    /// Waits until the result is there, while other greenlets run. An exception cancels the call.
+    fn wait(this: &Bound<'_, Self>) -> PyResult<Py<PyAny>> {
+        let (py, call) = (this.py(), this.get());
+        if has_greenlets(py)? {
+            let waited = py.import("althing._green")?.call_method1("wait", (this,));
+            waited.inspect_err(|_| call.cancel())?;
+        }
+        call.block(py)
+    }
+
+    /// Like [`Self::wait`], but blocks the whole thread.
+    fn block(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         // A signal handler can fork, so each round checks the process.
         loop {
             let progress = self.progress.get().map_err(raise)?;
@@ -122,6 +134,11 @@ impl Call {
         task.iter().for_each(AbortHandle::abort);
         progress.replace(State::Over);
     }
+}
+
+fn has_greenlets(py: Python<'_>) -> PyResult<bool> {
+    static MODULES: PyOnceLock<Py<PyDict>> = PyOnceLock::new();
+    MODULES.import(py, "sys", "modules")?.contains(intern!(py, "greenlet"))
 }
 
 impl Drop for Call {

@@ -17,6 +17,8 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from . import _althing
+from ._green import is_timeout
+from ._url import DatabaseUrl, engine_url
 from .errors import Aborted, InvalidInput, Lost, NotHeld
 from .records import Duration, Message
 
@@ -112,7 +114,8 @@ def _release_everything() -> None:
         session.connection.abandon(guards)
     for session in list(_sessions):
         session.start_closing(getattr(sys, "last_value", None))
-    _althing.flush().wait()
+    # No greenlet may go on without its locks.
+    _althing.flush().block()
 
 
 os.register_at_fork(
@@ -351,7 +354,7 @@ class DeliveryBase:
         if error is None:
             return self._native.done()
         # An interrupt or a cancellation is no fault of the message.
-        if not isinstance(error, Exception):
+        if not (isinstance(error, Exception) or is_timeout(error)):
             return self._native.release()
         return self._native.retry(describe(error), None)
 

@@ -10,7 +10,6 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import CancelledError, Executor, Future
 from contextlib import suppress
-from queue import SimpleQueue
 from types import TracebackType
 from typing import Any, ParamSpec, Self, TypeVar
 
@@ -18,7 +17,7 @@ from . import _althing
 from ._base import Claim, Session, iterate, log
 from ._functions import Function, Functions
 from ._locks import Lock
-from ._worker import Worker, failure
+from ._worker import Worker, failure, stop_workers
 from .errors import Busy, Error, InvalidInput, Lost
 from .records import Duration
 
@@ -70,10 +69,18 @@ class Jobs(Executor):
             raise InvalidInput("a worker needs at least one function and one slot")
         for function in functions:
             self._functions.add(function)
-        errors: SimpleQueue[Error] = SimpleQueue()
-        worker = Worker(self._job, self._functions, self._slots, errors.put)
+        # Unlike a `SimpleQueue`, an event lets other greenlets run.
+        errors: list[Error] = []
+        has_failed = threading.Event()
+
+        def fail(error: Error) -> None:
+            errors.append(error)
+            has_failed.set()
+
+        worker = Worker(self._job, self._functions, self._slots, fail)
         try:
-            raise errors.get()
+            has_failed.wait()
+            raise errors[0]
         finally:
             worker.stop()
 
@@ -235,6 +242,7 @@ def _finish_all() -> None:
     _await_all_results()
     for run in _runs.copy():
         run.close(wait=True)
+    stop_workers()
 
 
 # The standard executors use this hook too. Unlike `atexit`, it runs in a child of

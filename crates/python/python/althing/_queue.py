@@ -9,7 +9,8 @@ from typing import Any, Self
 
 from . import _althing
 from ._alarm import alarm
-from ._base import DeliveryBase, QueueBase, iterate, unless_failing
+from ._base import DeliveryBase, QueueBase, iterate, printable, unless_failing
+from ._green import current_hub
 from .records import Counts, DeadMessage, Duration
 
 
@@ -46,7 +47,7 @@ class Delivery(DeliveryBase):
 
     def _stop_timer(self) -> None:
         # Only the thread that has set a signal handler can restore it.
-        if threading.current_thread() is threading.main_thread():
+        if threading.current_thread() is threading.main_thread() or current_hub():
             self._timer.close()
 
     def __enter__(self) -> Self:

@@ -1,8 +1,10 @@
 """The threads that run a job's calls."""
 
 import json
+import os
 import threading
 import traceback
+import weakref
 from collections.abc import Callable
 
 from . import _althing
@@ -33,6 +35,7 @@ class Worker:
         self._functions = functions
         self._on_error = on_error
         self._is_stopped = False
+        _workers.add(self)
         for _ in range(slots):
             threading.Thread(target=self._run, name="althing-worker", daemon=True).start()
 
@@ -56,3 +59,13 @@ class Worker:
             task.finish(json.dumps(self._functions.run(task.input), allow_nan=False), None)
         except BaseException as error:
             task.finish(json.dumps(traceback.format_exc()), describe(error))
+
+
+_workers: weakref.WeakSet[Worker] = weakref.WeakSet()
+os.register_at_fork(after_in_child=_workers.clear)
+
+
+def stop_workers() -> None:
+    """Hands all tasks back at the exit, where a greenlet would not notice its closed client."""
+    for worker in list(_workers):
+        worker.stop()
