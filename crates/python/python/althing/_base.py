@@ -52,11 +52,8 @@ class Consuming(NamedTuple):
 class Session:
     """A connection that closes when nothing refers to it, or when the interpreter exits."""
 
-    def __init__(self, url: str | None) -> None:
-        url = url or os.environ.get("ALTHING_ENGINE")
-        if not url:
-            raise InvalidInput("no engine is named (pass a URL, or set ALTHING_ENGINE)")
-        self.connection = _althing.Connection(url)
+    def __init__(self, url: str | DatabaseUrl | None) -> None:
+        self.connection = _althing.Connection(engine_url(url))
         self.is_closed = False
         # Other threads change these two, and a weak set has no atomic copy.
         self.queues: set[_althing.Queue] = set()

@@ -12,13 +12,14 @@ from ._keys import Keys
 from ._locks import Guard, Lock, ReadWriteLock
 from ._members import Barrier, Election, Group
 from ._queue import Queue
+from ._url import DatabaseUrl
 from .records import Duration
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
-def connect(url: str | None = None) -> "Client":
+def connect(url: str | DatabaseUrl | None = None) -> "Client":
     """Connects to the engine that `url` selects. The default is the variable `ALTHING_ENGINE`.
 
     Raises:

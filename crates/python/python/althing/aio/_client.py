@@ -8,6 +8,7 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 from .._base import Claim, ClientBase, Consuming, Session
 from .._callables import refuse_generator
 from .._jobs import Jobs
+from .._url import DatabaseUrl
 from ..records import Duration
 from . import _loop
 from ._keys import Keys
@@ -19,7 +20,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-async def connect(url: str | None = None) -> "Client":
+async def connect(url: str | DatabaseUrl | None = None) -> "Client":
     """Connects to the engine that `url` selects. The default is the variable `ALTHING_ENGINE`."""
     session = Session(url)
     return Client(session, await _loop.wait(session.connection.open()))

@@ -1,0 +1,77 @@
+"""Translates the URLs of SQLAlchemy, Django, Celery and redis-py into those of Althing."""
+
+import os
+import re
+from pathlib import Path
+from typing import Protocol
+from urllib.parse import unquote
+
+from .errors import InvalidInput
+
+_SCHEMES = {
+    r"(postgres|postgresql|postgis)(\+\w+)?": "postgres",
+    r"(mysql|mariadb)(\+\w+)?": "mysql",
+    r"sqlite(\+(pysqlite|aiosqlite))?": "sqlite",
+    "pyamqp": "amqp",
+}
+# Althing's name for an option. `None` drops one that concerns only the application's own tables.
+_OPTIONS: dict[str, dict[str, str | None]] = {
+    "mysql": {"charset": None, "unix_socket": "socket"},
+    "rediss": {"ssl_ca_certs": "ca", "ssl_certfile": "cert", "ssl_keyfile": "key"},
+}
+
+
+class DatabaseUrl(Protocol):
+    """SQLAlchemy's `URL`, such as `engine.url`."""
+
+    def render_as_string(self, hide_password: bool = ...) -> str:
+        """Returns the URL as text."""
+
+
+def engine_url(url: str | DatabaseUrl | None) -> str:
+    """Returns Althing's URL for the same database. The engine reports what is left unknown."""
+    url = url or os.environ.get("ALTHING_ENGINE")
+    if not url:
+        raise InvalidInput("no engine is named (pass a URL, or set ALTHING_ENGINE)")
+    text = url if isinstance(url, str) else url.render_as_string(hide_password=False)
+    scheme, colon, rest = text.lstrip("\ufeff").strip().partition(":")
+    if not colon:
+        return text
+    scheme, (location, _, query) = scheme.lower(), rest.partition("?")
+    scheme = next((own for it, own in _SCHEMES.items() if re.fullmatch(it, scheme)), scheme)
+    if ":***@" in location:
+        hint = "pass SQLAlchemy's `engine.url` itself, without `str`"
+        raise InvalidInput(f"the URL has `***` in place of its password ({hint})")
+    options = [option for it in query.split("&") if (option := _option(scheme, it))]
+    if scheme == "sqlite":
+        _refuse_ambiguous_path(location)
+    if scheme == "unix":
+        login, at, path = location.removeprefix("//").rpartition("@")
+        scheme, location, options = "redis", f"//{login}{at}", [*options, f"socket={path}"]
+    if scheme in ("redis", "rediss"):
+        # As in redis-py, the option wins over the path.
+        for option in [it for it in options if re.fullmatch(r"db=\d+", it)]:
+            options.remove(option)
+            location = re.sub(r"(?<!^/)/\d*$", "", location) + f"/{option.removeprefix('db=')}"
+    return f"{scheme}:{location}{'?' if options else ''}{'&'.join(options)}"
+
+
+def _option(scheme: str, option: str) -> str | None:
+    name, equals, value = option.partition("=")
+    own = _OPTIONS.get(scheme, {}).get(name, name)
+    return None if own is None else f"{own}{equals}{value}"
+
+
+def _refuse_ambiguous_path(location: str) -> None:
+    """After three slashes, SQLAlchemy reads a relative path, and Althing an absolute one."""
+    match = re.fullmatch(r"///([^/].*)", location)
+    if not match or ":memory:" in location:
+        return
+    relative = Path(unquote(match[1]))
+    absolute = "/" / relative
+    is_only_absolute = not relative.parent.is_dir() or (absolute.exists() and not relative.exists())
+    if not is_only_absolute and relative.resolve() != absolute.resolve():
+        raise InvalidInput(
+            f"`sqlite:{location}` can mean two files (write `sqlite:{match[1]}` for "
+            f"{relative.absolute()}, or `sqlite:/{match[1]}` for {absolute})"
+        )

@@ -1,0 +1,46 @@
+"""An application's own URL reaches its database, or the error says what to write."""
+
+from pathlib import Path
+
+import pytest
+
+import althing
+import servers
+from support import free_port, running
+
+
+def assert_same_engine(url: str, other: str) -> None:
+    with althing.connect(url) as client, althing.connect(other) as rival, client.lock("same"):
+        assert not rival.lock("same").acquire(blocking=False)
+
+
+def test_the_urls_of_sqlalchemy(postgres_url: str, mariadb_url: str, tmp_path: Path) -> None:
+    assert_same_engine(postgres_url, postgres_url.replace("postgres:", "postgresql+psycopg:"))
+    pymysql = mariadb_url.replace("mysql:", "MariaDB+pymysql:")
+    assert_same_engine(mariadb_url, f"{pymysql}?charset=utf8mb4")
+    assert_same_engine(f"sqlite:{tmp_path}/a.db", f"sqlite+aiosqlite:///{tmp_path}/a.db")
+    with pytest.raises(althing.InvalidInput, match="without `str`"):
+        althing.connect(postgres_url.replace("@", ":***@"))
+
+
+def test_the_urls_of_redis_py(tmp_path: Path) -> None:
+    port, socket = free_port(), tmp_path / "s"
+    command = servers.redis_command(port, f"--unixsocket {socket} --requirepass p")
+    with running(command, cwd=tmp_path):
+        url = servers.answering(f"redis://:p@127.0.0.1:{port}")
+        for other in [f"{url}?db=5", f"{url}/1?db=5", f"unix://:p@{socket}?db=5"]:
+            assert_same_engine(f"{url}/5", other)
+
+
+def test_a_path_after_three_slashes_opens_no_unexpected_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(althing.InvalidInput, match=f"`sqlite:app.db` for {tmp_path}/app.db"):
+        althing.connect("sqlite:///app.db")
+    assert_same_engine(f"sqlite://{tmp_path}/old.db", "sqlite:old.db")
+    # Now both readings of such a path have their folder, and only an existing file decides.
+    tmp_path.joinpath(*tmp_path.parts[1:]).mkdir(parents=True)
+    assert_same_engine(f"sqlite://{tmp_path}/old.db", "sqlite:old.db")
+    with pytest.raises(althing.InvalidInput, match="two files"):
+        althing.connect(f"sqlite://{tmp_path}/new.db")
