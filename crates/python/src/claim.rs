@@ -2,17 +2,22 @@
 
 use std::mem::ManuallyDrop;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use althing::{Acquire, Althing, Error, ErrorKind, Kind};
 use futures_util::{FutureExt as _, TryStreamExt as _};
 use pyo3::prelude::*;
+use tokio::time::timeout;
 
 use crate::call::Call;
 use crate::connection::Connection;
 use crate::convert::{Fields, Seconds, member, members, raise};
 use crate::process::Process;
 use crate::shared::Shared;
-use crate::stream::Stream;
+use crate::stream::{Stream, resuming};
+
+/// The time that the first attempt of a shorter wait gets.
+const ATTEMPT_TIME: Duration = Duration::from_secs(2);
 
 /// A named resource, and the way in which it is claimed.
 #[pyclass(frozen, module = "althing._althing")]
@@ -23,7 +28,7 @@ pub(crate) struct Resource {
 }
 
 /// The settings of one request: `althing._base.Claim`.
-#[derive(FromPyObject)]
+#[derive(Clone, FromPyObject)]
 struct Claim {
     lease: Seconds,
     delay: Seconds,
@@ -50,13 +55,13 @@ impl Resource {
     ) -> PyResult<Call> {
         let (process, kind, name) = (Process::current(py)?, self.kind, self.name.clone());
         self.connection.get().cancellable(py, async move |althing| {
-            let request = claim.0.request(&althing, kind, &name);
+            let request = || claim.0.clone().request(&althing, kind, &name);
             let guard = match wait {
-                None => request,
-                Some(Seconds(limit)) if limit.is_zero() => request.no_wait(),
-                Some(Seconds(limit)) => request.wait(limit),
-            };
-            let guard = guard.await?;
+                None => request().await,
+                Some(Seconds(limit)) if limit.is_zero() => request().no_wait().await,
+                Some(Seconds(limit)) if limit < ATTEMPT_TIME => briefly(request, limit).await,
+                Some(Seconds(limit)) => request().wait(limit).await,
+            }?;
             Ok(Guard { token: guard.token().number(), guard: Shared::new(process, guard) })
         })
     }
@@ -94,16 +99,31 @@ impl Resource {
     fn watch_leader(&self, py: Python<'_>) -> Stream {
         let name = self.name.clone();
         Stream::new(self.connection.clone_ref(py), move |althing| {
-            Ok(althing.election(&name).observe()?.into_stream().map_ok(|it| it.map(member)))
+            Ok(resuming(althing.election(&name).observe()?.into_stream())
+                .map_ok(|it| it.map(member)))
         })
     }
 
     fn watch_members(&self, py: Python<'_>) -> Stream {
         let name = self.name.clone();
         Stream::new(self.connection.clone_ref(py), move |althing| {
-            Ok(althing.group(&name).watch()?.into_stream().map_ok(members))
+            Ok(resuming(althing.group(&name).watch()?.into_stream()).map_ok(members))
         })
     }
+}
+
+/// Completes one attempt, and waits for the rest of `limit`. As with `threading.Lock`, no limit is
+/// too short for a free lock.
+async fn briefly(request: impl Fn() -> Acquire, limit: Duration) -> Result<althing::Guard, Error> {
+    let start = Instant::now();
+    let refusal = match timeout(ATTEMPT_TIME, request().no_wait()).await {
+        Ok(Err(error)) if error.is_busy() || error.is_transient() => error,
+        Ok(result) => return result,
+        Err(_) => return Err(Error::new(ErrorKind::Unknown, "the engine does not respond")),
+    };
+    let Some(rest) = limit.checked_sub(start.elapsed()) else { return Err(refusal) };
+    let waited = request().wait(rest).await;
+    waited.map_err(|error| if error.kind() == ErrorKind::Unknown { refusal } else { error })
 }
 
 impl Claim {

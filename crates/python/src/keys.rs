@@ -8,7 +8,7 @@ use pyo3::prelude::*;
 use crate::call::Call;
 use crate::connection::Connection;
 use crate::convert::{Record, Seconds};
-use crate::stream::Stream;
+use crate::stream::{Stream, resuming};
 
 #[pyclass(frozen, module = "althing._althing")]
 pub(crate) struct Keys(Py<Connection>);
@@ -55,7 +55,7 @@ impl Keys {
             Change::Deleted(key) => Record("Change", (key, None)),
         };
         Stream::new(self.0.clone_ref(py), move |althing: Althing| {
-            let changes = althing.kv().watch(&prefix).into_stream();
+            let changes = resuming(althing.kv().watch(&prefix).into_stream());
             Ok(changes.map_ok(move |changes| changes.into_iter().map(change).collect::<Vec<_>>()))
         })
     }

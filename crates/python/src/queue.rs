@@ -20,8 +20,6 @@ use crate::process::{Process, lock};
 use crate::shared::Shared;
 use crate::stream::Stream;
 
-/// The shortest wait for a message, which leaves time to ask the engine.
-const WAIT_MIN: Duration = Duration::from_millis(100);
 /// Maximum wait for the engine to take a message back. After that, its lease expires.
 const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -122,12 +120,11 @@ impl Queue {
                 Ok::<_, Error>(Shared::new(process, started))
             };
             let consumer = consumer.get_or_try_init(start).await?.handle()?;
-            let receiving = consumer.with(|consumer| consumer.receive().boxed());
-            let received = match wait {
-                None => Some(receiving.await),
-                Some(Seconds(limit)) => timeout(limit.max(WAIT_MIN), receiving).await.ok(),
-            };
-            let received = received.map(|it| it.unwrap_or_else(closed_error)).transpose()?;
+            let receiving = consumer.with(|consumer| match wait {
+                None => consumer.receive().map(|it| it.map(Some)).boxed(),
+                Some(Seconds(limit)) => consumer.receive_within(limit).boxed(),
+            });
+            let received = receiving.await.unwrap_or_else(closed_error)?;
             Ok(received.map(|delivery| Delivery::new(process, delivery)))
         };
         self.connection.get().cancellable(py, async move |althing| {

@@ -1,9 +1,11 @@
 //! A stream whose items Python takes one call at a time.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use althing::backoff::Backoff;
 use althing::{Althing, Error};
-use futures_util::stream::BoxStream;
+use futures_util::stream::{BoxStream, unfold};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
@@ -72,4 +74,25 @@ impl Stream {
         self.closed.cancel();
         self.items.take();
     }
+}
+
+/// Returns a watch that waits for an unreachable engine, and then reports what it has missed.
+pub(crate) fn resuming<T: Send + 'static>(
+    watch: BoxStream<'static, Result<T, Error>>,
+) -> BoxStream<'static, Result<T, Error>> {
+    Box::pin(unfold(watch, async |mut watch| {
+        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+        let mut is_reported = false;
+        loop {
+            match watch.next().await? {
+                Err(error) if error.is_transient() => {
+                    if !std::mem::replace(&mut is_reported, true) {
+                        tracing::warn!(target: "althing", %error, "a watch waits for the engine");
+                    }
+                    backoff.pause().await;
+                }
+                item => return Some((item, watch)),
+            }
+        }
+    }))
 }

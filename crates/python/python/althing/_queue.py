@@ -91,7 +91,11 @@ class Queue(QueueBase):
         return self._start_put_all(items).wait()
 
     def get(self, wait: Duration | None = None) -> Delivery:
-        """Blocks until a message is ready, or raises `queue.Empty` after `wait`, at least 0.1 s."""
+        """Blocks until a message is ready, or raises `queue.Empty` if there is none after `wait`.
+
+        Raises:
+            Unreachable: The engine is unreachable at the end of the wait.
+        """
         native = self._native.receive(wait).wait()
         if native is None:
             raise Empty
