@@ -21,6 +21,8 @@ type Json = Box<RawValue>;
 
 /// Maximum number of inputs that wait for the engine. A further submission blocks.
 const INPUTS_MAX: usize = 1000;
+/// The digits of a task's index, which is the ID of its message.
+const INDEX_BYTES_MAX: usize = 20;
 /// How often a worker looks for the successor of a job that has stopped.
 const SUCCESSOR_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -46,6 +48,14 @@ impl Job {
             job(&althing).submit_with(&options, inputs).await.map(drop)
         })?;
         Ok((Submission(Local::new(Process::current(py)?, Mutex::new(Some(sender)))), call))
+    }
+
+    /// Returns the size of the largest input.
+    fn input_bytes_max(&self, py: Python<'_>) -> PyResult<Call> {
+        let job = self.job();
+        self.connection.get().cancellable(py, async move |althing| {
+            Ok(job(&althing).limits().await?.json_bytes.saturating_sub(INDEX_BYTES_MAX))
+        })
     }
 
     /// Streams the index, output and failure of each task as it finishes.

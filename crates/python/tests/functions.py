@@ -47,3 +47,7 @@ class Shop:
 
 class Outlet(Shop):
     pass
+
+
+def reject(file: str) -> None:
+    raise ValueError(file)

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import signal
 import subprocess
 import sys
@@ -13,7 +14,7 @@ import pytest
 
 import althing
 from althing import Client, _althing, aio
-from functions import Outlet, Shop, double, hang_once, power, process_id, times, triple
+from functions import Outlet, Shop, double, hang_once, power, process_id, reject, times, triple
 from support import TIMEOUT, across_processes, eventually, in_thread, line, running, script
 
 WORKER = """
@@ -225,3 +226,14 @@ def test_closing_the_client_reports_the_dropped_calls(
     althing_client.close()
     assert future.exception(TIMEOUT)
     assert "drops 1 calls of `dropped`" in caplog.text
+
+
+def test_a_bad_call_fails_alone(url: str, name: str) -> None:
+    with althing.connect(url) as client, client.jobs(name, slots=1) as pool:
+        failing = pool.submit(reject, "caf\udce9.txt")
+        with pytest.raises(althing.InvalidInput, match="the limit is") as refused:
+            pool.submit(len, "x" * 20_000_000)
+        size, limit = map(int, re.findall(r"\d+", str(refused.value)))
+        largest = 20_000_000 - (size - limit)
+        assert pool.submit(len, "x" * largest).result(TIMEOUT) == largest
+        assert str(failing.exception(TIMEOUT)) == r"ValueError: caf\udce9.txt"

@@ -13,6 +13,7 @@ import pytest
 
 import althing
 from althing import Client, Counts, Message, aio
+from blocking import Blocking, stop_loops
 from support import TIMEOUT, eventually, in_thread, script
 
 
@@ -248,3 +249,15 @@ def test_each_group_gets_every_message_in_the_order_of_its_key(
     client.close()
     other.close()
     assert all(isinstance(it.exception(TIMEOUT), althing.Aborted) for it in consumers)
+
+
+def test_a_reason_need_not_be_utf_8(althing_url: str, api: str) -> None:
+    with (althing if api == "sync" else Blocking(aio)).connect(althing_url) as client:
+        queue = client.queue("files", attempts=1)
+        queue.put_all("abc")
+        with pytest.raises(ValueError, match="caf"), queue.get():
+            raise ValueError("caf\udce9")
+        queue.get().retry("caf\udce9")
+        queue.get().reject("caf\udce9")
+        assert [it.reason.endswith(r"caf\udce9") for it in queue.dead()] == [True] * 3
+    stop_loops()

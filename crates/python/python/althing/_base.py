@@ -402,7 +402,16 @@ def unless_failing(error: BaseException | None) -> AbstractContextManager[None]:
 
 def describe(error: BaseException) -> str:
     """Returns the class and the message of an exception."""
-    return f"{type(error).__name__}: {error}"
+    try:
+        message = str(error)
+    except Exception:
+        message = "its message cannot be printed"
+    return printable(f"{type(error).__name__}: {message}")
+
+
+def printable(text: str) -> str:
+    """Escapes what UTF-8 cannot encode, such as the bytes of a file name in another encoding."""
+    return text.encode(errors="backslashreplace").decode()
 
 
 def _runner() -> int:

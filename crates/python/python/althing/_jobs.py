@@ -52,6 +52,7 @@ class Jobs(Executor):
 
         Raises:
             Busy: Another executor submits under this name.
+            InvalidInput: The arguments exceed the engine's size of a message.
         """
         call = self._functions.encode(fn, args, kwargs)
         with self._submitting:
@@ -124,6 +125,7 @@ class _Run:
         try:
             # An executor that crashed has left its job, whose results have no future any more.
             self._job.delete().wait()
+            self._bytes_max = self._job.input_bytes_max().wait()
             self._submission, self._storing = self._job.submit(jobs._lease)
         except BaseException:
             self._guard.release()
@@ -142,6 +144,11 @@ class _Run:
         self._collector.start()
 
     def submit(self, call: str) -> Future[Any]:
+        if (size := len(call.encode())) > self._bytes_max:
+            hint = "pass a path or a key instead of the data"
+            raise InvalidInput(
+                f"the call has {size} bytes, the limit is {self._bytes_max} ({hint})"
+            )
         future: Future[Any] = Future()
         # A stored call cannot be taken back on its own.
         future.set_running_or_notify_cancel()

@@ -31,11 +31,11 @@ class Delivery(DeliveryBase):
 
     def retry(self, reason: str, *, delay: Duration | None = None) -> None:
         """Reports a failed attempt. After the last one, the message is dead with this reason."""
-        self._end(lambda: self._native.retry(reason, delay))
+        self._end(lambda: self._native.retry(printable(reason), delay))
 
     def reject(self, reason: str) -> None:
         """Makes the message dead now, because another attempt cannot succeed."""
-        self._end(lambda: self._native.reject(reason))
+        self._end(lambda: self._native.reject(printable(reason)))
 
     def release(self) -> None:
         """Gives the message back without counting an attempt."""

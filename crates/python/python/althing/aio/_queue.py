@@ -8,7 +8,7 @@ from typing import Any, Self
 
 from .. import _althing
 from .._alarm import REASON
-from .._base import DeliveryBase, QueueBase, unless_failing
+from .._base import DeliveryBase, QueueBase, printable, unless_failing
 from ..errors import TimeLimitExceeded
 from ..records import Counts, DeadMessage, Duration
 from . import _loop
@@ -35,11 +35,11 @@ class Delivery(DeliveryBase):
 
     async def retry(self, reason: str, *, delay: Duration | None = None) -> None:
         """Reports a failed attempt. After the last one, the message is dead with this reason."""
-        await self._end(self._native.retry(reason, delay))
+        await self._end(self._native.retry(printable(reason), delay))
 
     async def reject(self, reason: str) -> None:
         """Makes the message dead now, because another attempt cannot succeed."""
-        await self._end(self._native.reject(reason))
+        await self._end(self._native.reject(printable(reason)))
 
     async def release(self) -> None:
         """Gives the message back without counting an attempt."""
