@@ -1,17 +1,22 @@
 """The documented behaviour of redis-py's lock. Each case runs on it and on `redis_lock`."""
 
 import inspect
+import pickle
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
+from pathlib import Path
 
 import pytest
-from redis import Redis
+from redis import Redis, RedisCluster, Sentinel, exceptions
 from redis.exceptions import LockError, LockNotOwnedError
 from redis.lock import Lock
 
+import althing
+import servers
 from althing.compat import redis_lock
-from support import TIMEOUT, eventually, in_thread, script
+from support import TIMEOUT, eventually, free_port, in_thread, running, script
 
 NewLock = Callable[..., Lock]
 
@@ -144,3 +149,61 @@ def test_an_unreleased_lock_outlasts_the_program_until_its_timeout(
     assert not redis_lock(redis, f"{name}-endless").locked()
     with redis_lock(redis, f"{name}-shortened", blocking_timeout=TIMEOUT):
         assert redis_lock(redis, name).locked()
+
+
+def test_an_outage_raises_the_exceptions_of_redis_py(tmp_path: Path) -> None:
+    with servers.redis(tmp_path) as url:
+        held = redis_lock(Redis.from_url(url), "a", timeout=2)
+        held.acquire()
+    fresh = redis_lock(Redis.from_url(url), "a")
+    for call in (fresh.acquire, fresh.locked, held.acquire, held.locked):
+        with pytest.raises((exceptions.ConnectionError, exceptions.TimeoutError)) as raised:
+            call()
+        assert isinstance(pickle.loads(pickle.dumps(raised.value)), althing.Error)
+
+
+def assert_excludes(redis: Redis | RedisCluster, url: str) -> None:
+    with redis, redis_lock(redis, "shared"), althing.connect(url) as client:
+        assert not client.lock("shared").acquire(blocking=False)
+
+
+def test_it_takes_the_tls_settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
+    leaf = "-addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+    for rest in (
+        "-keyout ca.key -out ca -subj /CN=ca",
+        f"-CA ca -CAkey ca.key -keyout key -out cert -subj /CN=leaf {leaf}",
+    ):
+        subprocess.run(f"{new} {rest}".split(), check=True)
+    port, files = free_port(), "--tls-cert-file cert --tls-key-file key --tls-ca-cert-file ca"
+    with running(servers.redis_command(0, f"--tls-port {port} {files}")):
+        options = "ssl_ca_certs=ca&ssl_certfile=cert&ssl_keyfile=key"
+        url = servers.answering(f"rediss://127.0.0.1:{port}?{options}")
+        assert_excludes(Redis.from_url(url), url)
+        client = partial(Redis, "127.0.0.1", port, ssl=True, ssl_certfile="cert", ssl_keyfile="key")
+        assert_excludes(client(ssl_ca_data=Path("ca").read_text()), url)
+        with pytest.raises(exceptions.ConnectionError, match="ignores `ssl_cert_reqs`"):
+            redis_lock(client(ssl_cert_reqs="none"), "shared").acquire()
+        with pytest.raises(althing.Unsupported, match="ssl_password"):
+            redis_lock(client(ssl_password="secret"), "shared")
+
+
+def test_it_takes_a_client_of_sentinel(redis_url: str, tmp_path: Path) -> None:
+    port, primary = free_port(), redis_url.rpartition(":")[2]
+    settings = f"port {port}\nrequirepass p@ss\nsentinel monitor shop 127.0.0.1 {primary} 1\n"
+    (tmp_path / "sentinel.conf").write_text(f"bind 127.0.0.1\n{settings}")
+    with running(["redis-server", "sentinel.conf", "--sentinel"], cwd=tmp_path):
+        servers.answering(f"redis+sentinel://127.0.0.1:{port}/shop?sentinel_password=p%40ss")
+        sentinel = Sentinel([("127.0.0.1", port)], sentinel_kwargs={"password": "p@ss"})
+        assert_excludes(sentinel.master_for("shop", db=4), f"{redis_url}/4")
+
+
+def test_it_takes_a_client_of_a_cluster(tmp_path: Path) -> None:
+    port = free_port()
+    options = f"--cluster-enabled yes --cluster-port {free_port()} --cluster-announce-ip 127.0.0.1"
+    with running(servers.redis_command(port, options), cwd=tmp_path):
+        node = ["redis-cli", "-p", str(port), "cluster"]
+        eventually(lambda: subprocess.run([*node, "addslotsrange", "0", "16383"]).returncode == 0)
+        eventually(lambda: b"state:ok" in subprocess.check_output([*node, "info"]))
+        assert_excludes(RedisCluster("127.0.0.1", port), f"redis+cluster://127.0.0.1:{port}")

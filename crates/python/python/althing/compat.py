@@ -3,22 +3,18 @@
 import math
 import threading
 import time
-import weakref
 from types import SimpleNamespace, TracebackType
-from typing import Any, Self
-from urllib.parse import quote, urlencode
+from typing import Self
 
-from redis import Redis
-from redis.connection import SSLConnection
+from redis import Redis, RedisCluster
 from redis.exceptions import LockError, LockNotOwnedError
 
-from ._client import Client, connect
+from ._client import Client
 from ._locks import Guard
-from .errors import Busy, Lost, Unsupported
+from ._redis_py import link_of
+from .errors import Busy, Lost
 
 __all__ = ["LockError", "LockNotOwnedError", "RedisLock", "redis_lock"]
-
-_clients: weakref.WeakKeyDictionary[object, Client] = weakref.WeakKeyDictionary()
 
 
 class RedisLock:
@@ -32,12 +28,13 @@ class RedisLock:
       ends at the exit, or 10 seconds after a crash.
     - Waiters are notified in order, so `sleep` has no effect.
 
-    `redis` is a client of redis-py or of Althing.
+    `redis` is a client of redis-py or of Althing. A failure of the engine is both a `RedisError`
+    and an `althing.Error`.
     """
 
     def __init__(
         self,
-        redis: Redis | Client,
+        redis: Redis | RedisCluster | Client,
         name: str | bytes,
         timeout: float | None = None,
         sleep: float = 0.1,
@@ -52,7 +49,7 @@ class RedisLock:
         self.blocking = blocking
         self.blocking_timeout = blocking_timeout
         self.raise_on_release_error = raise_on_release_error
-        self._client = redis if isinstance(redis, Client) else _client_of(redis)
+        self._link = link_of(redis)
         self._local = threading.local() if thread_local else SimpleNamespace()
 
     @property
@@ -71,10 +68,14 @@ class RedisLock:
         wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
         if not (self.blocking if blocking is None else blocking):
             wait = 0
-        lock = self._client.lock(self.name, wait=wait, lease=self.timeout or 10)
-        try:
-            guard = lock.hold()
-        except Busy:
+        start = time.monotonic()
+        # A request that waits would also wait for an unreachable server.
+        guard = self._hold(0)
+        if guard is None and wait is None:
+            guard = self._hold(None)
+        elif guard is None and wait is not None and (rest := wait - time.monotonic() + start) > 0:
+            guard = self._hold(rest)
+        if guard is None:
             return False
         guard._kept_until = time.monotonic() + (self.timeout or math.inf)
         self._local.guard = guard
@@ -83,14 +84,16 @@ class RedisLock:
     def release(self) -> None:
         """Releases the lock. Raises `LockNotOwnedError` if it was lost."""
         guard, self._local.guard = self._guard("release"), None
-        try:
-            guard.release()
-        except Lost as error:
-            raise LockNotOwnedError(str(error), lock_name=self.name) from error
+        with self._link.translating():
+            try:
+                guard.release()
+            except Lost as error:
+                raise LockNotOwnedError(str(error), lock_name=self.name) from error
 
     def locked(self) -> bool:
         """Returns whether any client holds the lock."""
-        return self._client.lock(self.name).locked()
+        with self._link.translating():
+            return self._link.client.lock(self.name).locked()
 
     def owned(self) -> bool:
         """Returns whether this object holds the lock."""
@@ -114,6 +117,13 @@ class RedisLock:
         """Checks that the lock is held, and restarts its `timeout`."""
         return self.extend(self.timeout or math.inf, replace_ttl=True)
 
+    def _hold(self, wait: float | None) -> Guard | None:
+        with self._link.translating():
+            try:
+                return self._link.client.lock(self.name, wait=wait, lease=self.timeout or 10).hold()
+            except Busy:
+                return None
+
     def _guard(self, action: str) -> Guard:
         guard: Guard | None = getattr(self._local, "guard", None)
         if guard is None:
@@ -136,26 +146,3 @@ class RedisLock:
 
 
 redis_lock = RedisLock
-
-
-def _client_of(redis: Redis) -> Client:
-    pool = getattr(redis, "connection_pool", None)
-    settings: dict[str, Any] = getattr(pool, "connection_kwargs", {})
-    is_plain = "host" in settings or "path" in settings
-    if pool is None or not is_plain or settings.get("credential_provider"):
-        hint = "pass `althing.connect(url)` instead"
-        raise Unsupported(f"this Redis client has no fixed address and password ({hint})")
-    if pool not in _clients:
-        _clients[pool] = connect(_url(settings, issubclass(pool.connection_class, SSLConnection)))
-    return _clients[pool]
-
-
-def _url(settings: dict[str, Any], has_tls: bool) -> str:
-    user, password = (quote(settings.get(it) or "", safe="") for it in ("username", "password"))
-    login = f"{user}:{password}@" if password else ""
-    host = settings.get("host", "")
-    address = host and f"{f'[{host}]' if ':' in host else host}:{settings.get('port', 6379)}"
-    options = {"socket": settings.get("path"), "ca": settings.get("ssl_ca_certs")}
-    query = urlencode({name: value for name, value in options.items() if value}, quote_via=quote)
-    scheme = "rediss" if has_tls else "redis"
-    return f"{scheme}://{login}{address}/{settings.get('db', 0)}{query and '?'}{query}"
