@@ -1,5 +1,6 @@
 """The conformance cases of locks, on each engine and in both APIs."""
 
+import asyncio
 import os
 import signal
 import threading
@@ -10,7 +11,7 @@ from datetime import timedelta
 import pytest
 
 import althing
-from althing import Client
+from althing import Client, aio
 from support import TIMEOUT, across_processes, eventually, in_thread, line, script
 
 HOLDERS = {
@@ -195,3 +196,43 @@ def test_the_lock_of_a_killed_holder_expires(client: Client, url: str, api: str,
         token = int(line(holder))
     with client.lock(name, wait=TIMEOUT) as held:
         assert held.token > token
+
+
+def test_a_reentrant_lock_admits_only_its_thread_again(client: Client, name: str) -> None:
+    lock = client.lock(name, reentrant=True)
+    with lock as outer:
+        with lock as inner, client.lock(name, reentrant=True):
+            assert inner.token == outer.token
+        assert outer.held
+        assert not in_thread(lambda: lock.acquire(timeout=0.1)).result(TIMEOUT)
+    assert in_thread(lambda: lock.acquire(blocking=False)).result(TIMEOUT)
+    # That thread has ended with the lock, and the next one can have its identifier.
+    assert not in_thread(lambda: lock.acquire(blocking=False)).result(TIMEOUT)
+    lock.release()
+    with pytest.raises(althing.InvalidInput, match="owner"):
+        client.lock(name, reentrant=True, owner="me")
+
+
+def test_a_lock_decorates_a_function(althing_client: Client) -> None:
+    lock = althing_client.lock("report", reentrant=True)
+
+    @lock
+    def descend(depth: int) -> list[bool]:
+        return [lock.owned(), *(descend(depth - 1) if depth else [])]
+
+    assert (descend(2), lock.locked(), descend.__name__) == ([True] * 3, False, "descend")
+    with pytest.raises(althing.InvalidInput, match="async def"):
+        lock(asyncio.sleep)
+
+    async def main() -> None:
+        async with await aio.connect() as client:
+
+            @client.lock("report")
+            async def is_locked() -> bool:
+                await asyncio.sleep(0)
+                return lock.locked()
+
+            assert all(await asyncio.gather(is_locked(), is_locked()))
+
+    asyncio.run(main())
+    assert not lock.locked()

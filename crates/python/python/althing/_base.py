@@ -2,6 +2,7 @@
 
 import asyncio
 import atexit
+import itertools
 import json
 import logging
 import math
@@ -36,6 +37,7 @@ class Claim(NamedTuple):
     payload: bytes = b""
     permits: int = 1
     is_shared: bool = False
+    is_reentrant: bool = False
 
 
 class Consuming(NamedTuple):
@@ -96,6 +98,9 @@ class _Unreferenced:
 
 _unreferenced = _Unreferenced()
 _sessions: weakref.WeakSet[Session] = weakref.WeakSet()
+# A later thread can get the identifier of one that has ended with a lock.
+_callers: weakref.WeakKeyDictionary[Hashable, int] = weakref.WeakKeyDictionary()
+_caller_numbers = itertools.count(1)
 _guards: "weakref.WeakSet[GuardBase]" = weakref.WeakSet()
 
 
@@ -220,6 +225,8 @@ class LockBase(Generic[G]):
     def __init__(
         self, session: Session, kind: str, name: str, claim: Claim, wait: Duration | None
     ) -> None:
+        if claim.is_reentrant and claim.owner is not None:
+            raise InvalidInput("a reentrant lock names its own owners (leave `owner` out)")
         self.name = name
         self._session = session
         self._resource = _althing.Resource(session.connection, kind, name)
@@ -248,6 +255,13 @@ class LockBase(Generic[G]):
 
     def _caller(self) -> Hashable:
         return threading.current_thread()
+
+    def _start_acquire(self, wait: Duration | None) -> _althing.Call[_althing.Guard]:
+        claim = self._claim
+        if claim.is_reentrant:
+            number = _callers.setdefault(self._caller(), next(_caller_numbers))
+            claim = claim._replace(owner=f"{socket.gethostname()}:{os.getpid()}:{number}")
+        return self._resource.acquire(claim, wait)
 
     def _keep(self, guard: G) -> None:
         """Holds the result of `acquire` until a release, also if this object is collected."""

@@ -46,7 +46,7 @@ def finished(result: T) -> T:
 
 
 def completed(result: T) -> T:
-    """Returns the result of a leader's function, unless it is work that would run afterwards."""
+    """Returns the result of a holder's function, unless it is work that would run afterwards."""
     if asyncio.isfuture(result) and result.done():
         return result
     if not inspect.isawaitable(result):
@@ -57,7 +57,7 @@ def completed(result: T) -> T:
         result.cancel()
     raise InvalidInput(
         f"the function has returned an awaitable `{type(result).__name__}`, so its call does not "
-        "run it as the leader (await it in an `async def`, with an election of `althing.aio`)"
+        "run it under the guard (await it in an `async def`, with `althing.aio`)"
     )
 
 

@@ -46,6 +46,7 @@ class Client(ClientBase):
         lease: Duration = 10,
         delay: Duration = 0,
         owner: str | None = None,
+        reentrant: bool = False,
     ) -> Lock:
         """Returns the lock with this name.
 
@@ -55,9 +56,12 @@ class Client(ClientBase):
             lease: See `Client`.
             delay: The extra time for which the lock of a crashed holder stays blocked.
             owner: The holder's name. Acquisitions with the same owner on this client share the
-                lock, which makes it reentrant.
+                lock, also in different threads.
+            reentrant: The thread, greenlet or task that holds the lock can acquire it again,
+                through any reentrant lock of this name and client.
         """
-        return Lock(self._session, "lock", name, Claim(lease, delay, owner), wait)
+        claim = Claim(lease, delay, owner, is_reentrant=reentrant)
+        return Lock(self._session, "lock", name, claim, wait)
 
     def rw_lock(
         self, name: str, *, wait: Duration | None = None, lease: Duration = 10

@@ -2,13 +2,17 @@
 
 import threading
 from collections.abc import Callable
+from functools import wraps
 from types import TracebackType
-from typing import Self
+from typing import ParamSpec, Self, TypeVar
 
 from ._base import Claim, GuardBase, LockBase, Session, encode, unless_failing
-from ._callables import finished, require_plain
+from ._callables import completed, finished, require_plain
 from .errors import Busy
 from .records import Duration, Member
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
 class Guard(GuardBase):
@@ -102,9 +106,20 @@ class Lock(LockBase[Guard]):
         return self._resource.members().wait()
 
     def _hold(self, wait: Duration | None) -> Guard:
-        call = self._resource.acquire(self._claim, wait)
+        call = self._start_acquire(wait)
         with self._waits.track(call):
             return Guard(call.wait(), self._session, self.name)
+
+    def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
+        """Decorates a plain function, so that each call runs in a `with` block of this lock."""
+        require_plain(function)
+
+        @wraps(function)
+        def locked(*args: P.args, **kwargs: P.kwargs) -> T:
+            with self:
+                return completed(function(*args, **kwargs))
+
+        return locked
 
     def __enter__(self) -> Guard:
         guard = self.hold()

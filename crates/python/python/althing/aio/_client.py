@@ -37,9 +37,11 @@ class Client(ClientBase):
         lease: Duration = 10,
         delay: Duration = 0,
         owner: str | None = None,
+        reentrant: bool = False,
     ) -> Lock:
         """Returns the lock with this name."""
-        return Lock(self._session, "lock", name, Claim(lease, delay, owner), wait)
+        claim = Claim(lease, delay, owner, is_reentrant=reentrant)
+        return Lock(self._session, "lock", name, claim, wait)
 
     def rw_lock(
         self, name: str, *, wait: Duration | None = None, lease: Duration = 10

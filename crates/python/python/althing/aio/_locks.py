@@ -2,15 +2,19 @@
 
 import asyncio
 import inspect
-from collections.abc import Callable, Hashable
+from collections.abc import Awaitable, Callable, Coroutine, Hashable
+from functools import wraps
 from types import TracebackType
-from typing import Self
+from typing import Any, ParamSpec, Self, TypeVar
 
 from .._base import Claim, GuardBase, LockBase, Session, encode, unless_failing
-from .._callables import finished, refuse_generator
+from .._callables import awaitable, completed, finished, refuse_generator
 from ..errors import Busy
 from ..records import Duration, Member
 from ._loop import wait
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 # Watching for a loss costs a request, so a block that ends within these seconds does without.
 _WATCH_DELAY = 0.05
@@ -110,9 +114,20 @@ class Lock(LockBase[Guard]):
             return None
 
     async def _hold(self, limit: Duration | None) -> Guard:
-        call = self._resource.acquire(self._claim, limit)
+        call = self._start_acquire(limit)
         with self._waits.track(call):
             return Guard(await wait(call), self._session, self.name)
+
+    def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+        """Decorates an `async def`, so that each call runs within `async with` of this lock."""
+        refuse_generator(function)
+
+        @wraps(function)
+        async def locked(*args: P.args, **kwargs: P.kwargs) -> T:
+            async with self:
+                return completed(await awaitable(function(*args, **kwargs)))
+
+        return locked
 
     async def __aenter__(self) -> Guard:
         guard = await self.hold()
