@@ -131,28 +131,9 @@ impl Schedule {
         stop: impl Future<Output = ()>,
         handler: impl AsyncFn(Tick) -> Result<(), E>,
     ) -> Result<(), Error> {
-        self.take_turns(stop, async |Turn { guard, record, tick }| {
-            if !record.store(&self.althing, &self.key()).await? {
-                return Ok(());
-            }
-            let (schedule, due) = (&self.name, self.cron.format(tick.time));
-            tracing::info!(schedule, tick = due, "a tick starts");
-            let outcome = match guard.run(handler(*tick)).await {
-                Ok(result) => result.map_err(|it| it.to_string()),
-                Err(lost) => Err(lost.message().to_owned()),
-            };
-            record.outcome = Some(outcome.map_err(|mut reason| {
-                reason.truncate(reason.floor_char_boundary(Outcome::REASON_BYTES_MAX));
-                tracing::warn!(schedule, tick = due, reason, "a tick has failed");
-                reason
-            }));
-            if self.missed == Missed::Skip {
-                record.passed = record.passed.max(unix(SystemTime::now()));
-            }
-            let _ = timeout(FINISH_TIMEOUT, record.store(&self.althing, &self.key())).await;
-            Ok(())
-        })
-        .await
+        let handler = &handler;
+        let act = |mut turn| async move { (self.run_tick(&mut turn, handler).await, turn) };
+        self.take_turns(stop, act).await
     }
 
     /// Sends a message to `queue` for each tick, until an error or until this call is cancelled,
@@ -168,29 +149,64 @@ impl Schedule {
         queue: &Queue,
         message: impl Fn(Tick) -> Message,
     ) -> Result<Infallible, Error> {
-        let guarantees = queue.guarantees().await?;
-        self.take_turns(pending(), async |Turn { guard, record, tick }| {
-            let (schedule, due) = (&self.name, self.cron.format(tick.time));
-            let message = message(*tick).id(format!("{schedule}@{due}")).header("tick", &due);
-            check_message(guarantees, &message)?;
-            // Without the lock, the next holder sends it.
-            if let Ok(sent) = guard.run(persist(|| queue.send(message.clone()))).await {
-                sent?;
-                tracing::info!(schedule, tick = due, "a tick is sent");
-                record.outcome = Some(Ok(()));
-                record.store(&self.althing, &self.key()).await?;
-            }
-            Ok(())
-        })
-        .await?;
+        queue.guarantees().await?;
+        let message = &message;
+        let act = |mut turn| async move { (self.send_tick(&mut turn, queue, message).await, turn) };
+        self.take_turns(pending(), act).await?;
         pending().await
     }
 
-    /// Passes each turn to `act`, with a record that has the tick but is not stored yet.
-    async fn take_turns(
+    async fn run_tick<E: fmt::Display>(
+        &self,
+        Turn { guard, record, tick }: &mut Turn,
+        handler: &impl AsyncFn(Tick) -> Result<(), E>,
+    ) -> Result<(), Error> {
+        if !record.store(&self.althing, &self.key()).await? {
+            return Ok(());
+        }
+        let (schedule, due) = (&self.name, self.cron.format(tick.time));
+        tracing::info!(schedule, tick = due, "a tick starts");
+        let outcome = match guard.run(handler(*tick)).await {
+            Ok(result) => result.map_err(|it| it.to_string()),
+            Err(lost) => Err(lost.message().to_owned()),
+        };
+        record.outcome = Some(outcome.map_err(|mut reason| {
+            reason.truncate(reason.floor_char_boundary(Outcome::REASON_BYTES_MAX));
+            tracing::warn!(schedule, tick = due, reason, "a tick has failed");
+            reason
+        }));
+        if self.missed == Missed::Skip {
+            record.passed = record.passed.max(unix(SystemTime::now()));
+        }
+        let _ = timeout(FINISH_TIMEOUT, record.store(&self.althing, &self.key())).await;
+        Ok(())
+    }
+
+    async fn send_tick(
+        &self,
+        Turn { guard, record, tick }: &mut Turn,
+        queue: &Queue,
+        message: &impl Fn(Tick) -> Message,
+    ) -> Result<(), Error> {
+        let (schedule, due) = (&self.name, self.cron.format(tick.time));
+        let message = message(*tick).id(format!("{schedule}@{due}")).header("tick", &due);
+        check_message(queue.guarantees().await?, &message)?;
+        // Without the lock, the next holder sends it.
+        if let Ok(sent) = guard.run(persist(|| queue.send(message.clone()))).await {
+            sent?;
+            tracing::info!(schedule, tick = due, "a tick is sent");
+            record.outcome = Some(Ok(()));
+            record.store(&self.althing, &self.key()).await?;
+        }
+        Ok(())
+    }
+
+    /// Passes each turn to `act`, with a record that has the tick but is not stored yet. With an
+    /// async closure that borrows the turn, the compiler cannot prove that the future is `Send`.
+    async fn take_turns<F: Future<Output = (Result<(), Error>, Turn)>>(
         &self,
         stop: impl Future<Output = ()>,
-        act: impl AsyncFn(&mut Turn) -> Result<(), Error>,
+        act: impl Fn(Turn) -> F,
     ) -> Result<(), Error> {
         GroupName::new(&self.name, GroupName::DEFAULT).map_err(|error| {
             Error::new(ErrorKind::Input, format!("invalid schedule name {:?}", self.name))
@@ -232,11 +248,11 @@ impl Schedule {
         }
     }
 
-    async fn serve(
+    async fn serve<F: Future<Output = (Result<(), Error>, Turn)>>(
         &self,
         peers: &Peers,
         mut stop: Pin<&mut impl Future<Output = ()>>,
-        act: impl AsyncFn(&mut Turn) -> Result<(), Error>,
+        act: impl Fn(Turn) -> F,
     ) -> Result<(), Error> {
         let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
         loop {
@@ -249,7 +265,7 @@ impl Schedule {
             (record.passed, record.outcome) = (unix(tick.time), None);
             record.last = Some((record.passed, machine.clone()));
             record.set_cron(&self.cron);
-            let result = act(&mut turn).await;
+            let (result, turn) = act(turn).await;
             // Otherwise the lease expires.
             let _ = timeout(FINISH_TIMEOUT, turn.guard.release()).await;
             result?;
