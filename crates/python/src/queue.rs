@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use althing::queue::{self, Consumer, ConsumerBuilder, Counts, GroupName, Message, Settled, State};
+use althing::queue::{
+    self, Consumer, ConsumerBuilder, Counts, GroupName, Message, Peeked, Settled, Stage, State,
+};
+use althing::schedule::Cron;
 use althing::{Althing, Error, ErrorKind};
 use futures_util::{FutureExt as _, TryStreamExt as _};
 use pyo3::prelude::*;
@@ -107,6 +110,23 @@ impl Queue {
         self.write(py, async |queue| Ok(queue.send_all(messages).await?.stored))
     }
 
+    /// Sends `body` at each tick of the schedule `name`, until the call is cancelled.
+    fn schedule(
+        &self,
+        py: Python<'_>,
+        name: String,
+        cron: &str,
+        zone: &str,
+        body: Vec<u8>,
+    ) -> PyResult<Call> {
+        let (cron, group) =
+            (Cron::new(cron).and_then(|it| it.zone(zone)).map_err(raise)?, self.group());
+        self.connection.get().cancellable(py, async move |althing| {
+            let (schedule, queue) = (althing.schedule(&name, cron), group(&althing));
+            schedule.send(&queue, |_| Message::new(body.clone())).await.map(drop)
+        })
+    }
+
     /// Returns `None` after the wait.
     fn receive(&self, py: Python<'_>, wait: Option<Seconds>) -> PyResult<Call> {
         let ((process, receiver), settings) = (self.receiver.get(py)?, self.settings);
@@ -173,6 +193,30 @@ impl Queue {
         };
         let group = self.group();
         Stream::new(self.connection.clone_ref(py), move |it| Ok(group(&it).dead().map_ok(dead)))
+    }
+
+    fn peek(&self, py: Python<'_>, stage: &str) -> PyResult<Stream> {
+        let stages = [Stage::Ready, Stage::Delayed, Stage::Leased, Stage::Dead];
+        let stage = stages.into_iter().find(|it| it.name() == stage).ok_or_else(|| {
+            let error = Error::new(ErrorKind::Input, format!("there is no stage `{stage}`"));
+            raise(error.with_hint("use `ready`, `delayed`, `leased` or `dead`"))
+        })?;
+        let peeked = |it: Peeked| {
+            let time = it.time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+            let time = time.map(|time| time.as_secs_f64());
+            Record("Peeked", (message(it.message), it.attempts, time, it.is_blocked, it.reason))
+        };
+        let group = self.group();
+        let open = move |althing| Ok(group(&althing).peek(stage).map_ok(peeked));
+        Ok(Stream::new(self.connection.clone_ref(py), open))
+    }
+
+    fn cancel(&self, py: Python<'_>, id: String) -> PyResult<Call> {
+        self.write(py, async move |queue| queue.cancel(&id).await)
+    }
+
+    fn set_paused(&self, py: Python<'_>, is_paused: bool) -> PyResult<Call> {
+        self.write(py, async move |it| if is_paused { it.pause().await } else { it.resume().await })
     }
 
     fn replay(&self, py: Python<'_>, id: Option<String>) -> PyResult<Call> {

@@ -261,3 +261,18 @@ def test_a_reason_need_not_be_utf_8(althing_url: str, api: str) -> None:
         queue.get().reject("caf\udce9")
         assert [it.reason.endswith(r"caf\udce9") for it in queue.dead()] == [True] * 3
     stop_loops()
+
+
+def test_an_operator_looks_at_messages_and_steers_them(client: Client, name: str) -> None:
+    queue = client.queue(name)
+    queue.put_all([althing.Message(b"", id, "k") for id in "ab"])
+    queue.put("", id="later", delay=600)
+    assert {it.message.id: it.is_blocked for it in queue.peek()} == {"a": False, "b": True}
+    assert [it.message.id for it in queue.peek("delayed")] == ["later"]
+    assert (queue.cancel("a"), queue.cancel("a")) == (True, False)
+    queue.pause()
+    with pytest.raises(Empty):
+        queue.get(0.2)
+    queue.resume()
+    with queue.get(TIMEOUT) as delivery:
+        assert delivery.message.id == "b"

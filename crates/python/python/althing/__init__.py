@@ -28,7 +28,7 @@ from .errors import (
     Unsafe,
     Unsupported,
 )
-from .records import Change, Counts, DeadMessage, Entry, Member, Message, Node
+from .records import Change, Counts, DeadMessage, Entry, Member, Message, Node, Peeked
 
 __version__ = _VERSION
 
@@ -56,6 +56,7 @@ __all__ = [
     "Message",
     "Node",
     "NotHeld",
+    "Peeked",
     "Queue",
     "ReadWriteLock",
     "Ring",

@@ -11,7 +11,7 @@ from . import _althing
 from ._alarm import alarm
 from ._base import DeliveryBase, QueueBase, iterate, printable, unless_failing
 from ._green import current_hub
-from .records import Counts, DeadMessage, Duration
+from .records import Counts, DeadMessage, Duration, Peeked, Stage
 
 
 class Delivery(DeliveryBase):
@@ -108,6 +108,22 @@ class Queue(QueueBase):
     def dead(self) -> Iterator[DeadMessage]:
         """Yields the dead messages, without removing them."""
         return iterate(self._native.dead(), self._session)
+
+    def peek(self, stage: Stage = "ready") -> Iterator[Peeked]:
+        """Yields the messages in `stage` without taking them. A broker lists only the dead ones."""
+        return iterate(self._native.peek(stage), self._session)
+
+    def cancel(self, id: str) -> bool:
+        """Deletes the unfinished or dead message with this ID. Returns whether there was one."""
+        return self._native.cancel(id).wait()
+
+    def pause(self) -> None:
+        """Keeps all consumers of the group from taking more messages. Sending goes on."""
+        self._native.set_paused(True).wait()
+
+    def resume(self) -> None:
+        """Ends a pause."""
+        self._native.set_paused(False).wait()
 
     def replay(self, id: str | None = None) -> int:
         """Makes the dead messages ready again, or only the one with `id`. Returns their number."""

@@ -3,9 +3,10 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import NamedTuple, TypeAlias
+from typing import Literal, NamedTuple, TypeAlias
 
 Duration: TypeAlias = float | timedelta
+Stage: TypeAlias = Literal["ready", "delayed", "leased", "dead"]
 
 
 class Member(NamedTuple):
@@ -55,6 +56,19 @@ class DeadMessage(NamedTuple):
     message: Message
     attempts: int
     reason: str
+
+
+class Peeked(NamedTuple):
+    """A message that stays in its queue."""
+
+    message: Message
+    attempts: int
+    time: float | None
+    """The Unix time at which it is ready, its lease ends, or it died, if the engine knows."""
+    is_blocked: bool
+    """Whether it waits for an earlier message with its key."""
+    reason: str | None
+    """Why it is dead."""
 
 
 class Counts(NamedTuple):

@@ -10,7 +10,7 @@ from .. import _althing
 from .._alarm import REASON
 from .._base import DeliveryBase, QueueBase, printable, unless_failing
 from ..errors import TimeLimitExceeded
-from ..records import Counts, DeadMessage, Duration
+from ..records import Counts, DeadMessage, Duration, Peeked, Stage
 from . import _loop
 
 
@@ -109,6 +109,22 @@ class Queue(QueueBase):
     def dead(self) -> AsyncIterator[DeadMessage]:
         """Yields the dead messages, without removing them."""
         return _loop.iterate(self._native.dead(), self._session)
+
+    def peek(self, stage: Stage = "ready") -> AsyncIterator[Peeked]:
+        """Yields the messages in `stage` without taking them. A broker lists only the dead ones."""
+        return _loop.iterate(self._native.peek(stage), self._session)
+
+    async def cancel(self, id: str) -> bool:
+        """Deletes the unfinished or dead message with this ID. Returns whether there was one."""
+        return await _loop.wait(self._native.cancel(id))
+
+    async def pause(self) -> None:
+        """Keeps all consumers of the group from taking more messages. Sending goes on."""
+        await _loop.wait(self._native.set_paused(True))
+
+    async def resume(self) -> None:
+        """Ends a pause."""
+        await _loop.wait(self._native.set_paused(False))
 
     async def replay(self, id: str | None = None) -> int:
         """Makes the dead messages ready again, or only the one with `id`. Returns their number."""
