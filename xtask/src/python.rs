@@ -13,17 +13,22 @@ use crate::servers::install_once;
 use crate::tally::Tally;
 
 /// The packages that check, build and test the wheel.
-const TOOLS: [&str; 12] = [
+const TOOLS: [&str; 17] = [
     "celery==5.7.0",
+    "django==5.2.20",
     "eventlet==0.41.4",
     "gevent==26.9.0",
     "gunicorn==27.0.1",
     "maturin==1.17.0",
     "mypy==2.5.0",
+    "psycopg[binary]==3.3.11",
+    "psycopg2-binary==2.9.13",
+    "pymysql==1.2.4",
     "pytest==9.2.0",
     "pytest-timeout==2.4.0",
     "redis==8.2.1",
     "ruff==0.17.8",
+    "sqlalchemy==2.1.10",
     "uwsgi==2.0.31",
     "wheel==0.48.0",
 ];

@@ -15,6 +15,7 @@ mod fork;
 mod jobs;
 mod keys;
 mod log;
+mod outbox;
 mod process;
 mod queue;
 mod ring;
@@ -31,6 +32,7 @@ mod _althing {
         fork::{after_fork, before_fork},
         jobs::{Job, Submission, Task},
         keys::Keys,
+        outbox::Statements,
         process::flush,
         queue::{Delivery, Queue},
         ring::Ring,

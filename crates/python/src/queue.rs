@@ -77,12 +77,20 @@ struct Settings {
 
 /// `althing.Message`.
 #[derive(FromPyObject)]
-struct Outgoing {
+pub(crate) struct Outgoing {
     body: Vec<u8>,
     id: Option<String>,
     key: Option<String>,
     headers: BTreeMap<String, String>,
     delay: Seconds,
+}
+
+impl From<Outgoing> for Message {
+    fn from(Outgoing { body, id, key, headers, delay }: Outgoing) -> Self {
+        let mut message = Self::new(body).delay(delay.0);
+        (message.id, message.key, message.headers) = (id, key, headers);
+        message
+    }
 }
 
 #[pymethods]
@@ -100,13 +108,7 @@ impl Queue {
 
     /// Returns the number of stored messages.
     fn send(&self, py: Python<'_>, messages: Vec<Fields<Outgoing>>) -> PyResult<Call> {
-        let messages = messages.into_iter().map(|Fields(outgoing)| {
-            let Outgoing { body, id, key, headers, delay } = outgoing;
-            let mut message = Message::new(body).delay(delay.0);
-            (message.id, message.key, message.headers) = (id, key, headers);
-            message
-        });
-        let messages: Vec<Message> = messages.collect();
+        let messages: Vec<Message> = messages.into_iter().map(|it| it.0.into()).collect();
         self.write(py, async |queue| Ok(queue.send_all(messages).await?.stored))
     }
 

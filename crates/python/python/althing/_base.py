@@ -313,7 +313,7 @@ class QueueBase:
         headers: Mapping[str, str] | None,
         delay: Duration,
     ) -> _althing.Call[int]:
-        return self._start_put_all([Message(_body(body), id, key, headers or {}, delay)])
+        return self._start_put_all([new_message(body, id, key, headers, delay)])
 
     def _start_put_all(self, items: Iterable[Any]) -> _althing.Call[int]:
         messages = (item if isinstance(item, Message) else Message(_body(item)) for item in items)
@@ -402,6 +402,13 @@ class ClientBase:
 def encode(value: str | bytes) -> bytes:
     """Returns bytes unchanged, and encodes text as UTF-8."""
     return value.encode() if isinstance(value, str) else bytes(memoryview(value))
+
+
+def new_message(
+    body: Any, id: str | None, key: str | None, headers: Mapping[str, str] | None, delay: Duration
+) -> Message:
+    """Returns the message for the arguments of `Queue.put`."""
+    return Message(_body(body), id, key, headers or {}, delay)
 
 
 def payload_or_name(payload: str | bytes | None) -> bytes:
