@@ -14,7 +14,13 @@ from althing import aio
 from servers import COMMAND
 from support import TIMEOUT, samples
 
-PAGES = ["README.md", "crates/python/README.md", "docs/python.md", "docs/redis-lock.md"]
+PAGES = [
+    "README.md",
+    "crates/python/README.md",
+    "docs/python.md",
+    "docs/python-tasks.md",
+    "docs/redis-lock.md",
+]
 
 
 @pytest.mark.parametrize("page", PAGES)

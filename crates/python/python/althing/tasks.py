@@ -1,0 +1,250 @@
+"""Tasks: any process sends the call of a function, and `python -m althing.worker` runs it.
+
+A task is a message of a queue, with the function's name and its arguments as JSON.
+"""
+
+import inspect
+import json
+import os
+import sys
+from collections.abc import Callable
+from contextvars import ContextVar
+from dataclasses import dataclass, replace
+from functools import update_wrapper
+from pathlib import Path
+from typing import Any, Generic, ParamSpec, TypeVar, overload
+
+from ._base import Consuming, DeliveryBase, Session
+from ._callables import refuse_generator
+from ._database import execute, execute_async
+from ._queue import Queue
+from ._url import DatabaseUrl
+from .aio import _loop
+from .errors import InvalidInput
+from .records import Duration, Message
+
+__all__ = ["Sender", "Task", "Tasks", "current"]
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_current: ContextVar[DeliveryBase] = ContextVar("althing.tasks.current")
+
+
+class Tasks:
+    """The tasks of one queue. It connects at the first send, so a module can create it.
+
+    Args:
+        queue: The queue's name.
+        url: The engine. The default is the variable `ALTHING_ENGINE`.
+        attempts: The number of attempts after which a task is dead, unless it has its own.
+        time_limit: The time after which an attempt has failed, unless the task has its own.
+        backoff: The delay before the second attempt, and the limit up to which it doubles.
+        lease: How long the tasks of a crashed worker wait before they start elsewhere.
+    """
+
+    def __init__(
+        self,
+        queue: str,
+        url: str | DatabaseUrl | None = None,
+        *,
+        attempts: int = 5,
+        time_limit: Duration | None = None,
+        backoff: tuple[Duration, Duration] = (1, 300),
+        lease: Duration = 30,
+    ) -> None:
+        self.name = queue
+        self._url = url
+        self._settings = Consuming(lease, attempts, backoff, True, time_limit, None)
+        self._by_name: dict[str, Task[..., Any]] = {}
+        self._opened: tuple[object, Queue] | None = None
+
+    @overload
+    def task(self, function: Callable[P, T], /) -> "Task[P, T]": ...
+
+    @overload
+    def task(
+        self,
+        /,
+        *,
+        name: str | None = None,
+        attempts: int | None = None,
+        time_limit: Duration | None = None,
+        cron: str | None = None,
+        zone: str = "UTC",
+    ) -> "Callable[[Callable[P, T]], Task[P, T]]": ...
+
+    def task(
+        self,
+        function: Callable[..., Any] | None = None,
+        /,
+        *,
+        name: str | None = None,
+        attempts: int | None = None,
+        time_limit: Duration | None = None,
+        cron: str | None = None,
+        zone: str = "UTC",
+    ) -> Any:
+        """Makes a plain function or an `async def` a task.
+
+        Args:
+            function: The function, if the decorator has no arguments.
+            name: What workers know it by. The default is `MODULE.FUNCTION`.
+            attempts: See `Tasks`.
+            time_limit: See `Tasks`.
+            cron: The workers send it without arguments at each tick of this expression.
+            zone: The time zone of `cron`.
+        """
+        rules = _Rules(
+            self._settings.attempts if attempts is None else attempts,
+            self._settings.time_limit if time_limit is None else time_limit,
+            None if cron is None else (cron, zone),
+        )
+
+        def register(function: Callable[P, T]) -> Task[P, T]:
+            task = Task(self, function, name or _name(function), rules)
+            known = self._by_name.get(task.name)
+            # A module can be imported twice, as a script and by its name.
+            if known and _place(known._function) != _place(function):
+                raise InvalidInput(f"two tasks have the name `{task.name}` (pass `name=` to one)")
+            self._by_name[task.name] = task
+            return task
+
+        return register if function is None else register(function)
+
+    @property
+    def queue(self) -> Queue:
+        """The queue, to count, cancel or replay tasks, or to send many with `put_all`."""
+        # Tests change the variable.
+        url = self._url or os.environ.get("ALTHING_ENGINE")
+        opened = self._opened
+        if opened is None or opened[0] != url:
+            opened = self._opened = url, Queue(Session(url), self.name, "default", self._settings)
+        return opened[1]
+
+
+@dataclass(frozen=True)
+class _Rules:
+    attempts: int
+    time_limit: Duration | None
+    schedule: tuple[str, str] | None
+
+
+class Sender(Generic[P]):
+    """Sends one task with certain options. `Task.options` creates it."""
+
+    def __init__(self, task: "Task[P, Any]", template: Message, transaction: object) -> None:
+        self._task = task
+        self._template = template
+        self._transaction = transaction
+
+    def send(self, /, *args: P.args, **kwargs: P.kwargs) -> bool:
+        """Stores the call, and returns without its result. Returns false if its ID is known.
+
+        Raises:
+            TypeError: The arguments do not fit the function, or are not JSON.
+        """
+        message, tasks = self.message(*args, **kwargs), self._task._tasks
+        if self._transaction is None:
+            return tasks.queue.put_all([message]) > 0
+        return execute(self._transaction, lambda it: it.send(tasks.name, message)) > 0
+
+    async def send_async(self, /, *args: P.args, **kwargs: P.kwargs) -> bool:
+        """Like `send`, for asyncio."""
+        message, tasks = self.message(*args, **kwargs), self._task._tasks
+        if self._transaction is None:
+            return await _loop.wait(tasks.queue._start_put_all([message])) > 0
+        return await execute_async(self._transaction, lambda it: it.send(tasks.name, message)) > 0
+
+    def message(self, /, *args: P.args, **kwargs: P.kwargs) -> Message:
+        """Returns the message that `send` would store."""
+        self._task._signature.bind(*args, **kwargs)
+        call = {"task": self._task.name, "args": args, "kwargs": kwargs}
+        body = json.dumps(call, allow_nan=False, separators=(",", ":"))
+        _require_text_keys([args, kwargs])
+        return replace(self._template, body=body.encode())
+
+
+class Task(Sender[P], Generic[P, T]):
+    """A function that workers run. Calling it runs it here, as before."""
+
+    def __init__(self, tasks: Tasks, function: Callable[P, T], name: str, rules: _Rules) -> None:
+        refuse_generator(function)
+        if rules.attempts < 1:
+            raise InvalidInput("a task needs at least one attempt")
+        # The attributes of a wrapped task must not replace those of this one.
+        update_wrapper(self, function, updated=())
+        super().__init__(self, Message(b""), None)
+        self.name = name
+        self._tasks = tasks
+        self._function = function
+        self._signature = inspect.signature(function, follow_wrapped=False)
+        self._rules = rules
+        if rules.schedule:
+            self._signature.bind()
+
+    def options(
+        self,
+        *,
+        delay: Duration = 0,
+        key: str | None = None,
+        id: str | None = None,
+        transaction: object = None,
+    ) -> Sender[P]:
+        """Returns a sender of this task.
+
+        Args:
+            delay: The time from sending until the task can start.
+            key: Tasks with the same key run one at a time, in order.
+            id: A second task with this ID is dropped. `Queue.cancel` takes it.
+            transaction: A connection for `althing.outbox`. The task is sent only if its open
+                transaction commits.
+        """
+        return Sender(self, Message(b"", id, key, delay=delay), transaction)
+
+    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Runs the function in this process."""
+        return self._function(*args, **kwargs)
+
+    def __repr__(self) -> str:
+        return f"<Task {self.name!r} of {self._tasks.name!r}>"
+
+
+def current() -> DeliveryBase:
+    """Returns the delivery of the running task: its `message`, `attempt`, `token` and `held`."""
+    try:
+        return _current.get()
+    except LookupError:
+        raise InvalidInput("no worker runs this call (send the task instead)") from None
+
+
+def _name(function: Callable[..., object]) -> str:
+    name: str = getattr(function, "__qualname__", "<>")
+    module = getattr(function, "__module__", "")
+    if module == "__main__":
+        # The worker imports the script by its name.
+        script = sys.modules[module]
+        module = (
+            script.__spec__.name
+            if script.__spec__
+            else Path(vars(script).get("__file__", "<>")).stem
+        )
+    if "<" in name + module or inspect.ismethod(function):
+        raise InvalidInput(
+            f"{function!r} has no name for workers (define it in a module, or pass `name=`)"
+        )
+    return f"{module}.{name}"
+
+
+def _place(function: Callable[..., object]) -> object:
+    code = getattr(inspect.unwrap(function), "__code__", None)
+    return (os.path.abspath(code.co_filename), code.co_firstlineno) if code else function
+
+
+def _require_text_keys(value: object) -> None:
+    if isinstance(value, dict):
+        if others := [key for key in value if not isinstance(key, str)]:
+            raise TypeError(f"JSON would turn the key {others[0]!r} into text (use text keys)")
+        value = list(value.values())
+    for item in value if isinstance(value, list | tuple) else ():
+        _require_text_keys(item)

@@ -1,0 +1,94 @@
+"""Reads the command line, imports the tasks, and starts the supervisor or one of its children."""
+
+import argparse
+import logging
+import math
+import os
+import sys
+from importlib import import_module
+from typing import Any
+
+from ..errors import Error, InvalidInput
+from ..tasks import Task, Tasks
+from ._runner import Runner
+from ._supervisor import Supervisor
+
+
+def main() -> int:
+    """Returns the exit code: 0 after a stop, 1 after a failure, and 2 for a wrong command."""
+    options = _parser().parse_args()
+    try:
+        tasks = _find(options.modules, options.queue)
+        logging.basicConfig(format="%(asctime)s %(levelname)s [%(process)d] %(message)s")
+        if not logging.getLogger("althing").level:
+            logging.getLogger("althing").setLevel(logging.INFO)
+        if options.child:
+            Runner(tasks, options.concurrency).run()
+        else:
+            command = [sys.executable, *sys.orig_argv[1:], "--child"]
+            Supervisor(tasks, command, options.processes, options.grace).run()
+    except Error as error:
+        print(f"error: {error}", *getattr(error, "__notes__", []), sep="\n", file=sys.stderr)
+        return 2 if isinstance(error, InvalidInput) else 1
+    return 0
+
+
+def _parser() -> argparse.ArgumentParser:
+    def count(text: str) -> int:
+        if int(text) < 1:
+            raise ValueError
+        return int(text)
+
+    parser = argparse.ArgumentParser(
+        "python -m althing.worker",
+        description="Run the tasks of one queue. SIGTERM or Ctrl-C waits for the running tasks, "
+        "and a second signal gives them back.",
+        allow_abbrev=False,
+    )
+    add = parser.add_argument
+    add("modules", nargs="+", metavar="MODULE", help="a module with tasks, such as shop.tasks")
+    add("--queue", help="the queue to work for, if the modules have several")
+    cores = len(os.sched_getaffinity(0))
+    add("--processes", type=count, default=cores, metavar="COUNT", help="default: one per core")
+    text = "`async def` tasks that one process runs at a time (default: %(default)s)"
+    add("--concurrency", type=count, default=100, metavar="COUNT", help=text)
+    text = "give the running tasks back this long after a signal (default: no limit)"
+    add("--grace", type=float, default=math.inf, metavar="SECONDS", help=text)
+    add("--child", action="store_true", help=argparse.SUPPRESS)
+    return parser
+
+
+def _find(modules: list[str], queue: str | None) -> Tasks:
+    if os.environ.get("DJANGO_SETTINGS_MODULE"):
+        import_module("django").setup()
+    found: set[Tasks] = set()
+    for module in modules:
+        for value in _variables(module):
+            # `isinstance` would resolve a lazy proxy, such as Flask's `request`.
+            if issubclass(type(value), Task | Tasks):
+                found.add(value._tasks if isinstance(value, Task) else value)
+    chosen = [it for it in found if it._by_name and queue in (None, it.name)]
+    if len(chosen) == 1:
+        return chosen[0]
+    names = ", ".join(sorted(it.name for it in found if it._by_name))
+    if not names:
+        raise InvalidInput("the modules have no task (decorate a function with `@tasks.task`)")
+    if len({it.name for it in chosen}) == 1:
+        raise InvalidInput(f"several `Tasks` have the queue `{chosen[0].name}` (share one)")
+    raise InvalidInput(f"the modules have tasks of the queues {names} (choose one with --queue)")
+
+
+def _variables(module: str) -> list[Any]:
+    hint = "name it as `import` does, and start in the folder that has it"
+    if module.endswith(".py") or not all(it.isidentifier() for it in module.split(".")):
+        raise InvalidInput(f"`{module}` is not the name of a module ({hint})")
+    try:
+        return list(vars(import_module(module)).values())
+    except ModuleNotFoundError as error:
+        if not f"{module}.".startswith(f"{error.name}."):
+            raise
+        raise InvalidInput(f"there is no module `{module}` ({hint})") from None
+
+
+if __name__ == "__main__":
+    sys.exit(main())

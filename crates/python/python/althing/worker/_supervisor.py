@@ -1,0 +1,114 @@
+"""Keeps the worker's processes running, sends the scheduled tasks, and stops them all."""
+
+import math
+import signal
+import subprocess
+import threading
+import time
+from contextlib import suppress
+
+from .. import _althing
+from .._base import log
+from ..errors import Aborted, Error, InvalidInput
+from ..tasks import Tasks
+
+# The seconds between two looks at the processes.
+_TICK = 0.05
+# The seconds from one start of a process to the next, if it keeps dying.
+_RESTART_INTERVAL = 1.0
+# The seconds that a process gets to give its tasks back.
+_KILL_DELAY = 10.0
+
+
+class _Child:
+    """One process. The end of its input stops it, so it does not outlive a killed supervisor."""
+
+    def __init__(self, command: list[str]) -> None:
+        # In a session of its own, neither it nor the programs of its tasks get the Ctrl-C.
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True)
+        self.started = time.monotonic()
+
+    def stop(self) -> None:
+        assert self.process.stdin
+        self.process.stdin.close()
+
+
+class Supervisor:
+    """The first process of the command."""
+
+    def __init__(self, tasks: Tasks, command: list[str], processes: int, grace: float) -> None:
+        self._tasks, self._command, self._count, self._grace = tasks, command, processes, grace
+        self._signals = 0
+        self._errors: list[Error] = []
+
+    def run(self) -> None:
+        """Runs until a signal or the error of a schedule, and then until its children end."""
+        queue = self._tasks.queue
+        if (engine := queue._session.connection.open().wait()).startswith("the memory"):
+            raise InvalidInput("other processes cannot reach `mem:` (use `sqlite:tasks.db`)")
+        queue.create()
+        for number in (signal.SIGTERM, signal.SIGINT):
+            signal.signal(number, self._count_signal)
+        schedules = self._start_schedules()
+        children = [_Child(self._command) for _ in range(self._count)]
+        names = ", ".join(sorted(self._tasks._by_name))
+        log.info(
+            "working for `%s` on %s with %d processes: %s", queue.name, engine, self._count, names
+        )
+        try:
+            while not (self._signals or self._errors):
+                children = [self._alive(child) for child in children]
+                time.sleep(_TICK)
+        finally:
+            for schedule in schedules:
+                schedule.cancel()
+            self._stop(children)
+        if self._errors:
+            raise self._errors[0]
+
+    def _count_signal(self, *_: object) -> None:
+        self._signals += 1
+
+    def _start_schedules(self) -> list[_althing.Call[object]]:
+        queue = self._tasks.queue
+        calls = [
+            queue._native.schedule(
+                f"{queue.name}.{it.name}", *it._rules.schedule, it.message().body
+            )
+            for it in self._tasks._by_name.values()
+            if it._rules.schedule
+        ]
+        for call in calls:
+            threading.Thread(target=self._watch, args=[call], daemon=True).start()
+        return calls
+
+    def _watch(self, schedule: _althing.Call[object]) -> None:
+        try:
+            with suppress(Aborted):
+                schedule.wait()
+        except Error as error:
+            self._errors.append(error)
+
+    def _alive(self, child: _Child) -> _Child:
+        code = child.process.poll()
+        if code is None or time.monotonic() - child.started < _RESTART_INTERVAL:
+            return child
+        ending = f"signal {-code}" if code < 0 else f"exit code {code}"
+        log.warning("process %d has ended with %s; starting another", child.process.pid, ending)
+        child.stop()
+        return _Child(self._command)
+
+    def _stop(self, children: list[_Child]) -> None:
+        log.info("waiting for the running tasks; another signal gives them back")
+        for child in children:
+            child.stop()
+        grace_end, kill_time = time.monotonic() + self._grace, math.inf
+        while running := [it.process for it in children if it.process.poll() is None]:
+            now = time.monotonic()
+            if kill_time == math.inf and (self._signals > 1 or now >= grace_end):
+                kill_time = now + _KILL_DELAY
+                for process in running:
+                    process.send_signal(signal.SIGQUIT)
+            for process in running if now >= kill_time else []:
+                process.kill()
+            time.sleep(_TICK)

@@ -1,0 +1,160 @@
+"""Tasks, and the command that runs them."""
+
+import asyncio
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
+from pathlib import Path
+
+import pytest
+
+import althing
+import chores
+from althing.tasks import Tasks
+from support import TESTS, TIMEOUT, across_processes, eventually, running
+
+Report = Callable[[], list[str]]
+WORKER = [sys.executable, "-m", "althing.worker"]
+on_redis = pytest.mark.parametrize("url", ["redis"], indirect=True)
+
+
+@pytest.fixture
+def report(url: str, name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Report:
+    """Gives this process and its workers a new queue, and returns what the tasks have noted."""
+    (file := tmp_path / "report").touch()
+    for variable, value in {"ALTHING_ENGINE": url, "QUEUE": name, "REPORT": str(file)}.items():
+        monkeypatch.setenv(variable, value)
+    monkeypatch.setattr(chores.tasks, "name", name)
+    monkeypatch.setattr(chores.tasks, "_opened", None)
+    return lambda: file.read_text().splitlines()
+
+
+def worker(*options: str) -> AbstractContextManager[subprocess.Popen[str]]:
+    return running([*WORKER, "chores", *options], cwd=TESTS)
+
+
+@across_processes
+def test_workers_run_what_any_process_sends(report: Report) -> None:
+    assert chores.note.options(delay=1, id="late").send("late")
+    assert not chores.note.options(id="late").send("again")
+    for number in range(30):
+        chores.note.options(key="counted").send(str(number), times=1)
+    asyncio.run(chores.note.send_async("a", times=3))
+    with worker("--processes", "2"):
+        eventually(lambda: chores.tasks.queue.counts().done == 32)
+    assert [it for it in report() if it.isdigit()] == [str(it) for it in range(30)]
+    assert sorted(it for it in report() if it.isalpha()) == ["aaa", "late"]
+
+
+@on_redis
+def test_one_process_runs_async_tasks_together(report: Report) -> None:
+    chores.meet.options(id="first").send("a", "b")
+    chores.meet.options(id="second").send("b", "a")
+    with worker("--processes", "1"):
+        eventually(lambda: len(report()) == 4)
+    assert sorted(report()[2:]) == ["first has met", "second has met"]
+
+
+@on_redis
+def test_each_failure_ends_among_the_dead_with_its_reason(report: Report) -> None:
+    queue, limit = chores.tasks.queue, "TimeLimitExceeded: the attempt exceeded its time limit"
+    for task in (chores.fail, chores.sleep, chores.sleep_async):
+        task.options(id=task.name).send()
+    queue.put("hello", id="foreign")
+    queue.put({"task": "newer.task", "args": [], "kwargs": {}}, id="unknown")
+    with worker("--processes", "1"):
+        eventually(lambda: queue.counts().dead == 5)
+        chores.keep_the_gil.options(id="stuck").send()
+        eventually(lambda: queue.counts().dead == 6)
+    assert {it.message.id: (it.attempts, it.reason.split(" (")[0]) for it in queue.dead()} == {
+        "chores.fail": (3, "SystemExit: no luck"),
+        "chores.sleep": (2, limit),
+        "chores.sleep_async": (1, limit),
+        "foreign": (1, "the message is no task"),
+        "unknown": (3, "the worker has no task `newer.task`"),
+        "stuck": (2, "a worker has crashed during the last attempt"),
+    }
+
+
+@on_redis
+@pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
+def test_a_stop_waits_for_the_running_task_and_starts_no_other(
+    stop: signal.Signals, report: Report, tmp_path: Path
+) -> None:
+    chores.block.send(str(tmp_path / "go"))
+    with worker("--processes", "1") as process:
+        eventually(report)
+        chores.note.send("later")
+        os.killpg(process.pid, stop)
+        with pytest.raises(subprocess.TimeoutExpired) if stop != signal.SIGKILL else nullcontext():
+            process.wait(1)
+        time.sleep(0.5)
+        (tmp_path / "go").touch()
+        assert process.wait(TIMEOUT) == (-stop if stop == signal.SIGKILL else 0)
+    eventually(lambda: chores.tasks.queue.counts()[1:4] == (1, 1, 0))
+    assert report()[1:] == ["ends"]
+
+
+@on_redis
+def test_a_killed_process_costs_an_attempt_and_an_abrupt_stop_none(report: Report) -> None:
+    chores.block.send("never")
+    with worker("--processes", "1", "--grace", "0.1") as process:
+        eventually(report)
+        os.kill(int(report()[0].split()[0]), signal.SIGKILL)
+        eventually(lambda: len(report()) == 2)
+        process.terminate()
+        assert process.wait(TIMEOUT) == 0
+    assert [it.attempts for it in chores.tasks.queue.peek()] == [1]
+
+
+@on_redis
+def test_each_tick_runs_on_one_of_several_workers(
+    report: Report, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("CRON", "* * * * * *")
+    with worker("--processes", "1"), worker("--processes", "1"):
+        eventually(lambda: len(report()) >= 3)
+    assert len(set(ticks := report())) == len(ticks)
+
+
+@on_redis
+@pytest.mark.parametrize(
+    ("command", "variables", "error"),
+    [
+        ("chores.py", {}, "not the name of a module"),
+        ("missing.tasks", {}, "there is no module"),
+        ("functions", {}, "have no task"),
+        ("chores --queue other", {}, "choose one with --queue"),
+        ("chores", {"ALTHING_ENGINE": "mem:"}, "cannot reach `mem:`"),
+        ("chores", {"CRON": "daily"}, "daily"),
+    ],
+)
+def test_a_wrong_command_says_why(
+    command: str, variables: dict[str, str], error: str, report: Report
+) -> None:
+    arguments, variables = [*WORKER, *command.split()], os.environ | variables
+    with running(arguments, cwd=TESTS, env=variables, stderr=subprocess.PIPE) as process:
+        assert error in process.communicate(timeout=TIMEOUT)[1]
+    assert process.returncode == 2
+
+
+@pytest.mark.usefixtures("althing_url")
+def test_a_call_that_cannot_arrive_as_it_is_fails_in_the_sender() -> None:
+    # mypy reports an unused comment if it accepts one of these calls.
+    with pytest.raises(TypeError, match="missing"):
+        chores.note.send()  # type: ignore[call-arg]
+    with pytest.raises(TypeError, match="JSON"):
+        chores.note.send(Path())  # type: ignore[arg-type]
+    with pytest.raises(TypeError, match="key 1"):
+        chores.note.options().send("", times=[{1: 2}])  # type: ignore[arg-type]
+    assert chores.tasks.queue.put_all([chores.note.message("a")]) == 1
+    tasks = Tasks("names")
+    tasks.task(name="same")(chores.note._function)
+    with pytest.raises(althing.InvalidInput, match="two tasks"):
+        tasks.task(name="same")(chores.fail._function)
+    with pytest.raises(althing.InvalidInput, match="no name"):
+        tasks.task(lambda: None)
