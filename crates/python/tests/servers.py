@@ -9,6 +9,7 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
+from importlib.metadata import files
 from pathlib import Path
 
 import althing
@@ -31,6 +32,14 @@ def is_up(url: str) -> bool:
 def answering(url: str) -> str:
     eventually(lambda: is_up(url))
     return url
+
+
+def uwsgi_command(descriptor: int, module: str, options: str = "") -> list[str]:
+    program = next(it.locate() for it in files("uwsgi") or [] if it.name == "uwsgi")
+    options += (
+        f" --master --enable-threads --die-on-term --need-app --http-socket fd://{descriptor}"
+    )
+    return [str(program), "--virtualenv", sys.prefix, "--module", module, *options.split()]
 
 
 def redis_command(port: int, options: str = "") -> list[str]:

@@ -5,7 +5,6 @@ import os
 import re
 import socket
 import sys
-from importlib.metadata import files
 from pathlib import Path
 from subprocess import PIPE
 from urllib.request import ProxyHandler, build_opener
@@ -14,6 +13,7 @@ import pytest
 from celery import Celery
 
 import althing
+from servers import uwsgi_command
 from support import TESTS, TIMEOUT, across_processes, eventually, line, running, script
 
 UWSGI_APPLICATION = """
@@ -152,12 +152,9 @@ def test_a_child_connects_again_also_after_closing_its_descriptors(
 
 def test_a_worker_of_uwsgi_frees_its_lock_when_it_ends(tmp_path: Path) -> None:
     (tmp_path / "app.py").write_text(UWSGI_APPLICATION)
-    program = next(it.locate() for it in files("uwsgi") or [] if it.name == "uwsgi")
-    options = "--master --enable-threads --die-on-term --max-requests 1 --min-worker-lifetime 0"
     with socket.create_server(("127.0.0.1", 0)) as listener:
         descriptor, port = listener.fileno(), listener.getsockname()[1]
-        options += f" --http-socket fd://{descriptor} --module app --need-app"
-        command = [str(program), "--virtualenv", sys.prefix, *options.split()]
+        command = uwsgi_command(descriptor, "app", "--max-requests 1 --min-worker-lifetime 0")
         with running(command, cwd=tmp_path, pass_fds=[descriptor], stderr=PIPE) as uwsgi:
             for _ in range(3):
                 opener = build_opener(ProxyHandler({}))
