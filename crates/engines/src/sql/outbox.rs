@@ -249,7 +249,8 @@ impl Dialect {
             "SELECT seq, {age}, size, queue, id, order_key, {delay},
                     CASE WHEN size <= {bytes} THEN headers END,
                     CASE WHEN size <= {bytes} THEN {body} END, {created}
-               FROM (SELECT oldest.*, SUM(size) OVER (ORDER BY found ROWS UNBOUNDED PRECEDING) AS total
+               FROM (SELECT oldest.*,
+                            SUM(size) OVER (ORDER BY found ROWS UNBOUNDED PRECEDING) AS total
                        FROM (SELECT {columns}, {size} AS size FROM althing_outbox {index}
                               WHERE {filter} ORDER BY seq LIMIT {rows}) oldest) measured {join}
               WHERE total - size < {bytes}"
