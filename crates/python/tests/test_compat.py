@@ -1,5 +1,6 @@
 """The documented behaviour of redis-py's lock. Each case runs on it and on `redis_lock`."""
 
+import asyncio
 import inspect
 import pickle
 import subprocess
@@ -7,14 +8,18 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 from redis import Redis, RedisCluster, Sentinel, exceptions
+from redis import asyncio as aio_redis
+from redis.asyncio.lock import Lock as AsyncLock
 from redis.exceptions import LockError, LockNotOwnedError
 from redis.lock import Lock
 
-import althing
+import althing.aio
 import servers
+from althing.aio import compat as aio_compat
 from althing.compat import redis_lock
 from support import TIMEOUT, eventually, free_port, in_thread, running, script
 
@@ -38,7 +43,9 @@ def test_the_signatures_are_equal(method: str) -> None:
         signature = inspect.signature(getattr(kind, method))
         return [(it.name, it.default) for it in signature.parameters.values()]
 
-    assert parameters(redis_lock) == parameters(Lock)
+    own = [("with_key", False)] if method == "__init__" else []
+    assert parameters(redis_lock) == parameters(Lock) + own
+    assert parameters(aio_compat.redis_lock) == parameters(AsyncLock) + own
 
 
 def test_acquire_release_and_ownership(new_lock: NewLock) -> None:
@@ -167,6 +174,16 @@ def assert_excludes(redis: Redis | RedisCluster, url: str) -> None:
         assert not client.lock("shared").acquire(blocking=False)
 
 
+def assert_excludes_with_asyncio(connect: Callable[[], Any], url: str) -> None:
+    async def main() -> None:
+        redis = connect()
+        async with aio_compat.redis_lock(redis, "shared"), await althing.aio.connect(url) as client:
+            assert not await client.lock("shared").acquire(blocking=False)
+        await redis.aclose()
+
+    asyncio.run(main())
+
+
 def test_it_takes_the_tls_settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
@@ -181,6 +198,7 @@ def test_it_takes_the_tls_settings(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         options = "ssl_ca_certs=ca&ssl_certfile=cert&ssl_keyfile=key"
         url = servers.answering(f"rediss://127.0.0.1:{port}?{options}")
         assert_excludes(Redis.from_url(url), url)
+        assert_excludes_with_asyncio(lambda: aio_redis.Redis.from_url(url), url)
         client = partial(Redis, "127.0.0.1", port, ssl=True, ssl_certfile="cert", ssl_keyfile="key")
         assert_excludes(client(ssl_ca_data=Path("ca").read_text()), url)
         with pytest.raises(exceptions.ConnectionError, match="ignores `ssl_cert_reqs`"):
@@ -197,6 +215,8 @@ def test_it_takes_a_client_of_sentinel(redis_url: str, tmp_path: Path) -> None:
         servers.answering(f"redis+sentinel://127.0.0.1:{port}/shop?sentinel_password=p%40ss")
         sentinel = Sentinel([("127.0.0.1", port)], sentinel_kwargs={"password": "p@ss"})
         assert_excludes(sentinel.master_for("shop", db=4), f"{redis_url}/4")
+        awaited = aio_redis.Sentinel([("127.0.0.1", port)], sentinel_kwargs={"password": "p@ss"})
+        assert_excludes_with_asyncio(lambda: awaited.master_for("shop", db=4), f"{redis_url}/4")
 
 
 def test_it_takes_a_client_of_a_cluster(tmp_path: Path) -> None:
@@ -206,4 +226,52 @@ def test_it_takes_a_client_of_a_cluster(tmp_path: Path) -> None:
         node = ["redis-cli", "-p", str(port), "cluster"]
         eventually(lambda: subprocess.run([*node, "addslotsrange", "0", "16383"]).returncode == 0)
         eventually(lambda: b"state:ok" in subprocess.check_output([*node, "info"]))
-        assert_excludes(RedisCluster("127.0.0.1", port), f"redis+cluster://127.0.0.1:{port}")
+        url = f"redis+cluster://127.0.0.1:{port}"
+        assert_excludes(RedisCluster("127.0.0.1", port), url)
+        assert_excludes_with_asyncio(lambda: aio_redis.RedisCluster("127.0.0.1", port), url)
+
+
+def test_with_its_key_it_excludes_the_lock_of_redis_py(redis: Redis, name: str) -> None:
+    old, new = Lock(redis, name, timeout=600), redis_lock(redis, name, timeout=600, with_key=True)
+    with old:
+        assert new.locked()
+        assert not new.acquire(blocking=False)
+        assert not new.acquire(blocking_timeout=0.2)
+    assert new.acquire(blocking=False)
+    assert not old.acquire(blocking=False)
+    assert not redis_lock(redis, name).acquire(blocking=False)
+    new.extend(600)
+    assert redis.ttl(name) > 600
+    redis.delete(name)
+    assert not new.owned()
+    with pytest.raises(LockNotOwnedError):
+        new.release()
+    assert not new.locked()
+
+
+def test_the_asyncio_twin(redis_url: str, name: str) -> None:
+    async def add(lock: aio_compat.RedisLock | AsyncLock) -> None:
+        async with lock:
+            assert await lock.owned()
+            assert await lock.locked()
+            assert await lock.reacquire()
+            seen = count[0]
+            await asyncio.sleep(0.01)
+            count[0] = seen + 1
+
+    async def main() -> None:
+        async with aio_redis.Redis.from_url(redis_url) as redis:
+            new = [aio_compat.redis_lock(redis, name, 600, 0.01, with_key=True) for _ in range(5)]
+            old = [AsyncLock(redis, name, 600, 0.01) for _ in range(5)]
+            await asyncio.gather(*map(add, new), *map(add, old))
+            async with old[0]:
+                with pytest.raises(TimeoutError):
+                    await asyncio.wait_for(new[0].acquire(), 0.2)
+            assert await new[1].acquire(blocking_timeout=TIMEOUT)
+            await new[1].release()
+            with pytest.raises(LockError):
+                await new[1].release()
+
+    count = [0]
+    asyncio.run(main())
+    assert count == [10]

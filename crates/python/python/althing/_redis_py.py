@@ -11,12 +11,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
-from redis import Redis, RedisCluster, exceptions
-from redis.connection import SSLConnection
-from redis.sentinel import SentinelConnectionPool
+from redis import exceptions
 
-from ._base import Session
-from ._client import Client
+from ._base import ClientBase, Session
 from .errors import Denied, Error, Unknown, Unreachable, Unsupported
 
 _EXCEPTIONS: dict[type[Error], type[exceptions.RedisError]] = {
@@ -29,9 +26,9 @@ _REFUSED = ["credential_provider", "ssl_password", "ssl_validate_ocsp", "ssl_val
 
 
 class Link(NamedTuple):
-    """A client of Althing, and the settings of redis-py that it goes without."""
+    """A connection of Althing, and the settings of redis-py that it goes without."""
 
-    client: Client
+    session: Session
     ignored: tuple[str, ...] = ()
 
     @contextmanager
@@ -52,10 +49,10 @@ class Link(NamedTuple):
 _links: weakref.WeakKeyDictionary[object, Link] = weakref.WeakKeyDictionary()
 
 
-def link_of(redis: Redis | RedisCluster | Client) -> Link:
+def link_of(redis: object) -> Link:
     """Returns the link for the servers of `redis`. Its first request connects."""
-    if isinstance(redis, Client):
-        return Link(redis)
+    if isinstance(redis, ClientBase):
+        return Link(redis._session)
     shared = getattr(redis, "connection_pool", redis)
     if shared not in _links:
         _links[shared] = _new_link(shared)
@@ -75,19 +72,20 @@ def _rebuild(kind: Any, args: tuple[object, ...]) -> Error:
 
 
 def _new_link(pool: Any) -> Link:
-    is_cluster = isinstance(pool, RedisCluster)
+    is_cluster = _is_a(type(pool), "RedisCluster")
     settings = (
         pool.get_connection_kwargs() if is_cluster else getattr(pool, "connection_kwargs", {})
     )
     if refused := next((it for it in _REFUSED if settings.get(it)), None):
         raise Unsupported(f"Althing cannot use `{refused}` ({_HINT})")
     kind = settings.get("connection_class") or getattr(pool, "connection_class", object)
-    has_tls = settings.get("ssl") or (isinstance(kind, type) and issubclass(kind, SSLConnection))
+    has_tls = settings.get("ssl") or _is_a(kind, "SSLConnection")
     options = _certificates(pool, settings) if has_tls else {}
     database = f"/{settings.get('db') or 0}"
     if is_cluster:
-        topology, place = "+cluster", _hosts(map(vars, pool.get_nodes()))
-    elif isinstance(pool, SentinelConnectionPool):
+        nodes = pool.get_nodes() or pool.nodes_manager.startup_nodes.values()
+        topology, place = "+cluster", _hosts({"host": it.host, "port": it.port} for it in nodes)
+    elif _is_a(type(pool), "SentinelConnectionPool"):
         sentinels = [it.connection_pool.connection_kwargs for it in pool.sentinel_manager.sentinels]
         topology, service = "+sentinel", quote(pool.service_name, safe="")
         place = f"{_hosts(sentinels)}/{service}{database}"
@@ -106,7 +104,12 @@ def _new_link(pool: Any) -> Link:
     login = f"{user}:{password}@" if password else ""
     query = urlencode({name: value for name, value in options.items() if value}, quote_via=quote)
     url = f"{'rediss' if has_tls else 'redis'}{topology}://{login}{place}{query and '?'}{query}"
-    return Link(Client(Session(url), "Redis"), _ignored(settings) if has_tls else ())
+    return Link(Session(url), _ignored(settings) if has_tls else ())
+
+
+def _is_a(kind: object, name: str) -> bool:
+    """Matches the classes of `redis` and of `redis.asyncio`, which share only their names."""
+    return any(it.__name__ == name for it in getattr(kind, "__mro__", ()))
 
 
 def _hosts(nodes: Iterable[dict[str, Any]]) -> str:
