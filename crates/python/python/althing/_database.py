@@ -36,7 +36,7 @@ _DRIVERS = {
 }
 
 
-def execute(connection: Any, build: Build, *, needs_transaction: bool = False) -> int:
+def execute(connection: Any, build: Build, *, needs_transaction: bool = True) -> int:
     """Runs a statement, and returns the number of rows that it has changed."""
     if _is_async(connection):
         raise InvalidInput("this connection is for asyncio (use `althing.aio.outbox`)")
@@ -55,7 +55,7 @@ def execute(connection: Any, build: Build, *, needs_transaction: bool = False) -
         cursor.close()
 
 
-async def execute_async(connection: Any, build: Build, *, needs_transaction: bool = False) -> int:
+async def execute_async(connection: Any, build: Build, *, needs_transaction: bool = True) -> int:
     """Like `execute`, for the asyncio connections of psycopg and SQLAlchemy."""
     if not _is_async(connection):
         raise InvalidInput("this connection is not for asyncio (use `althing.outbox`)")
@@ -71,9 +71,10 @@ async def execute_async(connection: Any, build: Build, *, needs_transaction: boo
 
 
 def _execute_with_sqlalchemy(target: Any, build: Build, needs_transaction: bool) -> int:
-    if not hasattr(target, "connection"):
-        raise InvalidInput("this is no `Session` or `Connection` (pass that of the transaction)")
     connection = target.connection() if hasattr(target, "get_bind") else target
+    if not hasattr(connection, "_is_autocommit_isolation"):
+        hint = "pass the `Session` or `Connection` of the transaction"
+        raise InvalidInput(f"the outbox cannot use a `{type(target).__name__}` ({hint})")
     _check(needs_transaction and connection._is_autocommit_isolation())
     database = connection.dialect.name.replace("mariadb", "mysql")
     sql, arguments = _with_placeholders(build(_althing.Statements(database)), ":p{}".format)
@@ -100,7 +101,9 @@ def _driver(connection: object) -> _Driver:
 def _check(commits_alone: object) -> None:
     if commits_alone:
         hint = "open a transaction first, such as `transaction.atomic()`"
-        raise InvalidInput(f"in autocommit mode, a crash would lose the message's effects ({hint})")
+        raise InvalidInput(
+            f"in autocommit mode, the message would commit without your changes ({hint})"
+        )
 
 
 def _positional(build: Build, driver: _Driver) -> Statement:

@@ -3,6 +3,7 @@
 `connection` is the one of the application's transaction: Django's `connection`, a `Session` or
 `Connection` of SQLAlchemy, or a connection of psycopg, psycopg2, PyMySQL or sqlite3. A failed
 statement raises that library's exception. `althing outbox relay` moves the rows to their queues.
+`send` and `accept` refuse a connection in autocommit mode.
 """
 
 from collections.abc import Mapping
@@ -40,20 +41,17 @@ def accept(connection: object, delivery: DeliveryBase) -> bool:
     """Records the message in the open transaction, and returns whether it is new.
 
     Apply a new message in that transaction, and complete the delivery after the commit.
-
-    Raises:
-        InvalidInput: The connection is in autocommit mode.
     """
     queue, id = delivery._queue, delivery.message.id
-    inserted = execute(
-        connection, lambda it: it.accept(queue.name, queue.group, id), needs_transaction=True
-    )
+    inserted = execute(connection, lambda it: it.accept(queue.name, queue.group, id))
     return inserted > 0
 
 
 def forget(connection: object, queue: str, age: Duration, *, group: str = "default") -> int:
     """Deletes the recorded IDs that are older than `age`, and returns their number."""
     total = 0
-    while count := execute(connection, lambda it: it.forget(queue, group, age)):
+    while count := execute(
+        connection, lambda it: it.forget(queue, group, age), needs_transaction=False
+    ):
         total += count
     return total

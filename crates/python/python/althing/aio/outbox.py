@@ -29,15 +29,15 @@ async def send(
 async def accept(connection: object, delivery: DeliveryBase) -> bool:
     """Records the message in the open transaction, and returns whether it is new."""
     queue, id = delivery._queue, delivery.message.id
-    inserted = await execute_async(
-        connection, lambda it: it.accept(queue.name, queue.group, id), needs_transaction=True
-    )
+    inserted = await execute_async(connection, lambda it: it.accept(queue.name, queue.group, id))
     return inserted > 0
 
 
 async def forget(connection: object, queue: str, age: Duration, *, group: str = "default") -> int:
     """Deletes the recorded IDs that are older than `age`, and returns their number."""
     total = 0
-    while count := await execute_async(connection, lambda it: it.forget(queue, group, age)):
+    while count := await execute_async(
+        connection, lambda it: it.forget(queue, group, age), needs_transaction=False
+    ):
         total += count
     return total
