@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use althing::{Error, ErrorKind, Member};
 use pyo3::call::PyCallArgs;
+use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 
 /// Converts an error into its exception of `althing.errors`.
@@ -58,7 +59,15 @@ impl<'a, 'py, T: FromPyObject<'a, 'py, Error = PyErr>> FromPyObject<'a, 'py> for
     type Error = PyErr;
 
     fn extract(value: Borrowed<'a, 'py, PyAny>) -> PyResult<Self> {
-        T::extract(value).map(Self).map_err(|error| error.cause(value.py()).unwrap_or(error))
+        let py = value.py();
+        T::extract(value).map(Self).map_err(|error| match error.cause(py) {
+            Some(cause) if cause.is_instance_of::<PyTypeError>(py) => {
+                let text = error.value(py).to_string();
+                let field = text.rsplit('.').next().unwrap_or_default();
+                PyTypeError::new_err(format!("invalid `{field}`: {}", cause.value(py)))
+            }
+            cause => cause.unwrap_or(error),
+        })
     }
 }
 

@@ -28,16 +28,20 @@ def test_the_urls_of_redis_py(tmp_path: Path) -> None:
     command = servers.redis_command(port, f"--unixsocket {socket} --requirepass p")
     with running(command, cwd=tmp_path):
         url = servers.answering(f"redis://:p@127.0.0.1:{port}")
-        for other in [f"{url}?db=5", f"{url}/1?db=5", f"unix://:p@{socket}?db=5"]:
+        for other in [
+            f"{url}?db=5&decode_responses=True",
+            f"{url}/1?db=5",
+            f"unix://:p@{socket}?db=5",
+        ]:
             assert_same_engine(f"{url}/5", other)
 
 
 def test_a_path_after_three_slashes_opens_no_unexpected_file(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    with pytest.raises(althing.InvalidInput, match=f"`sqlite:app.db` for {tmp_path}/app.db"):
-        althing.connect("sqlite:///app.db")
+    with pytest.raises(althing.InvalidInput, match=f"`sqlite:{name}` for {tmp_path}/{name}"):
+        althing.connect(f"sqlite:///{name}")
     assert_same_engine(f"sqlite://{tmp_path}/old.db", "sqlite:old.db")
     # Now both readings of such a path have their folder, and only an existing file decides.
     tmp_path.joinpath(*tmp_path.parts[1:]).mkdir(parents=True)

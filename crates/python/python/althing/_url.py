@@ -14,10 +14,25 @@ _SCHEMES = {
     r"sqlite(\+(pysqlite|aiosqlite))?": "sqlite",
     "pyamqp": "amqp",
 }
-# Althing's name for an option. `None` drops one that concerns only the application's own tables.
+_REDIS_PY_ONLY: dict[str, str | None] = dict.fromkeys(
+    [
+        "decode_responses",
+        "encoding",
+        "health_check_interval",
+        "max_connections",
+        "protocol",
+        "retry_on_timeout",
+        "socket_connect_timeout",
+        "socket_keepalive",
+        "socket_timeout",
+    ]
+)
+# Althing's name for an option. `None` drops one that concerns only the application's own client.
 _OPTIONS: dict[str, dict[str, str | None]] = {
     "mysql": {"charset": None, "unix_socket": "socket"},
-    "rediss": {"ssl_ca_certs": "ca", "ssl_certfile": "cert", "ssl_keyfile": "key"},
+    "redis": _REDIS_PY_ONLY,
+    "unix": _REDIS_PY_ONLY,
+    "rediss": _REDIS_PY_ONLY | {"ssl_ca_certs": "ca", "ssl_certfile": "cert", "ssl_keyfile": "key"},
 }
 
 
@@ -33,6 +48,8 @@ def engine_url(url: str | DatabaseUrl | None) -> str:
     url = url or os.environ.get("ALTHING_ENGINE")
     if not url:
         raise InvalidInput("no engine is named (pass a URL, or set ALTHING_ENGINE)")
+    if not (isinstance(url, str) or hasattr(url, "render_as_string")):
+        raise InvalidInput(f"a `{type(url).__name__}` is no URL (pass text, or `engine.url`)")
     text = url if isinstance(url, str) else url.render_as_string(hide_password=False)
     scheme, colon, rest = text.lstrip("\ufeff").strip().partition(":")
     if not colon:
