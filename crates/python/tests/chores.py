@@ -2,11 +2,16 @@
 
 import asyncio
 import ctypes
+import multiprocessing
 import os
 import signal
+import subprocess
+import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 
+import althing
 from althing.tasks import Tasks, current
 
 tasks = Tasks(os.environ.get("QUEUE", "chores"), attempts=3, backoff=(0.01, 0.01), lease=2)
@@ -41,18 +46,46 @@ def fail() -> None:
 
 @tasks.task(attempts=2, time_limit=0.2)
 def sleep() -> None:
-    time.sleep(600)
+    with suppress(Exception):
+        time.sleep(600)
 
 
 @tasks.task(attempts=1, time_limit=0.2)
 async def sleep_async() -> None:
-    await asyncio.sleep(600)
+    with suppress(asyncio.CancelledError):
+        await asyncio.sleep(600)
 
 
 @tasks.task(attempts=1, time_limit=0.2)
 def keep_the_gil() -> None:
     signal.signal(signal.SIGALRM, signal.SIG_IGN)
     ctypes.PyDLL(None).sleep(600)
+
+
+@tasks.task
+def fork() -> None:
+    child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[600])
+    child.start()
+    child.terminate()
+    child.join()
+    if (pid := os.fork()) == 0:
+        sys.exit(3)
+    note(f"{child.exitcode} {os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])}")
+
+
+@tasks.task(attempts=1)
+def once(crashes: bool) -> None:
+    if crashes:
+        note(str(subprocess.Popen(["sleep", "600"]).pid))
+        os._exit(1)
+
+
+if os.environ.get("DECORATED"):
+
+    @althing.connect().lock("skipped")
+    @tasks.task
+    def decorated() -> None:
+        pass
 
 
 if os.environ.get("CRON"):

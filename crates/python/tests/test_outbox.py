@@ -143,6 +143,10 @@ def test_a_message_takes_effect_once_if_its_transaction_commits(
                 assert second.json() == {"task": "bill", "args": [17], "kwargs": {}}
         with pytest.raises(althing.InvalidInput, match="autocommit"):
             outbox.accept(alone, delivery)
+        with pytest.raises(althing.InvalidInput, match="autocommit"):
+            task.options(transaction=alone).send(18)
+        with pytest.raises(althing.InvalidInput, match="cannot keep"):
+            task.options(transaction=alone).message(18)
         with suppress(Rollback), transaction() as connection:
             assert outbox.accept(connection, delivery)
             raise Rollback

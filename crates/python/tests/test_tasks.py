@@ -7,7 +7,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from pathlib import Path
 
 import pytest
@@ -76,7 +76,7 @@ def test_each_failure_ends_among_the_dead_with_its_reason(report: Report) -> Non
         "chores.sleep_async": (1, limit),
         "foreign": (1, "the message is no task"),
         "unknown": (3, "the worker has no task `newer.task`"),
-        "stuck": (2, "a worker has crashed during the last attempt"),
+        "stuck": (2, "a worker has crashed during the only attempt"),
     }
 
 
@@ -112,6 +112,34 @@ def test_a_killed_process_costs_an_attempt_and_an_abrupt_stop_none(report: Repor
 
 
 @on_redis
+def test_a_crash_ends_its_programs_and_spares_the_tasks_around_it(report: Report) -> None:
+    queue = chores.tasks.queue
+    queue.put_all(chores.once.message(crashes=number == 20) for number in range(40))
+    with worker("--processes", "1"):
+        eventually(lambda: (it := queue.counts()).done + it.dead == 40)
+    assert queue.counts().dead == 1
+    [program] = report()
+    with suppress(FileNotFoundError, ProcessLookupError):
+        eventually(lambda: ") Z" in Path(f"/proc/{program}/stat").read_text())
+
+
+@on_redis
+def test_the_children_of_a_task_end_as_anywhere_else(report: Report) -> None:
+    chores.fork.send()
+    with worker("--processes", "1"):
+        eventually(report)
+    assert report() == ["-15 3"]
+
+
+def test_a_script_names_its_tasks_as_its_module_does(tmp_path: Path) -> None:
+    (tmp_path / "__init__.py").touch()
+    source = "from althing.tasks import Tasks\n@Tasks('a').task\ndef b(): pass\nprint(b.name)"
+    (tmp_path / "jobs.py").write_text(source)
+    printed = subprocess.check_output([sys.executable, tmp_path / "jobs.py"], text=True)
+    assert printed == f"{tmp_path.name}.jobs.b\n"
+
+
+@on_redis
 def test_each_tick_runs_on_one_of_several_workers(
     report: Report, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -130,6 +158,7 @@ def test_each_tick_runs_on_one_of_several_workers(
         ("functions", {}, "have no task"),
         ("chores --queue other", {}, "choose one with --queue"),
         ("chores", {"ALTHING_ENGINE": "mem:"}, "cannot reach `mem:`"),
+        ("chores", {"DECORATED": "yes"}, "would skip a decorator"),
         ("chores", {"CRON": "daily"}, "daily"),
     ],
 )
@@ -151,6 +180,10 @@ def test_a_call_that_cannot_arrive_as_it_is_fails_in_the_sender() -> None:
         chores.note.send(Path())  # type: ignore[arg-type]
     with pytest.raises(TypeError, match="key 1"):
         chores.note.options().send("", times=[{1: 2}])  # type: ignore[arg-type]
+    with pytest.raises(TypeError, match="`key`"):
+        chores.note.options(key=7).send("")  # type: ignore[arg-type]
+    with pytest.raises(TypeError, match="`backoff`"):
+        Tasks("mail", backoff=5)  # type: ignore[arg-type]
     assert chores.tasks.queue.put_all([chores.note.message("a")]) == 1
     tasks = Tasks("names")
     tasks.task(name="same")(chores.note._function)

@@ -37,8 +37,11 @@ class Lost(Error):
     """The lock, leadership or message is no longer held. Another client may have it."""
 
 
-class TimeLimitExceeded(Error, TimeoutError):
-    """The `with` block of a delivery has exceeded its time limit. The attempt has failed."""
+class TimeLimitExceeded(Error):
+    """A task or the `with` block of a delivery has exceeded its time limit, and has failed.
+
+    It is no `TimeoutError`, because much code catches that `OSError` and goes on.
+    """
 
 
 class NotHeld(Error, RuntimeError):

@@ -11,9 +11,12 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from functools import update_wrapper
+from itertools import takewhile
 from pathlib import Path
+from types import ModuleType
 from typing import Any, Generic, ParamSpec, TypeVar, overload
 
+from . import _althing
 from ._base import Consuming, DeliveryBase, Session
 from ._callables import refuse_generator
 from ._database import execute, execute_async
@@ -56,6 +59,7 @@ class Tasks:
         self.name = queue
         self._url = url
         self._settings = Consuming(lease, attempts, backoff, True, time_limit, None)
+        self._check(time_limit)
         self._by_name: dict[str, Task[..., Any]] = {}
         self._opened: tuple[object, Queue] | None = None
 
@@ -101,6 +105,8 @@ class Tasks:
             None if cron is None else (cron, zone),
         )
 
+        self._check(rules.time_limit)
+
         def register(function: Callable[P, T]) -> Task[P, T]:
             task = Task(self, function, name or _name(function), rules)
             known = self._by_name.get(task.name)
@@ -121,6 +127,11 @@ class Tasks:
         if opened is None or opened[0] != url:
             opened = self._opened = url, Queue(Session(url), self.name, "default", self._settings)
         return opened[1]
+
+    def _check(self, time_limit: Duration | None) -> None:
+        """Refuses an invalid name or setting at the import, and not at the first send."""
+        settings = self._settings._replace(time_limit=time_limit)
+        _althing.Queue(_althing.Connection("mem:"), self.name, "default", settings)
 
 
 @dataclass(frozen=True)
@@ -144,20 +155,25 @@ class Sender(Generic[P]):
         Raises:
             TypeError: The arguments do not fit the function, or are not JSON.
         """
-        message, tasks = self.message(*args, **kwargs), self._task._tasks
+        message, tasks = self._encode(args, kwargs), self._task._tasks
         if self._transaction is None:
             return tasks.queue.put_all([message]) > 0
         return execute(self._transaction, lambda it: it.send(tasks.name, message)) > 0
 
     async def send_async(self, /, *args: P.args, **kwargs: P.kwargs) -> bool:
         """Like `send`, for asyncio."""
-        message, tasks = self.message(*args, **kwargs), self._task._tasks
+        message, tasks = self._encode(args, kwargs), self._task._tasks
         if self._transaction is None:
             return await _loop.wait(tasks.queue._start_put_all([message])) > 0
         return await execute_async(self._transaction, lambda it: it.send(tasks.name, message)) > 0
 
     def message(self, /, *args: P.args, **kwargs: P.kwargs) -> Message:
         """Returns the message that `send` would store."""
+        if self._transaction is not None:
+            raise InvalidInput("a message cannot keep its transaction (call `send` for each task)")
+        return self._encode(args, kwargs)
+
+    def _encode(self, args: tuple[object, ...], kwargs: dict[str, object]) -> Message:
         self._task._signature.bind(*args, **kwargs)
         call = {"task": self._task.name, "args": args, "kwargs": kwargs}
         body = json.dumps(call, allow_nan=False, separators=(",", ":"))
@@ -223,17 +239,20 @@ def _name(function: Callable[..., object]) -> str:
     module = getattr(function, "__module__", "")
     if module == "__main__":
         # The worker imports the script by its name.
-        script = sys.modules[module]
-        module = (
-            script.__spec__.name
-            if script.__spec__
-            else Path(vars(script).get("__file__", "<>")).stem
-        )
+        module = _script_name(sys.modules[module])
     if "<" in name + module or inspect.ismethod(function):
         raise InvalidInput(
             f"{function!r} has no name for workers (define it in a module, or pass `name=`)"
         )
     return f"{module}.{name}"
+
+
+def _script_name(script: ModuleType) -> str:
+    if script.__spec__:
+        return script.__spec__.name
+    file = Path(vars(script).get("__file__", "<>")).absolute()
+    packages = takewhile(lambda folder: (folder / "__init__.py").exists(), file.parents)
+    return ".".join(reversed([file.stem, *(it.name for it in packages)]))
 
 
 def _place(function: Callable[..., object]) -> object:

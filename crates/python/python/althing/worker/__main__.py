@@ -1,11 +1,13 @@
 """Reads the command line, imports the tasks, and starts the supervisor or one of its children."""
 
 import argparse
+import inspect
 import logging
 import math
 import os
 import sys
 from importlib import import_module
+from types import FunctionType
 from typing import Any
 
 from ..errors import Error, InvalidInput
@@ -63,10 +65,15 @@ def _find(modules: list[str], queue: str | None) -> Tasks:
         import_module("django").setup()
     found: set[Tasks] = set()
     for module in modules:
-        for value in _variables(module):
-            # `isinstance` would resolve a lazy proxy, such as Flask's `request`.
-            if issubclass(type(value), Task | Tasks):
-                found.add(value._tasks if isinstance(value, Task) else value)
+        variables = _variables(module)
+        # `isinstance` would resolve a lazy proxy, such as Flask's `request`.
+        own = [it for it in variables if issubclass(type(it), Task | Tasks)]
+        found.update(it._tasks if isinstance(it, Task) else it for it in own)
+        for function in (it for it in variables if type(it) is FunctionType):
+            task = inspect.unwrap(function, stop=lambda it: type(it) is Task)
+            if type(task) is Task and task not in own:
+                hint = "put `@tasks.task` above the others"
+                raise InvalidInput(f"the worker would skip a decorator of `{task.name}` ({hint})")
     chosen = [it for it in found if it._by_name and queue in (None, it.name)]
     if len(chosen) == 1:
         return chosen[0]

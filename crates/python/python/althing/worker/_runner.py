@@ -10,18 +10,21 @@ import signal
 import sys
 import threading
 import time
+import traceback
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import copy_context
 from datetime import timedelta
-from typing import Any, NamedTuple
+from difflib import get_close_matches
+from functools import partial
+from typing import Any, NamedTuple, NoReturn
 
 from .. import _althing
 from .._alarm import REASON, alarm
 from .._base import describe, log, printable
 from .._callables import finished
 from .._queue import Delivery, Queue
-from ..errors import Aborted, TimeLimitExceeded
+from ..errors import Aborted, Error, TimeLimitExceeded
 from ..tasks import Task, Tasks, _current
 
 # The seconds after its time limit at which a task that ignores it ends the process.
@@ -46,12 +49,16 @@ class Runner:
         self._tasks = tasks
         self._attempts = max(it._rules.attempts for it in tasks._by_name.values())
         settings = tasks._settings._replace(attempts=self._attempts, time_limit=None)
+        # A crash would cost a task that is claimed ahead its only attempt.
+        if any(it._rules.attempts == 1 for it in tasks._by_name.values()):
+            settings = settings._replace(prefetch=1)
         self._queue = Queue(tasks.queue._session, tasks.name, "default", settings)
         self._concurrency, self._slots = concurrency, threading.Semaphore(concurrency)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._running: set[asyncio.Task[None]] = set()
         self._watchdog = _Watchdog()
         self._is_stopping = False
+        self._pid = os.getpid()
         self._receiving: _althing.Call[object] | None = None
 
     def run(self) -> None:
@@ -83,8 +90,7 @@ class Runner:
         pipe = os.dup(0)
         with open(os.devnull) as nothing:
             os.dup2(nothing.fileno(), 0)
-        signal.signal(signal.SIGTERM, stop)
-        signal.signal(signal.SIGQUIT, quit)
+        _handle_until_fork({signal.SIGTERM: stop, signal.SIGQUIT: quit})
         threading.Thread(target=await_supervisor, daemon=True).start()
 
     def _receive(self) -> Delivery | None:
@@ -114,21 +120,16 @@ class Runner:
             return False
         if task is None:
             # During a deploy, the next attempt can reach a newer worker.
-            reason = f"the worker has no task `{call['task']}` (name its module in the command)"
-            delivery._native.retry(printable(reason), None)
+            delivery._native.retry(self._unknown(str(call["task"])), None)
             return False
-        # As in the queue, a crash on the last attempt leaves one more, unless it was the only one.
-        own = task._rules.attempts
-        if own < self._attempts and delivery.attempt > own + (own > 1):
-            delivery._native.reject("a worker has crashed during the last attempt")
+        # The queue counts crashes only against the most attempts that any task has.
+        if task._rules.attempts == 1 < delivery.attempt and self._attempts > 1:
+            delivery._native.reject("a worker has crashed during the only attempt")
             return False
         attempt = _Attempt(delivery, task, _time_limit(delivery, task))
         _current.set(delivery)
         try:
-            with self._watchdog.watching(attempt.limit), _django_request(), alarm(attempt.limit):
-                result = task(*args, **kwargs)
-                if not inspect.iscoroutine(result):
-                    finished(result)
+            result = self._call(attempt, args, kwargs)
         except _Quit:
             delivery._native.give_back(None)
             raise
@@ -138,8 +139,32 @@ class Runner:
         if inspect.iscoroutine(result):
             self._event_loop().call_soon_threadsafe(self._spawn, attempt, result)
             return True
-        self._complete(attempt)
+        stored = self._complete(attempt)
+        if task._rules.attempts == 1:
+            # A crash of the next task would otherwise leave this one dead.
+            with suppress(Error):
+                stored.wait()
         return False
+
+    def _call(self, attempt: _Attempt, args: Any, kwargs: Any) -> object:
+        start = time.monotonic()
+        with self._watchdog.watching(attempt.limit), _django_request(), alarm(attempt.limit):
+            try:
+                result = attempt.task(*args, **kwargs)
+            finally:
+                if os.getpid() != self._pid:
+                    _end_forked_child()
+        if inspect.iscoroutine(result):
+            return result
+        # The task has caught the exception, and may have skipped its work.
+        if attempt.limit is not None and time.monotonic() - start >= attempt.limit:
+            raise TimeLimitExceeded(REASON)
+        return finished(result)
+
+    def _unknown(self, name: str) -> str:
+        near = get_close_matches(name, self._tasks._by_name, 1)
+        hint = f"it has `{near[0]}`" if near else "name its module in the command"
+        return printable(f"the worker has no task `{name}` ({hint})")
 
     def _event_loop(self) -> asyncio.AbstractEventLoop:
         if self._loop is None:
@@ -158,6 +183,8 @@ class Runner:
             with self._watchdog.watching(attempt.limit):
                 async with timer:
                     await body
+            if timer.expired():
+                raise TimeLimitExceeded(REASON)
         except BaseException as error:
             self._fail(attempt, TimeLimitExceeded(REASON) if timer.expired() else error)
         else:
@@ -166,10 +193,10 @@ class Runner:
             self._slots.release()
 
     # Nothing waits for an outcome, so the engine stores many in one request.
-    def _complete(self, attempt: _Attempt) -> None:
+    def _complete(self, attempt: _Attempt) -> _althing.Call[object]:
         if not attempt.delivery.held:
             log.warning("`%s` has ended after its lease, and may run again", attempt.task.name)
-        attempt.delivery._native.done()
+        return attempt.delivery._native.done()
 
     def _fail(self, attempt: _Attempt, error: BaseException) -> None:
         delivery, task, _ = attempt
@@ -207,6 +234,35 @@ class _Watchdog:
                 faulthandler.dump_traceback_later(seconds, file=2, exit=True)
             else:
                 faulthandler.cancel_dump_traceback_later()
+
+
+def _handle_until_fork(handlers: dict[signal.Signals, Callable[..., None]]) -> None:
+    """Installs signal handlers that the children of a task do not inherit."""
+
+    def unblock() -> None:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, handlers)
+
+    def reset() -> None:
+        for number, handler in handlers.items():
+            if signal.getsignal(number) is handler:
+                signal.signal(number, signal.SIG_DFL)
+        unblock()
+
+    for number, handler in handlers.items():
+        signal.signal(number, handler)
+    # A signal can reach the child before `reset`.
+    block = partial(signal.pthread_sigmask, signal.SIG_BLOCK, handlers)
+    os.register_at_fork(before=block, after_in_parent=unblock, after_in_child=reset)
+
+
+def _end_forked_child() -> NoReturn:
+    """Ends a child that has left the task which forked it, and would go on as a worker."""
+    error = sys.exception()
+    code = error.code if isinstance(error, SystemExit) else error
+    if not isinstance(code, int | None):
+        traceback.print_exc()
+    sys.stdout.flush()
+    os._exit(code if isinstance(code, int) else int(code is not None))
 
 
 def _time_limit(delivery: Delivery, task: Task[..., Any]) -> float | None:

@@ -1,6 +1,7 @@
 """Keeps the worker's processes running, sends the scheduled tasks, and stops them all."""
 
 import math
+import os
 import signal
 import subprocess
 import threading
@@ -32,6 +33,11 @@ class _Child:
         assert self.process.stdin
         self.process.stdin.close()
 
+    def kill_all(self) -> None:
+        """Kills it with the programs of its tasks, which would run beside the next attempts."""
+        with suppress(ProcessLookupError):
+            os.killpg(self.process.pid, signal.SIGKILL)
+
 
 class Supervisor:
     """The first process of the command."""
@@ -47,7 +53,8 @@ class Supervisor:
         if (engine := queue._session.connection.open().wait()).startswith("the memory"):
             raise InvalidInput("other processes cannot reach `mem:` (use `sqlite:tasks.db`)")
         queue.create()
-        for number in (signal.SIGTERM, signal.SIGINT):
+        is_detached = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
+        for number in (signal.SIGTERM, signal.SIGINT, *([] if is_detached else [signal.SIGHUP])):
             signal.signal(number, self._count_signal)
         schedules = self._start_schedules()
         children = [_Child(self._command) for _ in range(self._count)]
@@ -96,6 +103,7 @@ class Supervisor:
         ending = f"signal {-code}" if code < 0 else f"exit code {code}"
         log.warning("process %d has ended with %s; starting another", child.process.pid, ending)
         child.stop()
+        child.kill_all()
         return _Child(self._command)
 
     def _stop(self, children: list[_Child]) -> None:
@@ -112,3 +120,6 @@ class Supervisor:
             for process in running if now >= kill_time else []:
                 process.kill()
             time.sleep(_TICK)
+        for child in children:
+            if kill_time < math.inf or child.process.returncode:
+                child.kill_all()
