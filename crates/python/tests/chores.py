@@ -7,6 +7,7 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -14,7 +15,7 @@ from pathlib import Path
 import althing
 from althing.tasks import Tasks, current
 
-tasks = Tasks(os.environ.get("QUEUE", "chores"), attempts=3, backoff=(0.01, 0.01), lease=2)
+tasks = Tasks(os.environ.get("QUEUE", "chores"), attempts=3, backoff=(0.01, 0.01), lease=5)
 
 
 @tasks.task
@@ -31,11 +32,12 @@ async def meet(name: str, other: str) -> None:
     note(f"{current().message.id} has met")
 
 
-@tasks.task(time_limit=120)
-def block(until: str) -> None:
-    note(f"{os.getpid()} starts attempt {current().attempt}")
-    while not Path(until).exists():
+@tasks.task
+def outlast_the_stop(seconds: float) -> None:
+    note(f"{os.getpid()} starts")
+    while any(it.name == "supervised" for it in threading.enumerate()):
         time.sleep(0.01)
+    time.sleep(seconds)
     note("ends")
 
 

@@ -35,11 +35,11 @@ CASES = {
         queue = client.queue(name, attempts=3, backoff=(0.01, 0.01), time_limit=1)
         queue.put("slow")
         logging.disable()
-        def consume(seconds):
-            with suppress(althing.TimeLimitExceeded), Timeout(seconds, False), queue.get():
+        def consume():
+            with suppress(althing.TimeLimitExceeded), queue.get():
                 time.sleep(600)
-        consume(None)
-        getattr(spawn(consume, None), end)()
+        consume()
+        getattr(spawn(consume), end)()
         with suppress(Timeout), queue.get(), Timeout(0.01):
             time.sleep(600)
         assert [it.attempts for it in queue.dead()] == [3]

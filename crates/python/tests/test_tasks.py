@@ -5,9 +5,8 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 
 import pytest
@@ -83,17 +82,13 @@ def test_each_failure_ends_among_the_dead_with_its_reason(report: Report) -> Non
 @on_redis
 @pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
 def test_a_stop_waits_for_the_running_task_and_starts_no_other(
-    stop: signal.Signals, report: Report, tmp_path: Path
+    stop: signal.Signals, report: Report
 ) -> None:
-    chores.block.send(str(tmp_path / "go"))
+    chores.outlast_the_stop.send(0.3)
     with worker("--processes", "1") as process:
         eventually(report)
         chores.note.send("later")
         os.killpg(process.pid, stop)
-        with pytest.raises(subprocess.TimeoutExpired) if stop != signal.SIGKILL else nullcontext():
-            process.wait(1)
-        time.sleep(0.5)
-        (tmp_path / "go").touch()
         assert process.wait(TIMEOUT) == (-stop if stop == signal.SIGKILL else 0)
     eventually(lambda: chores.tasks.queue.counts()[1:4] == (1, 1, 0))
     assert report()[1:] == ["ends"]
@@ -101,7 +96,7 @@ def test_a_stop_waits_for_the_running_task_and_starts_no_other(
 
 @on_redis
 def test_a_killed_process_costs_an_attempt_and_an_abrupt_stop_none(report: Report) -> None:
-    chores.block.send("never")
+    chores.outlast_the_stop.send(120)
     with worker("--processes", "1", "--grace", "0.1") as process:
         eventually(report)
         os.kill(int(report()[0].split()[0]), signal.SIGKILL)

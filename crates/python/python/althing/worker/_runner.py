@@ -91,7 +91,7 @@ class Runner:
         with open(os.devnull) as nothing:
             os.dup2(nothing.fileno(), 0)
         _handle_until_fork({signal.SIGTERM: stop, signal.SIGQUIT: quit})
-        threading.Thread(target=await_supervisor, daemon=True).start()
+        threading.Thread(target=await_supervisor, name="supervised", daemon=True).start()
 
     def _receive(self) -> Delivery | None:
         call = self._receiving = self._queue._native.receive(None)
