@@ -39,7 +39,7 @@ fi
 
 /// Builds the binary and writes the packages to `packages` in cargo's target folder.
 pub(crate) fn run(root: &Path) -> Result<bool> {
-    let (program, ..) = build_portable_command(root)?;
+    let program = build_portable_command(root)?;
     for made in build_packages(root, &program, &target_dir(root).join("packages"))? {
         println!("{}", made.display());
     }

@@ -1,5 +1,6 @@
 //! Checks, builds and tests the Python package. Its tools come from PyPI, into the target folder.
 
+use std::env::consts::ARCH;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -7,19 +8,19 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, Result, ensure};
 
 use crate::clients::create_environment;
-use crate::command::{cargo, nice, succeeds, target_dir, without_package_variables};
+use crate::command::{nice, succeeds, target_dir, without_package_variables};
 use crate::notices;
 use crate::servers::install_once;
 use crate::tally::Tally;
 
 /// The packages that check, build and test the wheel.
-const TOOLS: [&str; 17] = [
+const TOOLS: [&str; 16] = [
     "celery==5.7.0",
     "django==5.2.20",
     "eventlet==0.41.4",
     "gevent==26.9.0",
     "gunicorn==27.0.1",
-    "maturin==1.17.0",
+    "hatchling==1.33.0",
     "mypy==2.5.0",
     "psycopg[binary]==3.3.11",
     "psycopg2-binary==2.9.13",
@@ -30,10 +31,9 @@ const TOOLS: [&str; 17] = [
     "ruff==0.17.8",
     "sqlalchemy==2.1.10",
     "uwsgi==2.0.31",
-    "wheel==0.48.0",
 ];
 /// The packages that link against an older glibc than the one of this machine.
-const RELEASE_TOOLS: [&str; 3] = ["cargo-zigbuild==0.24.1", "maturin==1.17.0", "ziglang==0.17.1"];
+const RELEASE_TOOLS: [&str; 2] = ["cargo-zigbuild==0.24.1", "ziglang==0.17.1"];
 
 /// The minor version of the oldest glibc on which a release runs.
 pub(crate) const GLIBC: u32 = 28;
@@ -49,7 +49,7 @@ pub(crate) fn check(root: &Path) -> Result<bool> {
     let cache = target_dir(root).join("python/mypy");
     let run = |program: &str, arguments: &[&str]| {
         let mut command = Command::new(tools.join("bin").join(program));
-        command.args(arguments).current_dir(root.join("crates/python"));
+        command.args(arguments).current_dir(root);
         succeeds(command.env("RUFF_NO_CACHE", "true").env("MYPY_CACHE_DIR", &cache))
     };
     Ok(run("ruff", &["check"])? & run("ruff", &["format", "--check"])? & run("mypy", &[])?)
@@ -94,7 +94,7 @@ pub(crate) fn test(root: &Path, Wheel { file: wheel, tools }: Wheel) -> Result<(
 
     let mut pytest = Command::new(python);
     pytest.args(["-m", "pytest", "--quiet", "-p", "no:cacheprovider"]);
-    pytest.current_dir(root.join("crates/python")).env("PYTHONDONTWRITEBYTECODE", "1");
+    pytest.current_dir(root).env("PYTHONDONTWRITEBYTECODE", "1");
     // This leaves out Rust's tools.
     pytest.env("PATH", "/usr/local/bin:/usr/bin:/bin").stderr(Stdio::inherit());
     let output = pytest.output().context("cannot start pytest")?;
@@ -114,72 +114,71 @@ fn tally(summary: &str) -> Tally {
 }
 
 fn build_debug(root: &Path, tools: &Path) -> Result<PathBuf> {
-    // These arguments reuse the command that the Rust tests have built.
-    let arguments = ["test", "--quiet", "--locked", "--workspace", "--no-run", "--test", "cli"];
-    run(&mut cargo(root, &arguments))?;
-    let options = ["--profile", "dev", "--strip", "--compatibility", "linux"];
-    let program = target_dir(root).join("debug/althing");
-    Ok(build_wheel(root, tools, tools, &options, &program, "python/debug")?.0)
+    // These arguments reuse the crates that the Rust tests have built.
+    let build = format!("{} build --quiet --workspace --lib --test cli", env!("CARGO"));
+    let mut python = tool(root, tools, "python");
+    build_wheel(root, python.env("ALTHING_WHEEL_BUILD", build), "python/debug")
 }
 
-/// Builds the command for [`GLIBC`]. Returns it, the linker's environment and the target.
-pub(crate) fn build_portable_command(root: &Path) -> Result<(PathBuf, PathBuf, String)> {
-    let zig = install(root, "zig", &RELEASE_TOOLS)?.context("cannot install Zig's linker")?;
-    let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    let mut build = tool(root, &zig, "cargo-zigbuild");
-    build.args(["zigbuild", "--locked", "--profile", "dist", "--package", "althing-cli"]);
-    build.args(["--features", COMMAND_FEATURES]);
-    build.env("ALTHING_LAB_PAGE", crate::lab::build(root)?);
-    run(&mut nice(build.args(["--target", &format!("{target}.2.{GLIBC}")])))?;
-    Ok((target_dir(root).join(&target).join("dist/althing"), zig, target))
+/// The build of the command and the extension module for [`GLIBC`].
+struct Portable {
+    /// The environment with the linker.
+    zig: PathBuf,
+    target: String,
+    lab_page: PathBuf,
+}
+
+impl Portable {
+    fn new(root: &Path) -> Result<Self> {
+        let zig = install(root, "zig", &RELEASE_TOOLS)?.context("cannot install Zig's linker")?;
+        let target = format!("{ARCH}-unknown-linux-gnu");
+        Ok(Self { zig, target, lab_page: crate::lab::build(root)? })
+    }
+
+    /// Cargo picks features by the packages. With both, the archive and the wheel share one build.
+    fn arguments(&self) -> String {
+        format!(
+            "zigbuild --profile dist --package althing-cli --package althing-python \
+             --features {COMMAND_FEATURES} --target {}.2.{GLIBC}",
+            self.target
+        )
+    }
+
+    fn command(&self, root: &Path, program: impl AsRef<Path>) -> Command {
+        let mut command = tool(root, &self.zig, program);
+        command.env("ALTHING_LAB_PAGE", &self.lab_page);
+        command
+    }
+}
+
+/// Builds the command for [`GLIBC`], and returns it.
+pub(crate) fn build_portable_command(root: &Path) -> Result<PathBuf> {
+    let portable = Portable::new(root)?;
+    let mut build = portable.command(root, "cargo-zigbuild");
+    run(&mut nice(build.args(portable.arguments().split(' ')).arg("--locked")))?;
+    Ok(target_dir(root).join(portable.target).join("dist/althing"))
 }
 
 fn build_release(root: &Path, tools: &Path) -> Result<PathBuf> {
-    let (program, zig, target) = build_portable_command(root)?;
-    let platform = format!("manylinux_2_{GLIBC}");
-    let options = ["--zig", "--target", &target, "--compatibility", &platform];
-    let (wheel, extension_bytes) = build_wheel(root, tools, &zig, &options, &program, "wheels")?;
-    let (name, wheel_bytes) = (wheel.to_string_lossy(), wheel.metadata()?.len());
-    println!("the wheel has {wheel_bytes} bytes, and its extension module {extension_bytes}");
-    // Under a free-threaded interpreter, maturin builds for that version alone and only warns.
-    ensure!(name.contains(&format!("-abi3-{platform}_")), "{name} is not an abi3 wheel");
+    let (portable, licenses) = (Portable::new(root)?, target_dir(root).join(notices::FILE));
+    fs::write(&licenses, notices::text(root)?)?;
+    let mut python = portable.command(root, tools.join("bin/python"));
+    python.env("ALTHING_WHEEL_BUILD", format!("cargo-zigbuild {}", portable.arguments()));
+    python.env("ALTHING_WHEEL_PLATFORM", format!("manylinux_2_{GLIBC}_{ARCH}"));
+    let wheel = build_wheel(root, python.env("ALTHING_WHEEL_NOTICES", licenses), "wheels")?;
+    println!("the wheel has {} bytes", wheel.metadata()?.len());
     Ok(wheel)
 }
 
-/// Builds the package with the maturin of `builder`, and adds `program` as its command. Returns the
-/// wheel, which is in `folder` of the target folder, and the size of its extension module.
-fn build_wheel(
-    root: &Path,
-    tools: &Path,
-    builder: &Path,
-    options: &[&str],
-    program: &Path,
-    folder: &str,
-) -> Result<(PathBuf, u64)> {
-    let scratch = tempfile::tempdir().context("cannot create a temporary folder")?;
-    let [built, unpacked] = ["built", "unpacked"].map(|name| scratch.path().join(name));
-    let mut maturin = tool(root, builder, "maturin");
-    maturin.args(["build", "--quiet", "--locked", "--manifest-path", "crates/python/Cargo.toml"]);
-    run(&mut nice(maturin.args(options).arg("--out").arg(&built)))?;
-    run(tool(root, tools, "wheel")
-        .arg("unpack")
-        .arg(only_entry(&built)?)
-        .arg("-d")
-        .arg(&unpacked))?;
-
-    let tree = only_entry(&unpacked)?;
-    let command = tree.join(format!("althing-{}.data/scripts/althing", env!("CARGO_PKG_VERSION")));
-    fs::create_dir_all(command.parent().expect("it has a folder"))?;
-    run(Command::new("strip").arg(program).arg("-o").arg(command))?;
-    let licenses = tree.join(format!("althing-{}.dist-info/licenses", env!("CARGO_PKG_VERSION")));
-    fs::write(licenses.join(notices::FILE), notices::text(root)?)?;
+/// Builds the wheel as pip does, in `folder` of the target folder.
+fn build_wheel(root: &Path, python: &mut Command, folder: &str) -> Result<PathBuf> {
     let folder = target_dir(root).join(folder);
     if folder.exists() {
         fs::remove_dir_all(&folder).context("cannot remove the previous wheel")?;
     }
-    fs::create_dir_all(&folder)?;
-    run(tool(root, tools, "wheel").arg("pack").arg(&tree).arg("-d").arg(&folder))?;
-    Ok((only_entry(&folder)?, tree.join("althing/_althing.abi3.so").metadata()?.len()))
+    python.args(["-B", "-m", "hatchling", "build", "--target", "wheel", "--directory"]);
+    run(&mut nice(python.arg(&folder)))?;
+    only_entry(&folder)
 }
 
 /// Returns the virtual environment `name` with these packages, unless their installation fails.
@@ -192,7 +191,7 @@ fn install(root: &Path, name: &str, packages: &[&str]) -> Result<Option<PathBuf>
 }
 
 /// Returns a command for `program` of a virtual environment, which it finds first in `PATH`.
-fn tool(root: &Path, environment: &Path, program: &str) -> Command {
+fn tool(root: &Path, environment: &Path, program: impl AsRef<Path>) -> Command {
     let (programs, path) = (environment.join("bin"), std::env::var("PATH").unwrap_or_default());
     let mut command = without_package_variables(Command::new(programs.join(program)));
     command.current_dir(root).env("PATH", format!("{}:{path}", programs.display()));
