@@ -1,7 +1,7 @@
 """Compares Althing's jobs with HyperQueue, Dask, Celery and GNU parallel, in turn.
 
-    pip install hyperqueue 'dask[distributed]' celery redis target/wheels/althing-*.whl
-    python3 bench/jobs.py target/release empty|faults|million
+    pip install hyperqueue 'dask[distributed]' celery redis .
+    python3 bench/jobs.py target/release empty|start|faults|million
 
 Althing and Celery use one Redis that syncs every write. PATH must have GNU parallel, GNU time
 and redis-server.
@@ -18,6 +18,7 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
+from concurrent.futures import Executor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -31,12 +32,18 @@ app.conf.broker_transport_options = {"visibility_timeout": 15}
 
 EMPTY_TASKS = 10_000
 WAITING_TASKS = 2_000
+SINGLE_TASKS, SINGLE_INTERVAL = 200, 0.04
 GIVE_UP_SECONDS = 130
 QUIET = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
 
 
 def nothing(_: int) -> None:
     """The empty task."""
+
+
+def now(_: int) -> float:
+    """Returns the time of its start."""
+    return time.monotonic()
 
 
 def wait(number: int, log: str) -> None:
@@ -85,6 +92,17 @@ class Site(ExitStack):
         path.write_text("".join(f"{number}\n" for number in range(count)))
         return self.enter_context(path.open())
 
+    def althing_executor(self) -> Executor:
+        """Returns an executor with two worker processes."""
+        import althing
+
+        work = "import althing, jobs; pool = althing.connect().jobs('empty', slots=1); print()"
+        command = [sys.executable, "-uc", f"{work}; pool.work(jobs.nothing, jobs.now)"]
+        for _ in range(2):
+            worker = self.spawn(*command, cwd=Path(__file__).parent, stdout=subprocess.PIPE)
+            worker.stdout.readline()
+        return self.enter_context(althing.connect()).jobs("empty", slots=0)
+
     def celery_workers(self, count: int) -> list[subprocess.Popen[bytes]]:
         app.conf.update(broker_url=self.url, result_backend=self.url)
         command = [sys.executable, "-m", "celery", "-A", "jobs", "worker", "-c", "1", "-n"]
@@ -132,15 +150,10 @@ def timed() -> Iterator[None]:
 
 
 def empty_althing_functions(site: Site) -> None:
-    """Runs the same Python function as Dask and Celery do, in two worker processes."""
-    import althing
+    """Runs the same Python function as Dask and Celery do."""
     from jobs import nothing  # The workers know the function by its module.
 
-    work = "import althing, jobs; pool = althing.connect().jobs('empty', slots=1); print(flush=True)"
-    command = [sys.executable, "-c", f"{work}; pool.work(jobs.nothing)"]
-    for _ in range(2):
-        site.spawn(*command, cwd=Path(__file__).parent, stdout=subprocess.PIPE).stdout.readline()
-    with althing.connect() as client, client.jobs("empty", slots=0) as pool, timed():
+    with site.althing_executor() as pool, timed():
         assert len(list(pool.map(nothing, range(EMPTY_TASKS)))) == EMPTY_TASKS
 
 
@@ -199,6 +212,27 @@ def empty_bare_commands(site: Site) -> None:
     inputs = site.numbers(EMPTY_TASKS)
     with timed():
         assert site.spawn("xargs", "-P2", "-n1", "/bin/true", stdin=inputs).wait() == 0
+
+
+def time_starts(executor: Executor, function: Callable[[int], float]) -> None:
+    """Submits single calls to idle workers, and prints the median ms until they start."""
+    waits = []
+    for number in range(SINGLE_TASKS):
+        time.sleep(SINGLE_INTERVAL)
+        sent = time.monotonic()
+        waits.append(executor.submit(function, number).result() - sent)
+    print(1000 * statistics.median(waits))
+
+
+def start_althing(site: Site) -> None:
+    from jobs import now
+
+    with site.althing_executor() as pool:
+        time_starts(pool, now)
+
+
+def start_dask(site: Site) -> None:
+    time_starts(site.dask_cluster(2)[0], now)
 
 
 def with_faults(site: Site, finished: Callable[[], int], *faults: Callable[[], None]) -> None:
@@ -287,7 +321,7 @@ def million(site: Site) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", type=Path, help="folder with althing and althing-bench")
-    parser.add_argument("measurement", help="empty, faults, million, or the name of one function")
+    parser.add_argument("measurement", help="empty, start, faults, million, or the name of one function")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", default="", help="a part of the names of the functions to run")
     options = parser.parse_args()
@@ -299,12 +333,15 @@ def main() -> None:
     names = [name for name in globals() if name.startswith(f"{options.measurement}_")]
     names = [name for name in names if options.only in name]
     outputs: dict[str, list[str]] = {name: [] for name in names}
-    for name in names * (options.rounds if options.measurement == "empty" else 1):
+    for name in names * (1 if options.measurement == "faults" else options.rounds):
         command = [sys.executable, __file__, options.programs, name]
         outputs[name].append(subprocess.check_output(command, text=True).splitlines()[-1])
     for name, lines in outputs.items():
-        if options.measurement != "empty":
+        if options.measurement == "faults":
             print(f"{name}: {lines[0]}")
+            continue
+        if options.measurement == "start":
+            print(f"{name}: {statistics.median(map(float, lines)):.2f} ms")
             continue
         seconds, cpu = (statistics.median(float(it.split()[at]) for it in lines) for at in (0, 1))
         print(f"{name}: {EMPTY_TASKS / seconds:.0f}/s, {cpu * 1000 / EMPTY_TASKS:.3f} ms CPU each")
