@@ -60,8 +60,8 @@ struct Link {
 impl Connection {
     #[new]
     fn new(url: &str) -> PyResult<Self> {
-        if url.parse::<EngineUrl>().is_ok_and(|url| url.scheme() == "sqlite") {
-            prepare_sqlite().map_err(raise)?;
+        if let Ok(url) = url.parse::<EngineUrl>() {
+            prepare(url.scheme()).map_err(raise)?;
         }
         let (link, consumers) = (PerProcess::new(), PerProcess::new());
         Ok(Self { url: url.into(), is_closed: AtomicBool::new(false), link, consumers })
@@ -150,6 +150,17 @@ impl Link {
     async fn connect(&self, url: &str) -> Result<Althing, Error> {
         self.althing.get_or_try_init(|| Box::pin(Althing::connect(url))).await.cloned()
     }
+}
+
+/// The module shares its compiled crates with the command, so it can have engines of the command.
+fn prepare(scheme: &str) -> Result<(), Error> {
+    let (engine, hint) = match scheme {
+        "sqlite" => return prepare_sqlite(),
+        "althing" => ("an embedded node", "start `althing serve`, and connect to etcd://HOST:PORT"),
+        "kafka" => ("Kafka", "use the `althing` command, or another engine"),
+        _ => return Ok(()),
+    };
+    Err(Error::new(ErrorKind::Unsupported, format!("Python cannot use {engine}")).with_hint(hint))
 }
 
 fn prepare_sqlite() -> Result<(), Error> {

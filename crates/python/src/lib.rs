@@ -12,6 +12,7 @@ mod convert;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod file_locks;
 mod fork;
+mod gossip;
 mod jobs;
 mod keys;
 mod log;
@@ -19,7 +20,9 @@ mod outbox;
 mod process;
 mod queue;
 mod ring;
+mod share;
 mod shared;
+mod signal_pipe;
 mod stream;
 
 #[pyo3::pymodule]
@@ -30,12 +33,14 @@ mod _althing {
         claim::{Guard, Resource},
         connection::Connection,
         fork::{after_fork, before_fork},
+        gossip::{Gossip, Remote},
         jobs::{Job, Submission, Task},
         keys::Keys,
         outbox::Statements,
         process::flush,
         queue::{Delivery, Queue},
         ring::Ring,
+        share::{Peer, Share},
         stream::Stream,
     };
 

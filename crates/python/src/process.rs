@@ -14,6 +14,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::call::Call;
 use crate::log::Log;
+use crate::signal_pipe::build_runtime;
 
 /// Maximum wait for unfinished writes and releases at the interpreter's exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(6);
@@ -38,12 +39,13 @@ impl Process {
         let log = Log::default();
         let subscriber = log.clone();
         // One thread has the lowest latency, and the GIL bounds the callers anyway.
-        let runtime = Builder::new_multi_thread()
+        let mut builder = Builder::new_multi_thread();
+        builder
             .worker_threads(1)
             .thread_name("althing")
             .on_thread_start(move || subscriber.subscribe_this_thread())
-            .enable_all()
-            .build()?;
+            .enable_all();
+        let runtime = build_runtime(&mut builder)?;
         let unfinished = TaskTracker::new();
         // A wait for the tracker ends only if it is closed. It accepts tasks all the same.
         unfinished.close();

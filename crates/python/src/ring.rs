@@ -1,5 +1,7 @@
 //! The consistent hash ring.
 
+use std::sync::Arc;
+
 use althing::{Error, ErrorKind};
 use althing_ring::Node;
 use pyo3::prelude::*;
@@ -7,7 +9,7 @@ use pyo3::prelude::*;
 use crate::convert::{Fields, raise};
 
 #[pyclass(frozen, module = "althing._althing")]
-pub(crate) struct Ring(althing_ring::Ring<String>);
+pub(crate) struct Ring(pub(crate) Arc<althing_ring::Ring<String>>);
 
 /// `althing.Node`.
 #[derive(FromPyObject)]
@@ -27,7 +29,7 @@ impl Ring {
             (node.zone, node.rack) = (zone, rack);
             node
         });
-        let ring = althing_ring::Ring::new(nodes);
+        let ring = althing_ring::Ring::new(nodes).map(Arc::new);
         ring.map(Self).map_err(|error| raise(Error::new(ErrorKind::Input, error.to_string())))
     }
 

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use althing::Error;
 use futures_util::future::BoxFuture;
+use pyo3::prelude::*;
 use tokio::sync::RwLock;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::call::Call;
 use crate::process::{Local, Process};
 
 /// Taking or dropping the value cancels the calls that borrow it.
@@ -37,6 +39,24 @@ impl<T> Shared<T> {
         let (Handle { value, ended }, _) = self.0.get()?;
         let value = value.try_read().ok().filter(|_| !ended.is_cancelled());
         Ok(value.and_then(|value| value.as_ref().map(read)))
+    }
+}
+
+impl<T: Send + Sync + 'static> Shared<T> {
+    /// Takes the value, and passes it to `end`. It does nothing if the value is taken or inherited.
+    pub(crate) fn end<F: Future<Output = ()> + Send>(
+        &self,
+        py: Python<'_>,
+        end: impl FnOnce(T) -> F + Send + 'static,
+    ) -> PyResult<Call> {
+        let value = self.handle().ok().map(Handle::take);
+        Ok(Call::finishing(Process::current(py)?, async move {
+            let Some(value) = value else { return Ok(()) };
+            if let Some(value) = value.await {
+                end(value).await;
+            }
+            Ok(())
+        }))
     }
 }
 

@@ -18,13 +18,16 @@ use crate::connection::{Connection, PerProcess};
 /// It opens on the first call in each process.
 #[pyclass(frozen, generic, module = "althing._althing")]
 pub(crate) struct Stream {
-    connection: Py<Connection>,
-    open: Arc<Open>,
+    source: Source,
     items: PerProcess<Mutex<Option<Items>>>,
     closed: CancellationToken,
 }
 
-type Open = dyn Fn(Althing) -> Result<Items, Error> + Send + Sync;
+enum Source {
+    Engine(Py<Connection>, Arc<dyn Fn(Althing) -> Result<Items, Error> + Send + Sync>),
+    Other(Arc<dyn Fn() -> Result<Items, Error> + Send + Sync>),
+}
+
 type Items = BoxStream<'static, Result<Item, Error>>;
 
 struct Item(Conversion);
@@ -47,9 +50,20 @@ impl Stream {
     where
         S: futures_util::Stream<Item = Result<T, Error>> + Send + 'static,
     {
-        let item = |value: T| Item(Box::new(|py| value.into_py_any(py)));
-        let open = Arc::new(move |althing| Ok(open(althing)?.map_ok(item).fuse().boxed()));
-        Self { connection, open, items: PerProcess::new(), closed: CancellationToken::new() }
+        Self::of(Source::Engine(connection, Arc::new(move |althing| open(althing).map(items))))
+    }
+
+    pub(crate) fn without_engine<T: Output, S>(
+        open: impl Fn() -> Result<S, Error> + Send + Sync + 'static,
+    ) -> Self
+    where
+        S: futures_util::Stream<Item = Result<T, Error>> + Send + 'static,
+    {
+        Self::of(Source::Other(Arc::new(move || open().map(items))))
+    }
+
+    fn of(source: Source) -> Self {
+        Self { source, items: PerProcess::new(), closed: CancellationToken::new() }
     }
 }
 
@@ -57,16 +71,17 @@ impl Stream {
 impl Stream {
     /// Returns the next item in a list, which is empty at the end of the stream.
     fn next(&self, py: Python<'_>) -> PyResult<Call> {
-        let ((_, items), open) = (self.items.get(py)?, self.open.clone());
-        let closed = self.closed.clone();
-        self.connection.get().cancellable(py, async move |althing| {
-            let next = async {
-                let mut items = items.lock().await;
-                let stream = items.take().map_or_else(|| open(althing), Ok)?;
-                items.insert(stream).try_next().await
-            };
-            Ok(Vec::from_iter(closed.run_until_cancelled(next).await.transpose()?.flatten()))
-        })
+        let ((process, items), closed) = (self.items.get(py)?, self.closed.clone());
+        match &self.source {
+            Source::Engine(connection, open) => {
+                let open = open.clone();
+                connection.get().cancellable(py, |it| next(items, closed, move || open(it)))
+            }
+            Source::Other(open) => {
+                let open = open.clone();
+                Ok(Call::cancellable(process, next(items, closed, move || open())))
+            }
+        }
     }
 
     /// Ends the stream, also for the calls that wait.
@@ -74,6 +89,25 @@ impl Stream {
         self.closed.cancel();
         self.items.take();
     }
+}
+
+fn items<T: Output>(
+    values: impl futures_util::Stream<Item = Result<T, Error>> + Send + 'static,
+) -> Items {
+    values.map_ok(|value| Item(Box::new(|py| value.into_py_any(py)))).fuse().boxed()
+}
+
+async fn next(
+    items: Arc<Mutex<Option<Items>>>,
+    closed: CancellationToken,
+    open: impl FnOnce() -> Result<Items, Error>,
+) -> Result<Vec<Item>, Error> {
+    let next = async {
+        let mut items = items.lock().await;
+        let stream = items.take().map_or_else(open, Ok)?;
+        items.insert(stream).try_next().await
+    };
+    Ok(Vec::from_iter(closed.run_until_cancelled(next).await.transpose()?.flatten()))
 }
 
 /// Returns a watch that waits for an unreachable engine, and then reports what it has missed.

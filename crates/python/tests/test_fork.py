@@ -162,3 +162,25 @@ def test_a_worker_of_uwsgi_frees_its_lock_when_it_ends(tmp_path: Path) -> None:
             uwsgi.terminate()
             log = uwsgi.communicate(timeout=TIMEOUT)[1]
     assert not re.search("panicked|killed by signal|Traceback", log), log
+
+
+def test_a_child_keeps_the_files_that_replace_its_inherited_descriptors(name: str) -> None:
+    source = """
+        import socket
+        althing.connect(url).kv.put(name, "parent")
+        for count in (100, 400):
+            if os.fork() == 0:
+                os.closerange(3, 1024)
+                pairs = [socket.socketpair() for _ in range(count)]
+                ends = [end for pair in pairs for end in pair]
+                [end.send(b"mine") for end in ends]
+                try:
+                    althing.connect(url).kv.put(name, "child")
+                except OSError as error:
+                    print("has closed Althing's descriptor" in str(error))
+                print(all(end.recv(4, socket.MSG_DONTWAIT) == b"mine" for end in ends))
+                os._exit(0)
+            assert os.wait()[1] == 0
+        """
+    with script(source, "mem:", name) as process:
+        assert process.communicate(timeout=TIMEOUT)[0].split() == ["True"] * 3

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 import althing
-from althing import aio
+from althing import aio, gossip
+from althing.aio import gossip as aio_gossip
 from servers import COMMAND
 from support import TIMEOUT, samples
 
@@ -18,6 +19,7 @@ PAGES = [
     "README.md",
     "crates/python/README.md",
     "docs/python.md",
+    "docs/python-peers.md",
     "docs/python-tasks.md",
     "docs/redis-lock.md",
 ]
@@ -45,6 +47,11 @@ def test_the_command_starts_a_cluster_that_python_uses(cluster_url: str) -> None
         assert subprocess.run([*locking, "--", "true"], timeout=TIMEOUT).returncode == 10
 
 
+def test_the_command_has_the_lab(tmp_path: Path) -> None:
+    subprocess.run([COMMAND, "lab", "--save", tmp_path / "lab.html"], check=True, timeout=TIMEOUT)
+    assert "WebAssembly" in (tmp_path / "lab.html").read_text()
+
+
 def test_the_ring_agrees_with_the_command() -> None:
     keys, ring = [f"key-{number}" for number in range(50)], althing.Ring(["a", "b", "c"])
     command = [COMMAND, "ring", "owner", "--nodes", "a,b,c", "-o", "json"]
@@ -63,7 +70,7 @@ def test_the_stubs_match_the_module(tmp_path: Path) -> None:
     assert ran.returncode == 0, ran.stdout + ran.stderr
 
 
-@pytest.mark.parametrize("name", aio.__all__)
+@pytest.mark.parametrize("name", aio.__all__ + gossip.__all__)
 def test_aio_has_the_same_names_and_parameters(name: str) -> None:
     def surface(item: Any) -> dict[str, list[tuple[str, object]]]:
         members: list[tuple[str, Any]] = inspect.getmembers(item, inspect.isfunction) or [
@@ -75,7 +82,8 @@ def test_aio_has_the_same_names_and_parameters(name: str) -> None:
             if not key.startswith("_")
         }
 
-    assert surface(getattr(aio, name)) == surface(getattr(althing, name))
+    blocking, twin = (althing, aio) if name in aio.__all__ else (gossip, aio_gossip)
+    assert surface(getattr(twin, name)) == surface(getattr(blocking, name))
 
 
 def test_the_example_handles_each_message_once(tmp_path: Path) -> None:

@@ -48,3 +48,9 @@ def test_a_path_after_three_slashes_opens_no_unexpected_file(
     assert_same_engine(f"sqlite://{tmp_path}/old.db", "sqlite:old.db")
     with pytest.raises(althing.InvalidInput, match="two files"):
         althing.connect(f"sqlite://{tmp_path}/new.db")
+
+
+@pytest.mark.parametrize("url", ["kafka://127.0.0.1:1", "althing://embedded?data=node"])
+def test_an_engine_of_the_command_is_refused(url: str) -> None:
+    with pytest.raises(althing.Unsupported, match="Python cannot use"):
+        althing.connect(url)

@@ -12,6 +12,7 @@ from ._locks import Guard, Lock, ReadWriteLock
 from ._members import Barrier, Election, Group
 from ._queue import Delivery, Queue
 from ._ring import Ring
+from ._share import Peer, Share
 from .errors import (
     Aborted,
     Busy,
@@ -28,7 +29,19 @@ from .errors import (
     Unsafe,
     Unsupported,
 )
-from .records import Change, Counts, DeadMessage, Entry, Member, Message, Node, Peeked
+from .records import (
+    Change,
+    Counts,
+    DeadMessage,
+    Entry,
+    GossipEvent,
+    GossipMember,
+    Member,
+    Message,
+    Node,
+    Peeked,
+    Progress,
+)
 
 __version__ = _VERSION
 
@@ -45,6 +58,8 @@ __all__ = [
     "Election",
     "Entry",
     "Error",
+    "GossipEvent",
+    "GossipMember",
     "Group",
     "Guard",
     "InvalidInput",
@@ -57,10 +72,13 @@ __all__ = [
     "Node",
     "NotHeld",
     "Peeked",
+    "Peer",
+    "Progress",
     "Queue",
     "ReadWriteLock",
     "Ring",
     "ServerError",
+    "Share",
     "TaskFailed",
     "TimeLimitExceeded",
     "Unknown",

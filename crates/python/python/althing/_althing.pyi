@@ -1,22 +1,41 @@
 from collections.abc import Sequence
+from pathlib import Path
 from types import GenericAlias
 from typing import Any, Final, Generic, Self, TypeVar, final
 
 from ._base import Claim, Consuming
-from .records import Change, Counts, DeadMessage, Duration, Entry, Member, Message, Node, Peeked
+from ._gossip import Joining
+from .records import (
+    Change,
+    Counts,
+    DeadMessage,
+    Duration,
+    Entry,
+    GossipEvent,
+    GossipMember,
+    Member,
+    Message,
+    Node,
+    Peeked,
+    Progress,
+)
 
 __all__ = [
     "VERSION",
     "Call",
     "Connection",
     "Delivery",
+    "Gossip",
     "Guard",
     "Job",
     "Keys",
     "Notifier",
+    "Peer",
     "Queue",
+    "Remote",
     "Resource",
     "Ring",
+    "Share",
     "Statements",
     "Stream",
     "Submission",
@@ -175,3 +194,41 @@ class Ring:
     def __new__(cls, nodes: Sequence[Node]) -> Self: ...
     def owner(self, key: bytes) -> str | None: ...
     def replicas(self, key: bytes, count: int) -> list[str]: ...
+
+@final
+class Share:
+    def __new__(
+        cls, connection: Connection, name: str, listen: str | None, advertise: str | None
+    ) -> Self: ...
+    def serve(self, path: Path, is_versioned: bool) -> Call[Peer]: ...
+    def fetch(self, folder: Path, replaces: bool, wait: Duration) -> Call[Peer]: ...
+    def delete(self) -> Call[object]: ...
+
+@final
+class Peer:
+    def progress(self) -> Progress: ...
+    def complete(self, wait: Duration) -> Call[tuple[Path, str, int, int] | None]: ...
+    def unneeded(self, wait: Duration | None) -> Call[bool]: ...
+    def ended(self) -> Call[object]: ...
+    def close(self) -> Call[object]: ...
+
+@final
+class Gossip:
+    @staticmethod
+    def join(settings: Joining) -> Call[Gossip]: ...
+    @property
+    def address(self) -> str: ...
+    def members(self, all: bool) -> list[GossipMember]: ...
+    def ring(self, known: Ring) -> tuple[Ring, list[str]] | None: ...
+    def watch(self) -> Stream[GossipEvent]: ...
+    def change_tags(self, changes: dict[str, str | None]) -> None: ...
+    def set_keys(self, keys: str) -> None: ...
+    def ended(self) -> Call[object]: ...
+    def leave(self) -> Call[object]: ...
+
+@final
+class Remote:
+    def __new__(cls, address: str, keys: str | None, timeout: Duration) -> Self: ...
+    def members(self, all: bool) -> Call[list[GossipMember]]: ...
+    def watch(self) -> Stream[GossipEvent]: ...
+    def change_tags(self, changes: dict[str, str | None]) -> Call[GossipMember]: ...

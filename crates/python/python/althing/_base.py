@@ -58,7 +58,8 @@ class Session:
     def __init__(self, url: str | DatabaseUrl | None) -> None:
         self.connection = _althing.Connection(engine_url(url))
         self.is_closed = False
-        # Other threads change these two, and a weak set has no atomic copy.
+        # Other threads change these three, and a weak set has no atomic copy.
+        self.peers: set[_althing.Peer] = set()
         self.queues: set[_althing.Queue] = set()
         self.deliveries: dict[_althing.Delivery, int | None] = {}
         """Maps each delivery to the `_runner` whose `with` block has it."""
@@ -71,6 +72,7 @@ class Session:
         """
         self.is_closed = True
         calls = [queue.close() for queue in self.queues.copy()]
+        calls += [peer.close() for peer in self.peers.copy()]
         failure = describe(error) if isinstance(error, Exception) else None
         for delivery, runner in self.deliveries.copy().items():
             if call := delivery.give_back(failure if runner in (None, _runner()) else None):
@@ -449,7 +451,7 @@ def _body(value: Any) -> bytes:
     return encode(value if is_raw else json.dumps(value, allow_nan=False))
 
 
-def iterate(stream: _althing.Stream[T], _session: Session) -> Iterator[T]:
-    """Yields the items of a stream, and keeps its session open meanwhile."""
+def iterate(stream: _althing.Stream[T], _owner: object) -> Iterator[T]:
+    """Yields the items of a stream, and keeps its owner, such as a session, open meanwhile."""
     while items := stream.next().wait():
         yield items.pop()

@@ -12,6 +12,7 @@ from ._keys import Keys
 from ._locks import Guard, Lock, ReadWriteLock
 from ._members import Barrier, Election, Group
 from ._queue import Queue
+from ._share import Share
 from ._url import DatabaseUrl
 from .records import Duration
 
@@ -151,6 +152,18 @@ class Client(ClientBase):
             lease: How long the calls of a dead worker wait before they start elsewhere.
         """
         return Jobs(self._session, name, slots, lease)
+
+    def share(self, name: str, *, listen: str | None = None, advertise: str | None = None) -> Share:
+        """Returns the shared file or folder with this name.
+
+        Args:
+            name: The name by which other machines fetch it.
+            listen: This peer's `IP:PORT`. The default is the variable `ALTHING_SHARE_LISTEN`, or
+                a free port on the address by which this machine reaches the engine.
+            advertise: The `HOST` or `HOST:PORT` at which others reach it, as behind a port mapping.
+                The default is the variable `ALTHING_SHARE_ADVERTISE`.
+        """
+        return Share(self._session, name, listen, advertise)
 
     def close(self) -> None:
         """Releases everything, and makes waiting and later calls raise `Aborted`.

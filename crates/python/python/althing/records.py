@@ -90,3 +90,38 @@ class Node(NamedTuple):
     weight: int = 1
     zone: str | None = None
     rack: str | None = None
+
+
+class Progress(NamedTuple):
+    """What a peer of a share has done so far. Sizes are in bytes."""
+
+    phase: Literal["waiting", "checking", "fetching", "serving"]
+    bytes: int
+    """The part of `total` that is checked or stored."""
+    total: int
+    received: int
+    sent: int
+    peers: int
+    """The number of other peers."""
+    fetching: int
+    """The number of those that have no whole copy yet."""
+    address: str | None
+    """Where they reach this peer."""
+
+
+class GossipMember(NamedTuple):
+    """A gossip node, as another one knows it."""
+
+    name: str
+    address: str
+    status: Literal["alive", "failed", "left"]
+    tags: dict[str, str]
+    age: float
+    """The seconds since it has set its tags."""
+
+
+class GossipEvent(NamedTuple):
+    """What has happened to a gossip node, and the node afterwards."""
+
+    change: Literal["joined", "changed", "failed", "left"]
+    member: GossipMember

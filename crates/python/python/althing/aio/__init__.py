@@ -9,6 +9,7 @@ from ._keys import Keys
 from ._locks import Guard, Lock, ReadWriteLock
 from ._members import Barrier, Election, Group
 from ._queue import Delivery, Queue
+from ._share import Peer, Share
 
 __all__ = [
     "Barrier",
@@ -19,7 +20,9 @@ __all__ = [
     "Guard",
     "Keys",
     "Lock",
+    "Peer",
     "Queue",
     "ReadWriteLock",
+    "Share",
     "connect",
 ]

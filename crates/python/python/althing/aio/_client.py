@@ -15,6 +15,7 @@ from ._keys import Keys
 from ._locks import Guard, Lock, ReadWriteLock
 from ._members import Barrier, Election, Group
 from ._queue import Queue
+from ._share import Share
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -114,6 +115,10 @@ class Client(ClientBase):
     def jobs(self, name: str, *, slots: int | None = None, lease: Duration = 15) -> Jobs:
         """Returns an executor for `loop.run_in_executor` and `async with`."""
         return Jobs(self._session, name, slots, lease)
+
+    def share(self, name: str, *, listen: str | None = None, advertise: str | None = None) -> Share:
+        """Returns the shared file or folder with this name."""
+        return Share(self._session, name, listen, advertise)
 
     async def close(self) -> None:
         """Releases everything, and makes waiting and later calls raise `Aborted`."""

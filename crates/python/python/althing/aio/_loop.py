@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator
 from typing import TypeVar
 
 from .. import _althing
-from .._base import Session
 
 T = TypeVar("T")
 
@@ -90,7 +89,7 @@ def own_fate() -> Fate:
     return _fates[task]
 
 
-async def iterate(stream: _althing.Stream[T], _session: Session) -> AsyncIterator[T]:
-    """Yields the items of a stream, and keeps its session open meanwhile."""
+async def iterate(stream: _althing.Stream[T], _owner: object) -> AsyncIterator[T]:
+    """Yields the items of a stream, and keeps its owner, such as a session, open meanwhile."""
     while items := await wait(stream.next()):
         yield items.pop()

@@ -1,0 +1,151 @@
+"""Sharing a file or folder among many machines."""
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Self, TypeAlias
+
+from . import _althing
+from ._base import Session
+from .errors import Aborted
+from .records import Duration, Progress
+
+OnProgress: TypeAlias = Callable[[Progress], object] | None
+Location: TypeAlias = str | os.PathLike[str]
+
+PROGRESS_INTERVAL = 0.2
+
+
+class ShareBase:
+    """A name for a file or folder, and the addresses of this machine."""
+
+    def __init__(
+        self, session: Session, name: str, listen: str | None, advertise: str | None
+    ) -> None:
+        self.name = name
+        self._session = session
+        listen = listen or os.environ.get("ALTHING_SHARE_LISTEN") or None
+        advertise = advertise or os.environ.get("ALTHING_SHARE_ADVERTISE") or None
+        self._native = _althing.Share(session.connection, name, listen, advertise)
+
+    # The peer goes on in the background, while the program may change its working directory.
+    def _start_serve(self, path: Location, versioned: bool) -> _althing.Call[_althing.Peer]:
+        return self._native.serve(Path(path).absolute(), versioned)
+
+    def _start_fetch(
+        self, folder: Location, replace: bool, wait: Duration
+    ) -> _althing.Call[_althing.Peer]:
+        return self._native.fetch(Path(folder).absolute(), replace, wait)
+
+    def __repr__(self) -> str:
+        return f"<Share {self.name!r}>"
+
+
+class PeerBase:
+    """A whole copy on this machine."""
+
+    path: Path
+    """The file or folder."""
+    digest: str
+    """Names the content: the SHA-256 of the list of files and pieces, in hexadecimal."""
+    files: int
+    """The number of regular files."""
+    bytes: int
+    """Their size."""
+
+    def __init__(self, native: _althing.Peer, session: Session) -> None:
+        self._native = native
+        self._session = session
+        session.peers.add(native)
+        # The client can close between the peer's start and this point.
+        if session.is_closed:
+            self._start_close()
+            raise Aborted("the client is closed (connect again)")
+
+    def progress(self) -> Progress:
+        """Returns what this peer has done so far. It sends no request."""
+        return self._native.progress()
+
+    def _advance(self, copy: tuple[Path, str, int, int] | None, progress: OnProgress) -> bool:
+        """Reports the progress, and returns whether the copy is whole."""
+        if copy:
+            self.path, self.digest, self.files, self.bytes = copy
+        if progress:
+            progress(self.progress())
+        return copy is not None
+
+    def _start_close(self) -> _althing.Call[object]:
+        self._session.peers.discard(self._native)
+        return self._native.close()
+
+
+class Share(ShareBase):
+    """A named file or folder. Every machine that fetches it also serves it."""
+
+    def serve(
+        self, path: Location, *, versioned: bool = False, progress: OnProgress = None
+    ) -> "Peer":
+        """Makes `path` the content of this name, and returns when others can fetch it.
+
+        Args:
+            path: A file or folder.
+            versioned: The name is `NAME/DIGEST`, with `Peer.digest`. It never gets other content.
+            progress: It is called five times a second, and at the end.
+        """
+        return self._complete(self._start_serve(path, versioned), progress)
+
+    def fetch(
+        self,
+        folder: Location,
+        *,
+        replace: bool = False,
+        wait: Duration = 60,
+        progress: OnProgress = None,
+    ) -> "Peer":
+        """Returns when the content is in `folder`. It appears there whole, or not at all.
+
+        A fetch that has stopped continues with the pieces that it has.
+
+        Args:
+            folder: The copy is in it, under the source's name for the file or folder.
+            replace: Other content under that name is replaced, and is no error.
+            wait: The time without a new piece after which the fetch raises `Unreachable`.
+            progress: It is called five times a second, and at the end.
+        """
+        return self._complete(self._start_fetch(folder, replace, wait), progress)
+
+    def delete(self) -> None:
+        """Removes the name from the engine. A source that still runs writes it again."""
+        self._native.delete().wait()
+
+    def _complete(self, start: _althing.Call[_althing.Peer], progress: OnProgress) -> "Peer":
+        peer = Peer(start.wait(), self._session)
+        try:
+            while not peer._advance(peer._native.complete(PROGRESS_INTERVAL).wait(), progress):
+                pass
+        except BaseException:
+            peer._start_close()
+            raise
+        return peer
+
+
+class Peer(PeerBase):
+    """A whole copy, which this process serves until the peer or its client is closed."""
+
+    def unneeded(self, wait: Duration | None = 60) -> bool:
+        """Blocks until the other peers can do without this one. Returns false after `wait`."""
+        return self._native.unneeded(wait).wait()
+
+    def wait(self) -> None:
+        """Blocks until the peer is closed. Raises if it stops by itself, as when files change."""
+        self._native.ended().wait()
+
+    def close(self) -> None:
+        """Stops serving at once. The copy stays."""
+        self._start_close().wait()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

@@ -1,0 +1,66 @@
+"""Sharing a file or folder among many machines."""
+
+from typing import Self
+
+from .. import _althing
+from .._share import PROGRESS_INTERVAL, Location, OnProgress, PeerBase, ShareBase
+from ..records import Duration
+from . import _loop
+
+
+class Share(ShareBase):
+    """A named file or folder. Every machine that fetches it also serves it."""
+
+    async def serve(
+        self, path: Location, *, versioned: bool = False, progress: OnProgress = None
+    ) -> "Peer":
+        """Makes `path` the content of this name, and returns when others can fetch it."""
+        return await self._complete(self._start_serve(path, versioned), progress)
+
+    async def fetch(
+        self,
+        folder: Location,
+        *,
+        replace: bool = False,
+        wait: Duration = 60,
+        progress: OnProgress = None,
+    ) -> "Peer":
+        """Returns when the content is in `folder`. It appears there whole, or not at all."""
+        return await self._complete(self._start_fetch(folder, replace, wait), progress)
+
+    async def delete(self) -> None:
+        """Removes the name from the engine. A source that still runs writes it again."""
+        await _loop.wait(self._native.delete())
+
+    async def _complete(self, start: _althing.Call[_althing.Peer], progress: OnProgress) -> "Peer":
+        peer = Peer(await _loop.wait(start), self._session)
+        try:
+            while True:
+                copy = await _loop.wait(peer._native.complete(PROGRESS_INTERVAL))
+                if peer._advance(copy, progress):
+                    return peer
+        except BaseException:
+            peer._start_close()
+            raise
+
+
+class Peer(PeerBase):
+    """A whole copy, which this process serves until the peer or its client is closed."""
+
+    async def unneeded(self, wait: Duration | None = 60) -> bool:
+        """Waits until the other peers can do without this one. Returns false after `wait`."""
+        return await _loop.wait(self._native.unneeded(wait))
+
+    async def wait(self) -> None:
+        """Waits until the peer is closed. Raises if it stops by itself, as when files change."""
+        await _loop.wait(self._native.ended())
+
+    async def close(self) -> None:
+        """Stops serving at once. The copy stays."""
+        await _loop.wait(self._start_close())
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
