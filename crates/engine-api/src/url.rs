@@ -24,6 +24,7 @@ pub struct EngineUrl {
     options: BTreeMap<String, String>,
     /// Whether errors must not quote option names, which may be fragments of an unencoded password.
     hides_options: bool,
+    has_three_slashes: bool,
 }
 
 /// A server's host name or IP address, with an optional port.
@@ -49,6 +50,7 @@ impl EngineUrl {
             path: String::new(),
             options: BTreeMap::new(),
             hides_options: false,
+            has_three_slashes: false,
         }
     }
 
@@ -89,6 +91,11 @@ impl EngineUrl {
     /// Returns the path after the hosts without its leading slash, or the file name.
     pub fn path(&self) -> &str {
         &self.path
+    }
+
+    /// Returns whether it is written as `scheme:///path`, which some libraries read as relative.
+    pub const fn has_three_slashes(&self) -> bool {
+        self.has_three_slashes
     }
 
     /// Removes and returns an option. [`EngineUrl::finish`] rejects the options that remain.
@@ -152,6 +159,7 @@ impl FromStr for EngineUrl {
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, path) = split_authority(location);
         let mut url = Self::new(&scheme.to_ascii_lowercase(), Vec::new());
+        url.has_three_slashes = location.starts_with("///") && !location.starts_with("////");
 
         // A `/` or `?` in a password moves the closing `@` into the path or the query. The apparent
         // host is then part of the password and must reach neither a message nor DNS.

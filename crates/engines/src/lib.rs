@@ -129,7 +129,21 @@ const SCHEMES: [(&str, Option<&str>); 19] = [
     ("kafka", Some("kafka")),
 ];
 
+/// Explains a scheme of SQLAlchemy, such as `postgresql+psycopg`.
+fn scheme_with_driver(scheme: &str) -> Option<Error> {
+    let own = match scheme.split('+').next()? {
+        "mariadb" => "mysql",
+        database @ ("mysql" | "postgres" | "postgresql" | "sqlite") => database,
+        _ => return None,
+    };
+    let error = Error::new(ErrorKind::Input, format!("unknown engine `{scheme}:`"));
+    (own != scheme).then(|| error.with_hint(format!("write `{own}:` instead")))
+}
+
 fn unknown_scheme(scheme: &str) -> Error {
+    if let Some(error) = scheme_with_driver(scheme) {
+        return error;
+    }
     if scheme == "redis+quorum" {
         let message =
             "Redlock is not supported: independent Redis servers cannot order waiters or tokens";

@@ -32,7 +32,8 @@ impl Table {
             other => {
                 let message = format!("`{other}:` cannot hold an outbox in this build");
                 let hint = "name the application's database: postgres://, mysql:// or sqlite:";
-                return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
+                let unsupported = || Error::new(ErrorKind::Unsupported, message).with_hint(hint);
+                return Err(crate::scheme_with_driver(other).unwrap_or_else(unsupported));
             }
         };
         Ok(Self { database, dialect })

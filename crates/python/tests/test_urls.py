@@ -1,5 +1,6 @@
 """An application's own URL reaches its database, or the error says what to write."""
 
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -40,8 +41,11 @@ def test_a_path_after_three_slashes_opens_no_unexpected_file(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    with pytest.raises(althing.InvalidInput, match=f"`sqlite:{name}` for {tmp_path}/{name}"):
+    with pytest.raises(althing.InvalidInput, match=f"`sqlite:{name}` or `sqlite:/{name}`"):
         althing.connect(f"sqlite:///{name}")
+    (tmp_path / "data").mkdir()
+    with pytest.raises(althing.InvalidInput, match="`sqlite:data/app` or `sqlite:app`"):
+        althing.connect("sqlite://data/app")
     assert_same_engine(f"sqlite://{tmp_path}/old.db", "sqlite:old.db")
     # Now both readings of such a path have their folder, and only an existing file decides.
     tmp_path.joinpath(*tmp_path.parts[1:]).mkdir(parents=True)
@@ -54,3 +58,14 @@ def test_a_path_after_three_slashes_opens_no_unexpected_file(
 def test_an_engine_of_the_command_is_refused(url: str) -> None:
     with pytest.raises(althing.Unsupported, match="Python cannot use"):
         althing.connect(url)
+
+
+@pytest.mark.parametrize(
+    ("url", "hint"),
+    [("sqlite:///{}", "`sqlite:{}` or"), ("mariadb+pymysql://127.0.0.1:1/{}", "`mysql:` instead")],
+)
+def test_the_command_says_what_to_write(url: str, hint: str, name: str, tmp_path: Path) -> None:
+    for words in (["outbox", "init", "--from"], ["locks", "--engine"]):
+        command = [servers.COMMAND, *words, url.format(name)]
+        ran = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+        assert (ran.returncode, hint.format(name) in ran.stderr) == (2, True), ran.stderr

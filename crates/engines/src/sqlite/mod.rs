@@ -57,6 +57,7 @@ pub fn path_of(url: &EngineUrl) -> Result<String, Error> {
         let hint = "for example `sqlite:locks.db`; within one process, use `mem:`";
         return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
     }
+    refuse_two_readings(url)?;
     let folder = Path::new(path).parent().filter(|folder| !folder.as_os_str().is_empty());
     if let Some(folder) = folder.filter(|_| !path.starts_with("file:"))
         && matches!(folder.try_exists(), Ok(false))
@@ -67,6 +68,24 @@ pub fn path_of(url: &EngineUrl) -> Result<String, Error> {
         );
     }
     Ok(path.to_owned())
+}
+
+/// SQLAlchemy reads a relative path after three slashes, and sqlx one after two.
+fn refuse_two_readings(url: &EngineUrl) -> Result<(), Error> {
+    let (own, other) = match url.hosts() {
+        [host, ..] if host.name != "." => (url.path(), format!("{}/{}", host.name, url.path())),
+        _ if url.has_three_slashes() => (url.path(), url.path()[1..].to_owned()),
+        _ => return Ok(()),
+    };
+    let (own_file, other_file) = (Path::new(own), Path::new(".").join(&other));
+    let folder = |file: &Path| file.parent()?.canonicalize().ok();
+    let is_clear = folder(&other_file).is_none_or(|it| Some(it) == folder(own_file))
+        || (own_file.exists() && !other_file.exists());
+    if is_clear {
+        return Ok(());
+    }
+    Err(Error::new(ErrorKind::Input, "the slashes after `sqlite:` can mean two files")
+        .with_hint(format!("write `sqlite:{other}` or `sqlite:{own}`")))
 }
 
 /// Opens the database file, creating it if necessary.

@@ -2,9 +2,7 @@
 
 import os
 import re
-from pathlib import Path
 from typing import Protocol
-from urllib.parse import unquote
 
 from .errors import InvalidInput
 
@@ -60,8 +58,6 @@ def engine_url(url: str | DatabaseUrl | None) -> str:
         hint = "pass SQLAlchemy's `engine.url` itself, without `str`"
         raise InvalidInput(f"the URL has `***` in place of its password ({hint})")
     options = [option for it in query.split("&") if (option := _option(scheme, it))]
-    if scheme == "sqlite":
-        _refuse_ambiguous_path(location)
     if scheme == "unix":
         login, at, path = location.removeprefix("//").rpartition("@")
         scheme, location, options = "redis", f"//{login}{at}", [*options, f"socket={path}"]
@@ -77,18 +73,3 @@ def _option(scheme: str, option: str) -> str | None:
     name, equals, value = option.partition("=")
     own = _OPTIONS.get(scheme, {}).get(name, name)
     return None if own is None else f"{own}{equals}{value}"
-
-
-def _refuse_ambiguous_path(location: str) -> None:
-    """After three slashes, SQLAlchemy reads a relative path, and Althing an absolute one."""
-    match = re.fullmatch(r"///([^/].*)", location)
-    if not match or ":memory:" in location:
-        return
-    relative = Path(unquote(match[1]))
-    absolute = "/" / relative
-    is_only_absolute = not relative.parent.is_dir() or (absolute.exists() and not relative.exists())
-    if not is_only_absolute and relative.resolve() != absolute.resolve():
-        raise InvalidInput(
-            f"`sqlite:{location}` can mean two files (write `sqlite:{match[1]}` for "
-            f"{relative.absolute()}, or `sqlite:/{match[1]}` for {absolute})"
-        )
