@@ -61,6 +61,25 @@ CASES = {
 }
 
 
+@pytest.mark.parametrize("library", START)
+def test_a_reentrant_lock_excludes_greenlets_without_patching(library: str, name: str) -> None:
+    source = f"""
+        import warnings; warnings.simplefilter("ignore")
+        from {library} import sleep, spawn
+        def add():
+            with lock, lock:
+                seen = count[0]
+                sleep(0.001)
+                count[0] = seen + 1
+        lock, count = althing.connect(url).lock(name, reentrant=True), [0]
+        for greenlet in [spawn(add) for _ in range(10)]:
+            (getattr(greenlet, "get", None) or greenlet.wait)()
+        print(count)
+        """
+    with script(source, "mem:", name) as process:
+        assert process.communicate(timeout=TIMEOUT) == ("[10]\n", "")
+
+
 @pytest.mark.parametrize("case", CASES)
 @pytest.mark.parametrize("library", START)
 def test_greenlets(library: str, case: str, redis_url: str, name: str) -> None:

@@ -18,7 +18,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from . import _althing
-from ._green import is_timeout
+from ._green import is_timeout, spawned_greenlet
 from ._url import DatabaseUrl, engine_url
 from .errors import Aborted, InvalidInput, Lost, NotHeld
 from .records import Duration, Message
@@ -257,7 +257,7 @@ class LockBase(Generic[G]):
         self._waits.cancel()
 
     def _caller(self) -> Hashable:
-        return threading.current_thread()
+        return spawned_greenlet() or threading.current_thread()
 
     def _start_acquire(self, wait: Duration | None) -> _althing.Call[_althing.Guard]:
         claim = self._claim
@@ -439,11 +439,11 @@ def printable(text: str) -> str:
 
 
 def _runner() -> int:
-    """Identifies the calling task or thread, without keeping it alive."""
+    """Identifies the calling task, greenlet or thread, without keeping it alive."""
     try:
         return id(asyncio.current_task())
     except RuntimeError:
-        return threading.get_ident()
+        return id(spawned_greenlet() or threading.current_thread())
 
 
 def _body(value: Any) -> bytes:

@@ -4,6 +4,7 @@ import itertools
 import os
 import sys
 import weakref
+from collections.abc import Hashable
 from contextlib import AbstractContextManager, suppress
 from importlib import import_module
 from typing import Any
@@ -110,6 +111,13 @@ def wait(call: _althing.Call[object]) -> None:
     """Runs the other greenlets of this thread, if any, until `call` has finished."""
     if hub := current_hub():
         hub.wait(call)
+
+
+def spawned_greenlet() -> Hashable | None:
+    """Returns the calling greenlet, unless it is the main one of its thread."""
+    module = sys.modules.get("greenlet")
+    own = module.getcurrent() if module else None
+    return own if own is not None and own.parent is not None else None
 
 
 def is_timeout(error: BaseException) -> bool:
