@@ -156,6 +156,22 @@ def test_a_message_takes_effect_once_if_its_transaction_commits(
         assert [outbox.forget(alone, name, age) for age in (3600, 0)] == [0, 1]
 
 
+@pytest.mark.parametrize("database", ["mariadb", "postgres", "sqlite"])
+def test_sqlalchemy_hides_no_autocommit_of_its_driver(
+    database: str, name: str, request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
+    url = sqlalchemy_url(database, database_url(database, request, tmp_path))
+    mode = {"isolation_level": None} if database == "sqlite" else {"autocommit": True}
+    engine = sqlalchemy.create_engine(url, connect_args=mode)
+    with engine.begin() as connection, pytest.raises(althing.InvalidInput, match="autocommit"):
+        outbox.send(connection, name, "alone")
+    # SQLAlchemy's manual has this recipe for SQLite.
+    sqlalchemy.event.listen(engine, "begin", lambda it: it.exec_driver_sql("BEGIN"))
+    with engine.connect() as connection:
+        outbox.send(connection, name, "rolled back")
+    engine.dispose()
+
+
 @pytest.mark.parametrize("library", ["psycopg", "sqlalchemy"])
 def test_the_same_with_asyncio(library: str, postgres_url: str, redis_url: str, name: str) -> None:
     with psycopg.connect(postgres_url) as migration:

@@ -75,11 +75,25 @@ def _execute_with_sqlalchemy(target: Any, build: Build, needs_transaction: bool)
     if not hasattr(connection, "_is_autocommit_isolation"):
         hint = "pass the `Session` or `Connection` of the transaction"
         raise InvalidInput(f"the outbox cannot use a `{type(target).__name__}` ({hint})")
-    _check(needs_transaction and connection._is_autocommit_isolation())
+    _check(needs_transaction and _commits_alone_under_sqlalchemy(connection))
     database = connection.dialect.name.replace("mariadb", "mysql")
     sql, arguments = _with_placeholders(build(_althing.Statements(database)), ":p{}".format)
     named = {f"p{index}": value for index, value in enumerate(arguments)}
     return _count(connection.execute(import_module("sqlalchemy").text(sql), named).rowcount)
+
+
+def _commits_alone_under_sqlalchemy(connection: Any) -> object:
+    """SQLAlchemy does not know of a mode that the URL or `connect_args` has set on its driver."""
+    if connection._is_autocommit_isolation():
+        return True
+    # The next statement would begin too. On SQLite, a listener of that event may send the BEGIN.
+    if not connection.in_transaction():
+        connection.begin()
+    own = connection.connection.driver_connection
+    if driver := _known_driver(own):
+        return driver.commits_alone(own)
+    # The other drivers of MySQL have this method.
+    return hasattr(own, "get_autocommit") and own.get_autocommit()
 
 
 def _libraries(connection: object) -> list[str]:
@@ -90,8 +104,12 @@ def _is_async(connection: object) -> bool:
     return any(kind.__name__.lower().startswith("async") for kind in type(connection).__mro__)
 
 
+def _known_driver(connection: object) -> _Driver | None:
+    return next((_DRIVERS[it] for it in _libraries(connection) if it in _DRIVERS), None)
+
+
 def _driver(connection: object) -> _Driver:
-    driver = next((_DRIVERS[it] for it in _libraries(connection) if it in _DRIVERS), None)
+    driver = _known_driver(connection)
     if driver is None or not hasattr(connection, "cursor"):
         hint = "pass a connection of Django, SQLAlchemy, psycopg, psycopg2, PyMySQL or sqlite3"
         raise Unsupported(f"the outbox cannot use a `{type(connection).__name__}` ({hint})")
