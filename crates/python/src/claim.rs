@@ -196,6 +196,24 @@ impl Guard {
         }))
     }
 
+    /// Like [`Self::release`], but goes on in the background after `wait`.
+    fn release_within(&self, wait: Seconds) -> PyResult<Call> {
+        let (guard, process) = (self.guard.handle().map_err(raise)?.take(), self.guard.process());
+        let release = async move {
+            let Some(guard) = guard.await else { return Ok(()) };
+            guard.release().await
+        };
+        let release = process.unfinished.spawn_on(release, process.runtime.handle());
+        Ok(Call::cancellable(process, async move {
+            let released = timeout(wait.0, release).await.ok().and_then(Result::ok);
+            released.unwrap_or_else(|| {
+                let error =
+                    Error::new(ErrorKind::Unknown, "the engine does not confirm the release");
+                Err(error.with_hint("it is repeated until the lease ends"))
+            })
+        }))
+    }
+
     /// Releases the guard in the background after `delay`.
     fn release_after(&self, delay: Seconds) -> PyResult<()> {
         let guard = self.guard.handle().map_err(raise)?;

@@ -6,6 +6,7 @@ import pickle
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -21,7 +22,7 @@ import althing.aio
 import servers
 from althing.aio import compat as aio_compat
 from althing.compat import redis_lock
-from support import TIMEOUT, eventually, free_port, in_thread, running, script
+from support import TIMEOUT, eventually, free_port, in_thread, line, running, script
 
 NewLock = Callable[..., Lock]
 
@@ -275,3 +276,60 @@ def test_the_asyncio_twin(redis_url: str, name: str) -> None:
     count = [0]
     asyncio.run(main())
     assert count == [10]
+
+
+def test_an_interrupted_acquire_leaves_no_key(redis: Redis, redis_url: str, name: str) -> None:
+    class Interrupted(Redis):
+        def set(self, *args: Any, **kwargs: Any) -> Any:
+            super().set(*args, **kwargs)
+            raise KeyboardInterrupt
+
+    class Cancelled(aio_redis.Redis):
+        async def set(self, *args: Any, **kwargs: Any) -> Any:
+            await super().set(*args, **kwargs)
+            raise asyncio.CancelledError
+
+    async def main() -> None:
+        async with Cancelled.from_url(f"{redis_url}/3") as client:
+            await aio_compat.redis_lock(client, name, with_key=True).acquire()
+
+    with Interrupted.from_url(f"{redis_url}/3") as client, pytest.raises(KeyboardInterrupt):
+        redis_lock(client, name, with_key=True).acquire()
+    assert not redis.exists(name)
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(main())
+    assert not redis.exists(name)
+
+
+def test_with_key_takes_any_name_but_not_any_client(redis: Redis, name: str) -> None:
+    with redis_lock(redis, key := name.encode() + b"\xff", with_key=True):
+        assert redis.exists(key)
+    twin = aio_redis.Redis()
+    for kind, client in [
+        (redis_lock, twin),
+        (redis_lock, redis.pipeline()),
+        (aio_compat.redis_lock, redis),
+        (aio_compat.redis_lock, twin.pipeline()),
+    ]:
+        with pytest.raises(althing.InvalidInput, match="with_key"):
+            kind(client, name, with_key=True)
+
+
+def test_a_release_in_an_outage_raises_before_the_timeout(tmp_path: Path, name: str) -> None:
+    source = """
+        from redis import Redis, RedisError
+        from althing.compat import redis_lock
+        lock = redis_lock(Redis.from_url(url), name, timeout=3600)
+        print(lock.acquire())
+        input()
+        try:
+            lock.release()
+        except RedisError as error:
+            print(error)
+        """
+    with ExitStack() as stack:
+        with servers.redis(tmp_path) as url:
+            process = stack.enter_context(script(source, url, name))
+            assert line(process) == "True"
+        print(file=process.stdin, flush=True)
+        assert "does not confirm the release" in line(process)

@@ -1,8 +1,10 @@
 """What the blocking and the asyncio `redis_lock` share: everything that does not wait."""
 
+import inspect
 import math
 import threading
 import time
+import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace
@@ -10,9 +12,13 @@ from typing import Any, Generic, NamedTuple
 
 from redis.exceptions import LockError, LockNotOwnedError
 
-from ._base import Claim, ClientBase, G
+from . import _althing
+from ._base import Claim, G
 from ._redis_py import link_of
 from .errors import InvalidInput, Lost
+
+# redis-py raises within seconds in an outage, and a release would wait for the whole lease.
+_RELEASE_SECONDS = 5
 
 
 class Held(NamedTuple, Generic[G]):
@@ -43,6 +49,8 @@ class Wait:
 class RedisLockBase(Generic[G]):
     """The settings and the local state of a `redis_lock`."""
 
+    _is_async: bool
+
     def __init__(
         self,
         redis: object,
@@ -56,9 +64,11 @@ class RedisLockBase(Generic[G]):
         *,
         with_key: bool = False,
     ) -> None:
-        if with_key and isinstance(redis, ClientBase):
-            raise InvalidInput("`with_key` needs a client of redis-py (pass that instead)")
-        self.name = name.decode() if isinstance(name, bytes) else name
+        if with_key and not self._can_take_keys(redis):
+            library = "redis.asyncio" if self._is_async else "redis"
+            raise InvalidInput(f"`with_key` needs a client of `{library}` (pass that instead)")
+        self.name = name.decode(errors="backslashreplace") if isinstance(name, bytes) else name
+        self._key_name = name
         self.timeout = timeout
         self.sleep = sleep
         self.blocking = blocking
@@ -73,6 +83,12 @@ class RedisLockBase(Generic[G]):
         """The fencing token of the held lock, which redis-py does not have."""
         return self._held("read the token of").guard.token
 
+    def _can_take_keys(self, redis: object) -> bool:
+        """A pipeline, or a client of the other kind, would report a key that it has not taken."""
+        execute = getattr(redis, "execute_command", None)
+        is_client = execute is not None and not hasattr(redis, "execute")
+        return is_client and inspect.iscoroutinefunction(execute) == self._is_async
+
     def _claim(self) -> Claim:
         return Claim(self.timeout or 10)
 
@@ -85,7 +101,16 @@ class RedisLockBase(Generic[G]):
         if self._key_client is None:
             return None
         sleep = self.sleep if sleep is None else sleep
-        return self._key_client.lock(self.name, self.timeout, sleep, thread_local=False)
+        return self._key_client.lock(self._key_name, self.timeout, sleep, thread_local=False)
+
+    def _key_token(self, token: str | bytes | None) -> str | bytes:
+        """An interrupted acquisition needs its token, to delete a key that it may have set."""
+        return uuid.uuid4().hex if token is None else token
+
+    def _start_release(self, guard: G) -> _althing.Call[object] | None:
+        return (
+            None if guard._native.is_inherited else guard._native.release_within(_RELEASE_SECONDS)
+        )
 
     def _keep(self, guard: G, key: object) -> None:
         guard._kept_until = time.monotonic() + (self.timeout or math.inf)

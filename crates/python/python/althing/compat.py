@@ -5,7 +5,7 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Self
 
-from redis.exceptions import LockError, LockNotOwnedError
+from redis.exceptions import LockError, LockNotOwnedError, RedisError
 
 from ._locks import Guard, Lock
 from ._redis_lock import RedisLockBase, Wait
@@ -29,6 +29,8 @@ class RedisLock(RedisLockBase[Guard]):
     and an `althing.Error`.
     """
 
+    _is_async = False
+
     def acquire(
         self,
         sleep: float | None = None,
@@ -41,10 +43,14 @@ class RedisLock(RedisLockBase[Guard]):
         guard = self._hold(wait)
         if guard is None:
             return False
+        token = self._key_token(token)
         try:
             is_held = key is None or key.acquire(blocking_timeout=wait.rest(), token=token)
-        except BaseException:
+        except BaseException as error:
             guard._start_release()
+            if not isinstance(error, RedisError):
+                with suppress(RedisError):
+                    key.do_release(token)
             raise
         if is_held:
             self._keep(guard, key)
@@ -56,9 +62,13 @@ class RedisLock(RedisLockBase[Guard]):
     def release(self) -> None:
         """Releases the lock. Raises `LockNotOwnedError` if it was lost."""
         guard, key = self._take()
-        with self._translating(), guard:
-            if key is not None:
-                key.release()
+        with self._translating():
+            try:
+                if key is not None:
+                    key.release()
+            finally:
+                if call := self._start_release(guard):
+                    call.wait()
 
     def locked(self) -> bool:
         """Returns whether any client holds the lock."""

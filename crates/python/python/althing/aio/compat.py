@@ -1,14 +1,16 @@
 """The lock API of `redis.asyncio`. `althing.compat` describes how it differs."""
 
+import asyncio
 import math
 from contextlib import suppress
 from types import TracebackType
 from typing import Self
 
-from redis.exceptions import LockError, LockNotOwnedError
+from redis.exceptions import LockError, LockNotOwnedError, RedisError
 
 from .._redis_lock import RedisLockBase, Wait
 from ..errors import Busy, Lost
+from . import _loop
 from ._locks import Guard, Lock
 
 __all__ = ["LockError", "LockNotOwnedError", "RedisLock", "redis_lock"]
@@ -16,6 +18,8 @@ __all__ = ["LockError", "LockNotOwnedError", "RedisLock", "redis_lock"]
 
 class RedisLock(RedisLockBase[Guard]):
     """A lock with the arguments, methods and exceptions of `redis.asyncio.lock.Lock`."""
+
+    _is_async = True
 
     async def acquire(
         self,
@@ -30,10 +34,14 @@ class RedisLock(RedisLockBase[Guard]):
         guard = await self._hold(wait)
         if guard is None:
             return False
+        token = self._key_token(token)
         try:
             is_held = key is None or await key.acquire(blocking_timeout=wait.rest(), token=token)
-        except BaseException:
+        except BaseException as error:
             guard._start_release()
+            if isinstance(error, asyncio.CancelledError):
+                with suppress(RedisError):
+                    await key.do_release(token)
             raise
         if is_held:
             self._keep(guard, key)
@@ -50,7 +58,8 @@ class RedisLock(RedisLockBase[Guard]):
                 if key is not None:
                     await key.release()
             finally:
-                await guard.release()
+                if call := self._start_release(guard):
+                    await _loop.wait(call)
 
     async def locked(self) -> bool:
         """Returns whether any client holds the lock."""
