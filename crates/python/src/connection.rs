@@ -16,6 +16,9 @@ use crate::convert::{Seconds, raise};
 use crate::process::{Local, Process, lock};
 use crate::queue::Consumers;
 
+/// How often a closing client lets all other tasks of the runtime's one thread run.
+const CLOSING_TURNS: usize = 16;
+
 /// A value that each process creates for itself.
 pub(crate) struct PerProcess<T>(Mutex<Option<Local<Arc<T>>>>);
 
@@ -74,10 +77,15 @@ impl Connection {
 
     /// Ends all waits, and releases everything that is held through this connection.
     fn close(&self, py: Python<'_>) -> PyResult<Call> {
-        let link = self.end_waits();
-        Ok(Call::finishing(Process::current(py)?, async move {
+        let (process, link) = (Process::current(py)?, self.end_waits());
+        Ok(Call::finishing(process, async move {
             if let Some(althing) = link.althing.get() {
                 althing.clone().close().await;
+            }
+            drop(link);
+            // The connections' own tasks close their sockets, and a daemon reuses the numbers.
+            for _ in 0..CLOSING_TURNS {
+                tokio::task::yield_now().await;
             }
             Ok(())
         }))

@@ -2,13 +2,16 @@
 //!
 //! A runtime's threads do not survive `fork`. A child starts a new runtime, and neither uses
 //! nor drops what it has inherited: a drop would release the parent's locks, or wait for a thread
-//! that does not exist.
+//! that does not exist. So does a daemon that has closed its descriptors without a fork.
 
+use std::os::unix::net::UnixDatagram;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use althing::{Error, ErrorKind};
 use pyo3::prelude::*;
+use rustix::fs::fstat;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::task::TaskTracker;
 
@@ -21,6 +24,9 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(crate) struct Process {
     id: u32,
+    /// A socket that is closed with the runtime's descriptors, and its inode.
+    witness: (UnixDatagram, u64),
+    has_lost_descriptors: AtomicBool,
     pub(crate) runtime: Runtime,
     /// The tasks that finish even if their caller is gone.
     pub(crate) unfinished: TaskTracker,
@@ -34,7 +40,11 @@ impl Process {
         static CURRENT: Mutex<Option<&'static Process>> = Mutex::new(None);
         let mut current = lock(&CURRENT);
         if let Some(process) = current.filter(|process| process.is_current()) {
-            return Ok(process);
+            let (socket, inode) = &process.witness;
+            if fstat(socket).is_ok_and(|it| it.st_ino == *inode) {
+                return Ok(process);
+            }
+            process.has_lost_descriptors.store(true, Ordering::Relaxed);
         }
         let log = Log::default();
         let subscriber = log.clone();
@@ -49,12 +59,16 @@ impl Process {
         let unfinished = TaskTracker::new();
         // A wait for the tracker ends only if it is closed. It accepts tasks all the same.
         unfinished.close();
-        let process = Self { id: std::process::id(), runtime, unfinished, log };
+        let socket = UnixDatagram::unbound()?;
+        let inode = fstat(&socket).map_err(std::io::Error::from)?.st_ino;
+        let (id, witness) = (std::process::id(), (socket, inode));
+        let has_lost_descriptors = AtomicBool::new(false);
+        let process = Self { id, witness, has_lost_descriptors, runtime, unfinished, log };
         Ok(current.insert(Box::leak(Box::new(process))))
     }
 
     pub(crate) fn is_current(&self) -> bool {
-        self.id == std::process::id()
+        self.id == std::process::id() && !self.has_lost_descriptors.load(Ordering::Relaxed)
     }
 }
 
@@ -77,7 +91,7 @@ impl<T> Local<T> {
     pub(crate) fn get(&self) -> Result<&T, Error> {
         self.value.as_ref().filter(|_| self.process.is_current()).ok_or_else(|| {
             Error::new(ErrorKind::Lost, "this belongs to the process that called `fork`")
-                .with_hint("acquire, receive or watch again in the child")
+                .with_hint("acquire, receive, watch, serve or join again in the child")
         })
     }
 }

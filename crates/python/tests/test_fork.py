@@ -184,3 +184,21 @@ def test_a_child_keeps_the_files_that_replace_its_inherited_descriptors(name: st
         """
     with script(source, "mem:", name) as process:
         assert process.communicate(timeout=TIMEOUT)[0].split() == ["True"] * 3
+
+
+@pytest.mark.parametrize("url", ["redis", "postgres"], indirect=True)
+def test_a_daemon_that_does_not_fork_connects_again(url: str, name: str) -> None:
+    source = """
+        import tempfile
+        with althing.connect(url) as client:
+            client.kv.put(name, "before")
+        os.closerange(3, 1024)
+        files = [tempfile.TemporaryFile() for _ in range(20)]
+        with althing.connect(url) as client, client.lock(name):
+            print(client.kv.get(name).value)
+        for file in files:
+            with file:
+                assert os.fstat(file.fileno()).st_size == 0
+        """
+    with script(source, url, name) as process:
+        assert process.communicate(timeout=TIMEOUT) == ("b'before'\n", "")
