@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use althing::share::{self, Complete, Phase, Progress};
 use althing::{Althing, Error, ErrorKind};
 use futures_util::FutureExt as _;
 use pyo3::prelude::*;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::call::Call;
 use crate::connection::Connection;
@@ -40,7 +41,7 @@ impl Share {
     }
 
     fn serve(&self, py: Python<'_>, path: PathBuf, is_versioned: bool) -> PyResult<Call> {
-        self.start(py, move |share| {
+        self.start(py, Duration::ZERO, move |share| {
             if is_versioned { share.versioned() } else { share }.serve(path)
         })
     }
@@ -51,8 +52,9 @@ impl Share {
         folder: PathBuf,
         replaces: bool,
         wait: Seconds,
+        delay: Seconds,
     ) -> PyResult<Call> {
-        self.start(py, move |share| share.replace(replaces).wait(wait.0).fetch(folder))
+        self.start(py, delay.0, move |share| share.replace(replaces).wait(wait.0).fetch(folder))
     }
 
     fn delete(&self, py: Python<'_>) -> PyResult<Call> {
@@ -73,10 +75,12 @@ impl Share {
     fn start(
         &self,
         py: Python<'_>,
+        delay: Duration,
         start: impl FnOnce(share::Share) -> share::Peer + Send + 'static,
     ) -> PyResult<Call> {
         let (process, share) = (Process::current(py)?, self.settings());
         self.connection.get().cancellable(py, async move |althing| {
+            sleep(delay).await;
             Ok(Peer(Shared::new(process, start(share(&althing)))))
         })
     }

@@ -80,7 +80,7 @@ def test_keys_and_seeds_come_from_the_variables_of_the_command(
     with pytest.raises(althing.Denied):
         join("b")
     monkeypatch.setenv("ALTHING_GOSSIP_KEY_FILE", KEY)
-    with pytest.raises(althing.InvalidInput, match="KEY_FILE: No such file") as raised:
+    with pytest.raises(althing.InvalidInput, match="key file: No such file") as raised:
         join("b")
     assert KEY not in str(raised.value)
     assert not raised.value.__context__
@@ -90,7 +90,10 @@ def test_keys_and_seeds_come_from_the_variables_of_the_command(
     with pytest.raises(althing.Busy):
         join("b")
     assert subprocess.check_output([COMMAND, "gossip", "members"]).count(b"alive") == 2
-    a.set_keys(f"{OTHER_KEY} {KEY}")
+    (tmp_path / "key").write_text(f"{OTHER_KEY}\n{KEY}")
+    with pytest.raises(althing.InvalidInput, match="`Path`"):
+        join("c", keys=str(tmp_path / "key"))
+    a.set_keys(tmp_path / "key")
     assert remote(api, a.address, keys=OTHER_KEY).members()
 
 

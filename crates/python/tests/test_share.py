@@ -1,5 +1,6 @@
 """Sharing files, in both APIs and with the command."""
 
+import asyncio
 import os
 import subprocess
 from pathlib import Path
@@ -48,6 +49,10 @@ def test_a_failure_is_raised_and_leaves_no_peer(
         client.share(name, listen="7400")
     with pytest.raises(althing.Error, match="missing"):
         share.serve(tmp_path / "missing")
+    with pytest.raises(althing.InvalidInput, match="empty"):
+        share.serve("")
+    with pytest.raises(althing.InvalidInput, match="async def"):
+        share.serve(model, progress=lambda _: asyncio.sleep(0))
     source = share.serve(model)
     (taken := tmp_path / "a" / FOLDER).mkdir(parents=True)
     (taken / "weights").write_text("old")
@@ -76,6 +81,16 @@ def test_a_peer_serves_without_a_reference_until_its_client_is_closed(
     assert not waiting.done()
     other.close()
     waiting.result(TIMEOUT)
+
+
+@on_redis
+def test_fetches_into_one_folder_wait_for_each_other(
+    client: althing.Client, name: str, model: Path, tmp_path: Path
+) -> None:
+    client.share(name).serve(model)
+    fetches = [in_thread(client.share(name).fetch, tmp_path / "a") for _ in range(6)]
+    peers = [it.result(TIMEOUT) for it in fetches]
+    assert {(it.path / "weights").read_bytes() for it in peers} == {CONTENT}
 
 
 def test_the_command_fetches_from_a_source_that_has_forked(

@@ -4,6 +4,7 @@
 asyncio. A duration is a number of seconds or a `datetime.timedelta`.
 """
 
+from . import gossip as gossip
 from ._althing import VERSION as _VERSION
 from ._client import Client, connect
 from ._jobs import Jobs

@@ -4,12 +4,14 @@ import atexit
 import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 from . import _althing
 from ._ring import Ring
 from .errors import InvalidInput
 from .records import Duration, GossipMember, Node
+
+Keys: TypeAlias = str | os.PathLike[str]
 
 # A node stays a member although the program has no reference to it.
 _joined: set[_althing.Gossip] = set()
@@ -32,16 +34,15 @@ def start_join(
     listen: str,
     seeds: str | Iterable[str] | None,
     tags: Mapping[str, str] | None,
-    keys: str | None,
+    keys: Keys | None,
     advertise: str | None,
     probe_interval: Duration,
 ) -> _althing.Call[_althing.Gossip]:
     """Starts a node for the arguments of `althing.gossip.join`."""
     seeds = os.environ.get("ALTHING_GOSSIP_SEED", "") if seeds is None else seeds
     seeds = seeds.replace(",", " ").split() if isinstance(seeds, str) else list(seeds)
-    keys = _keys(keys)
     return _althing.Gossip.join(
-        Joining(name, listen, seeds, dict(tags or {}), keys, advertise, probe_interval)
+        Joining(name, listen, seeds, dict(tags or {}), _keys(keys), advertise, probe_interval)
     )
 
 
@@ -77,9 +78,9 @@ class GossipBase:
         """Sets each tag to its value, or removes it for `None`. Others see all changes or none."""
         self._native.change_tags(dict(changes))
 
-    def set_keys(self, keys: str) -> None:
+    def set_keys(self, keys: Keys) -> None:
         """Replaces the keys of this node, as a step of a rotation."""
-        self._native.set_keys(keys)
+        self._native.set_keys(_text(keys))
 
     def _start_leave(self) -> _althing.Call[object]:
         _joined.discard(self._native)
@@ -92,7 +93,7 @@ class GossipBase:
 class RemoteBase:
     """The address and the keys of a node in another process."""
 
-    def __init__(self, address: str, *, keys: str | None = None, timeout: Duration = 5) -> None:
+    def __init__(self, address: str, *, keys: Keys | None = None, timeout: Duration = 5) -> None:
         self.address = address
         self._native = _althing.Remote(address, _keys(keys), timeout)
 
@@ -100,23 +101,30 @@ class RemoteBase:
         return f"<Remote {self.address}>"
 
 
-def _keys(given: str | None) -> str | None:
+def _keys(given: Keys | None) -> str | None:
     """Returns the given keys, or those that the command would use."""
     if given is not None:
-        return given
+        return _text(given)
     text, file = (os.environ.get(it) for it in ["ALTHING_GOSSIP_KEY", "ALTHING_GOSSIP_KEY_FILE"])
     if text and file:
         raise InvalidInput("ALTHING_GOSSIP_KEY and ALTHING_GOSSIP_KEY_FILE are set (unset one)")
-    if not file:
-        return text or None
+    return _text(Path(file)) if file else text or None
+
+
+def _text(keys: Keys) -> str:
+    if isinstance(keys, str):
+        # Any long text is a valid key, and a path would be an easy one to guess.
+        if keys.endswith(".key") or os.path.isfile(keys):
+            raise InvalidInput("`keys` is the name of a file (pass a `Path` to read it)")
+        return keys
     try:
-        return Path(file).read_text("utf-8")
+        return Path(keys).read_text("utf-8")
     except OSError as error:
         reason = error.strerror
     except UnicodeError:
         reason = "it is not UTF-8"
-    # The path can be a key that was meant for the other variable.
-    raise InvalidInput(f"cannot read the file of ALTHING_GOSSIP_KEY_FILE: {reason}")
+    # The path can be a key that was meant as text.
+    raise InvalidInput(f"cannot read the key file: {reason}")
 
 
 # The hook of `_base` is older, so it runs later, and waits for these calls.

@@ -1,13 +1,16 @@
 """Sharing a file or folder among many machines."""
 
+import itertools
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Self, TypeAlias
 
 from . import _althing
-from ._base import Session
-from .errors import Aborted
+from ._base import Session, log
+from ._callables import finished
+from .errors import Aborted, Busy, InvalidInput
 from .records import Duration, Progress
 
 OnProgress: TypeAlias = Callable[[Progress], object] | None
@@ -28,14 +31,18 @@ class ShareBase:
         advertise = advertise or os.environ.get("ALTHING_SHARE_ADVERTISE") or None
         self._native = _althing.Share(session.connection, name, listen, advertise)
 
-    # The peer goes on in the background, while the program may change its working directory.
     def _start_serve(self, path: Location, versioned: bool) -> _althing.Call[_althing.Peer]:
-        return self._native.serve(Path(path).absolute(), versioned)
+        return self._native.serve(_absolute(path), versioned)
 
-    def _start_fetch(
+    def _start_fetches(
         self, folder: Location, replace: bool, wait: Duration
-    ) -> _althing.Call[_althing.Peer]:
-        return self._native.fetch(Path(folder).absolute(), replace, wait)
+    ) -> Iterator[_althing.Call[_althing.Peer]]:
+        """Starts a fetch, and another one whenever somebody else was filling the copy."""
+        folder = _absolute(folder)
+        for attempt in itertools.count():
+            if attempt == 5:
+                log.warning("another fetch of `%s` into %s is running; waiting", self.name, folder)
+            yield self._native.fetch(folder, replace, wait, min(attempt / 10, 2))
 
     def __repr__(self) -> str:
         return f"<Share {self.name!r}>"
@@ -71,7 +78,7 @@ class PeerBase:
         if copy:
             self.path, self.digest, self.files, self.bytes = copy
         if progress:
-            progress(self.progress())
+            finished(progress(self.progress()))
         return copy is not None
 
     def _start_close(self) -> _althing.Call[object]:
@@ -90,7 +97,7 @@ class Share(ShareBase):
         Args:
             path: A file or folder.
             versioned: The name is `NAME/DIGEST`, with `Peer.digest`. It never gets other content.
-            progress: It is called five times a second, and at the end.
+            progress: A plain function. It is called five times a second, and at the end.
         """
         return self._complete(self._start_serve(path, versioned), progress)
 
@@ -104,15 +111,19 @@ class Share(ShareBase):
     ) -> "Peer":
         """Returns when the content is in `folder`. It appears there whole, or not at all.
 
-        A fetch that has stopped continues with the pieces that it has.
+        A fetch that has stopped continues with the pieces that it has. One that another process
+        runs for the same folder is waited for.
 
         Args:
             folder: The copy is in it, under the source's name for the file or folder.
             replace: Other content under that name is replaced, and is no error.
             wait: The time without a new piece after which the fetch raises `Unreachable`.
-            progress: It is called five times a second, and at the end.
+            progress: A plain function. It is called five times a second, and at the end.
         """
-        return self._complete(self._start_fetch(folder, replace, wait), progress)
+        fetches = self._start_fetches(folder, replace, wait)
+        while True:
+            with suppress(Busy):
+                return self._complete(next(fetches), progress)
 
     def delete(self) -> None:
         """Removes the name from the engine. A source that still runs writes it again."""
@@ -137,7 +148,7 @@ class Peer(PeerBase):
         return self._native.unneeded(wait).wait()
 
     def wait(self) -> None:
-        """Blocks until the peer is closed. Raises if it stops by itself, as when files change."""
+        """Blocks until the peer is closed. Raises if a piece that is asked for has changed."""
         self._native.ended().wait()
 
     def close(self) -> None:
@@ -149,3 +160,10 @@ class Peer(PeerBase):
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+def _absolute(path: Location) -> Path:
+    """A peer goes on in the background, while the program may change its working directory."""
+    if not os.fspath(path):
+        raise InvalidInput("the path is empty (write `.` for the working directory)")
+    return Path(path).absolute()

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Self
 
 from ._base import iterate
-from ._gossip import GossipBase, RemoteBase, start_join
+from ._gossip import GossipBase, Keys, RemoteBase, start_join
 from .records import Duration, GossipEvent, GossipMember
 
 __all__ = ["Gossip", "Remote", "join"]
@@ -20,7 +20,7 @@ def join(
     *,
     seeds: str | Iterable[str] | None = None,
     tags: Mapping[str, str] | None = None,
-    keys: str | None = None,
+    keys: Keys | None = None,
     advertise: str | None = None,
     probe_interval: Duration = 1,
 ) -> "Gossip":
@@ -33,8 +33,8 @@ def join(
         listen: The `HOST:PORT` for both TCP and UDP. The port 0 stands for a free one.
         seeds: The `HOST:PORT` of nodes to join. The default is the variable `ALTHING_GOSSIP_SEED`.
         tags: What this node publishes, up to 512 bytes.
-        keys: The text of a key file. The default is `ALTHING_GOSSIP_KEY`, or the file that
-            `ALTHING_GOSSIP_KEY_FILE` names. A node without any stays on loopback.
+        keys: Their text, or a `Path` to it. The default is `ALTHING_GOSSIP_KEY`, or the file
+            of `ALTHING_GOSSIP_KEY_FILE`. A node without any stays on loopback.
         advertise: The `HOST:PORT` at which others reach this node, as behind a port mapping.
         probe_interval: A silent member has failed after about seven of them.
 

@@ -4,6 +4,8 @@ A cancelled wait leaves nothing behind. A cancelled write or release still finis
 exceptions are those of `althing`.
 """
 
+from . import gossip as gossip
+from . import outbox as outbox
 from ._client import Client, connect
 from ._keys import Keys
 from ._locks import Guard, Lock, ReadWriteLock

@@ -1,9 +1,11 @@
 """Sharing a file or folder among many machines."""
 
+from contextlib import suppress
 from typing import Self
 
 from .. import _althing
 from .._share import PROGRESS_INTERVAL, Location, OnProgress, PeerBase, ShareBase
+from ..errors import Busy
 from ..records import Duration
 from . import _loop
 
@@ -26,7 +28,10 @@ class Share(ShareBase):
         progress: OnProgress = None,
     ) -> "Peer":
         """Returns when the content is in `folder`. It appears there whole, or not at all."""
-        return await self._complete(self._start_fetch(folder, replace, wait), progress)
+        fetches = self._start_fetches(folder, replace, wait)
+        while True:
+            with suppress(Busy):
+                return await self._complete(next(fetches), progress)
 
     async def delete(self) -> None:
         """Removes the name from the engine. A source that still runs writes it again."""
@@ -52,7 +57,7 @@ class Peer(PeerBase):
         return await _loop.wait(self._native.unneeded(wait))
 
     async def wait(self) -> None:
-        """Waits until the peer is closed. Raises if it stops by itself, as when files change."""
+        """Waits until the peer is closed. Raises if a piece that is asked for has changed."""
         await _loop.wait(self._native.ended())
 
     async def close(self) -> None:

@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Iterable, Mapping
 from typing import Self
 
-from .._gossip import GossipBase, RemoteBase, start_join
+from .._gossip import GossipBase, Keys, RemoteBase, start_join
 from ..records import Duration, GossipEvent, GossipMember
 from . import _loop
 
@@ -16,7 +16,7 @@ async def join(
     *,
     seeds: str | Iterable[str] | None = None,
     tags: Mapping[str, str] | None = None,
-    keys: str | None = None,
+    keys: Keys | None = None,
     advertise: str | None = None,
     probe_interval: Duration = 1,
 ) -> "Gossip":
