@@ -34,16 +34,19 @@ enum Check {
     Space,
     /// No CORRUPT alarm is active.
     Corruption,
+    /// The node votes.
+    NonLearner,
 }
 
 /// The liveness checks. A restart would not fix a failure of any other check.
 const LIVENESS_CHECKS: &[Check] = &[Check::SerializableRead];
+/// As in etcd, a full store is ready, because somebody must reach it to delete and compact.
 const READINESS_CHECKS: &[Check] = &[
     Check::Storage,
     Check::SerializableRead,
     Check::LinearizableRead,
-    Check::Space,
     Check::Corruption,
+    Check::NonLearner,
 ];
 
 impl Check {
@@ -54,6 +57,7 @@ impl Check {
             Self::LinearizableRead => "linearizable_read",
             Self::Space => "space",
             Self::Corruption => "data_corruption",
+            Self::NonLearner => "non_learner",
         }
     }
 
@@ -84,6 +88,10 @@ impl Check {
                 Err("the CORRUPT alarm is active: the members' data differs".to_owned())
             }
             Self::Corruption => Ok(()),
+            Self::NonLearner if api.handle.status().is_learner => {
+                Err("not supported for learner".to_owned())
+            }
+            Self::NonLearner => Ok(()),
         }
     }
 }
@@ -101,7 +109,7 @@ async fn livez_check(State(api): State<Api>, Path(name): Path<String>) -> Respon
 }
 
 async fn readyz_check(State(api): State<Api>, Path(name): Path<String>) -> Response {
-    run_named_check("readyz", READINESS_CHECKS, &api, &name).await
+    run_named_check("readyz", &[READINESS_CHECKS, &[Check::Space]].concat(), &api, &name).await
 }
 
 async fn run_named_check(page: &str, checks: &[Check], api: &Api, name: &str) -> Response {

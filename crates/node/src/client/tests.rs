@@ -91,6 +91,10 @@ impl Server {
 
     /// Posts JSON on a new connection and returns the response head and body.
     async fn post(&self, path: &str, body: &str) -> String {
+        read_to_end(self.start_post(path, body).await).await
+    }
+
+    async fn start_post(&self, path: &str, body: &str) -> TcpStream {
         let mut stream = self.connect().await;
         let request = format!(
             "POST {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\
@@ -98,7 +102,7 @@ impl Server {
             body.len()
         );
         stream.write_all(request.as_bytes()).await.expect("the server reads");
-        read_to_end(stream).await
+        stream
     }
 
     async fn get(&self, path: &str) -> String {
@@ -210,25 +214,36 @@ async fn an_oversized_request_never_reaches_the_driver() {
 }
 
 #[tokio::test]
-async fn a_full_store_fails_the_readiness_check() {
+async fn a_full_store_is_ready_but_not_healthy() {
     let server = Server::start(Limits::default()).await;
     assert!(server.get("/health").await.contains("RAFT NO LEADER"), "the fake has no leader");
-    assert!(server.get("/readyz").await.starts_with("HTTP/1.1 200"));
+    let response = server.get("/readyz").await;
+    assert!(response.contains("[-]non_learner failed"), "the fake is no voter: {response}");
+    assert!(server.get("/readyz/space").await.starts_with("HTTP/1.1 200"));
     // The quota is a mebibyte.
     let value = "AAAA".repeat((1 << 20) / 3 - 500);
     server.post("/v3/kv/put", &format!(r#"{{"key":"YQ==","value":"{value}"}}"#)).await;
     let response = server.post("/v3/kv/put", r#"{"key":"YQ==","value":"YQ=="}"#).await;
     assert!(response.starts_with("HTTP/1.1 200"), "there is still room for a little: {response}");
     while server.post("/v3/kv/put", r#"{"key":"YQ=="}"#).await.starts_with("HTTP/1.1 200") {}
-    let response = server.get("/readyz?verbose").await;
-    assert!(response.starts_with("HTTP/1.1 503"), "{response}");
-    assert!(
-        response.contains("[-]space failed: ") && response.contains("[+]storage ok"),
-        "{response}"
-    );
+    let response = server.get("/readyz?verbose&exclude=non_learner").await;
+    assert!(response.starts_with("HTTP/1.1 200") && response.contains("[+]storage"), "{response}");
+    assert!(server.get("/readyz/space").await.contains("[-]space failed: "));
     assert!(server.get("/health").await.contains("ALARM NOSPACE"));
     assert!(server.post("/v3/maintenance/alarm", "{}").await.contains("NOSPACE"));
     assert!(server.get("/livez").await.starts_with("HTTP/1.1 200"), "a restart would not help");
+}
+
+#[tokio::test]
+async fn a_watch_from_a_negative_revision_is_cancelled() {
+    let server = Server::start(Limits::default()).await;
+    let request = r#"{"create_request":{"key":"YQ==","start_revision":-1}}"#;
+    let (mut stream, mut response) = (server.start_post("/v3/watch", request).await, String::new());
+    // The stream stays open, and each of its messages is one line.
+    while !response.ends_with("}\n") {
+        response.push(stream.read_u8().await.expect("a message").into());
+    }
+    assert!(response.contains("required revision has been compacted"), "{response}");
 }
 
 /// Clients check the HTTP status of a stream, not the error in its body.

@@ -181,6 +181,9 @@ impl WatchStreamState {
         let id = request.watch_id;
         let limit = self.api.limits.watches_per_stream;
         let options = match WatchOptions::from_request(request) {
+            _ if request.start_revision < 0 => {
+                Err("etcdserver: mvcc: required revision has been compacted")
+            }
             None => Err("mvcc: watcher range is empty"),
             _ if id != 0 && self.watchers.contains_key(&id) => {
                 Err("mvcc: duplicate watch ID provided on the WatchStream")
@@ -230,7 +233,7 @@ impl WatchStreamState {
         let subscription =
             self.api.handle.watches.subscribe(&options.filter.range, id, &self.mailbox);
         let revision = self.revision();
-        let next = if start == 0 { revision + 1 } else { start.max(0) };
+        let next = if start == 0 { revision + 1 } else { start };
         self.watchers.insert(id, Watcher::new(options, next, subscription));
         self.api.handle.metrics.watchers.increment();
         let created = pb::WatchResponse { created: true, ..self.response(id, revision) };
