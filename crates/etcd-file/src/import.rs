@@ -87,6 +87,11 @@ impl Database {
             let (mod_revision, sub, is_delete) = parse_revision_key(key).ok_or(INVALID_RECORD)?;
             // A delete has its revision only in the bucket's key.
             let kv = mvccpb::KeyValue { mod_revision, ..decode(value)? };
+            // A restore with `--bump-revision` leaves a record without a key, at its revision.
+            if kv.key.is_empty() {
+                importer.advance_to(mod_revision);
+                return Ok(());
+            }
             Ok(importer.push(stored_write(&kv, sub, is_delete))?)
         })?;
         Ok(importer)

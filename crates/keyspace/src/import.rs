@@ -125,6 +125,11 @@ impl Importer {
         Ok(())
     }
 
+    /// Raises the revision of the store without a write.
+    pub fn advance_to(&mut self, revision: i64) {
+        self.keyspace.state.revision = self.keyspace.state.revision.max(revision);
+    }
+
     /// Follows a compaction of the source. Ignores a revision that is compacted or not yet written.
     pub fn compact(&mut self, revision: i64) {
         if self.keyspace.compact(revision).is_ok() {
