@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use althing_etcd_api::etcdserverpb as pb;
 use althing_etcd_api::mvccpb::event::EventType;
-use althing_etcd_client::require_leader;
+use althing_etcd_client::{Reason, require_leader};
 use althing_etcd_file::{Database, stored_write};
 use althing_keyspace::{AuthState, Importer, InvalidHistory};
 use althing_node::backup::{Backup, BackupFormat};
@@ -185,6 +185,8 @@ async fn watch_from(
             .watch(requests)
             .await
     };
+    // etcd reports an expired token only inside the stream. Another call renews it.
+    source::revision(client).await?;
     client.call(Effect::Read, watch).await
 }
 
@@ -194,6 +196,11 @@ fn watch_failure(ended: Result<Option<pb::WatchResponse>, tonic::Status>) -> Fai
         Ok(Some(response)) if response.compact_revision > 0 => {
             Failure::new(Kind::Other, "etcd compacted writes that the import has not read yet")
                 .hint("run the import again, and let etcd keep more history meanwhile")
+        }
+        Ok(Some(response))
+            if Reason::of(&tonic::Status::unknown(&response.cancel_reason)).needs_new_token() =>
+        {
+            interrupted.cause(response.cancel_reason)
         }
         Ok(Some(response)) => {
             Failure::new(Kind::Other, "etcd cancelled the watch").cause(response.cancel_reason)
