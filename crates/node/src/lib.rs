@@ -69,7 +69,7 @@ pub use offline_backup::{OfflineBackupError, backup_offline};
 pub use peers::OtherProtocol;
 pub use retention::Retention;
 pub use settings::{MemberAddress, Settings, SettingsError};
-pub use tls::{TlsError, TlsFiles, TlsPolicy};
+pub use tls::{TlsError, TlsFiles, TlsPolicy, tls_problems};
 
 #[cfg(test)]
 mod tests {

@@ -26,7 +26,7 @@ use super::rewind::Rewind;
 use super::{CertificateName, Limits, Services};
 use crate::connection_limit::{ConnectionLimiter, Slot};
 use crate::listener_set::{Accepted, ListenerSet};
-use crate::tls::{ClientTls, ReloadingTls, Stream, certificate_common_name};
+use crate::tls::{ClientTls, ReloadingTls, Stream, certificate_common_name, log_failed_handshake};
 
 /// Serves clients until `shutdown` resolves, then waits for requests in flight.
 ///
@@ -213,9 +213,10 @@ impl Server {
     }
 
     async fn tls_handshake(&self, tls: &ClientTls, stream: TcpStream) -> io::Result<Stream> {
+        let from = stream.peer_addr().ok();
         match timeout(self.limits.handshake_timeout, accept_tls(tls, stream)).await {
             Ok(Ok(stream)) => return Ok(Either::Right(Box::new(stream.into()))),
-            Ok(Err(error)) => tracing::debug!("TLS handshake with a client failed: {error}"),
+            Ok(Err(error)) => log_failed_handshake("client", from, &error),
             Err(_) => tracing::debug!("TLS handshake with a client timed out"),
         }
         self.services.handle.metrics.client_handshakes_failed.increment();

@@ -29,7 +29,7 @@ use crate::members::MembershipView;
 use crate::peer_positions::PeerPositionTracker;
 use crate::probes::Probe;
 use crate::settings::name_id;
-use crate::tls::{Stream, certificate_allows_server_auth};
+use crate::tls::{Stream, certificate_allows_server_auth, log_failed_handshake};
 
 /// Maximum time for a new connection to complete TLS and send its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -284,7 +284,10 @@ impl<M: Message> Acceptor<M> {
 
 pub(super) async fn accept_tls(tls: &Tls, stream: TcpStream) -> io::Result<Stream> {
     let Some(tls) = tls else { return Ok(Either::Left(stream)) };
-    let stream = Either::Right(Box::new(tls.get().acceptor.accept(stream).await?.into()));
+    let from = stream.peer_addr().ok();
+    let accepted = tls.get().acceptor.accept(stream).await;
+    let stream = accepted.inspect_err(|error| log_failed_handshake("peer", from, error))?;
+    let stream = Either::Right(Box::new(stream.into()));
     if !certificate_allows_server_auth(&stream) {
         tracing::warn!("rejected a peer that presented a client certificate");
         return Err(io::ErrorKind::PermissionDenied.into());

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use althing_core::NodeId;
 use althing_core::codec::DecodeError;
 use parking_lot::Mutex;
-use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::net::TcpStream;
@@ -26,7 +25,7 @@ use crate::driver::Event;
 use crate::handle::Handle;
 use crate::members::MembershipView;
 use crate::metrics::PeerTraffic;
-use crate::tls::Stream;
+use crate::tls::{Stream, server_name};
 
 /// Maximum time to connect to a peer and complete the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -289,9 +288,7 @@ async fn open_connection(
 
 async fn connect_tls(tls: &Tls, address: &str, stream: TcpStream) -> Result<Stream, String> {
     let Some(tls) = tls else { return Ok(Either::Left(stream)) };
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-    let name = ServerName::try_from(host).map_err(|error| error.to_string())?;
+    let name = server_name(address).map_err(|error| error.to_string())?;
     let dialled = tls.get().connector.connect(name, stream).await;
     let stream = dialled.map_err(|error| format!("TLS handshake failed: {error}"))?;
     Ok(Either::Right(Box::new(stream.into())))

@@ -5,14 +5,16 @@
 
 mod pem_files;
 mod policy;
+mod refusal;
 mod reload;
-mod revocation;
 #[cfg(test)]
 mod tests;
+mod verifier;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use rustls_pki_types::{InvalidDnsNameError, ServerName};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsStream;
@@ -22,10 +24,14 @@ use x509_parser::prelude::FromDer as _;
 
 pub use pem_files::TlsError;
 pub use policy::TlsPolicy;
+pub(crate) use refusal::log_failed_handshake;
 pub(crate) use reload::{ClientTls, PeerTls, ReloadingTls};
 
+use self::pem_files::PemFiles;
+use self::refusal::explain;
 use crate::handle::Shared;
 use crate::settings::Settings;
+use crate::tokens::unix_seconds;
 
 /// A plain or TLS connection.
 pub(crate) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
@@ -42,6 +48,36 @@ pub struct TlsFiles {
     pub authorities: Option<PathBuf>,
     /// Certificate revocation lists (CRLs). Listed certificates are rejected.
     pub revoked: Option<PathBuf>,
+}
+
+/// Describes each fault of the TLS files that would stop the node, or keep others from it.
+///
+/// Members are taken to share one CA file, so this node verifies its own peer certificate.
+pub fn tls_problems(settings: &Settings) -> Vec<String> {
+    let (policy, mut problems) = (&settings.tls_policy, Vec::new());
+    for (files, is_peer) in [(&settings.client_tls, false), (&settings.peer_tls, true)] {
+        let Some(files) = files else { continue };
+        let has_peers = settings.members.len() != 1 || settings.expects_peers;
+        let checked = PemFiles::read(files, policy).and_then(|contents| {
+            contents.server_config(&[])?;
+            let is_expired = contents.not_after().is_some_and(|it| it < unix_seconds() as i64);
+            Ok(match is_peer && has_peers {
+                _ if is_expired => Some("it has expired; renew it".to_owned()),
+                true => contents.peer_refusal(&settings.advertise_peer)?.as_ref().map(explain),
+                false => None,
+            })
+        });
+        let refused = |why| format!("others would refuse {}: {why}", files.certificate.display());
+        problems.extend(checked.map_or_else(|error| Some(error.to_string()), |it| it.map(refused)));
+    }
+    problems.dedup();
+    problems
+}
+
+/// Returns the name that the certificate of the node at `HOST:PORT` must have.
+pub(crate) fn server_name(address: &str) -> Result<ServerName<'static>, InvalidDnsNameError> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_start_matches('[').trim_end_matches(']').to_owned().try_into()
 }
 
 /// Returns the common name of the other side's verified certificate, if it has one.

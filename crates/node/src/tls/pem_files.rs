@@ -4,16 +4,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
 
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 
-use super::revocation::RevocationVerifier;
-use super::{TlsFiles, TlsPolicy};
+use super::verifier::Verifier;
+use super::{TlsFiles, TlsPolicy, server_name};
 use crate::pem::{self, PemError};
 
 /// An error from loading TLS files.
@@ -102,16 +104,9 @@ impl PemFiles {
         let builder = builder
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions");
-        let builder = match (&self.authorities, &self.files.authorities) {
-            (Some(pem), Some(path)) => {
-                let roots = Arc::new(roots(pem, path)?);
-                let verifier =
-                    WebPkiClientVerifier::builder_with_provider(roots, crypto_provider())
-                        .build()
-                        .expect("there is at least one root");
-                builder.with_client_cert_verifier(self.with_revocation(verifier)?)
-            }
-            _ => builder.with_no_client_auth(),
+        let builder = match self.authorities {
+            Some(_) => builder.with_client_cert_verifier(self.client_verifier()?),
+            None => builder.with_no_client_auth(),
         };
         let mut config = builder
             .with_single_cert(self.chain()?, self.key()?)
@@ -123,22 +118,27 @@ impl PemFiles {
     /// Builds the configuration for dialing peers. It verifies the peer's name against the CAs and
     /// presents this node's certificate.
     pub(super) fn peer_client_config(&self) -> Result<ClientConfig, TlsError> {
-        let (Some(pem), Some(path)) = (&self.authorities, &self.files.authorities) else {
-            return Err(TlsError::NoAuthorities);
-        };
-        let roots = Arc::new(roots(pem, path)?);
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots, crypto_provider())
-            .build()
-            .expect("there is at least one root");
+        let verifier = self.server_verifier()?;
         let builder = ClientConfig::builder_with_provider(self.policy.crypto_provider()?);
         let builder = builder
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions");
         builder
             .dangerous()
-            .with_custom_certificate_verifier(self.with_revocation(verifier)?)
+            .with_custom_certificate_verifier(verifier)
             .with_client_auth_cert(self.chain()?, self.key()?)
             .map_err(|error| self.key_mismatch_error(error))
+    }
+
+    /// Returns why a member with these CAs would refuse this certificate at `HOST:PORT`.
+    pub(super) fn peer_refusal(&self, address: &str) -> Result<Option<rustls::Error>, TlsError> {
+        let (chain, now) = (self.chain()?, UnixTime::now());
+        let (leaf, rest) = chain.split_first().expect("a file has a certificate");
+        let (as_client, as_server) = (self.client_verifier()?, self.server_verifier()?);
+        let as_server = server_name(address)
+            .map_err(|_| rustls::CertificateError::NotValidForName.into())
+            .and_then(|name| as_server.verify_server_cert(leaf, rest, &name, &[], now));
+        Ok(as_server.and_then(|_| as_client.verify_client_cert(leaf, rest, now)).err())
     }
 
     /// Returns the certificate's expiry in Unix seconds, or `None` if it cannot be parsed.
@@ -172,16 +172,31 @@ impl PemFiles {
         }
     }
 
-    fn with_revocation<V: ?Sized>(
+    fn client_verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+        Ok(self.verifier(|roots| {
+            WebPkiClientVerifier::builder_with_provider(roots, crypto_provider()).build()
+        })?)
+    }
+
+    fn server_verifier(&self) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+        Ok(self.verifier(|roots| {
+            WebPkiServerVerifier::builder_with_provider(roots, crypto_provider()).build()
+        })?)
+    }
+
+    fn verifier<V: ?Sized>(
         &self,
-        verifier: Arc<V>,
-    ) -> Result<Arc<RevocationVerifier<V>>, TlsError> {
-        RevocationVerifier::new(verifier, &self.revocation_lists()?).map(Arc::new).map_err(
-            |error| {
-                let path = self.files.revoked.clone().unwrap_or_default();
-                TlsError::Revoked { path, error: error.into() }
-            },
-        )
+        build: impl FnOnce(Arc<RootCertStore>) -> Result<Arc<V>, VerifierBuilderError>,
+    ) -> Result<Arc<Verifier<V>>, TlsError> {
+        let (Some(pem), Some(path)) = (&self.authorities, &self.files.authorities) else {
+            return Err(TlsError::NoAuthorities);
+        };
+        let trusted = certificates(pem, path)?;
+        let inner = build(Arc::new(roots(&trusted, path)?)).expect("there is at least one root");
+        Verifier::new(inner, trusted, &self.revocation_lists()?).map(Arc::new).map_err(|error| {
+            let path = self.files.revoked.clone().unwrap_or_default();
+            TlsError::Revoked { path, error: error.into() }
+        })
     }
 }
 
@@ -193,11 +208,11 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     std::fs::read(path).map_err(|error| TlsError::Read { path: pem::redacted_path(path), error })
 }
 
-fn roots(pem: &[u8], path: &Path) -> Result<RootCertStore, TlsError> {
+fn roots(trusted: &[CertificateDer<'static>], path: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(pem, path)? {
+    for certificate in trusted {
         roots
-            .add(certificate)
+            .add(certificate.clone())
             .map_err(|error| TlsError::Authority { path: path.to_owned(), error })?;
     }
     Ok(roots)

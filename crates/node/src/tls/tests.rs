@@ -333,3 +333,30 @@ async fn revocation_lists_reject_only_the_certificates_they_name() {
         assert_eq!(can_connect(&checking, &member).await, is_accepted, "as a server: {case}");
     }
 }
+
+#[tokio::test]
+async fn a_certificate_of_the_ca_file_identifies_its_holder() {
+    let open = |change: fn(&mut CertificateParams)| {
+        let (folder, key) = (folder(), KeyPair::generate().expect("randomness"));
+        let mut params = CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        change(&mut params);
+        let files = files(folder.path(), &authority());
+        let files = TlsFiles { authorities: Some(files.certificate.clone()), ..files };
+        let certificate = params.self_signed(&key).expect("signing succeeds");
+        fs::write(&files.certificate, certificate.pem()).expect("writable");
+        fs::write(&files.key, key.serialize_pem()).expect("writable");
+        ReloadingTls::<PeerTls>::open(files).expect("valid files")
+    };
+    let (shared, other) = (open(|_| {}), open(|_| {}));
+    assert!(can_connect(&shared, &shared).await);
+    assert!(!can_connect(&shared, &other).await);
+    for unfit in [
+        open(|it| it.not_after = rcgen::date_time_ymd(2001, 1, 1)),
+        open(|it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]),
+        open(|it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth]),
+        open(|it| it.subject_alt_names.clear()),
+    ] {
+        assert!(!can_connect(&unfit, &unfit).await);
+    }
+}

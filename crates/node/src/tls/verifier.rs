@@ -1,5 +1,9 @@
-//! Rejects exactly the certificates that the revocation lists name.
+//! Adds two rules to the verifiers of rustls.
 //!
+//! A certificate of the CA file identifies its holder, as in Go. rustls refuses any CA as a leaf,
+//! and `openssl req -x509` makes one. Whoever has its key could issue any certificate anyway.
+//!
+//! Exactly the certificates that the revocation lists name are rejected.
 //! The check in rustls does not fit. It reads only the first list of each issuer. It also rejects
 //! every certificate of a second authority with the same name, which exists during a key rotation.
 //! List signatures are not verified here: the file is as trusted as the file of authorities.
@@ -8,26 +12,32 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::verify_server_name;
+use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertRevocationListError, CertificateError, DigitallySignedStruct, DistinguishedName, Error,
     SignatureScheme,
 };
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
+use x509_parser::extensions::ExtendedKeyUsage;
 use x509_parser::num_bigint::BigUint;
+use x509_parser::time::ASN1Time;
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
-/// Adds the revocation check to a certificate verifier.
+/// A certificate verifier with those rules.
 #[derive(Debug)]
-pub(super) struct RevocationVerifier<V: ?Sized> {
+pub(super) struct Verifier<V: ?Sized> {
     inner: Arc<V>,
+    trusted: Vec<CertificateDer<'static>>,
     /// Revoked serial numbers by issuer name.
     revoked: HashMap<String, HashSet<BigUint>>,
 }
 
-impl<V: ?Sized> RevocationVerifier<V> {
+impl<V: ?Sized> Verifier<V> {
     pub(super) fn new(
         inner: Arc<V>,
+        trusted: Vec<CertificateDer<'static>>,
         lists: &[CertificateRevocationListDer<'_>],
     ) -> Result<Self, CertRevocationListError> {
         let mut revoked = HashMap::<_, HashSet<_>>::new();
@@ -37,7 +47,24 @@ impl<V: ?Sized> RevocationVerifier<V> {
             let serials = list.iter_revoked_certificates().map(|entry| entry.serial().clone());
             revoked.entry(list.issuer().to_string()).or_default().extend(serials);
         }
-        Ok(Self { inner, revoked })
+        Ok(Self { inner, trusted, revoked })
+    }
+
+    /// Whether the CA file has `leaf` itself, and it is valid now and for this use.
+    fn is_trusted_itself(
+        &self,
+        leaf: &CertificateDer<'_>,
+        now: UnixTime,
+        is_allowed: fn(&ExtendedKeyUsage<'_>) -> bool,
+    ) -> bool {
+        let is_valid = || {
+            let (_, certificate) = parse_x509_certificate(leaf).ok()?;
+            let now = ASN1Time::from_timestamp(now.as_secs().try_into().ok()?).ok()?;
+            let usage = certificate.extended_key_usage().ok()?;
+            let has_use = usage.is_none_or(|it| it.value.any || is_allowed(it.value));
+            Some(certificate.validity().is_valid_at(now) && has_use)
+        };
+        self.trusted.iter().any(|it| it[..] == leaf[..]) && is_valid() == Some(true)
     }
 
     fn reject_revoked(
@@ -60,16 +87,18 @@ impl<V: ?Sized> RevocationVerifier<V> {
     }
 }
 
-impl ClientCertVerifier for RevocationVerifier<dyn ClientCertVerifier> {
+impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
     fn verify_client_cert(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.inner.verify_client_cert(leaf, intermediates, now)?;
+        if !self.is_trusted_itself(leaf, now, |usage| usage.client_auth) {
+            self.inner.verify_client_cert(leaf, intermediates, now)?;
+        }
         self.reject_revoked(leaf, intermediates)?;
-        Ok(verified)
+        Ok(ClientCertVerified::assertion())
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
@@ -99,7 +128,7 @@ impl ClientCertVerifier for RevocationVerifier<dyn ClientCertVerifier> {
     }
 }
 
-impl<V: ServerCertVerifier> ServerCertVerifier for RevocationVerifier<V> {
+impl<V: ServerCertVerifier> ServerCertVerifier for Verifier<V> {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -108,9 +137,13 @@ impl<V: ServerCertVerifier> ServerCertVerifier for RevocationVerifier<V> {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified = self.inner.verify_server_cert(leaf, intermediates, name, ocsp, now)?;
+        if self.is_trusted_itself(leaf, now, |usage| usage.server_auth) {
+            verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
+        } else {
+            self.inner.verify_server_cert(leaf, intermediates, name, ocsp, now)?;
+        }
         self.reject_revoked(leaf, intermediates)?;
-        Ok(verified)
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
