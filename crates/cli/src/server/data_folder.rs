@@ -1,9 +1,16 @@
-//! Keeps a node from serving an empty or outdated store in etcd's data folder.
+//! Keeps a node from serving an empty or outdated store in etcd's data folder, or one that it
+//! cannot write.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 
 use althing_node::Settings;
+use rustix::fs::{Access, access};
+use rustix::process::geteuid;
 
 use super::handover::{holds_etcd_data, reject_outdated_import};
 use crate::failure::{Failure, Kind};
+use crate::output::warn;
 
 /// Fails if the data folder holds data of etcd that was not imported.
 pub(crate) fn reject_unimported_data(settings: &Settings) -> Result<(), Failure> {
@@ -38,6 +45,21 @@ pub(crate) fn reject_unimported_data(settings: &Settings) -> Result<(), Failure>
     Err(Failure::new(Kind::Other, format!("{} holds etcd's data", data.display()))
         .cause("it has not been imported, so this node would start with an empty store")
         .hint(hint))
+}
+
+/// Fails if this user can neither write to the folder nor create it. It changes nothing.
+pub(crate) fn check_rights(data: &Path) -> Result<(), Failure> {
+    let data = Path::new(".").join(data);
+    let existing = data.ancestors().find(|it| it.exists()).unwrap_or(&data);
+    let owner = data.metadata().map(|it| it.uid());
+    if geteuid().is_root() && owner.is_ok_and(|user| user != 0) {
+        warn("root has every right; run this as the owner of the data folder to check the rights");
+    }
+    access(existing, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
+        Failure::new(Kind::Other, format!("cannot write to {}", existing.display()))
+            .cause(error)
+            .hint("run this as the user of the service, and give that user the folder")
+    })
 }
 
 /// Quotes a word for a POSIX shell if it needs that.

@@ -29,16 +29,22 @@ pub(crate) struct Handover {
 impl Handover {
     /// Call this before reading the source, so that a write during the import counts as later.
     pub(crate) fn begin(data: &Path) -> Result<Self, Failure> {
-        if holds_etcd_data(data) && althing_node::has_data(data) {
-            return Err(Failure::new(Kind::Other, "the data folder is not empty")
-                .cause(format!("{} holds an earlier import beside etcd's data", data.display()))
-                .hint(CHOICE_HINT));
-        }
+        Self::reject_earlier_import(data)?;
         let position = match holds_etcd_data(data) {
             true => Position::of(data).map_err(|error| unreadable(data, &error))?,
             false => Position::default(),
         };
         Ok(Self { data: data.to_owned(), position })
+    }
+
+    /// Fails if both programs have data in the folder.
+    pub(crate) fn reject_earlier_import(data: &Path) -> Result<(), Failure> {
+        if holds_etcd_data(data) && althing_node::has_data(data) {
+            return Err(Failure::new(Kind::Other, "the data folder is not empty")
+                .cause(format!("{} holds an earlier import beside etcd's data", data.display()))
+                .hint(CHOICE_HINT));
+        }
+        Ok(())
     }
 
     /// Fails if `backup`, which came from `source`, lacks a change that etcd has in this folder.
@@ -103,7 +109,7 @@ impl Handover {
 }
 
 /// Returns whether etcd has run on the folder.
-pub(super) fn holds_etcd_data(data: &Path) -> bool {
+pub(crate) fn holds_etcd_data(data: &Path) -> bool {
     ["member/snap/db", "member/wal"].iter().any(|path| data.join(path).exists())
 }
 

@@ -15,9 +15,9 @@ use althing_node::{
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::timeout;
 
-pub(crate) use self::data_folder::reject_unimported_data;
+pub(crate) use self::data_folder::{check_rights, reject_unimported_data};
 pub(crate) use self::failure::node_failure;
-pub(crate) use self::handover::Handover;
+pub(crate) use self::handover::{Handover, holds_etcd_data};
 use self::systemd::Readiness;
 use crate::client::Address;
 use crate::failure::{Failure, Kind};

@@ -299,6 +299,62 @@ fn tls_follows_the_scheme_and_etcds_restrictions() {
 }
 
 #[test]
+fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
+    const TEST: &str = "a_certificate_that_etcd_accepts_is_accepted_or_explained";
+    let Some(curl) = tool(TEST, "curl", "curl") else { return };
+    let Some(openssl) = tool(TEST, "openssl", "openssl") else { return };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let inside = |mut command: Command, arguments: &str| {
+        command.current_dir(&folder);
+        run(command, arguments)
+    };
+    let key = |name: &str| {
+        format!("-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout {name}.key -subj /CN=a")
+    };
+    let name = "subjectAltName=IP:127.0.0.1";
+    fs::write(folder.path().join("name"), name).expect("writable");
+    fs::write(folder.path().join("any"), format!("{name}\nextendedKeyUsage=anyExtendedKeyUsage"))
+        .expect("writable");
+    let openssl = |words: &str| inside(Command::new(&openssl), words).expect(words);
+    openssl(&format!("req -x509 {} -out ca.crt -addext {name}", key("ca")));
+    let member = Member::new("n1", folder.path());
+    let (url, pki) = (format!("https://{}", member.endpoint()), folder.path().display());
+    let files = |port: &str, name: &str| {
+        let (own, ca) = (format!("{pki}/{name}"), format!("{pki}/ca.crt"));
+        format!(
+            "--{port}cert-file {own}.crt --{port}key-file {own}.key --{port}trusted-ca-file {ca}"
+        )
+    };
+    let flags = format!("--listen-client-urls {url} {}", files("", "ca"));
+    let server = start(folder.path(), althing_etcd(&member, &flags));
+    let get = |name: &str| {
+        let login = format!("--cacert ca.crt --cert {name}.crt --key {name}.key");
+        inside(Command::new(&curl), &format!("-fsS --noproxy * {login} {url}/version"))
+    };
+    let check = |name: &str, host: &str| {
+        let (own, other) = (format!("https://{host}:1"), "b=https://127.0.0.1:2");
+        let cluster =
+            format!("--name a --listen-peer-urls {own} --initial-cluster a={own},{other}");
+        inside(althing(), &format!("etcd --check {cluster} {}", files("peer-", name)))
+    };
+    get("ca").expect("the CA file has it");
+    check("ca", "127.0.0.1").expect("members can share it");
+    assert!(check("ca", "127.0.0.2").is_err_and(|it| it.contains("for another host")));
+    assert!(check("missing", "127.0.0.1").is_err_and(|it| it.contains("cannot read")));
+    for (name, options, reason) in
+        [("long", "-extfile name -sha512", "SHA-512"), ("any", "-extfile any", "key usage")]
+    {
+        openssl(&format!("req {} -out request", key(name)));
+        openssl(&format!(
+            "x509 -req -in request -CA ca.crt -CAkey ca.key -out {name}.crt {options}"
+        ));
+        get(name).expect_err(name);
+        wait_until("the log has the reason", || server.log().contains(reason));
+        assert!(check(name, "127.0.0.1").is_err_and(|it| it.contains(reason)), "{name}");
+    }
+}
+
+#[test]
 fn a_config_file_means_the_same_to_etcd_and_althing() {
     const TEST: &str = "a_config_file_means_the_same_to_etcd_and_althing";
     let (Some(etcd), Some(curl)) = (etcd_3_5(TEST, "etcd"), tool(TEST, "curl", "curl")) else {

@@ -67,7 +67,8 @@ async fn move_here_and_back(tools: Tools, keys: usize) {
     drop(followed);
     let status = succeeds(althing().args(["snapshot", "status", &path("back.db")]));
     assert!(stderr(&status).ends_with("in etcd: newcomer\n"), "{status:?}");
-    let (back, _etcd) = tools.restore_etcd(&path("back.db"), Member::new("back", folder.path()));
+    let (back, _etcd) =
+        tools.restore_etcd(&path("back.db"), Member::new("back", folder.path()), &[]);
     Contents::of(&back.endpoint()).await.assert_equals(&last);
     // etcd rebalances and splits the imported pages.
     let revision = (last.revision + 2).to_string();
@@ -189,6 +190,80 @@ fn a_snapshot_without_its_hash_needs_skip_hash_check() {
             assert!(stderr(&forced).contains("warning: the hash was not checked"), "{forced:?}");
         }
     }
+}
+
+#[test]
+fn a_store_from_a_bumped_restore_keeps_its_revision() {
+    let Some(tools) = Tools::of_3_5("a_store_from_a_bumped_restore") else { return };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let file = folder.path().join("etcd.db").display().to_string();
+    let (first, _etcd) = tools.start_etcd(Member::new("first", folder.path()));
+    tools.script(&first.endpoint(), &["put key value", &format!("snapshot save {file}")]);
+    let bump = ["--bump-revision=1000", "--mark-compacted"];
+    let (second, _etcd) = tools.restore_etcd(&file, Member::new("second", folder.path()), &bump);
+    tools.script(&second.endpoint(), &[&format!("snapshot save {file}")]);
+    for source in [file, format!("etcd://{}", second.endpoint())] {
+        let copy = import_and_start(&source, 1);
+        assert_eq!(tools.etcdctl(&copy.endpoints(), &["get", "--prefix", ""]), "key\nvalue\n");
+        let put = tools.etcdctl(&copy.endpoints(), &["put", "new", "1", "-w", "fields"]);
+        assert!(put.contains("\"Revision\" : 1003"), "{put}");
+    }
+}
+
+#[test]
+fn a_rehearsal_beside_a_running_etcd_changes_nothing() {
+    for tools in Tools::of_each_version("a_rehearsal_beside_a_running_etcd") {
+        let cluster = Cluster::plan(1, &[]);
+        let (member, _etcd) = tools.start_etcd(Member::clone(&cluster.servers[0]));
+        tools.etcdctl(&member.endpoint(), &["put", "key", &"x".repeat(120_000)]);
+        (0..9).for_each(|_| tools.script(&member.endpoint(), &["put key --ignore-value"]));
+        let check = || {
+            let mut command = althing_as_etcd(&member, &cluster.servers);
+            command.args(["--check", "--initial-cluster-state=existing"]);
+            command
+        };
+        succeeds(&mut check());
+        let refused = ["--enable-v2", "--auth-token=none", "--listen-metrics-urls=ftp://a:1"];
+        for flag in refused.map(|it| it.split('=').next().unwrap_or(it)) {
+            is_refused(check().args(refused), flag);
+        }
+        let dry_run = || {
+            let mut command = import(&format!("etcd://{}", member.endpoint()), &cluster, 0);
+            command.arg("--dry-run");
+            command
+        };
+        let advice = stderr(&succeeds(&mut dry_run()));
+        assert!(advice.contains("--quota-backend-bytes to at least 3145728"), "{advice}");
+        is_refused(dry_run().arg("--quota=1MiB"), "the keys exceed the quota");
+        assert_eq!(fs::read_dir(&member.data).expect("it exists").count(), 1, "only `member`");
+        fs::write(member.data.join("notes"), "").expect("writable");
+        is_refused(&mut dry_run(), "not empty");
+    }
+}
+
+#[test]
+fn a_follower_logs_in_again_when_its_watch_reconnects() {
+    let Some(tools) = Tools::of_3_5("a_follower_logs_in_again") else { return };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (member, mut etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
+    let endpoint = member.endpoint();
+    tools.script(&endpoint, &["user add root:a", "user grant-role root root", "auth enable"]);
+    let mut command = althing();
+    command.args(["import", &format!("etcd://{endpoint}"), "--user=root", "--timeout=60s"]);
+    command.env("ALTHING_PASSWORD", "a").arg("--follow").arg(folder.path().join("followed"));
+    let mut import = Node::new(folder.path(), "import", String::new(), command);
+    import.start();
+    let is_watching = |import: &Node| {
+        assert!(!import.log().contains("error:"), "{}", import.log());
+        let page = http_get(member.client, "/metrics");
+        page.is_some_and(|(_, page)| page.contains("\netcd_debugging_mvcc_watcher_total 1"))
+    };
+    wait_until("the import watches", || is_watching(&import));
+    // This ends the tokens of the user, and the restart ends the stream.
+    tools.script(&endpoint, &["auth disable --user=root:a", "auth enable"]);
+    etcd.kill();
+    etcd.start();
+    wait_until("the import watches again", || is_watching(&import));
 }
 
 #[test]
@@ -646,13 +721,13 @@ impl Tools {
         (member, node)
     }
 
-    fn restore_etcd(&self, file: &str, member: Member) -> (Member, Node) {
+    fn restore_etcd(&self, file: &str, member: Member, flags: &[&str]) -> (Member, Node) {
         // `status` runs bbolt's consistency check on every page.
         succeeds(etcd_tool(&self.etcdutl).args(["snapshot", "status", file]));
         let (name, peer) = (&member.name, format!("http://{}", member.peer_address()));
         let mut restore = etcd_tool(&self.etcdutl);
         restore.args(["snapshot", "restore", file, "--name", name, "--data-dir"]).arg(&member.data);
-        restore.args(["--initial-advertise-peer-urls", &peer]);
+        restore.args(["--initial-advertise-peer-urls", &peer]).args(flags);
         succeeds(restore.args(["--initial-cluster", &format!("{name}={peer}")]));
         self.start_etcd(member)
     }

@@ -12,18 +12,26 @@ use crate::server::reject_unimported_data;
 pub(super) const PEER_URL_DEFAULT: &str = "http://localhost:2380";
 
 /// Sets the cluster of `node`, whose name, data folder and peer TLS are already set.
-pub(super) fn configure(values: &Values, node: &mut Settings) -> Result<(), Failure> {
+pub(super) fn configure(
+    values: &Values,
+    node: &mut Settings,
+    awaits_import: bool,
+) -> Result<(), Failure> {
     let advertised = values.parse("initial-advertise-peer-urls", Url::parse_list)?;
     let advertised = advertised.map(|mut urls| urls.remove(0));
     let default = Url::parse(PEER_URL_DEFAULT).expect("the default is valid");
     let own = advertised.clone().unwrap_or_else(|| default.clone());
     node.advertise_peer = own.address.to_string();
     let name = node.name.clone();
+    if awaits_import {
+        // The import will name the members. The flags of one that has joined may list others.
+        node.members = vec![MemberAddress { name, peer: node.advertise_peer.clone() }];
+        node.expects_peers = !own.address.is_loopback() || lists_peers(values);
+        return Ok(());
+    }
     if load_from_data_folder(node)? {
         reject_unimported_data(node)?;
-        // As in etcd, a list that is not used need not be valid.
-        let listed = values.parse("initial-cluster", parse_members).ok().flatten();
-        node.expects_peers = listed.is_some_and(|all| all.iter().any(|it| it.0 != all[0].0));
+        node.expects_peers = lists_peers(values);
         return adopt_name(node, name, advertised.is_some());
     }
     // etcd replaces its default if the name is another one, even if the default is written out.
@@ -62,6 +70,12 @@ pub(super) fn configure(values: &Values, node: &mut Settings) -> Result<(), Fail
         }
     }
     Ok(())
+}
+
+/// As in etcd, a list that is not used need not be valid.
+fn lists_peers(values: &Values) -> bool {
+    let listed = values.parse("initial-cluster", parse_members).ok().flatten();
+    listed.is_some_and(|all| all.iter().any(|it| it.0 != all[0].0))
 }
 
 fn load_from_data_folder(node: &mut Settings) -> Result<bool, Failure> {

@@ -12,7 +12,7 @@ use super::values::Values;
 use crate::client::Address;
 use crate::failure::Failure;
 use crate::input;
-use crate::server::ListenAddresses;
+use crate::server::{ListenAddresses, holds_etcd_data};
 use crate::settings::{AuthTokenSetting, tokens};
 
 /// Everything that is needed to run a node.
@@ -25,36 +25,62 @@ pub(super) struct Server {
     pub(super) warnings: Vec<String>,
 }
 
+/// Why the settings are converted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Serve,
+    /// etcd's data in the folder counts as imported.
+    Check,
+}
+
 /// Validates and converts the settings. Reads the data folder, but does not change it.
 pub(super) fn server(values: &Values) -> Result<Server, Failure> {
+    let (server, problems) = server_with_problems(values, Purpose::Serve);
+    problems.into_iter().next().map_or(Ok(server), Err)
+}
+
+/// Like [`server`], but goes on after a problem. A node must not run if there is any.
+pub(super) fn server_with_problems(values: &Values, purpose: Purpose) -> (Server, Vec<Failure>) {
     let name = values.text("name").unwrap_or("default");
     let data = values.text("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
     let mut node = Settings::new(name, data, Vec::new());
     node.client_threads = althing_node::recommended_client_threads();
-    let mut warnings = Vec::new();
-    let ignored = values.check(althing_node::has_data(&node.data))?;
+    let (mut warnings, mut problems) = (Vec::new(), Vec::new());
+    let has_data = althing_node::has_data(&node.data);
+    let awaits_import = purpose == Purpose::Check && !has_data && holds_etcd_data(&node.data);
+    let ignored = values.check(has_data || awaits_import, &mut problems);
     if !ignored.is_empty() {
         warnings.push(format!("these settings have no effect: {}", ignored.join(", ")));
     }
+    let (mut addresses, mut log_level) = (ListenAddresses::default(), "info");
+    let parse_origins = |text: &str| text.parse().map_err(|error| format!("{error}"));
+    let steps = [
+        configure_consensus(&mut node),
+        configure_network(values, &mut node, &mut warnings).map(|it| addresses = it),
+        configure_store(values, &mut node),
+        tls_policy(values).map(|it| node.tls_policy = it),
+        token_settings(values).map(|it| node.tokens = it),
+        values.parse("cors", parse_origins).map(|it| node.allowed_origins = it.unwrap_or_default()),
+        cluster::configure(values, &mut node, awaits_import).and_then(|()| {
+            let inconsistent = |error| Failure::usage("the settings are inconsistent").cause(error);
+            node.validate().map_err(inconsistent)
+        }),
+        values.parse("log-level", parse_log_level).map(|it| log_level = it.unwrap_or(log_level)),
+    ];
+    problems.extend(steps.into_iter().filter_map(Result::err));
+    if node.name != name {
+        warnings.push(format!("the member keeps the name `{}` from its data folder", node.name));
+    }
+    let log_level = if values.is_true("debug") { "debug" } else { log_level };
+    (Server { node, addresses, log_level, warnings }, problems)
+}
+
+fn configure_consensus(node: &mut Settings) -> Result<(), Failure> {
     if let Some(protocol) = input::non_blank_env_variable("ALTHING_CONSENSUS") {
         let invalid = |cause| Failure::usage("invalid value of ALTHING_CONSENSUS").cause(cause);
         node.consensus = input::normalize(&protocol).parse().map_err(invalid)?;
     }
-    let addresses = configure_network(values, &mut node, &mut warnings)?;
-    configure_store(values, &mut node)?;
-    node.tls_policy = tls_policy(values)?;
-    node.tokens = token_settings(values)?;
-    let origins = values.parse("cors", |text| text.parse().map_err(|error| format!("{error}")))?;
-    node.allowed_origins = origins.unwrap_or_default();
-    cluster::configure(values, &mut node)?;
-    if node.name != name {
-        warnings.push(format!("the member keeps the name `{}` from its data folder", node.name));
-    }
-    node.validate()
-        .map_err(|error| Failure::usage("the settings are inconsistent").cause(error))?;
-    let log_level = values.parse("log-level", parse_log_level)?.unwrap_or("info");
-    let log_level = if values.is_true("debug") { "debug" } else { log_level };
-    Ok(Server { node, addresses, log_level, warnings })
+    Ok(())
 }
 
 /// Sets the TLS files and the advertised client URLs. As in etcd, the scheme of a URL decides

@@ -3,6 +3,7 @@
 //! [`table`] lists every flag and its effect. [`values`] and [`config_file`] read them, and
 //! [`convert`] and [`cluster`] turn them into the settings of a node.
 
+mod check;
 mod cluster;
 mod config_file;
 mod convert;
@@ -33,7 +34,7 @@ use crate::server;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 The program does the same if it is started under the name `etcd`. `althing etcd --help` lists the
-effect of each flag.
+effect of each flag. With --check, it only names what would stop the node, also while etcd runs.
 
 Example:
   althing etcd --name n1 --data-dir /var/lib/etcd --listen-client-urls http://127.0.0.1:2379")]
@@ -51,11 +52,12 @@ pub(crate) fn flags_of_this_process() -> Option<Vec<OsString>> {
     is_etcd.then(|| words.collect())
 }
 
-/// Runs the node, or prints the help or the version.
+/// Runs the node, checks its settings, or prints the help or the version.
 pub(crate) async fn run(flags: Vec<OsString>) -> Result<Outcome, Failure> {
     let values = match Values::read(flags, std::env::vars_os())? {
         Request::Help => return print(table::help().as_bytes()).map(|()| Outcome::Done),
         Request::Version => return print(version().as_bytes()).map(|()| Outcome::Done),
+        Request::Serve(values) if values.is_check => return check::run(&values),
         Request::Serve(values) => values,
     };
     let server = convert::server(&values)?;

@@ -207,7 +207,8 @@ pub(super) fn find(name: &str) -> Option<Flag> {
 /// Returns the text of `--help`.
 pub(super) fn help() -> String {
     let mut text = "Runs one Althing node with etcd's flags, ETCD_* variables or config file.\n\n\
-                    Usage: althing etcd [FLAGS]\n       althing etcd --version\n"
+                    Usage: althing etcd [FLAGS]\n       althing etcd --version\n       \
+                    althing etcd --check [FLAGS]   names what would stop it, while etcd runs\n"
         .to_owned();
     for heading in HEADINGS {
         text += &format!("\n{heading}:\n");

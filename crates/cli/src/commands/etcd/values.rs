@@ -25,6 +25,8 @@ pub(super) struct Values {
     given: BTreeMap<&'static str, Value>,
     /// Variables and config keys that are unknown, and settings that another source overrides.
     unused: Vec<Unused>,
+    /// Whether `--check` was given, which is no flag of etcd.
+    pub(super) is_check: bool,
 }
 
 #[derive(Debug)]
@@ -91,6 +93,10 @@ impl Values {
                 ("h" | "help", _) => return Ok(Request::Help),
                 ("version", Ok(true)) => return Ok(Request::Version),
                 ("version", Ok(false)) => continue,
+                ("check", Ok(is_check)) => {
+                    values.is_check = is_check;
+                    continue;
+                }
                 _ => {}
             }
             let unknown = || Failure::usage(format!("etcd has no flag --{name}")).hint(HINT);
@@ -140,14 +146,15 @@ impl Values {
         self.text(key).map(parse).transpose().map_err(|cause| self.given[key].invalid(&cause))
     }
 
-    /// Returns the origins of all settings that have no effect. Fails for a refused setting, and
-    /// for one that looks like a security setting which is not in force.
-    pub(super) fn check(&self, has_data: bool) -> Result<Vec<String>, Failure> {
+    /// Returns the origins of all settings that have no effect. A refused setting is a problem, as
+    /// is one that looks like a security setting which is not in force.
+    pub(super) fn check(&self, has_data: bool, problems: &mut Vec<Failure>) -> Vec<String> {
         let mut ignored = Vec::new();
         for value in self.given.values() {
             let Value { flag, text, origin } = value;
-            if flag.is_boolean {
-                parse_boolean(text).map_err(|cause| value.invalid(&cause))?;
+            if let (true, Err(cause)) = (flag.is_boolean, parse_boolean(text)) {
+                problems.push(value.invalid(&cause));
+                continue;
             }
             let is_accepted = match flag.row.effect {
                 Effect::Mapped => continue,
@@ -161,26 +168,34 @@ impl Values {
                 Effect::Refused(Harmless::WithData) => has_data,
             };
             if !is_accepted {
-                return Err(Failure::usage(format!("Althing cannot honour {origin}"))
-                    .cause(flag.row.description())
-                    .hint("remove the setting if you can do without it"));
+                problems.push(
+                    Failure::usage(format!("Althing cannot honour {origin}"))
+                        .cause(flag.row.description())
+                        .hint("remove the setting if you can do without it"),
+                );
+                continue;
             }
             ignored.push(origin.clone());
         }
         let is_missing = |key: &&&str| self.given.get(**key).is_none_or(|it| is_off(&it.text));
         for Unused { origin, intended } in &self.unused {
             if let Some(key) = intended.iter().find(is_missing) {
-                return Err(Failure::usage(format!("{origin} has no effect"))
-                    .cause(format!("it looks like the security setting {key}, which is not set"))
-                    .hint(
-                        "correct or remove it. A config file replaces all flags and variables, \
+                problems.push(
+                    Failure::usage(format!("{origin} has no effect"))
+                        .cause(format!(
+                            "it looks like the security setting {key}, which is not set"
+                        ))
+                        .hint(
+                            "correct or remove it. A config file replaces all flags and variables, \
                          and has TLS settings below client-transport-security and \
                          peer-transport-security",
-                    ));
+                        ),
+                );
+                continue;
             }
             ignored.push(origin.clone());
         }
-        Ok(ignored)
+        ignored
     }
 }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use althing_node::backup::Backup;
 use clap::Args;
+use tempfile::TempDir;
 
 use self::follow::Follower;
 use crate::client::Client;
@@ -16,8 +17,8 @@ use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
 use crate::output::{Format, Progress};
-use crate::server::Handover;
-use crate::settings::{self, ServeArguments, Settings};
+use crate::server::{Handover, check_rights};
+use crate::settings::{self, ServeArguments};
 use crate::signals::{Signals, exit_code};
 
 /// Arguments of `althing import`.
@@ -42,6 +43,9 @@ pub(crate) struct ImportArguments {
     /// Follow the running cluster until Ctrl-C, then write this file for the nodes to import
     #[arg(long, value_name = "FILE", conflicts_with = "data")]
     follow: Option<PathBuf>,
+    /// Read the source and check the folder and the quota, also while etcd runs; write nothing
+    #[arg(long, conflicts_with = "follow")]
+    dry_run: bool,
     #[command(flatten)]
     hash_check: HashCheck,
     #[command(flatten)]
@@ -67,12 +71,19 @@ pub(crate) async fn run(
     let Some(settings) = settings::resolve(&arguments.serve, format)? else {
         return Ok(Outcome::Done);
     };
-    let handover = Handover::begin(&settings.data)?;
+    let handover = match arguments.dry_run {
+        true => check_folder(&settings.data).map(|()| None)?,
+        false => Some(Handover::begin(&settings.data)?),
+    };
     let backup = match client {
         Some(client) => {
             let mut signals = Signals::listen()?;
+            let temporary = arguments.dry_run.then(tempfile::tempdir).transpose();
+            let temporary = temporary.map_err(|it| unwritable(&std::env::temp_dir(), &it))?;
+            // The download needs room for all keys, which the disk of the data folder has.
+            let folder = temporary.as_ref().map_or(&*settings.data, TempDir::path);
             tokio::select! {
-                backup = copy_once(client, &settings, format) => backup?,
+                backup = copy_once(client, folder, format) => backup?,
                 signal = signals.received() => return Ok(Outcome::Exit(exit_code(signal))),
             }
         }
@@ -80,6 +91,10 @@ pub(crate) async fn run(
             let _progress = Progress::spin("reading the source");
             snapshot::read(source, arguments.hash_check)?
         }
+    };
+    let Some(handover) = handover else {
+        return snapshot::rehearse_data_folder(settings, source, &backup, format)
+            .map(|()| Outcome::Done);
     };
     let progress = Progress::spin("comparing with the data folder");
     handover.reject_older_source(source, &backup)?;
@@ -103,13 +118,21 @@ fn endpoints(source: &Path) -> Option<String> {
     Some(hosts.split(',').map(with_scheme).collect::<Vec<_>>().join(","))
 }
 
-async fn copy_once(client: Client, settings: &Settings, format: Format) -> Result<Backup, Failure> {
-    // The download needs room for all keys, which the disk of the data folder has.
-    let scratch = settings.data.join("downloading");
-    std::fs::create_dir_all(&scratch).map_err(|error| {
-        Failure::new(Kind::Other, format!("cannot write to {}", settings.data.display()))
-            .cause(error)
-    })?;
+/// Fails if an import could not write to the folder once etcd has stopped.
+fn check_folder(data: &Path) -> Result<(), Failure> {
+    Handover::reject_earlier_import(data)?;
+    let entries = data.read_dir().into_iter().flatten().flatten();
+    if let Some(file) = entries.map(|it| it.path()).find(|it| it.is_file()) {
+        return Err(Failure::new(Kind::Other, "the data folder is not empty")
+            .cause(format!("it has the file {}", file.display()))
+            .hint("move its files away, or choose another folder with --data"));
+    }
+    check_rights(data)
+}
+
+async fn copy_once(client: Client, folder: &Path, format: Format) -> Result<Backup, Failure> {
+    let scratch = folder.join("downloading");
+    std::fs::create_dir_all(&scratch).map_err(|error| unwritable(folder, &error))?;
     let copy = async {
         let download = PartialFile::next_to(&scratch.join("etcd"))?;
         Follower::start(client, &download, format).await?.verified_copy(&download).await
@@ -118,6 +141,10 @@ async fn copy_once(client: Client, settings: &Settings, format: Format) -> Resul
     // An empty leftover folder does no harm.
     let _ = std::fs::remove_dir(&scratch);
     copy
+}
+
+fn unwritable(folder: &Path, error: &std::io::Error) -> Failure {
+    Failure::new(Kind::Other, format!("cannot write to {}", folder.display())).cause(error)
 }
 
 async fn follow_into_file(client: Client, file: &Path, format: Format) -> Result<Outcome, Failure> {

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 pub(crate) use self::download::download;
 pub(crate) use self::file::PartialFile;
-pub(crate) use self::restore::create_data_folder;
+pub(crate) use self::restore::{create_data_folder, rehearse_data_folder};
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
@@ -132,6 +132,12 @@ pub(crate) fn backup_failure(file: &Path, error: &ReadOrRestoreError) -> Failure
             failure(format!("cannot use {name}"))
                 .cause(cause)
                 .hint("use the unmodified file that `althing snapshot save` wrote")
+        }
+        ReadOrRestoreError::Read(cause) if cause.kind() == std::io::ErrorKind::PermissionDenied => {
+            failure(format!("cannot read {name}")).cause(cause).hint(
+                "a snapshot is private to its owner; give it to this user with `chown`, in a \
+                 folder that this user can enter",
+            )
         }
         ReadOrRestoreError::Read(cause) => {
             failure(format!("cannot read {name}")).cause(cause).hint("check the path")

@@ -2,14 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use althing_node::backup::{self, Backup};
+use althing_node::backup::{self, Backup, BackupFormat, BackupSummary};
 use clap::Args;
 
 use super::{HashCheck, backup_failure, read, show};
-use crate::failure::Failure;
+use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
-use crate::output::{Format, format_size, warn};
+use crate::output::{Format, format_size, note, warn};
 use crate::server::Handover;
 use crate::settings::{self, ServeArguments, Settings};
 use crate::{input, server};
@@ -64,7 +64,7 @@ pub(crate) fn create_data_folder(
     format: Format,
 ) -> Result<(), Failure> {
     check_member_count(&settings, handover.etcd_member_count(), backup.members)?;
-    let quota = settings.quota;
+    let (quota, source_format) = (settings.quota, backup.format);
     let node = server::node_settings(settings, Default::default());
     let summary = backup::restore(&node, backup, revision_bump);
     let summary = summary.map_err(|error| backup_failure(source, &error))?;
@@ -72,8 +72,42 @@ pub(crate) fn create_data_folder(
     if summary.memory > quota {
         let (memory, quota) = (format_size(summary.memory), format_size(quota));
         warn(&format!("the keys need {memory}; the node rejects writes with a quota of {quota}"));
+    } else if source_format == BackupFormat::Etcd {
+        note(format, &quota_advice(summary.memory));
     }
     show(&node.data, &summary, format)
+}
+
+/// Prints what [`create_data_folder`] would, and fails if the node could not take writes.
+pub(crate) fn rehearse_data_folder(
+    settings: Settings,
+    source: &Path,
+    backup: &Backup,
+    format: Format,
+) -> Result<(), Failure> {
+    let replaced = if server::holds_etcd_data(&settings.data) { backup.members } else { 0 };
+    check_member_count(&settings, replaced, backup.members)?;
+    let (summary, quota) = (BackupSummary::of(&backup.keyspace, backup.bytes), settings.quota);
+    let node = server::node_settings(settings, Default::default());
+    node.validate().map_err(|error| backup_failure(source, &error.into()))?;
+    if summary.memory > quota {
+        let message = format!("the keys exceed the quota of {}", format_size(quota));
+        return Err(Failure::new(Kind::Other, message).cause(quota_advice(summary.memory)).hint(
+            "compact etcd's history, or raise the unit's quota and pass it here as --quota",
+        ));
+    }
+    note(format, &quota_advice(summary.memory));
+    show(source, &summary, format)
+}
+
+/// The unit's flags are unknown here, and etcd counts the same keys as less.
+fn quota_advice(memory: u64) -> String {
+    format!(
+        "the keys need {} of memory and of the quota; to leave room, set --quota-backend-bytes to \
+         at least {}",
+        format_size(memory),
+        (2 * memory).next_multiple_of(1 << 20).max(1 << 20)
+    )
 }
 
 /// Guards against members that each become a cluster. A smaller copy in another folder is common,

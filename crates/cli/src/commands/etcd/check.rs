@@ -1,0 +1,35 @@
+//! `althing etcd --check`: names what would stop a node, while etcd still has its folder and ports.
+
+use althing_node::Settings;
+
+use super::convert::{self, Purpose};
+use super::values::Values;
+use crate::failure::{Failure, Kind};
+use crate::outcome::Outcome;
+use crate::output::{Format, print_line, warn};
+use crate::server::check_rights;
+
+/// Prints every problem with its remedy. It changes no file, and opens no socket.
+pub(super) fn run(values: &Values) -> Result<Outcome, Failure> {
+    let (server, mut problems) = convert::server_with_problems(values, Purpose::Check);
+    server.warnings.iter().for_each(|warning| warn(warning));
+    problems.extend(check_rights(&server.node.data).err());
+    problems.extend(certificate_problems(&server.node));
+    problems.iter().for_each(|problem| problem.report(Format::Table));
+    match problems.len() {
+        0 => {
+            let next = "`althing import SOURCE --dry-run` checks the data";
+            print_line(format!("these settings can start a node; {next}")).map(|()| Outcome::Done)
+        }
+        1 => Err(Failure::usage("1 problem would stop the node")),
+        count => Err(Failure::usage(format!("{count} problems would stop the node"))),
+    }
+}
+
+fn certificate_problems(node: &Settings) -> impl Iterator<Item = Failure> {
+    althing_node::tls_problems(node).into_iter().map(|problem| {
+        Failure::new(Kind::Other, "cannot use a TLS certificate, key or CA")
+            .cause(problem)
+            .hint("correct the file or its rights; `althing certificate` creates valid ones")
+    })
+}
