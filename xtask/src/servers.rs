@@ -33,6 +33,13 @@ const RABBITMQ_PACKAGES: [&str; 1] = ["rabbitmq-server=4.2"];
 const VALKEY_PACKAGES: [&str; 1] = ["valkey-server=9.1"];
 /// A current NATS replicates its deliveries, unlike 2.10. Debian and conda-forge have none.
 const NATS_MODULE: &str = "github.com/nats-io/nats-server/v2@v2.15.1";
+/// Each program of a current etcd, and its module.
+const ETCD_MODULES: [(&str, &str); 3] = [
+    ("etcd", "go.etcd.io/etcd/server/v3"),
+    ("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
+    ("etcdutl", "go.etcd.io/etcd/etcdutl/v3"),
+];
+const ETCD_VERSION: &str = "v3.7.4";
 /// The broker, its command-line clients and their logger, from Maven Central.
 const KAFKA_ARTIFACTS: [&str; 3] = [
     "org.apache.kafka:kafka_2.13:4.4.0",
@@ -50,6 +57,9 @@ pub(crate) const SKIP_REASON: &str = "is not in the target folder";
 pub(crate) fn install(root: &Path) -> Result<()> {
     let folder = target_dir(root).join("servers");
     install_etcd(root)?;
+    if std::env::var_os("ALTHING_ETCD_3_7").is_none() {
+        install_once(&folder.join("etcd-3.7"), &[&format!("etcd {ETCD_VERSION}")], build_etcd)?;
+    }
     debian_programs(root, "ALTHING_NATS", "nats", &NATS_PACKAGES)?;
     for (variable, name, packages) in [
         ("ALTHING_KUBERNETES", "kubernetes", &KUBERNETES_PACKAGES[..]),
@@ -159,6 +169,20 @@ pub(crate) fn install_from_conda(folder: &Path, packages: &[&str]) -> Result<(),
     create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]);
     create.arg("--prefix").arg(folder).args(packages);
     if succeeds_quietly(&mut create) { Ok(()) } else { Err("micromamba failed".to_owned()) }
+}
+
+/// `go install` refuses etcd's modules for their `replace` lines, so an empty module needs them.
+fn build_etcd(folder: &Path) -> Result<(), String> {
+    fs::create_dir_all(folder).map_err(|error| error.to_string())?;
+    let go = |arguments: &str| {
+        let mut go = Command::new("go");
+        go.args(arguments.split(' ')).current_dir(folder).env("CGO_ENABLED", "0");
+        succeeds_quietly(&mut go).then_some(()).ok_or_else(|| format!("`go {arguments}` failed"))
+    };
+    go("mod init etcd")?;
+    go(&format!("get {}", ETCD_MODULES.map(|it| format!("{}@{ETCD_VERSION}", it.1)).join(" ")))?;
+    let build = |(name, module)| go(&format!("build -buildvcs=false -o bin/{name} {module}"));
+    ETCD_MODULES.into_iter().try_for_each(build)
 }
 
 fn install_with_go(folder: &Path, module: &str) -> Result<(), String> {

@@ -2,7 +2,7 @@
 //!
 //! A snapshot file is etcd's bbolt database followed by its SHA-256. [`Database`] reads one page at
 //! a time, and [`Export`] writes one page at a time, so neither holds a file in memory. Both cover
-//! etcd 3.4 to 3.6 on little-endian machines.
+//! etcd 3.4 to 3.7 on little-endian machines.
 //!
 //! The bbolt crates map the file into memory and write through transactions on a local file. An
 //! export must stream to a client, and a damaged file must not crash an import, so the `bolt`

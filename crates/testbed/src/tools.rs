@@ -28,6 +28,14 @@ pub fn etcd_3_5(test: &str, program: &str) -> Option<PathBuf> {
     installed(test, program, "ALTHING_ETCD_3_5", "etcd-3.5/usr/bin", source)
 }
 
+/// Like [`etcd_3_5`], for etcd 3.7 and `ALTHING_ETCD_3_7`.
+///
+/// # Panics
+/// Panics if the variable names a folder without `program`.
+pub fn etcd_3_7(test: &str, program: &str) -> Option<PathBuf> {
+    installed(test, program, "ALTHING_ETCD_3_7", "etcd-3.7/bin", "etcd 3.7 with Go 1.26 or later")
+}
+
 /// Finds a program of Kubernetes, such as `kube-apiserver`, in the folder named by
 /// `ALTHING_KUBERNETES` or where `cargo xtask test` installs it. If `program` is missing, reports
 /// `test` as skipped.

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use althing_testbed::etcd_3_5;
+use althing_testbed::{etcd_3_5, etcd_3_7};
 use serde_json::Value;
 
 use crate::support::{self, Background, Cluster, Server, tool, wait_until};
@@ -15,9 +15,13 @@ struct Etcdctl<'a> {
     endpoint: String,
 }
 
-/// Runs `test` with both versions of etcdctl at the same time.
+/// Runs `test` with each version of etcdctl at the same time.
 fn with_each_version(name: &str, test: impl Fn(&Path) + Sync) {
-    let programs = [tool(name, "etcdctl", "etcd-client"), etcd_3_5(name, "etcdctl")];
+    let programs = [
+        tool(name, "etcdctl", "etcd-client"),
+        etcd_3_5(name, "etcdctl"),
+        etcd_3_7(name, "etcdctl"),
+    ];
     std::thread::scope(|scope| {
         for program in programs.iter().flatten() {
             let thread = std::thread::Builder::new().name(program.display().to_string());

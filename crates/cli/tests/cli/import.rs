@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use althing_etcd_api::{authpb, etcdserverpb as pb, mvccpb};
 use althing_etcd_client::{Channel, Client, Connector, Rotation, User};
-use althing_testbed::{Member, Node, etcd_3_5};
+use althing_testbed::{Member, Node, etcd_3_5, etcd_3_7};
 use futures_util::{StreamExt as _, stream};
 use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
@@ -36,6 +36,12 @@ async fn etcd_3_5_moves_here_and_back() {
     let Some(tools) = Tools::of_3_5("etcd_3_5_moves_here_and_back") else { return };
     let keys = if std::env::var_os("ALTHING_SOAK").is_some() { KEYS } else { KEYS / 10 };
     move_here_and_back(tools, keys).await;
+}
+
+#[tokio::test]
+async fn etcd_3_7_moves_here_and_back() {
+    let Some(tools) = Tools::of("etcd_3_7_moves_here_and_back", etcd_3_7) else { return };
+    move_here_and_back(tools, KEYS / 10).await;
 }
 
 async fn move_here_and_back(tools: Tools, keys: usize) {
@@ -694,15 +700,19 @@ struct Tools {
 }
 
 impl Tools {
-    /// Returns etcd 3.4 and 3.5, as far as they are installed.
+    /// Returns etcd 3.4, 3.5 and 3.7, as far as they are installed.
     fn of_each_version(test: &str) -> Vec<Self> {
         let old = tool(test, "etcd", "etcd-server").zip(tool(test, "etcdctl", "etcd-client"));
         let old = old.map(|(etcd, etcdctl)| Self { etcd, etcdutl: etcdctl.clone(), etcdctl });
-        old.into_iter().chain(Self::of_3_5(test)).collect()
+        old.into_iter().chain(Self::of_3_5(test)).chain(Self::of(test, etcd_3_7)).collect()
     }
 
     fn of_3_5(test: &str) -> Option<Self> {
-        let [etcd, etcdctl, etcdutl] = ["etcd", "etcdctl", "etcdutl"].map(|it| etcd_3_5(test, it));
+        Self::of(test, etcd_3_5)
+    }
+
+    fn of(test: &str, find: fn(&str, &str) -> Option<PathBuf>) -> Option<Self> {
+        let [etcd, etcdctl, etcdutl] = ["etcd", "etcdctl", "etcdutl"].map(|it| find(test, it));
         Some(Self { etcd: etcd?, etcdctl: etcdctl?, etcdutl: etcdutl? })
     }
 

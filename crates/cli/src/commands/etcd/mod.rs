@@ -39,7 +39,7 @@ effect of each flag. With --check, it only names what would stop the node, also 
 Example:
   althing etcd --name n1 --data-dir /var/lib/etcd --listen-client-urls http://127.0.0.1:2379")]
 pub(crate) struct EtcdArguments {
-    /// Flags of etcd 3.4, 3.5 or 3.6
+    /// Flags of etcd 3.4 to 3.7
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     pub(crate) flags: Vec<OsString>,
 }

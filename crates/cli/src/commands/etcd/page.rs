@@ -4,7 +4,7 @@ use super::table::{HEADINGS, TABLE};
 use crate::pages::{self, UPDATE_COMMAND, row};
 
 const INTRODUCTION: &str = "\
-`althing etcd` runs a node from the settings of etcd 3.4, 3.5 or 3.6. The program does the same if
+`althing etcd` runs a node from the settings of etcd 3.4 to 3.7. The program does the same if
 it is started under the name `etcd`, for example through a symbolic link.
 
 - Each flag has a variable: `--data-dir` is `ETCD_DATA_DIR`. A flag overrides its variable, and

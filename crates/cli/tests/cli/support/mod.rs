@@ -247,10 +247,11 @@ impl Server {
         self.node.process_mut()
     }
 
-    /// Waits until `/readyz` succeeds, which requires a linearizable read.
+    /// Waits until `/readyz` succeeds, which requires a linearizable read. A learner counts too.
     pub fn wait_until_ready(&self) {
         let start = Instant::now();
-        while http_get(self.client, "/readyz").is_none_or(|(status, _)| status != 200) {
+        let path = "/readyz?exclude=non_learner";
+        while http_get(self.client, path).is_none_or(|(status, _)| status != 200) {
             assert!(start.elapsed() < TEST_TIMEOUT, "{} is not ready:\n{}", self.name, self.log());
             std::thread::sleep(Duration::from_millis(10));
         }
