@@ -36,7 +36,8 @@ bootstrap:
     ttl: 20
     loop_wait: 1
     retry_timeout: 5
-    postgresql: {{parameters: {{wal_level: replica, hot_standby: "on"}}}}
+    # A killed primary can have a record that its standby lacks.
+    postgresql: {{use_pg_rewind: true, parameters: {{wal_level: replica, hot_standby: "on"}}}}
   initdb: [{{encoding: UTF8}}, {{locale: C}}]
 postgresql:
   listen: "127.0.0.1:{port}"
