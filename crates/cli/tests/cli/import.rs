@@ -241,6 +241,11 @@ fn a_rehearsal_beside_a_running_etcd_changes_nothing() {
         let advice = stderr(&succeeds(&mut dry_run()));
         assert!(advice.contains("--quota-backend-bytes to at least 3145728"), "{advice}");
         is_refused(dry_run().arg("--quota=1MiB"), "the keys exceed the quota");
+        tools
+            .script(&member.endpoint(), &["member add b --learner --peer-urls http://127.0.0.1:1"]);
+        let mut alone = althing();
+        alone.args(["import", &format!("etcd://{}", member.endpoint()), "--dry-run", "--data"]);
+        is_refused(alone.arg(&member.data), "--initial-cluster is missing");
         assert_eq!(fs::read_dir(&member.data).expect("it exists").count(), 1, "only `member`");
         fs::write(member.data.join("notes"), "").expect("writable");
         is_refused(&mut dry_run(), "not empty");

@@ -33,6 +33,7 @@ pub(super) struct Follower {
     client: Client,
     keys: Importer,
     auth: AuthState,
+    members: usize,
     watch: Option<Streaming<pb::WatchResponse>>,
     format: Format,
 }
@@ -44,9 +45,10 @@ impl Follower {
         scratch: &PartialFile,
         format: Format,
     ) -> Result<Self, Failure> {
-        let read = |database: Database| Ok((database.keys()?, database.auth()?));
-        let (keys, auth) = read_snapshot(&client, scratch, read).await?;
-        Ok(Self { client, keys, auth, watch: None, format })
+        let read =
+            |database: Database| Ok((database.keys()?, database.auth()?, database.member_count()?));
+        let (keys, auth, members) = read_snapshot(&client, scratch, read).await?;
+        Ok(Self { client, keys, auth, members, watch: None, format })
     }
 
     /// Applies the source's writes until it is cancelled. Reconnects without limit, because the
@@ -100,7 +102,7 @@ impl Follower {
         compare::compare(&self.client, &imported).await?;
         let (keys, revision) = (imported.keyspace.key_count(), imported.keyspace.revision());
         note(self.format, &format!("compared {keys} keys at revision {revision}: no difference"));
-        Ok(Backup::of_etcd(imported, 0))
+        Ok(Backup { members: self.members, ..Backup::of_etcd(imported, 0) })
     }
 
     async fn catch_up(&mut self) -> Result<(), Failure> {
