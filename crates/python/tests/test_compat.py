@@ -299,6 +299,10 @@ def test_an_interrupted_acquire_leaves_no_key(redis: Redis, redis_url: str, name
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(main())
     assert not redis.exists(name)
+    redis.set(name, "shared")
+    with Interrupted.from_url(f"{redis_url}/3") as client, pytest.raises(KeyboardInterrupt):
+        redis_lock(client, name, with_key=True).acquire(token="shared")
+    assert redis.exists(name), "another holder has the same token"
 
 
 def test_with_key_takes_any_name_but_not_any_client(redis: Redis, name: str) -> None:

@@ -4,7 +4,6 @@ import inspect
 import math
 import threading
 import time
-import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace
@@ -102,10 +101,6 @@ class RedisLockBase(Generic[G]):
             return None
         sleep = self.sleep if sleep is None else sleep
         return self._key_client.lock(self._key_name, self.timeout, sleep, thread_local=False)
-
-    def _key_token(self, token: str | bytes | None) -> str | bytes:
-        """An interrupted acquisition needs its token, to delete a key that it may have set."""
-        return uuid.uuid4().hex if token is None else token
 
     def _start_release(self, guard: G) -> _althing.Call[object] | None:
         return (

@@ -1,6 +1,7 @@
 """The lock API of redis-py, for trying Althing by changing one import."""
 
 import math
+import uuid
 from contextlib import suppress
 from types import TracebackType
 from typing import Self
@@ -43,14 +44,16 @@ class RedisLock(RedisLockBase[Guard]):
         guard = self._hold(wait)
         if guard is None:
             return False
-        token = self._key_token(token)
+        # An interruption deletes only a key with this token. A caller's token can be shared.
+        unique = uuid.uuid4().hex
+        token = unique if token is None else token
         try:
             is_held = key is None or key.acquire(blocking_timeout=wait.rest(), token=token)
         except BaseException as error:
             guard._start_release()
             if not isinstance(error, RedisError):
                 with suppress(RedisError):
-                    key.do_release(token)
+                    key.do_release(unique)
             raise
         if is_held:
             self._keep(guard, key)

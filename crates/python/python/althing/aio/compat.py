@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import uuid
 from contextlib import suppress
 from types import TracebackType
 from typing import Self
@@ -34,14 +35,16 @@ class RedisLock(RedisLockBase[Guard]):
         guard = await self._hold(wait)
         if guard is None:
             return False
-        token = self._key_token(token)
+        # An interruption deletes only a key with this token. A caller's token can be shared.
+        unique = uuid.uuid4().hex
+        token = unique if token is None else token
         try:
             is_held = key is None or await key.acquire(blocking_timeout=wait.rest(), token=token)
         except BaseException as error:
             guard._start_release()
             if isinstance(error, asyncio.CancelledError):
                 with suppress(RedisError):
-                    await key.do_release(token)
+                    await key.do_release(unique)
             raise
         if is_held:
             self._keep(guard, key)
