@@ -16,9 +16,6 @@ use crate::convert::{Seconds, raise};
 use crate::process::{Local, Process, lock};
 use crate::queue::Consumers;
 
-/// How often a closing client lets all other tasks of the runtime's one thread run.
-const CLOSING_TURNS: usize = 16;
-
 /// A value that each process creates for itself.
 pub(crate) struct PerProcess<T>(Mutex<Option<Local<Arc<T>>>>);
 
@@ -81,11 +78,6 @@ impl Connection {
         Ok(Call::finishing(process, async move {
             if let Some(althing) = link.althing.get() {
                 althing.clone().close().await;
-            }
-            drop(link);
-            // The connections' own tasks close their sockets, and a daemon reuses the numbers.
-            for _ in 0..CLOSING_TURNS {
-                tokio::task::yield_now().await;
             }
             Ok(())
         }))

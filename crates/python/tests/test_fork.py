@@ -186,12 +186,25 @@ def test_a_child_keeps_the_files_that_replace_its_inherited_descriptors(name: st
         assert process.communicate(timeout=TIMEOUT)[0].split() == ["True"] * 3
 
 
-@pytest.mark.parametrize("url", ["redis", "postgres"], indirect=True)
+@pytest.mark.parametrize("url", ["sqlite", "redis", "postgres"], indirect=True)
 def test_a_daemon_that_does_not_fork_connects_again(url: str, name: str) -> None:
     source = """
-        import tempfile
+        import tempfile, time
+        from contextlib import suppress
+        from pathlib import Path
+        def is_idle():
+            if os.listdir("/proc/self/fd") != descriptors:
+                return False
+            with suppress(OSError):
+                threads = Path("/proc/self/task").glob("*/stat")
+                return sum(") S " not in it.read_text() for it in threads) == 1
+        althing.connect("mem:").close()
+        descriptors = os.listdir("/proc/self/fd")
         with althing.connect(url) as client:
             client.kv.put(name, "before")
+        # The connection ends in the background.
+        while not is_idle():
+            time.sleep(0.01)
         os.closerange(3, 1024)
         files = [tempfile.TemporaryFile() for _ in range(20)]
         with althing.connect(url) as client, client.lock(name):
