@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use althing_consensus::{MembershipStatus, Output, Replica};
 use althing_core::{Index, LogId, NodeId, Outbox, Time};
+use althing_storage::SnapshotTurns;
 use tokio::time::sleep_until;
 
 use self::corruption_check::PendingHashRequest;
@@ -34,7 +35,6 @@ use crate::peers::{InboundEvent, PeerEvent, PeerMessage, Peers};
 use crate::probes::{LogPosition, Probe, Probes};
 use crate::proposals::Proposals;
 use crate::reads::Reads;
-use crate::snapshot_turns::SnapshotTurns;
 use crate::snapshots::SnapshotJob;
 
 /// Runs a consensus replica: feeds it inputs, executes its outputs and applies committed entries.

@@ -47,7 +47,6 @@ mod recovery;
 mod renewal;
 mod retention;
 mod settings;
-mod snapshot_turns;
 mod snapshots;
 mod space_alarm;
 mod tls;

@@ -7,10 +7,9 @@ use althing_consensus::ProposalId;
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Index, NodeId};
 use althing_keyspace::AuthorizedCommand;
+use althing_storage::TurnMessage;
 
-use crate::snapshot_turns::TurnMessage;
-
-/// The capacity that a thread keeps for encoding. It fits every client request.
+/// The capacity that a thread keeps for encoding. It fits every request of the default limit.
 const SCRATCH_BYTES_MAX: usize = 4 << 20;
 
 /// The payload of a log entry: a command, and the node and proposal that wait for its result.

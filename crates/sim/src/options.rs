@@ -16,7 +16,8 @@ pub struct Options {
     pub storm: Duration,
     /// Client requests per simulated second, for a steady, realistic load.
     ///
-    /// The nodes then use the server's default timing (election timeout 1 s, heartbeat 100 ms).
+    /// The nodes then use the server's default timing (election timeout 1 s, heartbeat 100 ms),
+    /// and take turns at saving snapshots.
     /// Fault intervals are measured in election timeouts and scale with it. With `None`, the
     /// default, each seed draws busy clients and short timeouts, which gives more coverage in less
     /// time.

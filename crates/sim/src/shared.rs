@@ -1,5 +1,6 @@
 //! The events of a run, and the environment that all nodes share.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use crate::queue::Queue;
 use crate::schedule::FaultInjector;
 use crate::timeline::{NodeLine, Timeline};
 use crate::watch_checker::WatchChecker;
-use crate::{Bug, Fault, Options, ServerBug, TraceLevel};
+use crate::{Bug, Fault, FaultSet, Options, ServerBug, TraceLevel};
 
 /// An event in the simulation's queue.
 #[derive(Debug)]
@@ -143,6 +144,12 @@ pub(crate) struct Shared {
     pub(crate) replies: Vec<(usize, Reply)>,
     pub(crate) messages: u64,
     pub(crate) snapshots_installed: u64,
+    /// The nodes that save a snapshot in their turn.
+    pub(crate) saving_in_turn: BTreeSet<usize>,
+    /// Whether the run has neither faults nor an operator.
+    pub(crate) is_calm: bool,
+    /// When the fault phase ends.
+    pub(crate) faults_end_at: Time,
     /// Whether the linearizability search hit its step limit.
     pub(crate) undecided: bool,
     /// For each node, whether its disk was corrupted.
@@ -170,6 +177,7 @@ impl Shared {
         let ClusterSpec { ids, initial, guarantee } = cluster;
         let count = ids.len();
         let is_recording = timeline.is_enabled() || options.trace_level == TraceLevel::FaultsOnly;
+        let is_calm = options.faults == FaultSet::NONE && profile.operator.is_none();
         Self {
             now: Time::ZERO,
             queue: Queue::new(),
@@ -191,6 +199,9 @@ impl Shared {
             replies: Vec::new(),
             messages: 0,
             snapshots_installed: 0,
+            saving_in_turn: BTreeSet::new(),
+            is_calm,
+            faults_end_at: Time::ZERO + options.storm,
             undecided: false,
             is_corrupted: vec![false; count],
             bug: options.bug,

@@ -233,6 +233,20 @@ fn a_steady_load_has_the_requested_rate() {
 }
 
 #[test]
+fn snapshots_take_turns_and_none_waits_forever() {
+    for consensus in [Consensus::Raft, Consensus::Paxos] {
+        let (operations, storm) = (NonZero::new(16), Duration::from_secs(45));
+        let options = Options { consensus, operations, storm, ..Options::default() };
+        let calm = Options { faults: FaultSet::NONE, ..options.clone() };
+        let last = seeds().end / 250;
+        assert_eq!(run_many(1..last, &calm).failed, []);
+        assert_eq!(run_many(1..3 * last, &options).failed, []);
+        let traced = Options { trace_level: TraceLevel::Always, timeline_lines: 1 << 20, ..calm };
+        assert!(run(1, &traced).timeline.iter().any(|line| line.contains("in its turn")));
+    }
+}
+
+#[test]
 fn different_seeds_give_different_runs() {
     let options = Options::default();
     let hashes: std::collections::BTreeSet<u64> =

@@ -38,6 +38,7 @@ mod segment_header;
 mod snapshot;
 mod store;
 mod transfer;
+mod turns;
 mod wal;
 
 pub use error::{OpenError, SnapshotError, WalWriteError};
@@ -51,4 +52,5 @@ pub use recovery::{RecoveredLog, TornTail};
 pub use snapshot::{SnapshotReader, SnapshotStore, SnapshotWriter};
 pub use store::{OpenedStore, Options, Store};
 pub use transfer::{Chunk, ReceiveOutcome};
+pub use turns::{SnapshotActivity, SnapshotTurns, TurnMessage};
 pub use wal::{COMMIT_SIZE_MAX, Wal};

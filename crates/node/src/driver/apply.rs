@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use althing_consensus::{ProposalId, Replica};
 use althing_core::{Ballot, Entry, LogId, Payload, Time};
 use althing_keyspace::{Alarm, AlarmKind, Command, Keyspace, Principal, Rejection, Reply};
+use althing_storage::TurnMessage;
 use bytes::Bytes;
 
 use super::Driver;
 use super::long_command::{INLINE_KEYS_MAX, LongCommand};
-use super::snapshots::turn_message;
 use crate::handle::{Applied, RequestError, Shared};
 use crate::leases::Leases;
 use crate::proposals::Proposals;
@@ -64,7 +64,7 @@ impl<R: Replica> Driver<R> {
                     }
                 }
             }
-            if let Some(message) = turn_message(entry) {
+            if let Some(message) = TurnMessage::of_entry(entry) {
                 self.snapshot_turns.apply(now, message);
             }
             self.applied = entry.id;

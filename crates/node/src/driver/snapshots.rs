@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use althing_consensus::Replica;
-use althing_core::{Entry, LogId, Payload, Time};
+use althing_core::{Entry, LogId, Time};
 use althing_keyspace::Keyspace;
+use althing_storage::{SnapshotActivity, TurnMessage};
 use tokio::task::spawn_blocking;
 
 use super::Driver;
 use crate::pace::Pace;
-use crate::snapshot_turns::{SnapshotActivity, TurnMessage};
 use crate::snapshots::SnapshotJob;
 
 /// The thresholds that trigger a snapshot.
@@ -40,16 +40,11 @@ pub(super) struct AppliedSinceSnapshot {
 impl AppliedSinceSnapshot {
     pub(super) fn record_entry(&mut self, entry: &Entry) {
         // The entries of one turn must not make the next snapshot due.
-        if turn_message(entry).is_none() {
+        if TurnMessage::of_entry(entry).is_none() {
             self.entries += 1;
             self.bytes += entry.payload.size() as u64;
         }
     }
-}
-
-pub(super) fn turn_message(entry: &Entry) -> Option<TurnMessage> {
-    let Payload::Command(bytes) = &entry.payload else { return None };
-    TurnMessage::decode(bytes)
 }
 
 impl<R: Replica> Driver<R> {

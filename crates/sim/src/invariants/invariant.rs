@@ -44,6 +44,8 @@ pub enum Invariant {
     ReadLease,
     /// No assertion in the simulated code fails.
     Assertion,
+    /// Without faults, only a minority of the voters saves snapshots at the same time.
+    SnapshotTurns,
 }
 
 impl fmt::Display for Invariant {
@@ -67,6 +69,7 @@ impl fmt::Display for Invariant {
             Self::Liveness => "Liveness",
             Self::ReadLease => "Read Lease",
             Self::Assertion => "Assertion",
+            Self::SnapshotTurns => "Snapshot Turns",
         })
     }
 }

@@ -1,12 +1,10 @@
 //! Applies committed entries and snapshots to the keyspace, and responds to clients.
 
-use std::sync::Arc;
-
 use althing_consensus::{ProposalId, Replica};
 use althing_core::{Entry, Index, LogId, Payload};
 use althing_keyspace::{LeaseTimers, Range, Reply as KeyspaceReply};
+use althing_storage::TurnMessage;
 
-use super::snapshots::Job;
 use super::{FatalError, Server};
 use crate::ServerBug;
 use crate::convert::{key_name, to_client_reply, to_key_version, unsigned_revision};
@@ -48,22 +46,17 @@ impl<R: Replica> Server<R> {
                 shared.checker.report(Invariant::Watch, detail);
             }
         }
-        let due = self.snapshotted.plus(shared.profile.sizes.snapshot_every);
-        if self.applied.index >= due
-            && let Some(configuration) = self.replica.configuration_at(self.applied.index)
-        {
-            let configuration = Arc::clone(configuration);
-            self.snapshotted = self.applied.index;
-            let (id, snapshot) = (self.applied, self.keyspace.snapshot());
-            self.jobs.push_back(Job::Write { id, configuration, snapshot });
-        }
+        self.save_snapshot_if_due(shared);
         Ok(())
     }
 
     fn apply_entry(&mut self, shared: &mut Shared, entry: &Entry) -> Result<(), FatalError> {
         let index = entry.id.index;
         let mut answer = None;
+        let turn = TurnMessage::of_entry(entry);
+        turn.into_iter().for_each(|message| self.apply_turn_message(shared, message));
         match &entry.payload {
+            Payload::Command(_) if turn.is_some() => self.keyspace.skip_entry(index),
             Payload::Noop | Payload::Configuration(_) => self.keyspace.skip_entry(index),
             Payload::Withheld => {
                 self.keyspace.skip_entry(index);

@@ -4,6 +4,7 @@ mod applying;
 mod lease_timers;
 mod log;
 mod snapshots;
+mod turns;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use althing_core::{
     Payload, Record, Time,
 };
 use althing_keyspace::{Command, Keyspace, LeaseTimers};
-use althing_storage::{SnapshotStore, Store, Wal};
+use althing_storage::{SnapshotStore, SnapshotTurns, Store, Wal};
 
 use self::log::LogBatch;
 use self::snapshots::{Job, JobResult};
@@ -57,6 +58,9 @@ pub(crate) struct Server<R: Replica> {
     applied: LogId,
     /// The index of the latest snapshot, finished or queued.
     snapshotted: Index,
+    turns: SnapshotTurns,
+    /// Whether a snapshot of this server's turn is queued or being written.
+    is_saving: bool,
     leader: Option<NodeId>,
     last_id: u64,
     /// The index of the current configuration entry.
@@ -140,13 +144,15 @@ impl<R: Replica> Server<R> {
             let over = clock.simulated_time_at(now + restart.no_vote_for);
             shared.queue.push(over, Event::LeasePromiseExpired { node, incarnation });
         }
+        let replica = protocol.start(id, restart, uses_lease_reads, seed, now);
+        let turns = SnapshotTurns::new(id, incarnation as u32, &replica.status().configuration);
         Self {
             node,
             id,
             incarnation,
             clock,
             disk,
-            replica: protocol.start(id, restart, uses_lease_reads, seed, now),
+            replica,
             outbox: Outbox::default(),
             outputs: Vec::new(),
             next_tick: Time::NEVER,
@@ -159,6 +165,8 @@ impl<R: Replica> Server<R> {
             keyspace,
             applied,
             snapshotted: applied.index,
+            turns,
+            is_saving: false,
             leader: None,
             last_id: 0,
             configured: Index::ZERO,
@@ -216,6 +224,7 @@ impl<R: Replica> Server<R> {
         {
             shared.mark(Mark::SnapshotInterrupted);
         }
+        shared.saving_in_turn.remove(&self.node);
         if self.writing.is_some() {
             shared.mark(Mark::DeathDuringWrite);
         }
@@ -352,6 +361,7 @@ impl<R: Replica> Server<R> {
                 shared.checker.record_snapshot(self.id, id);
                 shared.log_to_timeline(self.node, || format!("wrote a snapshot at {id}"));
                 self.replica.snapshotted(now, id);
+                self.end_turn(shared);
             }
             JobResult::Loaded { to, chunk } => {
                 shared.mark(match chunk {
@@ -377,6 +387,7 @@ impl<R: Replica> Server<R> {
     /// Processes the replica's outputs, starts disk work and schedules the next tick.
     fn process_outputs(&mut self, shared: &mut Shared) -> Result<(), FatalError> {
         self.propose_due_lease_commands(shared);
+        self.propose_turn_message(shared);
         let mut outputs = std::mem::take(&mut self.outputs);
         self.replica.drain(self.clock.local_time(shared.now), &mut outputs);
         let status = self.replica.status();
@@ -466,6 +477,7 @@ impl<R: Replica> Server<R> {
                     shared.mark(Mark::ConfigurationTakenBack);
                 }
                 self.configured = index;
+                self.turns.set_members(&configuration);
                 shared.log_to_timeline(self.node, || {
                     format!("uses configuration {configuration} from index {index}")
                 });

@@ -1,6 +1,7 @@
 //! The simulated snapshot thread: writes, reads, receives and deletes snapshots.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use althing_consensus::{Chunk, ChunkOutcome, Replica};
 use althing_core::{Configuration, LogId, NodeId};
@@ -12,6 +13,9 @@ use crate::coverage::Mark;
 use crate::disk::Lane;
 use crate::invariants::Invariant;
 use crate::shared::{Event, Shared};
+
+/// The longest write in a turn. It outlasts a turn that is not renewed.
+const PACED_WRITE_MAX: Duration = Duration::from_secs(7);
 
 /// A job for the snapshot thread.
 pub(super) enum Job {
@@ -37,9 +41,15 @@ impl<R: Replica> Server<R> {
         }
         let Some(job) = self.jobs.pop_front() else { return Ok(()) };
         self.disk.begin_io(Lane::Snapshots);
+        let is_paced = self.is_saving && matches!(job, Job::Write { .. });
         self.running_job = Some(self.do_job(shared, job)?);
         let (node, incarnation) = (self.node, self.incarnation);
-        let done = shared.now + shared.draw_disk_latency(node, Lane::Snapshots);
+        let mut done = shared.now + shared.draw_disk_latency(node, Lane::Snapshots);
+        if is_paced {
+            // A run must not idle through slow writes after its clients have stopped.
+            let paced = done + shared.random.duration(Duration::ZERO, PACED_WRITE_MAX);
+            done = paced.min(shared.faults_end_at).max(done);
+        }
         shared.queue.push(done, Event::SnapshotJobDone { node, incarnation });
         Ok(())
     }

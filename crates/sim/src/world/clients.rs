@@ -228,6 +228,9 @@ impl<P: Protocol> World<P> {
             if applied != status.last.index || !server.is_disk_idle() {
                 return Err(format!("{id} has applied {applied} of {}", status.last.index));
             }
+            if server.awaits_turn(&self.shared) {
+                return Err(format!("{id} gets no turn for its snapshot"));
+            }
             if members.is_witness(*id) {
                 // The witness has no state to compare, but must reach the same index.
                 let index = first.map_or(applied, |(_, index, _)| index);

@@ -173,8 +173,11 @@ impl<P: Protocol<Replica = Machine<R>>, R: replication::Protocol> Cluster<P> {
 impl<P: Protocol<Replica = Machine<R>>, R: replication::Protocol> Stepper for Cluster<P> {
     fn next_at(&self) -> Option<Time> {
         let (at, _) = self.world.shared.queue.peek()?;
-        let is_over =
-            if self.is_manual { at >= self.world.faults_end_at } else { self.world.is_over() };
+        let is_over = if self.is_manual {
+            at >= self.world.shared.faults_end_at
+        } else {
+            self.world.is_over()
+        };
         (!is_over).then_some(at)
     }
 

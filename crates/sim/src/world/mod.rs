@@ -56,8 +56,6 @@ pub(crate) struct World<P: Protocol> {
     clients: Vec<Client>,
     requests: Vec<RequestRecord>,
     phase: Phase,
-    /// When the fault phase ends.
-    faults_end_at: Time,
     /// The random source for outages, crash points and restart times.
     outage_random: Random,
     /// The random source for operator actions.
@@ -167,9 +165,8 @@ impl<P: Protocol> World<P> {
         for client in 0..clients.len() {
             shared.queue.push(Time::ZERO + election_timeout, Event::NextRequest { client });
         }
-        let faults_end_at = Time::ZERO + options.storm;
         shared.queue.push(Time::ZERO + election_timeout, Event::InjectOutage);
-        shared.queue.push(faults_end_at, Event::EndFaults);
+        shared.queue.push(shared.faults_end_at, Event::EndFaults);
         let operator_random = outage_random.clone().fork();
         if shared.profile.operator.is_some() {
             shared.queue.push(Time::ZERO + election_timeout * 3, Event::OperatorAction);
@@ -181,7 +178,6 @@ impl<P: Protocol> World<P> {
             clients,
             requests: Vec::new(),
             phase: Phase::Injecting,
-            faults_end_at,
             outage_random,
             operator_random,
             holders: None,
@@ -225,7 +221,7 @@ impl<P: Protocol> World<P> {
 
     /// Processes events until the nodes converge, time runs out or an invariant is violated.
     pub(crate) fn run(&mut self) {
-        let seconds = self.faults_end_at.since(Time::ZERO).as_secs();
+        let seconds = self.shared.faults_end_at.since(Time::ZERO).as_secs();
         for _ in 0..EVENTS_MAX + seconds * EVENTS_PER_SECOND_MAX {
             if self.is_over() {
                 break;
@@ -238,7 +234,7 @@ impl<P: Protocol> World<P> {
     fn is_over(&self) -> bool {
         let recovery_timeout =
             self.shared.profile.timing.election_timeout * RECOVERY_ELECTION_TIMEOUTS;
-        let end = self.faults_end_at + recovery_timeout;
+        let end = self.shared.faults_end_at + recovery_timeout;
         self.phase == Phase::Done
             || !self.shared.checker.violations().is_empty()
             || self.shared.queue.peek().is_none_or(|(at, _)| at > end)

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_core::codec::{Reader, Writer};
-use althing_core::{Configuration, NodeId, Quorum as _, Time};
+use althing_core::{Configuration, Entry, NodeId, Payload, Quorum as _, Time};
 
 /// The interval at which a node repeats its request, or renews its turn.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ const RECENT_MAX: usize = 16;
 
 /// One node's view of the turns.
 #[derive(Debug)]
-pub(crate) struct SnapshotTurns {
+pub struct SnapshotTurns {
     own: Holder,
     voters: usize,
     is_voter: bool,
@@ -40,11 +40,12 @@ type Holder = (NodeId, u32);
 
 /// What a node is doing about its snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SnapshotActivity {
+pub enum SnapshotActivity {
     /// The node needs no turn.
     Idle,
     /// A snapshot is due.
     Waiting,
+    /// A snapshot is being written.
     Saving,
 }
 
@@ -53,7 +54,7 @@ pub(crate) enum SnapshotActivity {
 /// Layout: the kind (1 byte), the node (8) and its run (4). That is shorter than the header of a
 /// command, so a version without turns skips the entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TurnMessage {
+pub struct TurnMessage {
     kind: Kind,
     holder: Holder,
 }
@@ -68,8 +69,8 @@ enum Kind {
 }
 
 impl SnapshotTurns {
-    /// `run` must differ between the runs of a node.
-    pub(crate) fn new(node: NodeId, run: u32, members: &Configuration) -> Self {
+    /// Starts without any turn. `run` must differ between the runs of a node.
+    pub fn new(node: NodeId, run: u32, members: &Configuration) -> Self {
         let mut turns = Self {
             own: (node, run),
             voters: 0,
@@ -83,23 +84,24 @@ impl SnapshotTurns {
         turns
     }
 
-    pub(crate) fn set_members(&mut self, members: &Configuration) {
+    /// Follows a change of the configuration.
+    pub fn set_members(&mut self, members: &Configuration) {
         self.voters = members.voters().nodes().len();
         self.is_voter = members.is_voter(self.own.0);
     }
 
     /// Returns whether this node takes turns. A learner and a single voter do not.
-    pub(crate) const fn is_taking_part(&self) -> bool {
+    pub const fn is_taking_part(&self) -> bool {
         self.is_voter && self.voters > 1
     }
 
     /// Returns whether this node may start a snapshot.
-    pub(crate) fn is_own_turn(&self, now: Time) -> bool {
+    pub fn is_own_turn(&self, now: Time) -> bool {
         !self.is_released && self.holders.get(&self.own).is_some_and(|end| now < *end)
     }
 
     /// Returns the message that this node should propose now, if any.
-    pub(crate) fn poll(&mut self, now: Time, activity: SnapshotActivity) -> Option<TurnMessage> {
+    pub fn poll(&mut self, now: Time, activity: SnapshotActivity) -> Option<TurnMessage> {
         let kind = match activity {
             SnapshotActivity::Idle if self.is_released => return None,
             SnapshotActivity::Idle => Kind::Release,
@@ -114,7 +116,7 @@ impl SnapshotTurns {
     }
 
     /// Applies a committed message of any node.
-    pub(crate) fn apply(&mut self, now: Time, message: TurnMessage) {
+    pub fn apply(&mut self, now: Time, message: TurnMessage) {
         let TurnMessage { kind, holder } = message;
         self.holders.retain(|_, end| now < *end);
         match kind {
@@ -147,7 +149,8 @@ impl SnapshotTurns {
 impl TurnMessage {
     const SIZE: usize = 13;
 
-    pub(crate) fn encode(self) -> Arc<[u8]> {
+    /// Returns the payload of the entry.
+    pub fn encode(self) -> Arc<[u8]> {
         let mut bytes = Vec::with_capacity(Self::SIZE);
         let mut writer = Writer(&mut bytes);
         writer.u8(self.kind as u8);
@@ -156,8 +159,14 @@ impl TurnMessage {
         bytes.into()
     }
 
+    /// Returns the message in a log entry, if the entry is about a turn.
+    pub fn of_entry(entry: &Entry) -> Option<Self> {
+        let Payload::Command(bytes) = &entry.payload else { return None };
+        Self::decode(bytes)
+    }
+
     /// Returns `None` if the payload is not about a turn.
-    pub(crate) fn decode(payload: &[u8]) -> Option<Self> {
+    pub fn decode(payload: &[u8]) -> Option<Self> {
         let mut reader = (payload.len() == Self::SIZE).then(|| Reader::new(payload))?;
         let number = reader.u8().ok()?;
         let kinds = [Kind::Request, Kind::Renew, Kind::Release];
@@ -172,7 +181,6 @@ mod tests {
 
     use super::SnapshotActivity::{Idle, Saving, Waiting};
     use super::*;
-    use crate::proposed_command::ProposedCommand;
 
     fn turns(node: u64, run: u32, voters: usize) -> SnapshotTurns {
         let members = Configuration::of((1..=voters as u64).filter_map(NodeId::new));
@@ -227,9 +235,8 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_never_mistaken_for_a_command() {
+    fn a_message_round_trips() {
         let request = turns(1, 7, 3).poll(Time::ZERO, Waiting).expect("a slot is free");
         assert_eq!(TurnMessage::decode(&request.encode()), Some(request));
-        assert!(ProposedCommand::decode(&request.encode()).is_err());
     }
 }
