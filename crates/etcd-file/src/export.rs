@@ -26,9 +26,17 @@ pub struct Export<'a> {
 impl<'a> Export<'a> {
     /// Sorts the writes and computes the layout. Reads the whole state.
     pub fn new(snapshot: &'a Snapshot) -> Self {
+        Self::with_draft(snapshot, &mut io::sink()).expect("a sink does not fail")
+    }
+
+    /// Like [`Self::new`], but writes the pages of that pass to `draft`, which can slow it down.
+    ///
+    /// # Errors
+    /// Returns the first error of `draft`.
+    pub fn with_draft(snapshot: &'a Snapshot, draft: &mut dyn Write) -> io::Result<Self> {
         let mut export = Self { snapshot, writes: snapshot.writes(), layout: Layout::default() };
-        export.layout = export.write_pages(&mut io::sink()).expect("a sink does not fail");
-        export
+        export.layout = export.write_pages(draft)?;
+        Ok(export)
     }
 
     /// Returns the size of the database in bytes, a multiple of 512.

@@ -1,5 +1,6 @@
 //! Slows down a long background job, so that it leaves the processor and the disk to requests.
 
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -33,5 +34,26 @@ impl Pace {
                 resumed = Instant::now();
             }
         }
+    }
+}
+
+/// Returns a writer that pauses the thread as [`Pace::into_pauses`] does.
+pub(crate) fn paced(target: impl Write) -> impl Write {
+    Paced { target, pause: Pace::default().into_pauses() }
+}
+
+struct Paced<W, P> {
+    target: W,
+    pause: P,
+}
+
+impl<W: Write, P: FnMut()> Write for Paced<W, P> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        (self.pause)();
+        self.target.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.target.flush()
     }
 }

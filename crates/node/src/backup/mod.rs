@@ -120,7 +120,7 @@ pub fn write_backup(
     snapshot: &Snapshot,
     target: &mut dyn Write,
 ) -> io::Result<u64> {
-    let writer = BackupWriter::new(format, snapshot);
+    let writer = BackupWriter::new(format, snapshot, &mut io::sink())?;
     let checksum = writer.write_body(target)?;
     target.write_all(&checksum)?;
     Ok(writer.file_size())
@@ -133,14 +133,18 @@ pub(crate) enum BackupWriter<'a> {
 }
 
 impl<'a> BackupWriter<'a> {
-    /// Reads the whole state once to compute the size.
-    pub(crate) fn new(format: BackupFormat, snapshot: &'a Snapshot) -> Self {
-        match format {
+    /// Writes the whole state once to `draft`, to compute the size.
+    pub(crate) fn new(
+        format: BackupFormat,
+        snapshot: &'a Snapshot,
+        draft: &mut dyn Write,
+    ) -> io::Result<Self> {
+        Ok(match format {
             BackupFormat::Althing => {
-                Self::Althing { snapshot, state_size: native::state_size(snapshot) }
+                Self::Althing { snapshot, state_size: native::state_size(snapshot, draft)? }
             }
-            BackupFormat::Etcd => Self::Etcd(Export::new(snapshot)),
-        }
+            BackupFormat::Etcd => Self::Etcd(Export::with_draft(snapshot, draft)?),
+        })
     }
 
     /// Returns the size of the file in bytes, including the checksum.

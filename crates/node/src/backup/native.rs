@@ -32,15 +32,14 @@ fn padding(state_size: u64) -> Vec<u8> {
     vec![0; (state_size.next_multiple_of(HEADER_SIZE) - state_size) as usize]
 }
 
-/// Returns the serialized size of a snapshot in bytes.
-pub(super) fn state_size(snapshot: &Snapshot) -> u64 {
+/// Returns the serialized size of a snapshot in bytes. The bytes go to `draft`.
+pub(super) fn state_size(snapshot: &Snapshot, draft: &mut dyn Write) -> io::Result<u64> {
     let mut size = 0;
-    let counted = snapshot.clone().write(&mut |block| {
+    snapshot.clone().write(&mut |block| {
         size += block.len() as u64;
-        Ok::<_, std::convert::Infallible>(())
-    });
-    let Ok(()) = counted;
-    size
+        draft.write_all(block)
+    })?;
+    Ok(size)
 }
 
 /// Returns the size in bytes of the first three parts, for a state of `state_size` bytes.

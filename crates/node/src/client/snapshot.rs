@@ -18,9 +18,10 @@ use super::credentials::Credentials;
 use super::{Api, ETCD_CLUSTER_VERSION};
 use crate::backup::{BackupFormat, BackupWriter};
 use crate::metrics::Method;
+use crate::pace::paced;
 
-/// Size of a backup message in bytes, except for the last two.
-const BLOB_SIZE: usize = 256 << 10;
+/// Size of a backup message in bytes, except for the last two. Requests wait while one is sent.
+const BLOB_SIZE: usize = 64 << 10;
 /// Maximum number of messages buffered for a slow client.
 const BUFFERED_MESSAGES_MAX: usize = 4;
 /// Maximum time that the client may read nothing. The download keeps an old state in memory.
@@ -110,9 +111,9 @@ impl BackupSender {
         if format == BackupFormat::Etcd && !users.is_empty() {
             tracing::warn!(?users, "etcd cannot verify these users' passwords in this snapshot");
         }
-        let writer = BackupWriter::new(format, snapshot);
+        let writer = BackupWriter::new(format, snapshot, &mut paced(io::sink()))?;
         self.left = writer.file_size();
-        let checksum = writer.write_body(self)?;
+        let checksum = writer.write_body(&mut paced(&mut *self))?;
         // As in etcd, the checksum is a message of its own.
         self.flush()?;
         self.write_all(&checksum)?;
