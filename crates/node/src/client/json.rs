@@ -12,7 +12,7 @@ pub(super) fn parse<Q: DeserializeOwned + Default>(text: &[u8]) -> Result<Q, Sta
     serde_json::from_slice(text)
         .or_else(|error| match serde_json::from_slice(&normalize_integers(text)) {
             // Nulls and integers like `6e1` are rare, so only a failed parse pays for them.
-            Ok(value) => serde_json::from_value(without_nulls(value)),
+            Ok(value) => serde_json::from_value(normalize_fields(value)),
             Err(_) => Err(error),
         })
         .map_err(|error| Status::invalid_argument(redacted_error_message(&error)))
@@ -26,16 +26,31 @@ fn redacted_error_message(error: &serde_json::Error) -> String {
     format!("{kind}, expected {expected}")
 }
 
-fn without_nulls(value: Value) -> Value {
+/// Removes nulls, and reads the strings in integer fields.
+fn normalize_fields(value: Value) -> Value {
     match value {
         Value::Object(fields) => fields
             .into_iter()
             .filter(|(_, value)| !value.is_null())
-            .map(|(name, value)| (name, without_nulls(value)))
+            .map(|(name, value)| {
+                let value =
+                    quoted_integer(&name, &value).unwrap_or_else(|| normalize_fields(value));
+                (name, value)
+            })
             .collect(),
-        Value::Array(values) => values.into_iter().map(without_nulls).collect(),
+        Value::Array(values) => values.into_iter().map(normalize_fields).collect(),
         other => other,
     }
+}
+
+/// Reads an integer like `"6e1"`. In another field, the same text is Base64 or a password.
+fn quoted_integer(field: &str, value: &Value) -> Option<Value> {
+    const INTEGER_FIELD_ENDS: [&str; 7] =
+        ["id", "ttl", "lease", "limit", "rev", "revision", "version"];
+    let field = field.to_ascii_lowercase();
+    let text =
+        value.as_str().filter(|_| INTEGER_FIELD_ENDS.iter().any(|it| field.ends_with(it)))?;
+    serde_json::from_slice(&normalize_integers(text.as_bytes())).ok().map(Value::Number)
 }
 
 /// Rewrites whole numbers like `60.0` and `6e1` as `60`. This works on the text, because a detour
@@ -130,6 +145,8 @@ mod tests {
         for (text, plain) in [
             ("60.0", "60"),
             ("6e1", "60"),
+            (r#""6e1""#, "60"),
+            (r#""-60.0""#, "-60"),
             ("-0.6E+2", "-60"),
             ("600e-1", "60"),
             ("0.0", "0"),
@@ -137,7 +154,9 @@ mod tests {
         ] {
             assert_eq!(put(text).expect(text), put(plain).expect(plain));
         }
-        for text in ["60.5", "1e19", "1e99999999999", "1.00000000000000000001", "060", "6."] {
+        for text in
+            ["60.5", r#""60.5""#, "1e19", "1e99999999999", "1.00000000000000000001", "060", "6."]
+        {
             assert!(put(text).is_err(), "{text}");
         }
     }
