@@ -182,8 +182,8 @@ pub(super) const SETTINGS: [Setting; 33] = [
         "auth-token",
         "KIND[,PART=..]",
         "Type of authentication token, the same on all nodes: `simple` or \
-         `jwt,sign-method=METHOD,priv-key=FILE`. METHOD is EdDSA, ES256, RS256 or HS256. \
-         `ttl=TIME` sets the token lifetime",
+         `jwt,sign-method=METHOD,priv-key=FILE`. METHOD is EdDSA, ES256, HS256, RS256 to RS512, or \
+         PS256 to PS512. `ttl=TIME` sets the token lifetime",
         |it| it.tokens.show(),
     )
     .with_default("simple,ttl=5m")

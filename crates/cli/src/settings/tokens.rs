@@ -74,7 +74,7 @@ impl AuthTokenSetting {
                 let key = JwtKey::read(method, key).map_err(|error| {
                     Failure::new(Kind::Usage, "cannot load the key of --auth-token")
                         .cause(error)
-                        .hint("EdDSA, ES256 and RS256 take a private key in PEM, HS256 a secret")
+                        .hint("HS256 takes a secret, and the other methods a private key in PEM")
                 })?;
                 TokenSettings::Jwt { key, time: *ttl }
             }

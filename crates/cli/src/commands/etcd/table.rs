@@ -86,7 +86,10 @@ pub(super) const TABLE: &[Row] = &[
     ),
     mapped("tls-min-version tls-max-version", "`TLS1.2` or `TLS1.3`"),
     mapped("cipher-suites", "Restricts TLS 1.2. Only ECDHE suites with GCM or ChaCha20 exist here"),
-    mapped("auth-token auth-token-ttl", "`simple`, or `jwt` with EdDSA, ES256, RS256 or HS256"),
+    mapped(
+        "auth-token auth-token-ttl",
+        "`simple`, or `jwt` with any method except ES384, ES512, HS384 and HS512",
+    ),
     mapped("cors", "Browser origins that may call the API. Default: none, unlike etcd's `*`"),
     mapped("log-level debug?", "`ALTHING_LOG` takes precedence"),
     ignored("wal-dir", "The log is in the data folder"),

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::rand::SystemRandom;
 use ring::signature::{
     ECDSA_P256_SHA256_FIXED, ECDSA_P256_SHA256_FIXED_SIGNING, ED25519, EcdsaKeyPair,
-    Ed25519KeyPair, KeyPair as _, RSA_PKCS1_2048_8192_SHA256, RsaKeyPair, UnparsedPublicKey,
+    Ed25519KeyPair, KeyPair as _, RsaEncoding, RsaKeyPair, RsaParameters, UnparsedPublicKey,
     VerificationAlgorithm,
 };
 use ring::{hmac, signature};
@@ -48,9 +48,21 @@ pub struct JwtKey(Arc<Key>);
 enum Key {
     EdDsa(Ed25519KeyPair),
     Es256(EcdsaKeyPair),
-    Rs256(RsaKeyPair),
+    Rsa(RsaKeyPair, RsaMethod),
     Hs256(hmac::Key),
 }
+
+/// The name of a signing method, and its algorithms to sign and to verify.
+type RsaMethod = (&'static str, &'static dyn RsaEncoding, &'static RsaParameters);
+
+static RSA_METHODS: [RsaMethod; 6] = [
+    ("RS256", &signature::RSA_PKCS1_SHA256, &signature::RSA_PKCS1_2048_8192_SHA256),
+    ("RS384", &signature::RSA_PKCS1_SHA384, &signature::RSA_PKCS1_2048_8192_SHA384),
+    ("RS512", &signature::RSA_PKCS1_SHA512, &signature::RSA_PKCS1_2048_8192_SHA512),
+    ("PS256", &signature::RSA_PSS_SHA256, &signature::RSA_PSS_2048_8192_SHA256),
+    ("PS384", &signature::RSA_PSS_SHA384, &signature::RSA_PSS_2048_8192_SHA384),
+    ("PS512", &signature::RSA_PSS_SHA512, &signature::RSA_PSS_2048_8192_SHA512),
+];
 
 /// An error from loading a JWT signing key.
 #[derive(Debug, thiserror::Error)]
@@ -74,7 +86,7 @@ pub enum JwtError {
         why: String,
     },
     /// The signing method is not supported.
-    #[error("unknown JWT signing method {method}; use EdDSA, ES256, RS256 or HS256")]
+    #[error("unknown JWT signing method {method}; use EdDSA, ES256, HS256, or RS or PS 256 to 512")]
     UnknownMethod {
         /// The requested signing method.
         method: String,
@@ -88,8 +100,8 @@ const SECRET_SIZE_MIN: usize = 32;
 const TOKEN_SIZE_MAX: usize = 8 << 10;
 
 impl JwtKey {
-    /// Reads the key for `method` (`EdDSA`, `ES256`, `RS256`: a private key in PEM; `HS256`: a
-    /// secret of 32 bytes or more).
+    /// Reads the key for `method` (`EdDSA`, `ES256`, `RS256` to `RS512`, `PS256` to `PS512`: a
+    /// private key in PEM; `HS256`: a secret of 32 bytes or more).
     ///
     /// # Errors
     /// See [`JwtError`].
@@ -117,13 +129,6 @@ impl JwtKey {
                 let pair = EcdsaKeyPair::from_pkcs8(kind, &p256_as_pkcs8(&der()?), &random);
                 Key::Es256(pair.map_err(rejected)?)
             }
-            "RS256" => Key::Rs256(
-                match der()? {
-                    PrivateKeyDer::Pkcs1(key) => RsaKeyPair::from_der(key.secret_pkcs1_der()),
-                    key => RsaKeyPair::from_pkcs8(key.secret_der()),
-                }
-                .map_err(rejected)?,
-            ),
             "HS256" if pem::is_utf16(&bytes) => return Err(unusable(PemError::Utf16.to_string())),
             "HS256" => {
                 let secret = bytes.strip_prefix(pem::BOM).unwrap_or(&bytes).trim_ascii();
@@ -136,7 +141,15 @@ impl JwtKey {
                 }
                 Key::Hs256(hmac::Key::new(hmac::HMAC_SHA256, secret))
             }
-            _ => return Err(JwtError::UnknownMethod { method: method.to_owned() }),
+            _ => {
+                let unknown = || JwtError::UnknownMethod { method: method.to_owned() };
+                let method = RSA_METHODS.iter().find(|it| it.0 == method).ok_or_else(unknown)?;
+                let pair = match der()? {
+                    PrivateKeyDer::Pkcs1(key) => RsaKeyPair::from_der(key.secret_pkcs1_der()),
+                    key => RsaKeyPair::from_pkcs8(key.secret_der()),
+                };
+                Key::Rsa(pair.map_err(rejected)?, *method)
+            }
         };
         Ok(Self(Arc::new(key)))
     }
@@ -145,7 +158,7 @@ impl JwtKey {
         match &*self.0 {
             Key::EdDsa(_) => "EdDSA",
             Key::Es256(_) => "ES256",
-            Key::Rs256(_) => "RS256",
+            Key::Rsa(_, (name, ..)) => name,
             Key::Hs256(_) => "HS256",
         }
     }
@@ -155,9 +168,9 @@ impl JwtKey {
         match &*self.0 {
             Key::EdDsa(pair) => pair.sign(text).as_ref().to_vec(),
             Key::Es256(pair) => pair.sign(&random, text).expect("randomness").as_ref().to_vec(),
-            Key::Rs256(pair) => {
+            Key::Rsa(pair, (_, padding, _)) => {
                 let mut signature = vec![0; pair.public().modulus_len()];
-                let signed = pair.sign(&signature::RSA_PKCS1_SHA256, &random, text, &mut signature);
+                let signed = pair.sign(*padding, &random, text, &mut signature);
                 signed.expect("randomness");
                 signature
             }
@@ -172,7 +185,7 @@ impl JwtKey {
         match &*self.0 {
             Key::EdDsa(pair) => verify(&ED25519, pair.public_key().as_ref()),
             Key::Es256(pair) => verify(&ECDSA_P256_SHA256_FIXED, pair.public_key().as_ref()),
-            Key::Rs256(pair) => verify(&RSA_PKCS1_2048_8192_SHA256, pair.public_key().as_ref()),
+            Key::Rsa(pair, (.., kind)) => verify(*kind, pair.public_key().as_ref()),
             Key::Hs256(key) => hmac::verify(key, text, signature).is_ok(),
         }
     }
@@ -271,6 +284,8 @@ mod tests {
             ("EdDSA", pem(&PKCS_ED25519)),
             ("ES256", pem(&PKCS_ECDSA_P256_SHA256)),
             ("RS256", RSA.to_owned()),
+            ("RS512", RSA.to_owned()),
+            ("PS384", RSA.to_owned()),
             ("HS256", "x".repeat(32)),
         ]
         .iter()
