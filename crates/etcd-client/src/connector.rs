@@ -11,13 +11,13 @@ use tokio::time::timeout;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::{self, ClientTlsConfig, Endpoint};
+use tonic::transport::{self, Endpoint};
 use tonic::{Code, Request, Status};
 use zeroize::Zeroizing;
 
 use crate::error::Error;
 use crate::status::Reason;
-use crate::tls::Tls;
+use crate::tls::{Tls, TlsConfig};
 
 /// The HTTP/2 keep-alive interval. etcd disconnects a client that pings more often than every five
 /// seconds.
@@ -53,7 +53,7 @@ pub(crate) struct Session {
 pub struct Connector(Arc<ConnectorState>);
 
 struct ConnectorState {
-    tls: Option<ClientTlsConfig>,
+    tls: Option<TlsConfig>,
     user: Option<User>,
     token: Mutex<AuthToken>,
 }
@@ -96,7 +96,7 @@ impl Connector {
                 .keep_alive_timeout(PING_TIMEOUT);
             if let Some(tls) = &self.0.tls {
                 let invalid = |source| Error::TlsConfig { endpoint: address.to_owned(), source };
-                endpoint = endpoint.tls_config(tls.clone()).map_err(invalid)?;
+                endpoint = tls.secure(endpoint).map_err(invalid)?;
             }
             match timeout(limit, endpoint.connect()).await {
                 Ok(connected) => connected.map_err(failed),

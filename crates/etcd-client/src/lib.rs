@@ -23,6 +23,7 @@ mod rotation;
 mod status;
 mod streams;
 mod tls;
+mod verifier;
 
 #[cfg(test)]
 mod tests;

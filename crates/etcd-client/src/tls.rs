@@ -1,10 +1,12 @@
 //! TLS settings, and the classification of TLS errors.
 
 use std::error::Error as StdError;
+use std::sync::Arc;
 
-use tonic::transport::{Certificate, ClientTlsConfig, Identity};
+use tonic::transport::{self, Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use crate::error::root_cause;
+use crate::verifier::Verifier;
 
 /// The TLS settings of a client, as PEM text. Not `Debug`, because it holds a private key.
 pub struct Tls {
@@ -14,15 +16,34 @@ pub struct Tls {
     pub identity: Option<(Vec<u8>, Vec<u8>)>,
 }
 
+/// The parsed form of [`Tls`].
+pub(crate) struct TlsConfig {
+    config: ClientTlsConfig,
+    verifier: Option<Arc<Verifier>>,
+}
+
 impl Tls {
-    pub(crate) fn into_config(self) -> ClientTlsConfig {
+    pub(crate) fn into_config(self) -> TlsConfig {
+        let verifier = self.ca.as_deref().and_then(Verifier::new).map(Arc::new);
         let config = match self.ca {
+            Some(_) if verifier.is_some() => ClientTlsConfig::new(),
+            // tonic reports what is wrong with the file.
             Some(pem) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)),
             None => ClientTlsConfig::new().with_native_roots(),
         };
-        match self.identity {
+        let config = match self.identity {
             Some((certificate, key)) => config.identity(Identity::from_pem(certificate, key)),
             None => config,
+        };
+        TlsConfig { config, verifier }
+    }
+}
+
+impl TlsConfig {
+    pub(crate) fn secure(&self, endpoint: Endpoint) -> Result<Endpoint, transport::Error> {
+        match self.verifier.clone() {
+            Some(verifier) => endpoint.tls_config_with_verifier(self.config.clone(), verifier),
+            None => endpoint.tls_config(self.config.clone()),
         }
     }
 }

@@ -36,9 +36,14 @@ pub(super) fn to_failure(error: &Error, effect: Effect, timeout: Duration) -> Fa
         Error::Unresponsive { endpoint } => {
             Failure::new(Kind::Unknown, format!("timed out authenticating with {endpoint}"))
         }
-        Error::TlsConfig { endpoint, .. }
-        | Error::Connect { endpoint, .. }
-        | Error::ConnectTimeout { endpoint, .. } => {
+        Error::TlsConfig { endpoint, source } => {
+            Failure::new(Kind::Unreachable, format!("cannot reach {endpoint}"))
+                .cause(format!("this client's TLS files are unusable: {}", root_cause(source)))
+                .hint(
+                    "--cert needs X.509 version 3, and --key its key: P-256, P-384, Ed25519 or RSA",
+                )
+        }
+        Error::Connect { endpoint, .. } | Error::ConnectTimeout { endpoint, .. } => {
             let (_, cause, tls) = connect_cause(error);
             Failure::new(Kind::Unreachable, format!("cannot reach {endpoint}"))
                 .cause(cause)

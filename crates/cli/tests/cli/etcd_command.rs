@@ -338,6 +338,20 @@ fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
         inside(althing(), &format!("etcd --check {cluster} {}", files("peer-", name)))
     };
     get("ca").expect("the CA file has it");
+    let import = |name: &str| {
+        let login = format!("--cacert ca.crt --cert {name}.crt --key {name}.key");
+        inside(althing(), &format!("import {url} --dry-run {login}"))
+    };
+    assert!(!import("ca").expect("the command accepts it too").contains("bytes\t0\n"));
+    // OpenSSL 3.2 and later write version 1 only on request.
+    let version_1 = |flag| {
+        inside(
+            Command::new("openssl"),
+            &format!("req -x509 {flag} -config /dev/null {} -out old.crt", key("old")),
+        )
+    };
+    version_1("-x509v1").or_else(|_| version_1("")).expect("a certificate");
+    assert!(import("old").is_err_and(|it| it.contains("--cert needs X.509 version 3")));
     check("ca", "127.0.0.1").expect("members can share it");
     assert!(check("ca", "127.0.0.2").is_err_and(|it| it.contains("for another host")));
     assert!(check("missing", "127.0.0.1").is_err_and(|it| it.contains("cannot read")));
