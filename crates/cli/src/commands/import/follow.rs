@@ -34,6 +34,8 @@ pub(super) struct Follower {
     keys: Importer,
     auth: AuthState,
     members: usize,
+    /// The size of etcd's snapshot.
+    bytes: u64,
     watch: Option<Streaming<pb::WatchResponse>>,
     format: Format,
 }
@@ -47,8 +49,8 @@ impl Follower {
     ) -> Result<Self, Failure> {
         let read =
             |database: Database| Ok((database.keys()?, database.auth()?, database.member_count()?));
-        let (keys, auth, members) = read_snapshot(&client, scratch, read).await?;
-        Ok(Self { client, keys, auth, members, watch: None, format })
+        let ((keys, auth, members), bytes) = read_snapshot(&client, scratch, read).await?;
+        Ok(Self { client, keys, auth, members, bytes, watch: None, format })
     }
 
     /// Applies the source's writes until it is cancelled. Reconnects without limit, because the
@@ -90,7 +92,7 @@ impl Follower {
         // Only a snapshot contains password hashes.
         if !source::has_same_auth(&self.client, &self.auth).await? {
             note(self.format, "reading users and roles from a second snapshot");
-            self.auth = read_snapshot(&self.client, scratch, |database| database.auth()).await?;
+            self.auth = read_snapshot(&self.client, scratch, |database| database.auth()).await?.0;
         }
         // A copied key's lease can be granted after the first list, or expire before the second.
         let earlier_leases = source::leases(&self.client).await?;
@@ -102,7 +104,7 @@ impl Follower {
         compare::compare(&self.client, &imported).await?;
         let (keys, revision) = (imported.keyspace.key_count(), imported.keyspace.revision());
         note(self.format, &format!("compared {keys} keys at revision {revision}: no difference"));
-        Ok(Backup { members: self.members, ..Backup::of_etcd(imported, 0) })
+        Ok(Backup { members: self.members, ..Backup::of_etcd(imported, self.bytes) })
     }
 
     async fn catch_up(&mut self) -> Result<(), Failure> {
@@ -159,17 +161,23 @@ impl Follower {
     }
 }
 
+/// Also returns the size of the snapshot.
 async fn read_snapshot<T: Send + 'static>(
     client: &Client,
     scratch: &PartialFile,
     read: fn(Database) -> Result<T, althing_etcd_file::Error>,
-) -> Result<T, Failure> {
+) -> Result<(T, u64), Failure> {
     snapshot::download(client, BackupFormat::Etcd, scratch).await?;
     let _progress = Progress::spin("reading the snapshot");
     let file = File::open(scratch.path());
     // The open file stays readable, and no copy of the keys remains if this process is killed.
     let _ = std::fs::remove_file(scratch.path());
-    let contents = blocking(move || read(Database::open(file?)?)).await;
+    let contents = blocking(move || {
+        let file = file?;
+        let bytes = file.metadata()?.len();
+        read(Database::open(file)?).map(|contents| (contents, bytes))
+    })
+    .await;
     contents.map_err(|error| backup_failure("etcd's snapshot".as_ref(), &error.into()))
 }
 
