@@ -8,7 +8,8 @@ use std::os::unix::fs::FileExt as _;
 use althing_etcd_api::authpb::permission::Type;
 use althing_etcd_api::mvccpb;
 use althing_keyspace::{
-    Access, AuthState, Grant, Imported, Importer, PasswordHash, Role, StoredLease, User,
+    Access, AuthState, Grant, Imported, Importer, PAIR_SIZE_MAX, PasswordHash, Role, StoredLease,
+    User,
 };
 use bytes::Bytes;
 use ring::digest::{Context, SHA256};
@@ -91,6 +92,9 @@ impl Database {
             if kv.key.is_empty() {
                 importer.advance_to(mod_revision);
                 return Ok(());
+            }
+            if kv.key.len() + kv.value.len() > PAIR_SIZE_MAX {
+                return Err(Error::PairTooLarge(kv.key[..].into()));
             }
             Ok(importer.push(stored_write(&kv, sub, is_delete))?)
         })?;

@@ -21,7 +21,7 @@ mod tests;
 
 use std::io;
 
-use althing_keyspace::{AuthState, InvalidHistory};
+use althing_keyspace::{AuthState, InvalidHistory, Key};
 
 pub use bolt::has_bolt_header;
 pub use export::Export;
@@ -48,6 +48,9 @@ pub enum Error {
     /// The users and roles are too large for Althing.
     #[error("the users and roles exceed 16 MiB, or one of them exceeds 1 MiB")]
     AuthTooLarge,
+    /// A key with its value is too large for Althing.
+    #[error("a version of the key {0:?} exceeds 16 MiB")]
+    PairTooLarge(Key),
     /// A running etcd holds the database.
     #[error("etcd is running on this data folder")]
     InUse,

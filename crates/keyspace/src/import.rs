@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use althing_core::Index;
+use althing_core::{Entry, Index};
 
 use crate::changes::Change;
 use crate::digest::Digest;
@@ -13,6 +13,9 @@ use crate::range::key_value;
 use crate::restore::is_valid_successor;
 use crate::tree::{Edit, Span, StoredKey};
 use crate::{AuthState, Key, KeyValue, LEASE_SECONDS_MAX, Snapshot};
+
+/// Maximum size in bytes of a key with its value. A snapshot cannot hold a larger pair.
+pub const PAIR_SIZE_MAX: usize = Entry::PAYLOAD_SIZE_MAX;
 
 /// One stored write: a put, or the delete of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]

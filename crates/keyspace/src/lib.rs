@@ -69,7 +69,9 @@ pub use command::{
     OPERATIONS_MAX, Operation, Put, Txn,
 };
 pub use event::{Event, EventRef, KeyRange};
-pub use import::{Imported, Importer, InvalidHistory, StoredLease, StoredWrite, StoredWrites};
+pub use import::{
+    Imported, Importer, InvalidHistory, PAIR_SIZE_MAX, StoredLease, StoredWrite, StoredWrites,
+};
 pub use keyspace::{Keyspace, Members};
 pub use lease::{LEASE_SECONDS_MAX, LEASES_PER_COMMAND_MAX, Lease};
 pub use lease_timers::{LeaseTimers, LeaseTtl};

@@ -199,6 +199,61 @@ fn a_snapshot_without_its_hash_needs_skip_hash_check() {
 }
 
 #[test]
+fn a_packed_snapshot_is_imported_if_it_is_whole_and_alone() {
+    let test = "a_packed_snapshot_is_imported";
+    let (Some(tools), Some(jar)) =
+        (Tools::of(test, etcd_3_7), tool(test, "jar", "default-jdk-headless"))
+    else {
+        return;
+    };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let (member, _etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
+    tools.script(&member.endpoint(), &["put key value", &format!("snapshot save {}", path("db"))]);
+    fs::write(path("notes"), "").expect("writable");
+    for words in ["-cMf one.zip db", "-cMf two.zip db notes"] {
+        succeeds(Command::new(&jar).current_dir(&folder).args(words.split(' ')));
+    }
+    succeeds(Command::new("gzip").arg(path("db")));
+    is_refused(althing().args(["snapshot", "status", &path("two.zip")]), "it holds 2 files");
+    for file in ["one.zip", "db.gz"].map(path) {
+        let copy = import_and_start(&file, 1);
+        assert_eq!(tools.etcdctl(&copy.endpoints(), &["get", "key"]), "key\nvalue\n");
+        let bytes = fs::read(&file).expect("readable");
+        fs::write(&file, &bytes[..bytes.len() / 2]).expect("writable");
+        is_refused(althing().args(["snapshot", "status", &file]), "cannot unpack");
+    }
+}
+
+#[tokio::test]
+async fn values_beyond_the_default_limit_are_imported_up_to_16_mib() {
+    let Some(tools) = Tools::of("values_beyond_the_default_limit", etcd_3_7) else { return };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let members = Member::numbered(1, folder.path());
+    let mut command = members[0].etcd_command(&tools.etcd, &members, "http");
+    command.arg("--max-request-bytes=33554432");
+    let mut etcd = members[0].node(command);
+    etcd.start();
+    wait_for_etcd(&members[0]);
+    let source = format!("etcd://{}", members[0].endpoint());
+    let put = async |key: &'static str, bytes: usize| {
+        let put =
+            pb::PutRequest { key: key.into(), value: vec![7; bytes].into(), ..Default::default() };
+        KvClient::new(connect(&members[0].endpoint(), None).await)
+            .put(put)
+            .await
+            .expect("etcd takes it");
+    };
+    put("a", (16 << 20) - 1).await;
+    let copy = import_and_start(&source, 1);
+    let get = pb::RangeRequest { key: "a".into(), ..Default::default() };
+    let found = copy.servers[0].kv().range(get).await.expect("it is readable").into_inner();
+    assert_eq!(found.kvs[0].value.len(), (16 << 20) - 1);
+    put("b", 16 << 20).await;
+    is_refused(import(&source, &Cluster::plan(1, &[]), 0).arg("--dry-run"), "\"b\" exceeds 16 MiB");
+}
+
+#[test]
 fn a_store_from_a_bumped_restore_keeps_its_revision() {
     let Some(tools) = Tools::of_3_5("a_store_from_a_bumped_restore") else { return };
     let folder = tempfile::tempdir().expect("a temporary folder");

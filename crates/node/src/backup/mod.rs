@@ -3,6 +3,7 @@
 //! A backup is in Althing's format or in etcd's. Both are a multiple of 512 bytes followed by its
 //! SHA-256, which etcd's tools check when they save a snapshot.
 
+mod archive;
 mod etcd_folder;
 mod native;
 mod restore;
@@ -61,7 +62,8 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Reads a backup file of either format, or the data folder of a stopped etcd.
+    /// Reads a backup file of either format, or the data folder of a stopped etcd. A file that is
+    /// packed with zip or gzip is first unpacked into the folder for temporary files.
     ///
     /// # Errors
     /// Fails if the source is unreadable, damaged or not a backup.
@@ -85,8 +87,15 @@ impl Backup {
             let database = Database::open_folder(path)?;
             return Self::load_etcd(&database, path.join("member/snap/db").metadata()?.len());
         }
-        let (mut file, mut start) = (File::open(path)?, Vec::new());
-        (&mut file).take(32).read_to_end(&mut start)?;
+        let read_start = |file: &File| {
+            let mut start = Vec::new();
+            file.take(32).read_to_end(&mut start).map(|_| start)
+        };
+        let mut file = File::open(path)?;
+        let mut start = read_start(&file)?;
+        if let Some(unpacked) = archive::unpack(&start, &file)? {
+            (start, file) = (read_start(&unpacked)?, unpacked);
+        }
         if has_bolt_header(&start) {
             let bytes = file.metadata()?.len();
             return Self::load_etcd(&open_etcd_file(file)?, bytes);

@@ -6,6 +6,7 @@ mod restore;
 mod save;
 mod status;
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use althing_etcd_file::Error as EtcdError;
@@ -128,19 +129,24 @@ pub(crate) fn backup_failure(file: &Path, error: &ReadOrRestoreError) -> Failure
     let failure = |message: String| Failure::new(Kind::Other, message).cause(error);
     let name = file.display();
     match error {
-        ReadOrRestoreError::Read(cause) if cause.kind() == std::io::ErrorKind::InvalidData => {
+        ReadOrRestoreError::Read(cause) if cause.kind() == ErrorKind::InvalidData => {
             failure(format!("cannot use {name}"))
                 .cause(cause)
                 .hint("use the unmodified file that `althing snapshot save` wrote")
         }
-        ReadOrRestoreError::Read(cause) if cause.kind() == std::io::ErrorKind::PermissionDenied => {
+        ReadOrRestoreError::Read(cause) if cause.kind() == ErrorKind::PermissionDenied => {
             failure(format!("cannot read {name}")).cause(cause).hint(
                 "a snapshot is private to its owner; give it to this user with `chown`, in a \
                  folder that this user can enter",
             )
         }
         ReadOrRestoreError::Read(cause) => {
-            failure(format!("cannot read {name}")).cause(cause).hint("check the path")
+            let hint = match cause.kind() {
+                ErrorKind::StorageFull => "free disk space, or set TMPDIR",
+                ErrorKind::NotFound => "check the path",
+                _ => "check that it is a complete snapshot file",
+            };
+            failure(format!("cannot read {name}")).cause(cause).hint(hint)
         }
         ReadOrRestoreError::UnknownFormat
         | ReadOrRestoreError::Checksum
@@ -177,6 +183,7 @@ const fn etcd_hint(error: &EtcdError) -> &'static str {
             "copy or save the snapshot again; for a copy of member/snap/db, pass --skip-hash-check"
         }
         EtcdError::AuthTooLarge => "delete unused users and permissions in etcd",
+        EtcdError::PairTooLarge(_) => "delete or shorten it in etcd, and compact the history",
         EtcdError::InUse => "stop etcd, or import from the running cluster with etcd://HOST:PORT",
         EtcdError::NotADataFolder => "pass the folder of etcd's --data-dir, or a snapshot file",
         EtcdError::NoLog | EtcdError::BehindLog(_) => {
