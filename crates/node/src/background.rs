@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use crate::clock::Clock;
 use crate::handle::Handle;
 use crate::initial_auth::enable_auth;
+use crate::known_commands;
 use crate::peer_positions::PeerPositionTracker;
 use crate::recovery::StaleLeasePromise;
 use crate::retention::{Retention, RevisionTimeline};
@@ -47,7 +48,7 @@ async fn publish_member(settings: Settings, handle: Handle) {
     let member = Member {
         id,
         name: settings.name.clone(),
-        peer_urls: Vec::new(),
+        peer_urls: known_commands::published(),
         client_urls: settings.advertise_client.clone(),
     };
     loop {

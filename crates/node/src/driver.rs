@@ -334,7 +334,7 @@ impl<R: Replica> Driver<R> {
     }
 
     /// Runs timers, applies entries and executes the replica's outputs until none are left.
-    fn step(&mut self) -> Result<(), String> {
+    fn step(&mut self) -> Result<(), StopReason> {
         // The leader checks its read lease against this time. Every read attempted below was
         // dequeued earlier, so it was issued before `now`. If the lease is valid at `now`, no other
         // leader existed then, and the commit index covers every write acknowledged before the
@@ -356,7 +356,7 @@ impl<R: Replica> Driver<R> {
         loop {
             // Apply first, because a new leader's no-op entry can show that proposals must be
             // resubmitted.
-            self.apply_committed_batch(now);
+            self.apply_committed_batch(now).map_err(StopReason::UnknownCommand)?;
             let replica = &mut self.replica;
             self.proposals.submit_parked(|id, payload| replica.propose(now, id, payload));
             self.propose_lease_commands(now);

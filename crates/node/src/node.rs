@@ -25,7 +25,8 @@ use crate::clock::Clock;
 use crate::consensus::Consensus;
 use crate::driver::{Driver, DriverConfig, Event, Inboxes, SnapshotPolicy, StopReason};
 use crate::handle::{Handle, Request, Shared};
-use crate::listener_set::ListenerSet;
+use crate::known_commands::UnknownCommand;
+use crate::listener_set::{ListenerSet, Socket};
 use crate::peer_positions::PeerPositionTracker;
 use crate::peers::{
     BootstrapCheck, BootstrapError, BootstrapRequest, InboundEvent, JoinError, Joiner,
@@ -124,6 +125,9 @@ pub enum NodeError {
     /// The cluster uses a different consensus protocol or protocol version.
     #[error(transparent)]
     OtherProtocol(OtherProtocol),
+    /// The log holds a command of a newer version.
+    #[error(transparent)]
+    UnknownCommand(UnknownCommand),
     /// A thread of the node panicked, which is a bug.
     #[error("the node thread panicked; this is a bug")]
     Panicked,
@@ -135,6 +139,7 @@ impl From<StopReason> for NodeError {
             StopReason::StorageFailed(why) => Self::StorageFailed(why),
             StopReason::Removed => Self::Removed,
             StopReason::LogRolledBack { held, last } => Self::LogRolledBack { held, last },
+            StopReason::UnknownCommand(error) => Self::UnknownCommand(error),
         }
     }
 }

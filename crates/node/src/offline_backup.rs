@@ -9,6 +9,7 @@ use althing_keyspace::Keyspace;
 use althing_storage::{OpenError, OpenedStore, Options, RealDisk, SnapshotError, Store};
 
 use crate::backup::{self, BackupFormat, BackupSummary};
+use crate::known_commands::{UnknownCommand, check_decoded};
 use crate::node::random;
 use crate::proposed_command::ProposedCommand;
 use crate::snapshots;
@@ -28,6 +29,9 @@ pub enum OfflineBackupError {
     /// The data folder belongs to the witness, which stores no keys.
     #[error("the data folder belongs to the witness, which stores no keys")]
     Witness,
+    /// The log holds a command of a newer version.
+    #[error(transparent)]
+    UnknownCommand(#[from] UnknownCommand),
     /// The backup cannot be written.
     #[error("cannot write the backup: {0}")]
     Write(#[from] io::Error),
@@ -80,7 +84,7 @@ fn replay(opened: OpenedStore<RealDisk>) -> Result<Keyspace, OfflineBackupError>
             Payload::Noop | Payload::Configuration(_) => keyspace.skip_entry(index),
             Payload::Command(bytes) => match ProposedCommand::of_entry(index, bytes) {
                 // Rejected commands are rejected again, as on the running node.
-                Some(proposed) => drop(keyspace.apply_without_reads(index, proposed.command)),
+                Some(it) => check_decoded(index, &keyspace.apply_without_reads(index, it.command))?,
                 None => keyspace.skip_entry(index),
             },
         }

@@ -72,6 +72,10 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
             "this node cannot join the cluster",
             "start it with the cluster's --consensus and the cluster's version of althing",
         ),
+        NodeError::UnknownCommand(_) => (
+            "this version cannot apply the cluster's log",
+            "start it with the version of althing that the other members run",
+        ),
         NodeError::Panicked => ("the node panicked", "report this bug with the log lines above"),
     };
     Failure::new(kind, format!("{message} ({folder})")).cause(error).hint(hint)

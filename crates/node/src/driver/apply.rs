@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::Driver;
 use super::long_command::{INLINE_KEYS_MAX, LongCommand};
 use crate::handle::{Applied, RequestError, Shared};
+use crate::known_commands::{UnknownCommand, check_decoded};
 use crate::leases::Leases;
 use crate::proposals::Proposals;
 use crate::proposed_command::ProposedCommand;
@@ -27,9 +28,9 @@ impl<R: Replica> Driver<R> {
     }
 
     /// Applies one bounded batch of committed entries.
-    pub(super) fn apply_committed_batch(&mut self, now: Time) {
+    pub(super) fn apply_committed_batch(&mut self, now: Time) -> Result<(), UnknownCommand> {
         if !self.can_apply() {
-            return;
+            return Ok(());
         }
         let started = Instant::now();
         let shared = Arc::clone(&self.shared);
@@ -57,8 +58,15 @@ impl<R: Replica> Driver<R> {
                 }
                 Payload::Command(bytes) => {
                     let (proposals, leases) = (&mut self.proposals, &mut self.leases);
-                    self.long_command =
-                        apply_command(&mut keyspace, entry, bytes, &shared, proposals, leases, now);
+                    self.long_command = apply_command(
+                        &mut keyspace,
+                        entry,
+                        bytes,
+                        &shared,
+                        proposals,
+                        leases,
+                        now,
+                    )?;
                     if self.long_command.is_some() {
                         break;
                     }
@@ -91,6 +99,7 @@ impl<R: Replica> Driver<R> {
             self.start_hash(request, snapshot);
         }
         self.publish_ballot_and_release_reads();
+        Ok(())
     }
 
     /// Starts the lease timers if this node is still the leader under `ballot`, and stops them
@@ -140,13 +149,13 @@ fn apply_command(
     proposals: &mut Proposals,
     leases: &mut Leases,
     now: Time,
-) -> Option<LongCommand> {
+) -> Result<Option<LongCommand>, UnknownCommand> {
     let index = entry.id.index;
     let Some(ProposedCommand { origin, proposal, command }) =
         ProposedCommand::of_entry(index, bytes)
     else {
         keyspace.skip_entry(index);
-        return None;
+        return Ok(None);
     };
     if Command::is_compaction(command) {
         // Notify watches before the compaction deletes the history that shows which of them are
@@ -159,8 +168,9 @@ fn apply_command(
         keyspace.apply_within_key_limit(index, &shared_command, has_local_client, INLINE_KEYS_MAX)
     else {
         let (copy, proposal) = (keyspace.clone(), has_local_client.then_some(proposal));
-        return Some(LongCommand::start(copy, entry.clone(), command.to_vec(), proposal, now));
+        return Ok(Some(LongCommand::start(copy, entry.clone(), command.to_vec(), proposal, now)));
     };
+    check_decoded(index, &outcome)?;
     if let Ok(reply) = &outcome {
         leases.on_applied(now, reply);
         match reply {
@@ -177,7 +187,7 @@ fn apply_command(
     if has_local_client {
         complete_proposal(proposals, proposal, entry.id, outcome, shared, now);
     }
-    None
+    Ok(None)
 }
 
 /// Passes the outcome of an entry to the local client that proposed it.

@@ -6,6 +6,7 @@ use althing_keyspace::Keyspace;
 use tokio::sync::mpsc;
 
 use crate::handle::Request;
+use crate::known_commands::UnknownCommand;
 use crate::peers::InboundEvent;
 
 /// A report to the driver from another thread or task of this node.
@@ -40,7 +41,11 @@ pub(crate) enum StopReason {
     /// This node was removed from the cluster.
     Removed,
     /// This node once held the log up to `held`, and started with one that ends at `last`.
-    LogRolledBack { held: Index, last: Index },
+    LogRolledBack {
+        held: Index,
+        last: Index,
+    },
+    UnknownCommand(UnknownCommand),
 }
 
 impl From<String> for StopReason {

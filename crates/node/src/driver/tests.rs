@@ -36,8 +36,9 @@ struct LaggingReplica {
 
 impl LaggingReplica {
     fn new() -> Self {
-        let payload = || Payload::Command(vec![0; 1 << 20].into());
-        let entry = |index| Entry { id: id(index), payload: payload() };
+        let mut payload = vec![0; 16];
+        Command::Put(Put::new("key", vec![0; 1 << 20])).encode(&mut payload);
+        let entry = |index| Entry { id: id(index), payload: Payload::Command(payload[..].into()) };
         Self {
             begin: LogId::default(),
             entries: (1..=3).map(entry).collect(),
@@ -162,6 +163,24 @@ async fn a_snapshot_overtakes_entries_that_are_not_applied_yet() {
     driver.on_event(Event::ChunkStored { id: id(3), stored }).expect("nothing fails");
     driver.step().expect("nothing fails");
     assert!(matches!(jobs.try_recv(), Ok(SnapshotJob::Restore { id: it }) if it == id(3)));
+}
+
+#[tokio::test]
+async fn a_command_of_a_newer_version_stops_the_node_but_a_malformed_one_does_not() {
+    let (truncated_put, unknown_command, unknown_version) = ([1, 1], [1, 200], [200, 1]);
+    for (command, stops) in
+        [(truncated_put, false), (unknown_command, true), (unknown_version, true)]
+    {
+        let mut replica = LaggingReplica::new();
+        replica.entries[0].payload = Payload::Command([&[0; 16][..], &command].concat().into());
+        let (mut driver, _jobs) = driver(replica, Keyspace::new()).await;
+        let has_stopped = matches!(driver.step(), Err(StopReason::UnknownCommand(_)));
+        assert_eq!(
+            (has_stopped, driver.applied.index == Index::ZERO),
+            (stops, stops),
+            "{command:?}"
+        );
+    }
 }
 
 const KEYS: usize = long_command::INLINE_KEYS_MAX + 1;

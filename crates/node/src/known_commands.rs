@@ -1,0 +1,57 @@
+//! Keeps members of different versions from diverging over a command that one does not know.
+//!
+//! A member that meets such a command stops. Released versions skip it instead, so a newer command
+//! is proposed only if every member has published that it knows it.
+
+use althing_core::Index;
+use althing_core::codec::DecodeError;
+use althing_keyspace::{Rejection, Reply};
+
+use crate::handle::Shared;
+
+/// Stands for [`Command::LargeTxn`](althing_keyspace::Command::LargeTxn).
+const LARGE_TXN: &str = "command:large-txn";
+
+/// Returns what this member publishes in [`althing_keyspace::Member::peer_urls`]. Released versions
+/// store that list, and never read it.
+pub(crate) fn published() -> Vec<String> {
+    vec![LARGE_TXN.to_owned()]
+}
+
+/// Returns the name of a member that last started as a version without large transactions.
+pub(crate) fn member_without_large_txns(shared: &Shared) -> Option<String> {
+    let (membership, keyspace) = (shared.membership(), shared.keyspace());
+    let members = membership.member_infos(&membership.current).into_keys();
+    let mut published = members.filter_map(|id| keyspace.members().get(&id));
+    let old = published.find(|member| !member.peer_urls.iter().any(|it| it == LARGE_TXN))?;
+    Some(old.name.clone())
+}
+
+/// A committed entry that only a newer version can apply.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("log entry {index} is from a newer version: {cause}")]
+pub struct UnknownCommand {
+    index: Index,
+    cause: DecodeError,
+}
+
+/// Examines the outcome of applying the entry at `index`. Every version rejects a malformed command
+/// alike, so that one is only logged.
+///
+/// # Errors
+/// Fails if another version may have applied the command. Later entries must then not be applied.
+pub(crate) fn check_decoded(
+    index: Index,
+    outcome: &Result<Reply, Rejection>,
+) -> Result<(), UnknownCommand> {
+    match outcome {
+        Err(Rejection::Malformed(cause @ DecodeError::UnknownTag { .. })) => {
+            return Err(UnknownCommand { index, cause: *cause });
+        }
+        Err(Rejection::Malformed(cause)) => {
+            tracing::error!("skipped log entry {index}, which is malformed: {cause}");
+        }
+        _ => {}
+    }
+    Ok(())
+}
