@@ -73,7 +73,7 @@ impl Keyspace {
         }
         let (takes_space, writes) = match command {
             Command::Put(_) | Command::LeaseGrant { .. } => (true, true),
-            Command::Txn(txn) => {
+            Command::Txn(txn) | Command::LargeTxn(txn) => {
                 let puts = |operations: &[Operation]| operations.iter().any(contains_put);
                 (puts(&txn.success) || puts(&txn.failure), true)
             }

@@ -44,7 +44,7 @@ impl KeyBudget<'_> {
     fn charge_command(&mut self, command: &Command) -> Option<()> {
         match command {
             Command::DeleteRange(delete) => self.charge_range(&delete.key, &delete.range_end),
-            Command::Txn(txn) => self.charge_txn(txn),
+            Command::Txn(txn) | Command::LargeTxn(txn) => self.charge_txn(txn),
             Command::LeaseRevoke { id } => self.charge_lease(*id),
             Command::LeaseExpire { ids } => ids.iter().try_for_each(|id| self.charge_lease(*id)),
             Command::Put(_)
@@ -66,7 +66,8 @@ impl KeyBudget<'_> {
             Operation::Range(range) if self.counts_reads => {
                 self.spend(self.keyspace.read_cost(range, self.left.saturating_add(1)))
             }
-            Operation::Range(_) | Operation::Put(_) => Some(()),
+            Operation::Range(_) => Some(()),
+            Operation::Put(_) => self.spend(1),
             Operation::DeleteRange(delete) => self.charge_range(&delete.key, &delete.range_end),
             Operation::Txn(txn) => self.charge_txn(txn),
         })

@@ -6,10 +6,11 @@ pub(crate) use codec::{decode_alarm, decode_member, encode_alarm, encode_member}
 
 use althing_core::NodeId;
 
+use crate::validate::is_large_txn;
 use crate::{Alarm, AuthChange, Key, Range, SignIn, Value};
 
-/// Maximum number of comparisons, and of operations per branch, in a transaction (etcd's
-/// `--max-txn-ops`). Nested transactions share the limit with the outer ones.
+/// Maximum number of comparisons, and of operations per branch, in a [`Command::Txn`] (the default
+/// of etcd's `--max-txn-ops`). Nested transactions share the limit with the outer ones.
 pub const OPERATIONS_MAX: usize = 128;
 
 /// Maximum nesting depth of transactions, including the outermost. It follows from
@@ -71,6 +72,16 @@ pub enum Command {
         /// `true` raises the alarm, `false` clears it.
         is_raised: bool,
     },
+    /// A transaction that may exceed [`OPERATIONS_MAX`]. It is a command of its own, because older
+    /// versions reject such a [`Self::Txn`], and a log must mean the same in every version.
+    LargeTxn(Txn),
+}
+
+impl Command {
+    /// Returns [`Self::Txn`] if the transaction is small enough, and [`Self::LargeTxn`] otherwise.
+    pub fn of_txn(txn: Txn) -> Self {
+        if is_large_txn(&txn) { Self::LargeTxn(txn) } else { Self::Txn(txn) }
+    }
 }
 
 /// Writes one key.
@@ -213,7 +224,8 @@ pub struct Member {
     pub id: NodeId,
     /// The human-readable name.
     pub name: String,
-    /// The URLs for peer connections.
+    /// Not used for connections, because the configuration holds the peers' URLs. A server lists
+    /// here which of the newer commands it knows.
     pub peer_urls: Vec<String>,
     /// The URLs for client connections.
     pub client_urls: Vec<String>,

@@ -155,7 +155,9 @@ impl Keyspace {
             Command::DeleteRange(delete) => {
                 Ok(Reply::DeleteRange(Transaction::standalone_delete(self, &delete)))
             }
-            Command::Txn(txn) => Transaction::run(self, txn, budget).map(Reply::Txn),
+            Command::Txn(txn) | Command::LargeTxn(txn) => {
+                Transaction::run(self, txn, budget).map(Reply::Txn)
+            }
             Command::Compact { revision } => self.compact(revision),
             Command::PublishMember(member) => {
                 self.update_hash(|digest| hash_member(digest, &member));
@@ -324,7 +326,7 @@ impl Command {
     pub fn quota_cost(&self) -> u64 {
         match self {
             Self::Put(put) => put_quota_cost(&put.key, &put.value),
-            Self::Txn(txn) => {
+            Self::Txn(txn) | Self::LargeTxn(txn) => {
                 operations_quota_cost(&txn.success).max(operations_quota_cost(&txn.failure))
             }
             Self::LeaseGrant { .. } => QUOTA_OVERHEAD,

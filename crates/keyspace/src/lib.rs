@@ -82,4 +82,4 @@ pub use reply::{
 };
 pub use restore::{RestoreError, SnapshotDecoder};
 pub use snapshot::{BLOCK_SIZE_MAX, HashOfKeys, Snapshot};
-pub use validate::{validate, validate_range, validate_txn};
+pub use validate::{validate, validate_range, validate_txn, validate_txn_within};

@@ -10,7 +10,8 @@ use crate::range::key_value;
 use crate::tree::Span;
 use crate::{
     Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, Key, KeyValue, Operation,
-    OperationReply, Put, PutReply, Range, Rejection, Snapshot, Txn, TxnReply, Value, validate_txn,
+    OperationReply, Put, PutReply, Range, Rejection, Snapshot, Txn, TxnReply, Value,
+    validate_txn_within,
 };
 
 /// The writes of one revision, which are committed or rolled back together.
@@ -97,7 +98,7 @@ impl Snapshot {
     /// See [`Keyspace::read_txn`].
     pub fn read_txn(&self, txn: &Txn) -> Result<TxnReply, Rejection> {
         assert!(txn.is_read_only(), "a transaction that writes goes through the log");
-        validate_txn(txn)?;
+        validate_txn_within(txn, usize::MAX)?;
         let (succeeded, operations) = self.choose_branch(txn);
         let ranges = operations.iter().filter_map(|operation| match operation {
             Operation::Range(range) => Some(range),

@@ -18,6 +18,7 @@ pub fn validate(command: &Command) -> Result<(), Rejection> {
         Command::Put(put) => validate_put(put),
         Command::DeleteRange(delete) => validate_delete(delete),
         Command::Txn(txn) => validate_txn(txn),
+        Command::LargeTxn(txn) => validate_txn_within(txn, usize::MAX),
         Command::LeaseGrant { id, ttl } => validate_grant(*id, *ttl),
         Command::Compact { .. }
         | Command::PublishMember(_)
@@ -43,8 +44,16 @@ pub fn validate_range(range: &Range) -> Result<(), Rejection> {
 /// # Errors
 /// Returns the first violation, in etcd's order of checks.
 pub fn validate_txn(txn: &Txn) -> Result<(), Rejection> {
-    validate_operations(txn, OPERATIONS_MAX)?;
-    if count_scans(txn) > SCANS_MAX {
+    validate_txn_within(txn, OPERATIONS_MAX)
+}
+
+/// Like [`validate_txn`], with `operations_max` in place of [`OPERATIONS_MAX`].
+///
+/// # Errors
+/// Returns the first violation, in etcd's order of checks.
+pub fn validate_txn_within(txn: &Txn, operations_max: usize) -> Result<(), Rejection> {
+    validate_operations(txn, operations_max)?;
+    if count_scans(txn) > scans_max(operations_max) {
         return Err(Rejection::TooManyOperations);
     }
     WriteSet::of(&txn.success)?;
@@ -57,7 +66,14 @@ pub fn validate_txn(txn: &Txn) -> Result<(), Rejection> {
 ///
 /// The per-list limit multiplies with nesting. Thousands of full scans would stall every member,
 /// and again after each restart.
-const SCANS_MAX: usize = 3 * OPERATIONS_MAX;
+fn scans_max(operations_max: usize) -> usize {
+    operations_max.max(OPERATIONS_MAX).saturating_mul(3)
+}
+
+pub(crate) fn is_large_txn(txn: &Txn) -> bool {
+    validate_operations(txn, OPERATIONS_MAX) == Err(Rejection::TooManyOperations)
+        || count_scans(txn) > scans_max(OPERATIONS_MAX)
+}
 
 fn count_scans(txn: &Txn) -> usize {
     // A range that ends at the key's immediate successor contains only that key.

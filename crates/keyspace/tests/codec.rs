@@ -35,7 +35,8 @@ fn unknown_tags_and_oversized_fields_are_rejected() {
     let cases = [
         (vec![3, 1], DecodeError::UnknownTag { what: "command version", tag: 3 }),
         (vec![2, 3], DecodeError::UnknownTag { what: "principal", tag: 3 }),
-        (vec![1, 13], DecodeError::UnknownTag { what: "command", tag: 13 }),
+        (vec![1, 14], DecodeError::UnknownTag { what: "command", tag: 14 }),
+        ([&[1, 13][..], &u32::MAX.to_le_bytes()].concat(), DecodeError::EndOfInput),
         (vec![1, 12, 3], DecodeError::UnknownTag { what: "alarm", tag: 3 }),
         (put(5), DecodeError::EndOfInput),
         (put(u32::MAX), DecodeError::TooLong { length: u32::MAX as usize, max: 16 << 20 }),

@@ -40,6 +40,7 @@ mod pace;
 mod peer_positions;
 mod peers;
 mod pem;
+mod planted;
 mod probes;
 mod proposals;
 mod proposed_command;

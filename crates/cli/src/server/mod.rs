@@ -8,10 +8,8 @@ mod systemd;
 use std::net::TcpListener;
 use std::time::Duration;
 
-use althing_node::client::{TokenSettings, serve_monitoring};
-use althing_node::{
-    AdditionalListeners, Listeners, MemberAddress, Node, NodeError, recommended_client_threads,
-};
+use althing_node::client::{Limits, TokenSettings};
+use althing_node::{MemberAddress, Node, NodeError, Sockets, recommended_client_threads};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::timeout;
 
@@ -137,6 +135,11 @@ pub(crate) fn node_settings(settings: Settings, tokens: TokenSettings) -> althin
         snapshot_entries: settings.snapshot_entries,
         client_threads: settings.client_threads.unwrap_or_else(recommended_client_threads),
         corrupt_check_time: settings.corrupt_check_time,
+        limits: Limits {
+            write_bytes: settings.max_request_bytes,
+            txn_operations: settings.max_txn_ops,
+            ..Limits::default()
+        },
         ..althing_node::Settings::new(settings.name, settings.data, members)
     }
 }

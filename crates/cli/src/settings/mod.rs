@@ -98,6 +98,10 @@ pub(crate) struct Settings {
     pub(crate) lease_drift: Option<u32>,
     /// The store size in bytes above which writes are rejected.
     pub(crate) quota: u64,
+    /// The size limit of a write, in bytes.
+    pub(crate) max_request_bytes: usize,
+    /// The limit of comparisons, and of operations per branch, in a transaction.
+    pub(crate) max_txn_ops: usize,
     /// The history that automatic compaction keeps.
     pub(crate) retention: Retention,
     /// The number of log entries between snapshots. Never zero.
@@ -163,6 +167,9 @@ impl Settings {
             heartbeat_interval: layers.parse("heartbeat-interval", duration::parse_etcd_timer)?,
             lease_drift: layers.parse("read-lease", read_lease::parse)?,
             quota: layers.parse("quota", size::parse)?,
+            max_request_bytes: layers
+                .parse("max-request-bytes", |it| size::write_limit(size::parse(it)?))?,
+            max_txn_ops: layers.parse("max-txn-ops", parse_count)?.try_into().unwrap_or(usize::MAX),
             retention: layers.parse("retention", retention::parse)?,
             snapshot_entries: layers.parse("snapshot-entries", parse_count)?,
             client_threads: layers.parse("client-threads", parse_client_threads)?,
@@ -186,6 +193,9 @@ impl Settings {
     fn warn_about_missing_units(&self) {
         if let bytes @ ..65_536 = self.quota {
             warn(&format!("quota is only {bytes} bytes; add a unit such as MiB or GiB"));
+        }
+        if let bytes @ ..1_024 = self.max_request_bytes {
+            warn(&format!("max-request-bytes is only {bytes} bytes; add a unit such as MiB"));
         }
         if let Retention::Revisions(count @ ..1_000) = self.retention {
             warn(&format!("retention is only {count} revisions; write {count}h for hours"));

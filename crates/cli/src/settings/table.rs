@@ -30,7 +30,7 @@ const ACCESS_HEADING: &str = "Access control";
 const TLS_HEADING: &str = "TLS";
 
 /// All settings, in the order in which `--check` prints them.
-pub(super) const SETTINGS: [Setting; 33] = [
+pub(super) const SETTINGS: [Setting; 35] = [
     setting("name", "NAME", "Name of this node, as listed in --initial-cluster", |it| {
         it.name.clone()
     })
@@ -156,6 +156,22 @@ pub(super) const SETTINGS: [Setting; 33] = [
         it.quota.to_string()
     })
     .with_default("2GiB")
+    .with_heading(STORAGE_HEADING),
+    setting(
+        "max-request-bytes",
+        "SIZE",
+        "Largest put, delete or transaction; at most 15MiB",
+        |it| it.max_request_bytes.to_string(),
+    )
+    .with_default("1536KiB")
+    .with_heading(STORAGE_HEADING),
+    setting(
+        "max-txn-ops",
+        "COUNT",
+        "Most comparisons, or operations per branch, in a transaction",
+        |it| it.max_txn_ops.to_string(),
+    )
+    .with_default("128")
     .with_heading(STORAGE_HEADING),
     setting(
         "retention",

@@ -58,6 +58,8 @@ fn the_default_is_one_node_on_loopback() {
             "100ms",
             "off",
             "2147483648",
+            "1572864",
+            "128",
             "3600s",
             "1000000",
             "600s",

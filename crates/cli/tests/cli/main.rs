@@ -23,6 +23,7 @@ mod kill;
 mod kubernetes;
 mod lab;
 mod lease;
+mod limits;
 mod lock;
 mod maintenance;
 mod members;

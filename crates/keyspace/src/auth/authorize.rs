@@ -127,6 +127,7 @@ pub(crate) const fn is_server_command(command: &Command) -> bool {
         Command::Put(_)
         | Command::DeleteRange(_)
         | Command::Txn(_)
+        | Command::LargeTxn(_)
         | Command::Compact { .. }
         | Command::LeaseGrant { .. }
         | Command::LeaseRevoke { .. }
@@ -182,7 +183,7 @@ impl<'a> Permissions<'a> {
         match command {
             Command::Put(put) => self.may_put(state, put),
             Command::DeleteRange(delete) => self.may_delete(delete),
-            Command::Txn(txn) => self.allows_txn(state, txn),
+            Command::Txn(txn) | Command::LargeTxn(txn) => self.allows_txn(state, txn),
             Command::LeaseGrant { .. } => true,
             // Revoking a lease deletes its keys.
             Command::LeaseRevoke { id } => self.covers_lease_keys(state, *id, &self.writes),

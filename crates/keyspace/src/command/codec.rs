@@ -112,6 +112,10 @@ impl Command {
                 encode_alarm(*alarm, writer);
                 writer.bool(*is_raised);
             }
+            Self::LargeTxn(txn) => {
+                writer.u8(13);
+                encode_txn(txn, writer);
+            }
         }
     }
 
@@ -148,7 +152,7 @@ impl Command {
         Ok(match reader.u8()? {
             1 => Self::Put(decode_put(reader, buffer)?),
             2 => Self::DeleteRange(decode_delete(reader)?),
-            3 => Self::Txn(decode_txn(reader, buffer, NESTING_MAX)?),
+            3 => Self::Txn(decode_txn(reader, buffer, TxnBounds::of(OPERATIONS_MAX))?),
             COMPACT_TAG => Self::Compact { revision: reader.i64()? },
             5 => Self::PublishMember(decode_member(reader)?),
             6 => Self::LeaseGrant { id: reader.i64()?, ttl: reader.i64()? },
@@ -164,6 +168,7 @@ impl Command {
             10 => Self::Auth(decode_change(reader)?),
             11 => Self::SignIn(decode_sign_in(reader)?),
             12 => Self::Alarm { alarm: decode_alarm(reader)?, is_raised: reader.bool()? },
+            13 => Self::LargeTxn(decode_txn(reader, buffer, TxnBounds::of(usize::MAX))?),
             tag => return Err(DecodeError::UnknownTag { what: "command", tag }),
         })
     }
@@ -236,19 +241,32 @@ fn encode_txn(txn: &Txn, writer: &mut Writer<'_>) {
     }
 }
 
-/// `levels` is the remaining nesting depth, including this transaction.
-fn decode_txn(reader: &mut Reader<'_>, buffer: &Bytes, levels: usize) -> Result<Txn, DecodeError> {
-    let levels = levels
-        .checked_sub(1)
-        .ok_or(DecodeError::Invalid { what: "transactions nested too deep" })?;
+/// What a transaction may hold.
+#[derive(Clone, Copy)]
+struct TxnBounds {
+    /// The remaining nesting depth, including this transaction.
+    levels: usize,
+    list_length: usize,
+}
+
+impl TxnBounds {
+    const fn of(list_length: usize) -> Self {
+        Self { levels: NESTING_MAX, list_length }
+    }
+}
+
+fn decode_txn(
+    reader: &mut Reader<'_>,
+    buffer: &Bytes,
+    bounds: TxnBounds,
+) -> Result<Txn, DecodeError> {
+    let too_deep = DecodeError::Invalid { what: "transactions nested too deep" };
+    let inner = TxnBounds { levels: bounds.levels.checked_sub(1).ok_or(too_deep)?, ..bounds };
+    let operation = |reader: &mut Reader<'_>| decode_operation(reader, buffer, inner);
     Ok(Txn {
-        compare: decode_list(reader, OPERATIONS_MAX, decode_compare)?,
-        success: decode_list(reader, OPERATIONS_MAX, |reader| {
-            decode_operation(reader, buffer, levels)
-        })?,
-        failure: decode_list(reader, OPERATIONS_MAX, |reader| {
-            decode_operation(reader, buffer, levels)
-        })?,
+        compare: decode_list(reader, bounds.list_length, decode_compare)?,
+        success: decode_list(reader, bounds.list_length, operation)?,
+        failure: decode_list(reader, bounds.list_length, operation)?,
     })
 }
 
@@ -276,13 +294,13 @@ fn encode_operation(operation: &Operation, writer: &mut Writer<'_>) {
 fn decode_operation(
     reader: &mut Reader<'_>,
     buffer: &Bytes,
-    levels: usize,
+    bounds: TxnBounds,
 ) -> Result<Operation, DecodeError> {
     Ok(match reader.u8()? {
         1 => Operation::Range(decode_range(reader)?),
         2 => Operation::Put(decode_put(reader, buffer)?),
         3 => Operation::DeleteRange(decode_delete(reader)?),
-        4 => Operation::Txn(decode_txn(reader, buffer, levels)?),
+        4 => Operation::Txn(decode_txn(reader, buffer, bounds)?),
         tag => return Err(DecodeError::UnknownTag { what: "operation", tag }),
     })
 }
@@ -422,8 +440,8 @@ fn decode_list<T>(
     if count > count_max {
         return Err(DecodeError::Invalid { what: "list exceeds its length limit" });
     }
-    // Every element takes at least a byte, so a hostile count reserves no more than the input has.
-    let mut list = Vec::with_capacity(count.min(reader.remaining()));
+    // A hostile count must not reserve much.
+    let mut list = Vec::with_capacity(count.min(OPERATIONS_MAX));
     for _ in 0..count {
         list.push(decode(reader)?);
     }

@@ -89,6 +89,7 @@ impl Model {
 
     pub(crate) fn apply(&mut self, command: &Command) -> Result<Reply, Rejection> {
         match command {
+            Command::LargeTxn(_) => unreachable!("the generator makes none"),
             Command::Put(put) => {
                 check_put(put)?;
                 self.check_lease(put)?;

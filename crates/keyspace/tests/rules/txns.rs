@@ -171,6 +171,25 @@ fn nesting_does_not_raise_the_limit_on_range_scans() {
     assert_eq!(validate_txn(&of(10)), Err(Rejection::TooManyOperations));
 }
 
+/// Older versions reject the first command, so a log that has it must not change the state now.
+#[test]
+fn only_a_large_txn_command_exceeds_the_limit() {
+    let puts = |count| {
+        txn((0..count).map(|it| Operation::Put(Put::new(format!("{it}").as_str(), ""))).collect())
+    };
+    assert_eq!(Command::of_txn(puts(OPERATIONS_MAX)), Command::Txn(puts(OPERATIONS_MAX)));
+    let nested = txn(vec![Operation::Txn(puts(OPERATIONS_MAX))]);
+    for (large, keys) in [(puts(OPERATIONS_MAX + 1), OPERATIONS_MAX + 1), (nested, OPERATIONS_MAX)]
+    {
+        for (command, keys) in [(Command::Txn(large.clone()), 0), (Command::of_txn(large), keys)] {
+            let (mut keyspace, mut bytes) = (Keyspace::new(), Vec::new());
+            command.encode(&mut bytes);
+            let outcome = keyspace.apply(keyspace.applied().next(), &bytes);
+            assert_eq!((outcome.is_ok(), keyspace.key_count()), (keys > 0, keys));
+        }
+    }
+}
+
 #[test]
 fn validating_a_large_request_is_not_quadratic() {
     // As many deletes and puts as the limits allow in about a megabyte. A pairwise overlap check

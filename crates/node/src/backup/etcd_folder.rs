@@ -39,7 +39,7 @@ impl Backup {
             let command = match change {
                 LoggedChange::Put(put) => Some(Command::Put(convert::put(put))),
                 LoggedChange::Delete(it) => Some(Command::DeleteRange(convert::delete_range(it))),
-                LoggedChange::Txn(txn) => convert::txn(txn).ok().map(Command::Txn),
+                LoggedChange::Txn(txn) => convert::txn(txn).ok().map(Command::of_txn),
                 LoggedChange::GrantLease(it) => {
                     Some(Command::LeaseGrant { id: it.id, ttl: it.ttl })
                 }

@@ -7,7 +7,7 @@ use althing_core::NodeId;
 use althing_etcd_api::etcdserverpb as pb;
 use althing_keyspace::{
     AccessRequest, Alarm, AlarmKind, Command, HashOfKeys, OperationReply, Principal, RangeReply,
-    Rejection, Reply, TxnReply, validate_range, validate_txn,
+    Rejection, Reply, TxnReply, validate_range, validate_txn_within,
 };
 use prost::Message;
 use tokio::sync::Semaphore;
@@ -21,9 +21,10 @@ use super::credentials::Credentials;
 use super::memory_budget::MemoryBudget;
 use super::rate_limiter::RateLimiter;
 use super::watch::RecentBatches;
-use super::{ETCD_CLUSTER_VERSION, ETCD_VERSION, Limits, REQUEST_BYTES_MAX, convert, status};
+use super::{ETCD_CLUSTER_VERSION, ETCD_VERSION, Limits, convert, status};
 use crate::handle::Handle;
 use crate::metrics::Method;
+use crate::planted::reads_are_stale;
 
 /// With fewer free bytes than this, a typical write is rejected, so the store is reported as full.
 const TYPICAL_WRITE_BYTES: u64 = 1024;
@@ -83,7 +84,7 @@ impl Api {
     ) -> Result<T, Status> {
         let range = convert::range(message).map_err(status::from_convert_error)?;
         validate_range(&range).map_err(status::from_rejection)?;
-        if !range.serializable {
+        if !range.serializable && !reads_are_stale() {
             self.handle.linearizable_barrier().await?;
         }
         let header = self.header(0, self.handle.term());
@@ -100,7 +101,7 @@ impl Api {
         message: pb::PutRequest,
     ) -> Result<pb::PutResponse, Status> {
         self.run_authenticated(Method::Put, &credentials, |caller| async move {
-            check_request_size(&message)?;
+            self.check_request_size(&message)?;
             let applied = self.handle.propose(&caller, Command::Put(convert::put(message))).await?;
             let Reply::Put(reply) = applied.reply else {
                 unreachable!("a put command returns a put reply");
@@ -117,7 +118,7 @@ impl Api {
         message: pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, Status> {
         self.run_authenticated(Method::DeleteRange, &credentials, |caller| async move {
-            check_request_size(&message)?;
+            self.check_request_size(&message)?;
             let applied = self
                 .handle
                 .propose(&caller, Command::DeleteRange(convert::delete_range(message)))
@@ -141,16 +142,17 @@ impl Api {
     ) -> Result<pb::TxnResponse, Status> {
         // Convert before authentication, which may wait: a decoded message of many small operations
         // occupies a hundred times its wire size.
-        let txn = check_request_size(&message).and_then(|()| {
+        let txn = self.check_request_size(&message).and_then(|()| {
             let txn = convert::txn(message).map_err(status::from_convert_error)?;
-            validate_txn(&txn).map(|()| txn).map_err(status::from_rejection)
+            let valid = validate_txn_within(&txn, self.limits.txn_operations);
+            valid.map(|()| txn).map_err(status::from_rejection)
         });
         self.run_authenticated(Method::Txn, &credentials, |caller| async move {
             let txn = txn?;
             let (reply, term) = if txn.is_read_only() {
                 (self.handle.read_txn(&caller, txn).await?, self.handle.term())
             } else {
-                let applied = self.handle.propose(&caller, Command::Txn(txn)).await?;
+                let applied = self.handle.propose_txn(&caller, txn).await?;
                 let Reply::Txn(reply) = applied.reply else {
                     unreachable!("a txn command returns a txn reply");
                 };
@@ -289,6 +291,14 @@ impl Api {
         .await
     }
 
+    /// Rejects a message above the size limit. As in etcd, plain range requests are exempt.
+    fn check_request_size(&self, message: &impl Message) -> Result<(), Status> {
+        if message.encoded_len() > self.limits.write_bytes {
+            return Err(status::from_rejection(Rejection::RequestTooLarge));
+        }
+        Ok(())
+    }
+
     /// Whether writes are rejected because of the quota.
     pub(super) fn is_out_of_space(&self) -> bool {
         let status = self.handle.status();
@@ -386,12 +396,4 @@ fn response_code<T>(response: &Result<T, Status>) -> Code {
 /// Folds a hash into the 32 bits that the etcd API provides.
 const fn fold_hash(hash: u64) -> u32 {
     (hash ^ (hash >> 32)) as u32
-}
-
-/// Rejects a message above the request size limit. As in etcd, plain range requests are exempt.
-fn check_request_size(message: &impl Message) -> Result<(), Status> {
-    if message.encoded_len() > REQUEST_BYTES_MAX {
-        return Err(status::from_rejection(Rejection::RequestTooLarge));
-    }
-    Ok(())
 }

@@ -9,9 +9,9 @@ use std::time::Instant;
 
 use althing_core::NodeId;
 use althing_keyspace::{
-    AccessRequest, AuthState, Command, Compare, EventRef, KeyRange, LeaseTtl, Operation,
-    PasswordHash, Principal, Range, RangeReply, Rejection, SignIn, Snapshot, Txn, TxnReply, View,
-    validate, validate_range, validate_txn,
+    AccessRequest, AuthState, Command, Compare, EventRef, KeyRange, LeaseTtl, OPERATIONS_MAX,
+    Operation, PasswordHash, Principal, Range, RangeReply, Rejection, SignIn, Snapshot, Txn,
+    TxnReply, View, validate, validate_range,
 };
 use tonic::Status;
 
@@ -21,6 +21,7 @@ use super::credentials::{CertificateName, Credentials};
 use super::status;
 use super::traces::in_span;
 use crate::handle::{Applied, Handle, NodeState, RequestError};
+use crate::known_commands::member_without_large_txns;
 use crate::members::NewMember;
 use crate::tokens::{token_digest_of, unix_seconds};
 
@@ -124,6 +125,12 @@ impl AuthorizedHandle {
             .map_err(status::from_rejection)
     }
 
+    /// Returns whether authentication is enabled, and its revision. Anyone may know them.
+    pub(super) fn auth_status(&self) -> (bool, u64) {
+        let keyspace = self.inner.shared.keyspace();
+        (keyspace.auth().is_enabled(), keyspace.auth().revision())
+    }
+
     /// Returns a user's password hash and the auth revision at which it was set. The hash must
     /// never reach a client.
     pub(super) fn password_hash(&self, name: &str) -> Option<(PasswordHash, u64)> {
@@ -169,6 +176,25 @@ impl AuthorizedHandle {
         self.try_propose(principal, command).await.map_err(status::from_request_error)
     }
 
+    /// Proposes a transaction of any size, unless a member is too old to apply it.
+    pub(super) async fn propose_txn(
+        &self,
+        principal: &Principal,
+        txn: Txn,
+    ) -> Result<Applied, Status> {
+        let command = Command::of_txn(txn);
+        if matches!(command, Command::LargeTxn(_)) {
+            self.linearizable_barrier().await?;
+            if let Some(member) = member_without_large_txns(&self.inner.shared) {
+                return Err(Status::failed_precondition(format!(
+                    "the member {member} cannot apply a transaction of more than {OPERATIONS_MAX} \
+                     operations; upgrade it"
+                )));
+            }
+        }
+        self.propose(principal, command).await
+    }
+
     /// Works like [`Self::propose`], but returns a typed error.
     pub(super) async fn try_propose(
         &self,
@@ -199,7 +225,6 @@ impl AuthorizedHandle {
         principal: &Principal,
         txn: Txn,
     ) -> Result<TxnReply, Status> {
-        validate_txn(&txn).map_err(status::from_rejection)?;
         // A transaction without operations has no `serializable` flag, so its comparisons must be
         // linearizable.
         let reads_nothing = txn.success.is_empty() && txn.failure.is_empty();

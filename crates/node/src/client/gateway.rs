@@ -245,10 +245,13 @@ where
     R: Future<Output = Result<A, Status>> + Send + 'static,
 {
     let api = api.clone();
-    unary_route(Arc::new(move |credentials, body| {
-        let call = method(api.clone(), credentials, parse(body)?);
-        Ok(Box::pin(async move { Ok(Box::new(call.await?) as _) }))
-    }))
+    unary_route(
+        api.limits.message_bytes(),
+        Arc::new(move |credentials, body| {
+            let call = method(api.clone(), credentials, parse(body)?);
+            Ok(Box::pin(async move { Ok(Box::new(call.await?) as _) }))
+        }),
+    )
 }
 
 /// A unary call with its message types erased. It parses the request body and starts the call.
@@ -274,18 +277,22 @@ impl<A: Message + Serialize> JsonMessage for A {
     }
 }
 
-fn unary_route(call: Arc<UnaryCall>) -> MethodRouter {
+fn unary_route(message_bytes: usize, call: Arc<UnaryCall>) -> MethodRouter {
     post(move |request: Request| async move {
-        match run_unary(&*call, request).await {
+        match run_unary(&*call, request, message_bytes).await {
             Ok(body) => json_response(StatusCode::OK, body),
             Err(status) => json_error(&status),
         }
     })
 }
 
-async fn run_unary(call: &UnaryCall, request: Request) -> Result<Vec<u8>, Status> {
+async fn run_unary(
+    call: &UnaryCall,
+    request: Request,
+    message_bytes: usize,
+) -> Result<Vec<u8>, Status> {
     let credentials = Credentials::from_http(request.headers(), request.extensions());
-    let pending = call(credentials, &read_body(request.into_body()).await?)?;
+    let pending = call(credentials, &read_body(request.into_body(), message_bytes).await?)?;
     let response = pending.await?;
     if response.is_large() {
         return run_blocking(|| move || response.to_json()).await?;
@@ -293,23 +300,22 @@ async fn run_unary(call: &UnaryCall, request: Request) -> Result<Vec<u8>, Status
     response.to_json()
 }
 
-/// Maximum size of a request body in bytes. It allows for the overhead of Base64 and JSON.
-const BODY_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
-
 /// Maximum time to receive a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn read_request<Q: DeserializeOwned + Default>(body: Body) -> Result<Q, Status> {
-    parse(&read_body(body).await?)
+    parse(&read_body(body, MESSAGE_BYTES_MAX).await?)
 }
 
-async fn read_body(body: Body) -> Result<Bytes, Status> {
-    tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX))
+async fn read_body(body: Body, message_bytes: usize) -> Result<Bytes, Status> {
+    // This allows for the overhead of Base64 and JSON.
+    let bytes_max = message_bytes.saturating_mul(2);
+    tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, bytes_max))
         .await
         .map_err(|_| Status::deadline_exceeded("timed out reading the request body"))?
         .map_err(|_| {
             Status::resource_exhausted(format!(
-                "the request body is incomplete or exceeds {BODY_BYTES_MAX} bytes"
+                "the request body is incomplete or exceeds {bytes_max} bytes"
             ))
         })
 }

@@ -2,11 +2,20 @@
 
 use std::time::Duration;
 
-/// Maximum size of a write request in bytes. This is the default of etcd's `--max-request-bytes`.
+use althing_core::Entry;
+use althing_keyspace::OPERATIONS_MAX;
+
+/// The default of [`Limits::write_bytes`], and of etcd's `--max-request-bytes`.
 pub const REQUEST_BYTES_MAX: usize = 3 << 19;
 
-/// Maximum size of any gRPC message in bytes: the request limit plus etcd's allowance for overhead.
-pub const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + (512 << 10);
+/// The largest useful [`Limits::write_bytes`]. A write must fit in a log entry, with its header.
+pub const WRITE_BYTES_CEILING: usize = Entry::PAYLOAD_SIZE_MAX - (1 << 20);
+
+/// Maximum size of any gRPC message in bytes, with the default limits.
+pub const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + MESSAGE_OVERHEAD_BYTES;
+
+/// etcd's allowance for a gRPC message beyond the limit of writes.
+const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
 
 /// Maximum size of a watch request in bytes.
 pub(super) const WATCH_REQUEST_BYTES_MAX: usize = 128 << 10;
@@ -21,6 +30,10 @@ pub(super) const LEASE_REQUEST_BYTES_MAX: usize = 4 << 10;
 /// Resource limits and timeouts for the clients of one server.
 #[derive(Clone, Debug)]
 pub struct Limits {
+    /// Maximum size of a put, a delete or a transaction, in bytes.
+    pub write_bytes: usize,
+    /// Maximum number of comparisons, and of operations per branch, in a transaction.
+    pub txn_operations: usize,
     /// Maximum number of open connections. At the limit, a new connection evicts an idle one.
     pub connections: usize,
     /// Maximum number of concurrent streams on one HTTP/2 connection.
@@ -65,9 +78,18 @@ pub struct Limits {
     pub shutdown_grace: Duration,
 }
 
+impl Limits {
+    /// Returns the maximum size of any gRPC message in bytes.
+    pub(super) const fn message_bytes(&self) -> usize {
+        self.write_bytes.saturating_add(MESSAGE_OVERHEAD_BYTES)
+    }
+}
+
 impl Default for Limits {
     fn default() -> Self {
         Self {
+            write_bytes: REQUEST_BYTES_MAX,
+            txn_operations: OPERATIONS_MAX,
             connections: 16_384,
             streams_per_connection: 1000,
             calls: 131_072,

@@ -61,7 +61,7 @@ pub(crate) use auth::hash_password;
 pub use auth::{JwtError, JwtKey, TokenSettings};
 pub use cors::{AllowedOrigins, OriginError};
 pub use credentials::CertificateName;
-pub use limits::{Limits, MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX};
+pub use limits::{Limits, MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, WRITE_BYTES_CEILING};
 pub(crate) use listener::serve;
 pub use monitoring::serve_monitoring;
 pub use response::ResponseFuture;

@@ -20,9 +20,7 @@ use tonic::body::Body;
 use tower::Service;
 
 use super::authorized::AuthorizedHandle;
-use super::limits::{
-    LEASE_REQUEST_BYTES_MAX, MESSAGE_BYTES_MAX, WATCH_CHARGE_BYTES_MAX, WATCH_REQUEST_BYTES_MAX,
-};
+use super::limits::{LEASE_REQUEST_BYTES_MAX, WATCH_CHARGE_BYTES_MAX, WATCH_REQUEST_BYTES_MAX};
 use super::memory_budget::{MemoryBudget, MeteredBody};
 use super::response::{BoxedResponse, ResponseFuture};
 use super::response_memory::ResponseMemory;
@@ -79,17 +77,17 @@ impl Services {
     }
 
     fn from_parts(api: Api, http: Router, limits: &Limits) -> Self {
-        let handle = api.handle.clone();
+        let (handle, message_bytes) = (api.handle.clone(), limits.message_bytes());
         Self {
-            kv: KvServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
-            cluster: ClusterServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
+            kv: KvServer::new(api.clone()).max_decoding_message_size(message_bytes),
+            cluster: ClusterServer::new(api.clone()).max_decoding_message_size(message_bytes),
             maintenance: MaintenanceServer::new(api.clone())
-                .max_decoding_message_size(MESSAGE_BYTES_MAX),
+                .max_decoding_message_size(message_bytes),
             watch: Arc::new(api.clone()),
             lease: LeaseServer::new(api.clone()).max_decoding_message_size(LEASE_REQUEST_BYTES_MAX),
-            lock: LockServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
-            election: ElectionServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
-            auth: AuthServer::new(api).max_decoding_message_size(MESSAGE_BYTES_MAX),
+            lock: LockServer::new(api.clone()).max_decoding_message_size(message_bytes),
+            election: ElectionServer::new(api.clone()).max_decoding_message_size(message_bytes),
+            auth: AuthServer::new(api).max_decoding_message_size(message_bytes),
             http: grpc_health::add_health_and_reflection(http, &handle).fallback(not_found),
             is_for_monitoring: false,
             allowed_origins: AllowedOrigins::default(),
@@ -110,7 +108,7 @@ impl Services {
         } else if path.ends_with("/watch") || path.ends_with("/lease/keepalive") {
             (json_stream::MESSAGE_BYTES_MAX, json_stream::MESSAGE_BYTES_MAX)
         } else {
-            (usize::MAX, MESSAGE_BYTES_MAX)
+            (usize::MAX, self.watch.limits.message_bytes())
         };
         let meter = |body| MeteredBody::new(body, Arc::clone(&self.request_budget), charged_max);
         if gzip::remove_gzip_header(request.headers_mut()) && gateway::is_grpc(request.headers()) {

@@ -13,7 +13,7 @@ use crate::client::Address;
 use crate::failure::Failure;
 use crate::input;
 use crate::server::{ListenAddresses, holds_etcd_data};
-use crate::settings::{AuthTokenSetting, tokens};
+use crate::settings::{AuthTokenSetting, size, tokens};
 
 /// Everything that is needed to run a node.
 #[derive(Debug)]
@@ -58,6 +58,7 @@ pub(super) fn server_with_problems(values: &Values, purpose: Purpose) -> (Server
         configure_consensus(&mut node),
         configure_network(values, &mut node, &mut warnings).map(|it| addresses = it),
         configure_store(values, &mut node),
+        configure_limits(values, &mut node),
         tls_policy(values).map(|it| node.tls_policy = it),
         token_settings(values).map(|it| node.tokens = it),
         values.parse("cors", parse_origins).map(|it| node.allowed_origins = it.unwrap_or_default()),
@@ -214,6 +215,23 @@ fn configure_store(values: &Values, node: &mut Settings) -> Result<(), Failure> 
     let retention = |text: &str| parse_retention(text, counts_revisions.unwrap_or(false));
     node.retention =
         values.parse("auto-compaction-retention", retention)?.unwrap_or(Retention::All);
+    Ok(())
+}
+
+fn configure_limits(values: &Values, node: &mut Settings) -> Result<(), Failure> {
+    // etcd's flags are unsigned, and zero rejects every write.
+    let positive = |text: &str| {
+        let number = u64::try_from(parse_integer(text)?).ok().filter(|number| *number > 0);
+        number.ok_or_else(|| "expected at least 1".to_owned())
+    };
+    if let Some(bytes) = values.parse("max-request-bytes", |it| size::write_limit(positive(it)?))? {
+        node.limits.write_bytes = bytes;
+    }
+    if let Some(count) = values.parse("max-txn-ops", positive)? {
+        node.limits.txn_operations = count.try_into().unwrap_or(usize::MAX);
+    }
+    // etcd has no such limit, and a cluster often has one user for all its clients.
+    node.limits.requests_per_user = 0;
     Ok(())
 }
 

@@ -1,6 +1,4 @@
-//! Every flag of etcd 3.4, 3.5 and 3.6, and its effect here.
-
-use althing_node::client::REQUEST_BYTES_MAX;
+//! Every flag of etcd 3.4 to 3.7, and its effect here.
 
 /// Flags that have the same effect for the same reason.
 #[derive(Debug)]
@@ -28,7 +26,6 @@ pub(super) enum Effect {
 pub(super) enum Harmless {
     Nothing,
     Value(&'static str),
-    AtMost(u64),
     /// Every value, if the node has data. etcd ignores the flag then.
     WithData,
 }
@@ -70,6 +67,8 @@ pub(super) const TABLE: &[Row] = &[
         "quota-backend-bytes",
         "Limits the store, which is held in memory. 0 is 2 GiB, and a negative number is no limit",
     ),
+    mapped("max-request-bytes", "At most 15728640, which is 15 MiB. Default: 1572864"),
+    mapped("max-txn-ops", "Default: 128"),
     mapped(
         "auto-compaction-mode auto-compaction-retention",
         "`periodic` takes hours or a duration, `revision` a count. Default: no compaction",
@@ -176,16 +175,6 @@ pub(super) const TABLE: &[Row] = &[
     refused("experimental-enable-v2v3", Harmless::Nothing, "There is no v2 API"),
     refused("proxy", Harmless::Value("off"), "There is no v2 proxy"),
     refused(
-        "max-request-bytes",
-        Harmless::AtMost(REQUEST_BYTES_MAX as u64),
-        "The limit is always 1.5 MiB, so larger requests would fail",
-    ),
-    refused(
-        "max-txn-ops",
-        Harmless::AtMost(128),
-        "The limit is always 128, so larger transactions would fail",
-    ),
-    refused(
         "client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname",
         Harmless::Nothing,
         "Every certificate of the CA would be accepted; use a CA that signs only the allowed ones",
@@ -245,7 +234,6 @@ impl Row {
     pub(super) fn description(&self) -> String {
         let exception = match self.effect {
             Effect::Refused(Harmless::Value(value)) => format!(" `{value}` is accepted."),
-            Effect::Refused(Harmless::AtMost(max)) => format!(" Up to {max} is accepted."),
             Effect::Refused(Harmless::WithData) => " A node with data ignores it.".to_owned(),
             _ => String::new(),
         };

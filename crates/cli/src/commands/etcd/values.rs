@@ -162,9 +162,6 @@ impl Values {
                 Effect::Ignored => true,
                 Effect::Refused(Harmless::Nothing) => false,
                 Effect::Refused(Harmless::Value(harmless)) => text == harmless,
-                Effect::Refused(Harmless::AtMost(max)) => {
-                    text.parse().is_ok_and(|it: u64| it <= max)
-                }
                 Effect::Refused(Harmless::WithData) => has_data,
             };
             if !is_accepted {
