@@ -1,6 +1,5 @@
 //! Runs the client server on the consensus thread or on a separate runtime.
 
-use std::net::TcpListener;
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -8,7 +7,7 @@ use tokio::sync::watch;
 use crate::client::{self, Services};
 use crate::handle::Handle;
 use crate::initial_auth;
-use crate::listener_set::ListenerSet;
+use crate::listener_set::{ListenerSet, Socket};
 use crate::settings::Settings;
 use crate::tls::{ClientTls, ReloadingTls};
 
@@ -32,13 +31,13 @@ pub(crate) enum ClientServer {
 }
 
 impl ClientServer {
-    /// Starts to serve clients until `stopped` becomes `true`. The `plain` sockets never use TLS.
+    /// Starts to serve clients until `stopped` becomes `true`.
     ///
     /// # Errors
     /// Fails if the runtime's threads cannot be created.
     pub(crate) fn start(
         settings: &Settings,
-        (sockets, plain): (Vec<TcpListener>, Vec<TcpListener>),
+        sockets: Vec<Socket>,
         tls: Option<Arc<ReloadingTls<ClientTls>>>,
         handle: Handle,
         mut stopped: watch::Receiver<bool>,
@@ -48,7 +47,7 @@ impl ClientServer {
         let needs_auth = settings.root_password.is_some();
         let threads = settings.client_threads.max(usize::from(tls.is_some()));
         let serve = async move {
-            let listeners = match ListenerSet::new(sockets, plain) {
+            let listeners = match ListenerSet::new(sockets) {
                 Ok(listeners) => listeners,
                 Err(error) => {
                     tracing::error!("cannot serve clients: {error}");

@@ -67,7 +67,7 @@ pub use known_commands::UnknownCommand;
 pub use listener_set::Socket;
 pub use members::{ChangeOrTransferError, MemberChangeRejection, NewMember};
 pub use metrics::Metrics;
-pub use node::{AdditionalListeners, Listeners, Node, NodeError};
+pub use node::{AdditionalListeners, Listeners, Node, NodeError, Sockets};
 pub use offline_backup::{OfflineBackupError, backup_offline};
 pub use peers::OtherProtocol;
 pub use retention::Retention;

@@ -2,37 +2,96 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::net::{self, SocketAddr};
-use std::task::Poll;
+use std::net::{self, Ipv4Addr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::os::unix;
+use std::task::{Context, Poll, ready};
 
-use tokio::net::{TcpListener, TcpStream};
+use socket2::SockRef;
+use tokio::net::{TcpListener, TcpStream, UnixListener};
+
+/// A listening TCP or Unix socket. Create it with `from`.
+#[derive(Debug)]
+pub struct Socket {
+    listener: Listener<net::TcpListener, unix::net::UnixListener>,
+    is_plain: bool,
+}
+
+#[derive(Debug)]
+enum Listener<T = TcpListener, U = UnixListener> {
+    Tcp(T),
+    Unix(U),
+}
+
+/// The listen backlog. With the default of 128, a burst of connections waits a second for SYN
+/// retransmission.
+const LISTEN_BACKLOG: i32 = 4096;
+
+impl Socket {
+    /// Exempts the socket from the TLS of its service.
+    pub fn without_tls(self) -> Self {
+        Self { is_plain: true, ..self }
+    }
+
+    /// Returns the address of a TCP socket.
+    pub(crate) fn tcp_address(&self) -> Option<SocketAddr> {
+        match &self.listener {
+            Listener::Tcp(socket) => socket.local_addr().ok(),
+            Listener::Unix(_) => None,
+        }
+    }
+
+    fn register(self) -> io::Result<(Listener, bool)> {
+        let socket = match &self.listener {
+            Listener::Tcp(socket) => SockRef::from(socket),
+            Listener::Unix(socket) => SockRef::from(socket),
+        };
+        socket.set_nonblocking(true)?;
+        socket.listen(LISTEN_BACKLOG)?;
+        let listener = match self.listener {
+            Listener::Tcp(socket) => Listener::Tcp(socket.try_into()?),
+            Listener::Unix(socket) => Listener::Unix(socket.try_into()?),
+        };
+        Ok((listener, self.is_plain))
+    }
+}
+
+impl From<net::TcpListener> for Socket {
+    fn from(socket: net::TcpListener) -> Self {
+        Self { listener: Listener::Tcp(socket), is_plain: false }
+    }
+}
+
+impl From<unix::net::UnixListener> for Socket {
+    fn from(socket: unix::net::UnixListener) -> Self {
+        Self { listener: Listener::Unix(socket), is_plain: false }
+    }
+}
 
 /// The listening sockets of one service.
 #[derive(Debug)]
 pub(crate) struct ListenerSet {
     /// The sockets, each with its [`Accepted::is_plain`].
-    sockets: Vec<(TcpListener, bool)>,
+    sockets: Vec<(Listener, bool)>,
     /// The socket that is polled first. It rotates, so that a busy socket starves no other.
     next: usize,
 }
 
 /// A new connection.
 pub(crate) struct Accepted {
+    /// A connection of a Unix socket has this type too, because reading, peeking and writing are
+    /// the same system calls. TCP's options fail on it.
     pub(crate) stream: TcpStream,
+    /// The other side. That of a Unix socket counts as loopback.
     pub(crate) address: SocketAddr,
     /// Whether its socket is exempt from the TLS of the service.
     pub(crate) is_plain: bool,
 }
 
 impl ListenerSet {
-    /// Registers non-blocking sockets with the current runtime. Those in `plain` never use TLS.
-    pub(crate) fn new(
-        sockets: Vec<net::TcpListener>,
-        plain: Vec<net::TcpListener>,
-    ) -> io::Result<Self> {
-        let sockets = sockets.into_iter().map(|socket| (socket, false));
-        let sockets = sockets.chain(plain.into_iter().map(|socket| (socket, true)));
-        let sockets = sockets.map(|(socket, is_plain)| Ok((socket.try_into()?, is_plain)));
+    /// Registers the sockets with the current runtime.
+    pub(crate) fn new(sockets: Vec<impl Into<Socket>>) -> io::Result<Self> {
+        let sockets = sockets.into_iter().map(|socket| socket.into().register());
         Ok(Self { sockets: sockets.collect::<io::Result<_>>()?, next: 0 })
     }
 
@@ -53,8 +112,22 @@ impl ListenerSet {
     }
 }
 
+impl Listener {
+    fn poll_accept(&self, context: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
+        match self {
+            Self::Tcp(socket) => socket.poll_accept(context),
+            Self::Unix(socket) => {
+                let (stream, _) = ready!(socket.poll_accept(context))?;
+                let stream = TcpStream::from_std(OwnedFd::from(stream.into_std()?).into())?;
+                Poll::Ready(Ok((stream, (Ipv4Addr::LOCALHOST, 0).into())))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
 impl From<TcpListener> for ListenerSet {
     fn from(socket: TcpListener) -> Self {
-        Self { sockets: vec![(socket, false)], next: 0 }
+        Self { sockets: vec![(Listener::Tcp(socket), false)], next: 0 }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -14,12 +14,12 @@ use althing_consensus::replication::{Machine, Message, Protocol};
 use althing_consensus::{RecoveredState, Replica as _};
 use althing_core::{Index, NodeId};
 use althing_storage::{OpenError, OpenedStore, RealDisk};
-use socket2::SockRef;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::background::spawn_tasks;
+use crate::client::serve_monitoring_on;
 use crate::client_server::ClientServer;
 use crate::clock::Clock;
 use crate::consensus::Consensus;
@@ -34,7 +34,7 @@ use crate::peers::{
 };
 use crate::recovery::{RecoveredNode, StaleLeasePromise, initial_configuration, recover_identity};
 use crate::settings::{Settings, SettingsError, name_id};
-use crate::tls::{Tls, TlsError};
+use crate::tls::{ClientTls, ReloadingTls, Tls, TlsError};
 use crate::{log_thread, snapshots};
 
 /// The listening sockets of a node. The caller binds them, so that it can report address errors
@@ -58,11 +58,21 @@ pub struct AdditionalListeners {
     pub peer: Vec<TcpListener>,
 }
 
+/// All listening sockets of a node. Neither list may be empty.
+#[derive(Debug)]
+pub struct Sockets {
+    /// Sockets for client connections.
+    pub client: Vec<Socket>,
+    /// Sockets for peer connections.
+    pub peer: Vec<TcpListener>,
+}
+
 /// A running node. Dropping it stops the node.
 #[derive(Debug)]
 pub struct Node {
     handle: Handle,
     client_address: SocketAddr,
+    client_tls: Option<Arc<ReloadingTls<ClientTls>>>,
     stop: watch::Sender<bool>,
     ended: oneshot::Receiver<Result<(), NodeError>>,
     thread: Option<thread::JoinHandle<()>>,
@@ -144,9 +154,6 @@ impl From<StopReason> for NodeError {
     }
 }
 
-/// The listen backlog for clients. With the default of 128, a burst of connections waits a second
-/// for SYN retransmission.
-const LISTEN_BACKLOG: i32 = 4096;
 /// Capacity of the channel from clients to the driver. Further requests fail as overloaded.
 const REQUEST_QUEUE_CAPACITY: usize = 16_384;
 /// Capacity of the channel from peers to the driver. When it is full, peer sockets are not read.
@@ -169,17 +176,22 @@ impl Node {
     pub fn start_with(
         settings: Settings,
         first: Listeners,
-        mut listeners: AdditionalListeners,
+        more: AdditionalListeners,
     ) -> Result<Self, NodeError> {
+        let client = [first.client].into_iter().chain(more.client).map(Socket::from);
+        let plain = more.plain_client.into_iter().map(|it| Socket::from(it).without_tls());
+        let peer = [first.peer].into_iter().chain(more.peer).collect();
+        Self::start_on(settings, Sockets { client: client.chain(plain).collect(), peer })
+    }
+
+    /// Like [`Node::start`], with sockets of any kind.
+    ///
+    /// # Errors
+    /// See [`Node::start`].
+    pub fn start_on(settings: Settings, listeners: Sockets) -> Result<Self, NodeError> {
         settings.validate()?;
-        let client_address = first.client.local_addr()?;
-        listeners.client.push(first.client);
-        listeners.peer.push(first.peer);
-        for socket in listeners.client.iter().chain(&listeners.plain_client) {
-            socket.set_nonblocking(true)?;
-            SockRef::from(socket).listen(LISTEN_BACKLOG)?;
-        }
-        listeners.peer.iter().try_for_each(|socket| socket.set_nonblocking(true))?;
+        let client_address = listeners.client.iter().find_map(Socket::tcp_address);
+        let client_address = client_address.unwrap_or_else(|| (Ipv4Addr::UNSPECIFIED, 0).into());
         let tls = Tls::open(&settings)?;
         let disk = RealDisk::open(&settings.data).map_err(NodeError::Open)?;
         let identity = match recover_identity(&settings, &disk)? {
@@ -203,6 +215,7 @@ impl Node {
         let shared = Arc::new(Shared::new(info, random(), stopped.clone(), recovered.keyspace));
         let (requests, request_receiver) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let handle = Handle::new(Arc::clone(&shared), requests);
+        let client_tls = tls.client.clone();
         let (end, ended) = oneshot::channel();
         let run = ConsensusThread {
             settings,
@@ -226,7 +239,7 @@ impl Node {
             // The `Node` may have been dropped.
             let _ = end.send(outcome);
         })?;
-        Ok(Self { handle, client_address, stop, ended, thread: Some(thread) })
+        Ok(Self { handle, client_address, client_tls, stop, ended, thread: Some(thread) })
     }
 
     /// Returns the in-process API of this node.
@@ -234,7 +247,20 @@ impl Node {
         &self.handle
     }
 
-    /// Returns the address of the client listener.
+    /// Works like [`serve_monitoring`](crate::client::serve_monitoring), but with the TLS of the
+    /// client sockets, and until the future is dropped.
+    ///
+    /// # Errors
+    /// Fails if a socket cannot be registered with the runtime.
+    pub fn serve_monitoring(
+        &self,
+        sockets: Vec<Socket>,
+    ) -> impl Future<Output = io::Result<()>> + use<> {
+        let (tls, handle) = (self.client_tls.clone(), self.handle.clone());
+        serve_monitoring_on(sockets, tls, handle, std::future::pending())
+    }
+
+    /// Returns the address of the first TCP socket for clients. Without one, its port is zero.
     pub const fn client_address(&self) -> SocketAddr {
         self.client_address
     }
@@ -322,7 +348,7 @@ async fn request_identity_from_cluster(
 /// The state that moves to the consensus thread.
 struct ConsensusThread {
     settings: Settings,
-    listeners: AdditionalListeners,
+    listeners: Sockets,
     tls: Tls,
     shared: Arc<Shared>,
     handle: Handle,
@@ -365,7 +391,7 @@ impl ConsensusThread {
             peer_positions: Arc::clone(&peer_positions),
             events: report.clone(),
         };
-        let peers = Peers::start(context, ListenerSet::new(listeners.peer, Vec::new())?, deliver);
+        let peers = Peers::start(context, ListenerSet::new(listeners.peer)?, deliver);
         let (jobs, snapshot_thread) =
             snapshots::start(opened.snapshots, newest, initial, Arc::clone(&stopping), report)?;
 
@@ -387,7 +413,7 @@ impl ConsensusThread {
         let tls_reloaders = tls.spawn_reloaders(&shared);
         let mut serving = ClientServer::start(
             &settings,
-            (listeners.client, listeners.plain_client),
+            listeners.client,
             tls.client,
             handle.clone(),
             stopped.clone(),

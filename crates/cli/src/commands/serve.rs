@@ -4,20 +4,26 @@ use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
+use crate::client::Address;
 use crate::failure::{Failure, Kind};
 use crate::lab_page;
 use crate::logging::with_logging;
 use crate::outcome::Outcome;
-use crate::server::{ListenAddresses, bind_all, node_settings, reject_unimported_data, serve};
+use crate::server::{
+    ListenAddress, ListenAddresses, Place, bind_all, node_settings, reject_unimported_data, serve,
+};
 use crate::settings::Settings;
 
 /// Sets up logging and tracing, then runs the node.
 pub(crate) async fn run(settings: Settings) -> Result<Outcome, Failure> {
+    let tcp = |addresses: &[Address], is_plain| {
+        let places = addresses.iter().cloned().map(Place::Tcp);
+        places.map(|place| ListenAddress { place, is_plain }).collect()
+    };
     let addresses = ListenAddresses {
-        client: settings.listen_client.clone(),
-        plain_client: Vec::new(),
+        client: tcp(&settings.listen_client, false),
         peer: settings.listen_peer.clone(),
-        metrics: settings.listen_metrics.clone(),
+        metrics: tcp(&settings.listen_metrics, true),
     };
     for listener in bind_all(&settings.listen_lab, "--listen-lab")? {
         lab_page::serve(lab_page::Page::find(), listener)?;

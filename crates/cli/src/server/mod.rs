@@ -3,9 +3,9 @@
 mod data_folder;
 mod failure;
 mod handover;
+mod listen;
 mod systemd;
 
-use std::net::TcpListener;
 use std::time::Duration;
 
 use althing_node::client::{Limits, TokenSettings};
@@ -16,8 +16,9 @@ use tokio::time::timeout;
 pub(crate) use self::data_folder::{check_rights, reject_unimported_data};
 pub(crate) use self::failure::node_failure;
 pub(crate) use self::handover::{Handover, holds_etcd_data};
+use self::listen::bind_sockets;
+pub(crate) use self::listen::{ListenAddress, ListenAddresses, Place, bind_all};
 use self::systemd::Readiness;
-use crate::client::Address;
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
 use crate::settings::Settings;
@@ -26,35 +27,21 @@ use crate::signals::Signals;
 /// Time to stay up after a storage failure. It exceeds the usual metrics scrape interval.
 const LAST_SCRAPE_WAIT: Duration = Duration::from_secs(75);
 
-/// The addresses that a node listens on. `client` and `peer` are never empty.
-#[derive(Debug, Default)]
-pub(crate) struct ListenAddresses {
-    pub(crate) client: Vec<Address>,
-    /// Client addresses that never use TLS.
-    pub(crate) plain_client: Vec<Address>,
-    pub(crate) peer: Vec<Address>,
-    pub(crate) metrics: Vec<Address>,
-}
-
 /// Runs the node until a shutdown signal or a fatal error.
 pub(crate) async fn serve(
     mut settings: althing_node::Settings,
     addresses: &ListenAddresses,
 ) -> Result<Outcome, Failure> {
     let mut stop = Signals::listen()?;
-    let mut more = AdditionalListeners {
-        client: bind_all(&addresses.client, "--listen-client")?,
-        plain_client: bind_all(&addresses.plain_client, "--listen-client")?,
-        peer: bind_all(&addresses.peer, "--listen-peer")?,
-    };
-    let first = Listeners { client: more.client.remove(0), peer: more.peer.remove(0) };
-    let metrics = bind_all(&addresses.metrics, "--listen-metrics")?;
+    let (client, _client_files) = bind_sockets(&addresses.client, "--listen-client")?;
+    let sockets = Sockets { client, peer: bind_all(&addresses.peer, "--listen-peer")? };
+    let (metrics, _metrics_files) = bind_sockets(&addresses.metrics, "--listen-metrics")?;
     let (name, data) = (settings.name.clone(), settings.data.clone());
     settings.limits.connections =
         raise_file_limit_and_cap_connections(settings.limits.connections, 1);
     let readiness = Readiness::new(althing_node::has_data(&data));
     // Recovery can be slow, so a shutdown signal must be able to interrupt it.
-    let starting = tokio::task::spawn_blocking(|| Node::start_with(settings, first, more));
+    let starting = tokio::task::spawn_blocking(|| Node::start_on(settings, sockets));
     let started = tokio::select! {
         started = starting => started.unwrap_or(Err(NodeError::Panicked)),
         // The node is not serving yet, so it needs no graceful shutdown.
@@ -64,15 +51,18 @@ pub(crate) async fn serve(
         }
     };
     let mut node = started.map_err(|error| node_failure(&data, &error))?;
-    let others = addresses.client[1..].iter().chain(&addresses.plain_client);
-    let others: String = others.map(|address| format!(" and {address}")).collect();
-    let address = node.client_address();
-    tracing::info!("{name} is serving clients at {address}{others}, data in {}", data.display());
+    let mut places: Vec<_> = addresses.client.iter().map(|it| it.place.to_string()).collect();
+    if let Place::Tcp(_) = addresses.client[0].place {
+        // The system chooses the port if it is zero.
+        places[0] = node.client_address().to_string();
+    }
+    let places = places.join(" and ");
+    tracing::info!("{name} is serving clients at {places}, data in {}", data.display());
     readiness.notify_when_serving(node.handle().clone());
     let is_monitored = !metrics.is_empty();
-    for listener in metrics {
+    if is_monitored {
         // The listener runs until the process exits, so metrics stay available during shutdown.
-        let served = serve_monitoring(listener, node.handle().clone(), std::future::pending());
+        let served = node.serve_monitoring(metrics);
         tokio::spawn(async move {
             let ended = served.await;
             ended.unwrap_or_else(|error| tracing::error!("the metrics listener failed: {error}"));
@@ -161,23 +151,4 @@ pub(crate) fn raise_file_limit_and_cap_connections(wanted: usize, nodes: usize) 
         );
     }
     possible.min(wanted)
-}
-
-pub(crate) fn bind_all(addresses: &[Address], flag: &str) -> Result<Vec<TcpListener>, Failure> {
-    addresses.iter().map(|address| bind(address, flag)).collect()
-}
-
-/// Binds a listener. An error names `flag` as the setting to change.
-pub(crate) fn bind(address: &Address, flag: &str) -> Result<TcpListener, Failure> {
-    TcpListener::bind(address.to_string()).map_err(|error| {
-        let hint = match error.kind() {
-            std::io::ErrorKind::AddrInUse => {
-                "stop the process that uses this port, or choose another port"
-            }
-            _ => "check the address",
-        };
-        Failure::new(Kind::Other, format!("cannot listen on {address}"))
-            .cause(error)
-            .hint(format!("{hint} with {flag}"))
-    })
 }

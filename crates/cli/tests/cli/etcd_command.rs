@@ -65,7 +65,7 @@ fn start(folder: &Path, mut command: Command) -> Node {
     node.start();
     let mut message = [0; 64];
     let size = socket.recv(&mut message).expect("the server notifies");
-    assert_eq!(&message[..size], b"READY=1\n");
+    assert_eq!(message[..size].trim_ascii_end(), b"READY=1");
     node
 }
 
@@ -296,6 +296,62 @@ fn tls_follows_the_scheme_and_etcds_restrictions() {
     assert!(error.contains("returned error: 4"), "{error}");
     let error = status("ECDHE-ECDSA-AES128-GCM-SHA256").expect_err("the suite is not listed");
     assert!(error.contains("handshake"), "{error}");
+}
+
+#[test]
+fn unix_sockets_and_https_metrics_work_as_in_etcd() {
+    const TEST: &str = "unix_sockets_and_https_metrics_work_as_in_etcd";
+    let (Some(etcd), Some(etcdctl)) = (etcd_3_7(TEST, "etcd"), etcd_3_7(TEST, "etcdctl")) else {
+        return;
+    };
+    let Some(curl) = tool(TEST, "curl", "curl") else { return };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let inside = |program: &Path, arguments: &str| {
+        let mut command = althing_command(program);
+        command.current_dir(&folder).args(arguments.split_whitespace());
+        command
+    };
+    let ours = Path::new(env!("CARGO_BIN_EXE_althing"));
+    for kind in ["authority", "node n1", "client app"] {
+        run(inside(ours, "certificate"), &format!("{kind} --folder .")).expect(kind);
+    }
+    let absolute = folder.path().join("etcd.sock");
+    let (plain, metrics) = (format!("unix://{}", absolute.display()), free_port());
+    let flags = |member: &Member| {
+        format!(
+            "--data-dir {} --listen-peer-urls http://{} --advertise-client-urls {plain} \
+             --listen-client-urls {plain},unixs://localhost:1 --cert-file n1.crt --key-file n1.key \
+             --listen-metrics-urls https://127.0.0.1:{metrics},unix://metrics:1 \
+             --trusted-ca-file ca.crt --client-cert-auth",
+            member.data.display(),
+            member.peer_address()
+        )
+    };
+    let login = "--cacert ca.crt --cert app.crt --key app.key";
+    let get = |arguments: &str| run(inside(&curl, "-fsS --noproxy *"), arguments);
+    // Each server is killed, so the next one finds its files.
+    for (program, word) in [(&*etcd, ""), (ours, "etcd"), (ours, "etcd")] {
+        let command = |member| inside(program, &format!("{word} {}", flags(&member)));
+        let _server = start(folder.path(), command(Member::new("n1", folder.path())));
+        if program == ours {
+            let error =
+                run(command(Member::new("n2", folder.path())), "").expect_err("it is in use");
+            assert!(error.contains("stop the process that uses this file"), "{error}");
+        }
+        run(inside(&etcdctl, "put a b --endpoints"), &plain).expect("no TLS");
+        let value = run(inside(&etcdctl, "get a --endpoints unixs://localhost:1"), login);
+        assert_eq!(value.as_deref(), Ok("a\nb\n"));
+        let url = format!("https://127.0.0.1:{metrics}/metrics");
+        wait_until("the metrics are served", || {
+            get(&format!("{login} {url}")).is_ok_and(|it| it.contains("etcd_server_has_leader 1"))
+        });
+        get(&format!("--cacert ca.crt {url}")).expect_err("a client needs a certificate");
+        get("--unix-socket metrics:1 http://localhost/health").expect("no TLS");
+    }
+    fs::remove_file(&absolute).and_then(|()| fs::write(&absolute, "data")).expect("writable");
+    let member = Member::new("n1", folder.path());
+    run(inside(ours, "etcd"), &flags(&member)).expect_err("another file is not replaced");
+    assert_eq!(fs::read_to_string(&absolute).expect("it stays"), "data");
 }
 
 #[test]

@@ -196,8 +196,9 @@ impl Server {
         Accepted { stream, is_plain, .. }: Accepted,
         slot: &Arc<Slot>,
     ) -> io::Result<ReadyConnection> {
-        // Each response is a single write, so Nagle's algorithm would only delay it.
-        stream.set_nodelay(true)?;
+        // Each response is a single write, so Nagle's algorithm would only delay it. A Unix socket
+        // has none, and fails here.
+        let _ = stream.set_nodelay(true);
         let tls = self.tls.as_ref().filter(|_| !is_plain);
         let mut stream = match tls {
             None => Either::Left(stream),

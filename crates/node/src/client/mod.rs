@@ -64,6 +64,7 @@ pub use credentials::CertificateName;
 pub use limits::{Limits, MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, WRITE_BYTES_CEILING};
 pub(crate) use listener::serve;
 pub use monitoring::serve_monitoring;
+pub(crate) use monitoring::serve_monitoring_on;
 pub use response::ResponseFuture;
 pub use services::Services;
 pub use traces::TRACES_TARGET;

@@ -1,5 +1,7 @@
 //! The version, metrics and health endpoints, and the optional listener that serves only those.
 
+use std::sync::Arc;
+
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
@@ -11,6 +13,8 @@ use super::{
     serve,
 };
 use crate::handle::Handle;
+use crate::listener_set::{ListenerSet, Socket};
+use crate::tls::{ClientTls, ReloadingTls};
 
 /// Builds the routes for health, version and metrics, which expose no user data.
 pub(super) fn routes(api: &Api) -> Router {
@@ -35,11 +39,19 @@ pub async fn serve_monitoring(
     handle: Handle,
     shutdown: impl Future<Output = ()>,
 ) -> std::io::Result<()> {
+    serve_monitoring_on(vec![listener.into()], None, handle, shutdown).await
+}
+
+pub(crate) async fn serve_monitoring_on(
+    sockets: Vec<Socket>,
+    tls: Option<Arc<ReloadingTls<ClientTls>>>,
+    handle: Handle,
+    shutdown: impl Future<Output = ()>,
+) -> std::io::Result<()> {
     const CONNECTIONS_MAX: usize = 256;
-    listener.set_nonblocking(true)?;
     let limits = Limits { connections: CONNECTIONS_MAX, ..Limits::default() };
     let services = Services::for_monitoring(handle, &limits);
-    serve(tokio::net::TcpListener::from_std(listener)?, None, services, limits, shutdown).await;
+    serve(ListenerSet::new(sockets)?, tls, services, limits, shutdown).await;
     Ok(())
 }
 

@@ -78,7 +78,7 @@ impl BootstrapCheck {
         if self.others.is_empty() {
             return Ok(Ok(()));
         }
-        let listeners = ListenerSet::new(sockets, Vec::new())?;
+        let listeners = ListenerSet::new(sockets)?;
         let this = Arc::new(self);
         Ok(tokio::select! {
             result = this.poll_peers() => result,

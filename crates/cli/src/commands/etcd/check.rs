@@ -14,6 +14,8 @@ pub(super) fn run(values: &Values) -> Result<Outcome, Failure> {
     let (server, mut problems) = convert::server_with_problems(values, Purpose::Check);
     server.warnings.iter().for_each(|warning| warn(warning));
     problems.extend(check_rights(&server.node.data).err());
+    let addresses = server.addresses.client.iter().chain(&server.addresses.metrics);
+    problems.extend(addresses.filter_map(|address| address.check_rights().err()));
     problems.extend(certificate_problems(&server.node));
     problems.iter().for_each(|problem| problem.report(Format::Table));
     match problems.len() {

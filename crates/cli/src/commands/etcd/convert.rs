@@ -7,9 +7,8 @@ use althing_node::client::TokenSettings;
 use althing_node::{Retention, Settings, TlsFiles, TlsPolicy};
 
 use super::cluster::{self, PEER_URL_DEFAULT};
-use super::url::Url;
+use super::url::{ClientUrl, Url};
 use super::values::Values;
-use crate::client::Address;
 use crate::failure::Failure;
 use crate::input;
 use crate::server::{ListenAddresses, holds_etcd_data};
@@ -52,6 +51,10 @@ pub(super) fn server_with_problems(values: &Values, purpose: Purpose) -> (Server
     if !ignored.is_empty() {
         warnings.push(format!("these settings have no effect: {}", ignored.join(", ")));
     }
+    if values.is_true("enable-v2") {
+        let why = "--enable-v2 has no effect: clients of the v2 API get 404, and lose their keys";
+        warnings.push(why.to_owned());
+    }
     let (mut addresses, mut log_level) = (ListenAddresses::default(), "info");
     let parse_origins = |text: &str| text.parse().map_err(|error| format!("{error}"));
     let steps = [
@@ -92,27 +95,27 @@ fn configure_network(
     warnings: &mut Vec<String>,
 ) -> Result<ListenAddresses, Failure> {
     let urls = |key, default| {
-        let default = || Url::parse_list(default).unwrap_or_default();
-        values.parse(key, Url::parse_list).map(|urls| urls.unwrap_or_else(default))
+        let default = || ClientUrl::parse_list(default).unwrap_or_default();
+        values.parse(key, ClientUrl::parse_list).map(|urls| urls.unwrap_or_else(default))
     };
     let mut clients = urls("listen-client-urls", "http://localhost:2379")?;
-    let advertised = values.parse("advertise-client-urls", Url::parse_list)?;
+    let advertised = values.parse("advertise-client-urls", ClientUrl::parse_list)?;
     node.advertise_client =
-        advertised.as_ref().unwrap_or(&clients).iter().map(Url::to_string).collect();
+        advertised.as_ref().unwrap_or(&clients).iter().map(ClientUrl::to_string).collect();
     clients.extend(urls("listen-client-http-urls", "")?);
-    let peers = urls("listen-peer-urls", PEER_URL_DEFAULT)?;
-    let metrics = urls("listen-metrics-urls", "")?;
-    if metrics.iter().any(|url| url.is_tls) {
-        return Err(Failure::usage("--listen-metrics-urls does not support https")
-            .hint("use http, or read /metrics from an https client URL"));
-    }
+    let peers = values.parse("listen-peer-urls", Url::parse_list)?;
+    let peers = peers.or_else(|| Url::parse_list(PEER_URL_DEFAULT).ok()).unwrap_or_default();
+    let addresses = ListenAddresses {
+        client: distinct(clients.iter().map(ClientUrl::listen_address)),
+        peer: distinct(peers.iter().map(Url::listen_address)),
+        metrics: distinct(urls("listen-metrics-urls", "")?.iter().map(ClientUrl::listen_address)),
+    };
     let is_peer_tls = peers[0].is_tls;
     if peers.iter().any(|url| url.is_tls != is_peer_tls) {
         return Err(Failure::usage("--listen-peer-urls mixes http and https")
             .cause("all members or none must use TLS between peers"));
     }
-    let is_client_tls = clients.iter().any(|url| url.is_tls);
-    if is_client_tls {
+    if addresses.client.iter().chain(&addresses.metrics).any(|address| !address.is_plain) {
         let files = ["cert-file", "key-file", "trusted-ca-file", "client-crl-file"];
         node.client_tls = Some(tls_files(values, files, values.is_true("client-cert-auth"))?);
     }
@@ -120,25 +123,23 @@ fn configure_network(
         let files = ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-crl-file"];
         node.peer_tls = Some(tls_files(values, files, true)?);
     }
-    let exposed = clients.iter().chain(&peers).filter(|it| !it.is_tls && !it.address.is_loopback());
+    let clients = clients.iter().filter_map(|url| match url {
+        ClientUrl::Tcp(url) => Some(url),
+        ClientUrl::Unix { .. } => None,
+    });
+    let exposed = clients.chain(&peers).filter(|it| !it.is_tls && !it.address.is_loopback());
     warnings.extend(exposed.map(|url| format!("other machines can reach {url} without TLS")));
-    Ok(ListenAddresses {
-        client: listen_addresses(&clients, is_client_tls),
-        plain_client: if is_client_tls { listen_addresses(&clients, false) } else { Vec::new() },
-        peer: listen_addresses(&peers, is_peer_tls),
-        metrics: listen_addresses(&metrics, false),
-    })
+    Ok(addresses)
 }
 
-/// Returns the distinct addresses of the URLs with one scheme.
-fn listen_addresses(urls: &[Url], is_tls: bool) -> Vec<Address> {
-    let mut addresses = Vec::new();
-    for address in urls.iter().filter(|url| url.is_tls == is_tls).map(Url::listen_address) {
-        if !addresses.contains(&address) {
-            addresses.push(address);
+fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut kept = Vec::new();
+    for item in items {
+        if !kept.contains(&item) {
+            kept.push(item);
         }
     }
-    addresses
+    kept
 }
 
 fn tls_files(

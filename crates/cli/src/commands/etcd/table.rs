@@ -49,11 +49,11 @@ pub(super) const TABLE: &[Row] = &[
     mapped("data-dir", "Data folder. Default: `NAME.etcd`"),
     mapped(
         "listen-client-urls listen-client-http-urls",
-        "Each URL serves both gRPC and HTTP. `http` and `https` can be mixed. Default: \
-         `http://localhost:2379`",
+        "Each URL serves both gRPC and HTTP. `http`, `https`, `unix` and `unixs` can be mixed. \
+         Default: `http://localhost:2379`",
     ),
-    mapped("listen-peer-urls", "All with one scheme. Default: `http://localhost:2380`"),
-    mapped("listen-metrics-urls", "Metrics and health checks, `http` only"),
+    mapped("listen-peer-urls", "All `http`, or all `https`. Default: `http://localhost:2380`"),
+    mapped("listen-metrics-urls", "Metrics and health checks. TLS uses the files for clients"),
     mapped("advertise-client-urls", "Default: the URLs of --listen-client-urls"),
     mapped(
         "initial-advertise-peer-urls",
@@ -90,6 +90,7 @@ pub(super) const TABLE: &[Row] = &[
         "`simple`, or `jwt` with any method except ES384, ES512, HS384 and HS512",
     ),
     mapped("cors", "Browser origins that may call the API. Default: none, unlike etcd's `*`"),
+    mapped("enable-v2?", "Only a warning. There is no v2 API, so its clients get 404"),
     mapped("log-level debug?", "`ALTHING_LOG` takes precedence"),
     ignored("wal-dir", "The log is in the data folder"),
     ignored(
@@ -171,7 +172,6 @@ pub(super) const TABLE: &[Row] = &[
         Harmless::Value("false"),
         "A data folder keeps its members; `althing snapshot restore` creates a new cluster",
     ),
-    refused("enable-v2?", Harmless::Value("false"), "There is no v2 API"),
     refused("experimental-enable-v2v3", Harmless::Nothing, "There is no v2 API"),
     refused("proxy", Harmless::Value("off"), "There is no v2 proxy"),
     refused(

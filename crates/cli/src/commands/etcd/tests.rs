@@ -26,7 +26,7 @@ fn flags_have_gos_syntax_and_etcds_units() {
     assert_eq!((node.heartbeat_interval.as_millis(), node.election_timeout.as_millis()), (20, 300));
     assert_eq!(node.retention, Retention::Time(Duration::from_secs(8 * 3600)));
     assert_eq!((node.quota_bytes, node.limits.watch_progress_interval.as_secs()), (2 << 30, 90));
-    let ignored = "--discovery-password, --enable-v2, --pre-vote, ETCD_NAME";
+    let ignored = "--discovery-password, --pre-vote, ETCD_NAME";
     assert_eq!(warnings, [format!("these settings have no effect: {ignored}")]);
 
     let retention = |flags| server(flags, &[]).expect(flags).node.retention;
@@ -52,8 +52,8 @@ fn a_config_file_overrides_everything_else() {
     assert_eq!(node.limits.watch_progress_interval, Duration::from_secs(5));
     assert_eq!(node.client_tls.expect("TLS is on").key, Path::new("k"));
     assert!(!node.tls_policy.ignores_common_names);
-    assert_eq!(addresses.client, ["127.0.0.1:1".parse().expect("valid")]);
-    assert_eq!(addresses.plain_client, ["127.0.0.1:2".parse().expect("valid")]);
+    let places = addresses.client.iter().map(|it| (it.place.to_string(), it.is_plain));
+    assert!(places.eq([("127.0.0.1:1".to_owned(), false), ("127.0.0.1:2".to_owned(), true)]));
     assert!(warnings[0].ends_with("--name, key-file (config file)"), "{warnings:?}");
 
     for (yaml, expected) in [
@@ -80,6 +80,21 @@ fn numbers_in_a_config_file_are_those_of_yaml_1_1() {
         assert_eq!(server.node.quota_bytes, bytes);
     }
     server_from_file("quota-backend-bytes: 1.5", "").expect_err("it has a fraction");
+}
+
+/// The sample files of etcd 3.4 to 3.7 set these, and leave most other keys empty.
+#[test]
+fn the_settings_of_etcds_sample_file_are_accepted() {
+    let yaml = "data-dir:\ndiscovery:\ninitial-cluster:\ncors:\nquota-backend-bytes: 0\n\
+                discovery-fallback: 'proxy'\nproxy: 'off'\nproxy-read-timeout: 0\n\
+                strict-reconfig-check: false\nenable-pprof: true\nenable-v2: true\n\
+                force-new-cluster: false\nauto-compaction-retention: \"1\"\nlogger: zap\n\
+                cipher-suites: [\n  TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,\n]\n\
+                peer-transport-security:\n  cert-file:\n  auto-tls: false\n  allowed-cn:\n\
+                max-request-bytes: 1.048576e+07\nmax-txn-ops: 10_000\n";
+    let Server { node, warnings, .. } = server_from_file(yaml, "").expect("valid");
+    assert!(warnings.iter().any(|it| it.contains("v2 API")), "{warnings:?}");
+    assert_eq!((node.limits.write_bytes, node.limits.txn_operations), (10 << 20, 10_000));
 }
 
 #[test]
@@ -157,11 +172,13 @@ fn settings_that_cannot_be_honoured_are_refused() {
         ("--pre-vote=maybe", "true or false"),
         ("grpc-proxy start", "no `etcd grpc-proxy`"),
         ("--force-new-cluster", "cannot honour --force-new-cluster"),
-        ("--max-request-bytes=1572865", "1.5 MiB"),
+        ("--max-request-bytes=33554432", "at most 15728640"),
+        ("--max-txn-ops=0", "at least 1"),
+        ("--listen-metrics-urls=https://a:1", "--cert-file is missing"),
         ("--discovery-srv=example.org", "no discovery"),
         ("--heartbeat-interval=100ms", "without a unit"),
         ("--heartbeat-interval=500", "five heartbeat intervals"),
-        ("--listen-client-urls=unix://a:1", "Unix sockets"),
+        ("--listen-peer-urls=unix://a:1", "Unix sockets"),
         ("--listen-peer-urls=https://a:1 --peer-auto-tls", "--peer-cert-file is missing"),
         (tls, "--trusted-ca-file is missing"),
         ("--initial-cluster=default=https://a:1,b=https://b:1", "differ in scheme"),
