@@ -14,7 +14,7 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<bool> {
     let mut bench = Command::new(target_dir(root).join("release/althing-bench"));
     bench.arg("server").args(arguments);
     if !arguments.iter().any(|argument| argument.starts_with("--etcd")) {
-        bench.arg("--etcd").arg(servers::install_etcd(root)?.join("etcd"));
+        bench.arg("--etcd").arg(servers::install_current_etcd(root)?.join("etcd"));
     }
     if arguments.is_empty() {
         bench.arg("--page").arg(root.join("docs/benchmarks"));

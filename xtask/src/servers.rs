@@ -39,13 +39,16 @@ const ETCD_MODULES: [(&str, &str); 3] = [
     ("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
     ("etcdutl", "go.etcd.io/etcd/etcdutl/v3"),
 ];
-const ETCD_VERSION: &str = "v3.7.4";
+const ETCD_3_6_VERSION: &str = "v3.6.17";
+const ETCD_3_7_VERSION: &str = "v3.7.4";
 /// The broker, its command-line clients and their logger, from Maven Central.
 const KAFKA_ARTIFACTS: [&str; 3] = [
     "org.apache.kafka:kafka_2.13:4.4.0",
     "org.apache.kafka:kafka-tools:4.4.0",
     "org.slf4j:slf4j-simple:1.7.36",
 ];
+/// etcd's Java client.
+const JETCD_ARTIFACTS: [&str; 1] = ["io.etcd:jetcd-core:0.8.7"];
 const MAVEN_GOAL: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
 
 /// Part of the skip reason of tests that need these programs. It is allowed even with `--no-skip`,
@@ -56,10 +59,9 @@ pub(crate) const SKIP_REASON: &str = "is not in the target folder";
 /// Prints a message if an installation fails.
 pub(crate) fn install(root: &Path) -> Result<()> {
     let folder = target_dir(root).join("servers");
-    install_etcd(root)?;
-    if std::env::var_os("ALTHING_ETCD_3_7").is_none() {
-        install_once(&folder.join("etcd-3.7"), &[&format!("etcd {ETCD_VERSION}")], build_etcd)?;
-    }
+    debian_programs(root, "ALTHING_ETCD_3_5", "etcd-3.5", &ETCD_PACKAGES)?;
+    etcd_from_go(root, "ALTHING_ETCD_3_6", "etcd-3.6", ETCD_3_6_VERSION, &ETCD_MODULES)?;
+    install_current_etcd(root)?;
     debian_programs(root, "ALTHING_NATS", "nats", &NATS_PACKAGES)?;
     for (variable, name, packages) in [
         ("ALTHING_KUBERNETES", "kubernetes", &KUBERNETES_PACKAGES[..]),
@@ -75,16 +77,35 @@ pub(crate) fn install(root: &Path) -> Result<()> {
         let install = |folder: &Path| install_with_go(folder, NATS_MODULE);
         install_once(&folder.join("nats-current"), &[NATS_MODULE], install)?;
     }
-    if std::env::var_os("ALTHING_KAFKA").is_none() {
-        let install = |folder: &Path| install_with_maven(folder, &KAFKA_ARTIFACTS);
-        install_once(&folder.join("kafka"), &KAFKA_ARTIFACTS, install)?;
+    for (variable, name, artifacts) in [
+        ("ALTHING_KAFKA", "kafka", &KAFKA_ARTIFACTS[..]),
+        ("ALTHING_JETCD", "jetcd", &JETCD_ARTIFACTS),
+    ] {
+        if std::env::var_os(variable).is_none() {
+            install_once(&folder.join(name), artifacts, |it| install_with_maven(it, artifacts))?;
+        }
     }
     Ok(())
 }
 
-/// Like [`install`], but only for etcd 3.5. Returns the folder of its programs.
-pub(crate) fn install_etcd(root: &Path) -> Result<PathBuf> {
-    debian_programs(root, "ALTHING_ETCD_3_5", "etcd-3.5", &ETCD_PACKAGES)
+/// Like [`install`], but only for etcd 3.7. Returns the folder of its programs.
+pub(crate) fn install_current_etcd(root: &Path) -> Result<PathBuf> {
+    etcd_from_go(root, "ALTHING_ETCD_3_7", "etcd-3.7", ETCD_3_7_VERSION, &ETCD_MODULES)
+}
+
+fn etcd_from_go(
+    root: &Path,
+    variable: &str,
+    name: &str,
+    version: &str,
+    programs: &[(&str, &str)],
+) -> Result<PathBuf> {
+    if let Some(folder) = std::env::var_os(variable) {
+        return Ok(folder.into());
+    }
+    let folder = target_dir(root).join("servers").join(name);
+    install_once(&folder, &[&format!("etcd {version}")], |it| build_etcd(it, version, programs))?;
+    Ok(folder.join("bin"))
 }
 
 fn debian_programs(
@@ -172,7 +193,7 @@ pub(crate) fn install_from_conda(folder: &Path, packages: &[&str]) -> Result<(),
 }
 
 /// `go install` refuses etcd's modules for their `replace` lines, so an empty module needs them.
-fn build_etcd(folder: &Path) -> Result<(), String> {
+fn build_etcd(folder: &Path, version: &str, programs: &[(&str, &str)]) -> Result<(), String> {
     fs::create_dir_all(folder).map_err(|error| error.to_string())?;
     let go = |arguments: &str| {
         let mut go = Command::new("go");
@@ -180,9 +201,11 @@ fn build_etcd(folder: &Path) -> Result<(), String> {
         succeeds_quietly(&mut go).then_some(()).ok_or_else(|| format!("`go {arguments}` failed"))
     };
     go("mod init etcd")?;
-    go(&format!("get {}", ETCD_MODULES.map(|it| format!("{}@{ETCD_VERSION}", it.1)).join(" ")))?;
-    let build = |(name, module)| go(&format!("build -buildvcs=false -o bin/{name} {module}"));
-    ETCD_MODULES.into_iter().try_for_each(build)
+    let modules: Vec<_> = programs.iter().map(|it| format!("{}@{version}", it.1)).collect();
+    go(&format!("get {}", modules.join(" ")))?;
+    let build =
+        |(name, module): &(_, _)| go(&format!("build -buildvcs=false -o bin/{name} {module}"));
+    programs.iter().try_for_each(build)
 }
 
 fn install_with_go(folder: &Path, module: &str) -> Result<(), String> {

@@ -28,6 +28,14 @@ pub fn etcd_3_5(test: &str, program: &str) -> Option<PathBuf> {
     installed(test, program, "ALTHING_ETCD_3_5", "etcd-3.5/usr/bin", source)
 }
 
+/// Like [`etcd_3_5`], for etcd 3.6 and `ALTHING_ETCD_3_6`.
+///
+/// # Panics
+/// Panics if the variable names a folder without `program`.
+pub fn etcd_3_6(test: &str, program: &str) -> Option<PathBuf> {
+    installed(test, program, "ALTHING_ETCD_3_6", "etcd-3.6/bin", "etcd 3.6 with Go 1.26 or later")
+}
+
 /// Like [`etcd_3_5`], for etcd 3.7 and `ALTHING_ETCD_3_7`.
 ///
 /// # Panics
@@ -106,6 +114,30 @@ pub fn kafka(test: &str) -> Option<PathBuf> {
         let jar = installed(test, "kafka_2.13.jar", "ALTHING_KAFKA", "kafka/libs", source)?;
         jar.parent().map(Path::to_owned)
     })
+}
+
+/// Like [`kafka`], for jetcd and `ALTHING_JETCD`.
+///
+/// # Panics
+/// Panics if the variable names a folder without `jetcd-core.jar`.
+pub fn jetcd(test: &str) -> Option<PathBuf> {
+    let source = "jetcd from Maven Central with mvn";
+    let jar = installed(test, "jetcd-core.jar", "ALTHING_JETCD", "jetcd/libs", source)?;
+    jar.parent().map(Path::to_owned)
+}
+
+/// Finds another build of `althing` for a soak test: `e89c7d97` or `planted`. Returns `None` unless
+/// `cargo xtask test --soak` runs, which builds them.
+pub fn other_althing(test: &str, name: &str) -> Option<PathBuf> {
+    std::env::var_os("ALTHING_SOAK")?;
+    let found = in_target_folder(&format!("servers/althing-{name}/althing"));
+    if found.is_none() {
+        skip(
+            test,
+            &format!("althing-{name} is not in the target folder (cargo xtask test --soak)"),
+        );
+    }
+    found
 }
 
 /// Finds the page that `cargo xtask lab` builds. If it is missing, reports `test` as skipped.

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use althing_testbed::{Member, Node, althing_command, etcd_3_5, etcd_3_7, kubernetes};
+use althing_testbed::{Member, Node, althing_command, etcd_3_5, etcd_3_6, etcd_3_7, kubernetes};
 use tempfile::TempDir;
 
 use crate::support::{Process, TEST_TIMEOUT, althing, free_port, http_get, skip, tool, wait_until};
@@ -492,8 +492,12 @@ fn every_flag_of_real_etcd_is_known_and_the_version_has_its_form() {
         words.map(str::to_owned).collect()
     };
     let known = flags(&run(althing(), "etcd -help").expect("the help"));
-    let programs: [Option<PathBuf>; 3] =
-        [tool(TEST, "etcd", "etcd-server"), etcd_3_5(TEST, "etcd"), etcd_3_7(TEST, "etcd")];
+    let programs: [Option<PathBuf>; 4] = [
+        tool(TEST, "etcd", "etcd-server"),
+        etcd_3_5(TEST, "etcd"),
+        etcd_3_6(TEST, "etcd"),
+        etcd_3_7(TEST, "etcd"),
+    ];
     for program in programs.iter().flatten() {
         let output = Command::new(program).arg("--help").output().expect("etcd starts");
         let mut real = flags(&String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));

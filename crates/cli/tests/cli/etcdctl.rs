@@ -309,7 +309,7 @@ fn maintenance(ctl: &Etcdctl<'_>) {
     wait_until("the member has a client URL", || {
         ctl.json(&["member", "list"])["members"][0]["clientURLs"].is_array()
     });
-    ctl.reports(&["endpoint", "status", "--cluster"], ", 3.6.5, ");
+    ctl.reports(&["endpoint", "status", "--cluster"], ", 3.7.4, ");
     ctl.reports(&["endpoint", "health", "--cluster"], "is healthy");
     ctl.reports(&["endpoint", "hashkv", "--cluster"], &ctl.endpoint);
     ctl.reports(&["defrag", "--cluster"], "Finished defragmenting");

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use althing_etcd_api::{authpb, etcdserverpb as pb, mvccpb};
 use althing_etcd_client::{Channel, Client, Connector, Rotation, User};
-use althing_testbed::{Member, Node, etcd_3_5, etcd_3_7};
+use althing_testbed::{Member, Node, etcd_3_5, etcd_3_6, etcd_3_7};
 use futures_util::{StreamExt as _, stream};
 use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
@@ -36,6 +36,12 @@ async fn etcd_3_5_moves_here_and_back() {
     let Some(tools) = Tools::of_3_5("etcd_3_5_moves_here_and_back") else { return };
     let keys = if std::env::var_os("ALTHING_SOAK").is_some() { KEYS } else { KEYS / 10 };
     move_here_and_back(tools, keys).await;
+}
+
+#[tokio::test]
+async fn etcd_3_6_moves_here_and_back() {
+    let Some(tools) = Tools::of("etcd_3_6_moves_here_and_back", etcd_3_6) else { return };
+    move_here_and_back(tools, KEYS / 10).await;
 }
 
 #[tokio::test]
@@ -284,7 +290,11 @@ fn a_rehearsal_beside_a_running_etcd_changes_nothing() {
             command
         };
         succeeds(&mut check());
-        let refused = ["--enable-v2", "--auth-token=none", "--listen-metrics-urls=ftp://a:1"];
+        let refused = [
+            "--max-request-bytes=33554432",
+            "--auth-token=none",
+            "--listen-metrics-urls=ftp://a:1",
+        ];
         for flag in refused.map(|it| it.split('=').next().unwrap_or(it)) {
             is_refused(check().args(refused), flag);
         }

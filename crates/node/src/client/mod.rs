@@ -69,13 +69,14 @@ pub use response::ResponseFuture;
 pub use services::Services;
 pub use traces::TRACES_TARGET;
 
-/// The etcd version that this server reports. Clients select features by it.
+/// The etcd version that this server reports, which is the newest that the tests compare it with.
+/// Clients select features by it.
 ///
-/// - Kubernetes serves consistent reads from its cache from 3.5.13 on. It tries RangeStream
-///   whatever the version is, so 3.7 would gain nothing.
-/// - `kubeadm` rejects an external etcd before 3.5.24, and its release 1.34 installs 3.6.5.
+/// - Kubernetes serves consistent reads from its cache from 3.5.13 on.
+/// - `kubeadm` rejects an external etcd before 3.5.24.
+/// - With `RejectOldCluster`, etcd's Go client needs its own minor version or the one before.
 /// - Patroni requires exactly three numbers.
-pub const ETCD_VERSION: &str = "3.6.5";
+pub const ETCD_VERSION: &str = "3.7.4";
 
 /// The cluster and storage version. etcd reports both without a patch level.
-const ETCD_CLUSTER_VERSION: &str = "3.6.0";
+const ETCD_CLUSTER_VERSION: &str = "3.7.0";

@@ -262,7 +262,7 @@ async fn an_initial_stream_error_sets_the_http_status() {
 #[tokio::test]
 async fn one_port_serves_http1_and_http2() {
     let server = Server::start(Limits::default()).await;
-    assert!(server.get("/version").await.contains(r#""etcdserver":"3.6.5""#));
+    assert!(server.get("/version").await.contains(r#""etcdserver":"3.7.4""#));
     let mut stream = server.connect().await;
     stream.write_all(PREFACE).await.expect("the server reads");
     let mut frame = [0; 9];

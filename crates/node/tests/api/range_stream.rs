@@ -72,7 +72,7 @@ async fn status_and_hash_have_the_fields_of_etcd_3_6() {
     let server = Server::start_with(|settings| settings.quota_bytes = 1 << 20).await;
     let mut client = MaintenanceClient::new(server.channel().await);
     let status = client.status(pb::StatusRequest {}).await.expect("a status").into_inner();
-    assert_eq!((&*status.storage_version, status.db_size_quota), ("3.6.0", 1 << 20));
+    assert_eq!((&*status.storage_version, status.db_size_quota), ("3.7.0", 1 << 20));
     assert_eq!(status.downgrade_info, Some(pb::DowngradeInfo::default()));
     let current = server.put("k", "v").await;
     for (revision, hashed) in [(0, current), (current - 1, current - 1)] {

@@ -284,7 +284,7 @@ fn users() -> Vec<Standalone> {
         ("Auth.Authenticate", "/v3/auth/authenticate", "", secret("ann", "wrong"), true),
         ("Auth.AuthEnable", "/v3/auth/enable", "", none.clone(), false),
         ("Auth.AuthDisable", "/v3/auth/disable", "", none.clone(), false),
-        ("Auth.AuthStatus", "/v3/auth/status", "", none.clone(), false),
+        ("Auth.AuthStatus", "/v3/auth/status", "", none.clone(), true),
         ("Auth.UserAdd", "/v3/auth/user/add", "", secret("new", "n"), false),
         ("Auth.UserGet", "/v3/auth/user/get", "the user's own account", name("ann"), true),
         ("Auth.UserGet", "/v3/auth/user/get", "another user", name("root"), false),

@@ -35,7 +35,9 @@ impl Case {
     /// Whether `caller` is expected to be permitted.
     fn is_permitted(&self, caller: Caller) -> bool {
         match caller {
-            Caller::Anonymous => ["Auth.Authenticate", "Cluster.MemberList"].contains(&self.call),
+            Caller::Anonymous => {
+                ["Auth.Authenticate", "Auth.AuthStatus", "Cluster.MemberList"].contains(&self.call)
+            }
             Caller::Ann => self.ann,
             Caller::Root => true,
         }

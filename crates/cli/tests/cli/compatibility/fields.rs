@@ -9,9 +9,6 @@ use tonic::{Response, Status};
 /// Althing's extensions, which have field numbers from 1000.
 const EXTENSIONS: [&str; 3] = ["consensus", "writeQuorum", "electionQuorum"];
 
-/// The fields that etcd added in 3.6. A snapshot's `version` is removed where it is recorded.
-const NEWER: [&str; 4] = ["storageVersion", "dbSizeQuota", "downgradeInfo", "hash_revision"];
-
 /// Replaces a response with the paths of the fields that are set.
 pub(crate) fn present<T: Serialize>(
     response: Result<Response<T>, Status>,
@@ -27,8 +24,7 @@ fn collect(path: &str, value: &Value, paths: &mut BTreeSet<String>) {
         collect(path, item, paths);
     }
     let fields = value.as_object().into_iter().flatten();
-    let is_compared = |name: &str| !EXTENSIONS.contains(&name) && !NEWER.contains(&name);
-    for (name, field) in fields.filter(|(name, _)| is_compared(name)) {
+    for (name, field) in fields.filter(|(name, _)| !EXTENSIONS.contains(&name.as_str())) {
         let path = format!("{path}.{name}");
         collect(&path, field, paths);
         paths.insert(path);

@@ -1,4 +1,4 @@
-//! Sends the same requests to Althing and to Debian's etcd, and compares the responses.
+//! Sends the same requests to Althing and to etcd 3.6 and 3.7, and compares the responses.
 //!
 //! Every difference must be listed here with its reason. This test generates
 //! `docs/server/etcd-compatibility.md`. After an intended change, run it with
@@ -17,6 +17,7 @@ mod watches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use althing_testbed::{etcd_3_6, etcd_3_7};
 use serde::Serialize;
 use serde_json::Value;
 use tonic::transport::Channel;
@@ -35,43 +36,11 @@ const DIFFERENCES: &[(&str, &str, &str)] = &[
     ("Election.Proclaim", "without a leader key", "the code is InvalidArgument"),
     ("Election.Resign", "without a leader key", "the code is InvalidArgument"),
     ("Cluster.MemberAdd", "a second learner", "accepted, up to the member limit"),
-    ("Cluster.MemberUpdate", "a learner", "it stays a learner"),
-    ("Cluster.MemberRemove", "the only member", "the code is FailedPrecondition, as in etcd 3.5"),
-    ("Maintenance.Alarm", "no active alarm", HEADER),
-    ("KV.Compact", "non-root user", NEEDS_ROOT),
-    ("KV.Compact", "anonymous", NEEDS_ROOT),
-    ("KV.Txn", "put of an unreadable key with prev_kv", AS_OUTSIDE),
-    ("KV.Txn", "nested get of an unreadable key", AS_OUTSIDE),
-    ("KV.Txn", "nested put of an unwritable key", AS_OUTSIDE),
-    ("KV.Txn", "put to a lease with unwritable keys", AS_OUTSIDE),
-    ("Lease.LeaseGrant", "anonymous", NEEDS_USER),
-    ("Lease.LeaseTimeToLive", "with unreadable keys", LATER),
-    ("Lease.LeaseTimeToLive", "anonymous", NEEDS_USER),
-    ("Lease.LeaseLeases", "anonymous", NEEDS_USER),
-    (
-        "Watch.Watch",
-        "open range with only its first key readable",
-        "denied, like a read of the same range",
-    ),
-    ("Maintenance.Status", "anonymous", NEEDS_USER),
-    ("Maintenance.Alarm", "anonymous", NEEDS_USER),
-    ("Maintenance.Alarm", "non-root user", HEADER),
-    ("Maintenance.Defragment", "anonymous", SAME_ERROR),
-    ("Maintenance.Defragment", "non-root user", SAME_ERROR),
-    ("Maintenance.Hash", "anonymous", SAME_ERROR),
-    ("Maintenance.Hash", "non-root user", SAME_ERROR),
-    ("Maintenance.HashKV", "anonymous", SAME_ERROR),
-    ("Maintenance.HashKV", "non-root user", SAME_ERROR),
+    ("Cluster.MemberRemove", "the only member", "the code is FailedPrecondition"),
+    ("Cluster.MemberList", "anonymous", "allowed, because older clients ask before they log in"),
+    ("Lease.LeaseLeases", "non-root user", "allowed; it shows only IDs"),
     ("Auth.Authenticate", "a user without a password", "same error as for a wrong password"),
 ];
-
-/// For calls that etcd 3.4 allows anonymously although authentication is enabled.
-const NEEDS_USER: &str = "denied, authentication is required";
-const NEEDS_ROOT: &str = "denied, root is required";
-const AS_OUTSIDE: &str = "denied, as outside a transaction";
-const LATER: &str = "denied, as in etcd 3.4.26 and later";
-const HEADER: &str = "the response has a header, as in etcd 3.5";
-const SAME_ERROR: &str = "same error code and message as in the other services";
 
 /// Records one system's responses in request order.
 struct Recorder {
@@ -174,19 +143,23 @@ async fn everything(system: &System) -> Vec<Record> {
 
 #[tokio::test]
 async fn responses_match_etcd_except_for_the_listed_differences() {
-    let Some(etcd) = System::etcd("responses_match_etcd_except_for_the_listed_differences") else {
-        return;
-    };
-    let etcds = everything(&etcd).await;
-    drop(etcd);
+    let test = "responses_match_etcd_except_for_the_listed_differences";
     let ours = everything(&System::althing()).await;
+    for etcd in [etcd_3_6(test, "etcd"), etcd_3_7(test, "etcd")].iter().flatten() {
+        println!("{}", etcd.display());
+        compare(&ours, &everything(&System::of_etcd(etcd)).await);
+    }
+    page::check(&ours);
+}
+
+fn compare(ours: &[Record], etcds: &[Record]) {
     let cases =
         |records: &[Record]| -> Vec<_> { records.iter().map(|it| (it.call, it.case)).collect() };
-    assert_eq!(cases(&ours), cases(&etcds), "the same calls were made");
+    assert_eq!(cases(ours), cases(etcds), "the same calls were made");
 
     let mut unknown = String::new();
     let mut met = BTreeSet::new();
-    for (ours, etcds) in ours.iter().zip(&etcds) {
+    for (ours, etcds) in ours.iter().zip(etcds) {
         let place = (ours.call, ours.case);
         let is_known = DIFFERENCES.iter().any(|(call, case, _)| (*call, *case) == place);
         if ours.response == etcds.response {
@@ -205,5 +178,4 @@ async fn responses_match_etcd_except_for_the_listed_differences() {
     for (call, case, _) in DIFFERENCES {
         assert!(met.contains(&(*call, *case)), "{call}, {case} is listed and does not differ");
     }
-    page::check(&ours);
 }

@@ -10,7 +10,7 @@ const PAGE: &str = "../../docs/server/etcd-compatibility.md";
 const INTRODUCTION: &str = "\
 # etcd compatibility
 
-A test sends the same requests to Althing and to Debian's etcd 3.4 and compares the responses,
+A test sends the same requests to Althing and to etcd 3.6 and 3.7, and compares the responses,
 including error codes and messages. Fields whose values depend on the server are compared by
 presence. Althing's extra fields are numbered from 1000.
 
@@ -22,12 +22,13 @@ The test fails if this table is incomplete or out of date. To regenerate the pag
 ";
 
 const TRANSPORTS: &str = "
-## Newer versions
+## The version
 
-Althing reports the version 3.6.5. The comparison leaves out what etcd added after 3.4:
+Althing reports the version 3.7.4. Unlike that etcd, it lists members to anyone, and lease IDs to
+every user. These calls are outside the comparison:
 
-- Status has `storageVersion`, `dbSizeQuota` and `downgradeInfo`, HashKV has `hash_revision`, and
-  Snapshot has `version`. Downgrade rejects every target version.
+- AuthStatus needs no login, as in etcd 3.7.
+- Downgrade rejects every target version.
 - RangeStream of etcd 3.7, which Kubernetes 1.37 uses, returns a range in chunks. It is only served
   over gRPC. Unlike in etcd, it also accepts sort orders and revision filters, and a compaction does
   not interrupt it.

@@ -36,8 +36,8 @@ async fn members(recorder: &mut Recorder) {
     let absent = pb::MemberUpdateRequest { id: 404, peer_ur_ls: vec!["http://127.0.0.1:1".into()] };
     let response = cluster.member_update(absent).await;
     recorder.response("Cluster.MemberUpdate", "nonexistent", response);
-    // MemberPromote of an unknown member is not compared, because etcd 3.4 sometimes never
-    // responds.
+    let response = cluster.member_promote(pb::MemberPromoteRequest { id: 404 }).await;
+    recorder.response("Cluster.MemberPromote", "nonexistent", response);
     let nowhere =
         pb::MemberAddRequest { peer_ur_ls: vec!["nonsense".into()], ..Default::default() };
     let response = cluster.member_add(nowhere).await;
@@ -109,11 +109,7 @@ async fn maintenance(recorder: &mut Recorder) {
     let (mut messages, mut next) = (Vec::new(), stream.message().await);
     while let Ok(Some(message)) = next {
         // The size of the snapshot decides whether `remaining_bytes` is ever set.
-        messages.push(pb::SnapshotResponse {
-            remaining_bytes: 0,
-            version: String::new(),
-            ..message
-        });
+        messages.push(pb::SnapshotResponse { remaining_bytes: 0, ..message });
         next = stream.message().await;
     }
     recorder.response(

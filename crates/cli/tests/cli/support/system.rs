@@ -2,6 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
@@ -41,14 +42,18 @@ impl System {
 
     /// Reports `test` as skipped and returns `None` if etcd is not installed.
     pub fn etcd(test: &str) -> Option<Self> {
-        let etcd = tool(test, "etcd", "etcd-server")?;
+        tool(test, "etcd", "etcd-server").map(|etcd| Self::of_etcd(&etcd))
+    }
+
+    /// Starts this program of etcd.
+    pub fn of_etcd(etcd: &Path) -> Self {
         let data = tempfile::tempdir().expect("a temporary folder");
         let members = Member::numbered(1, data.path());
-        let node = Box::new(members[0].node(members[0].etcd_command(&etcd, &members, "http")));
+        let node = Box::new(members[0].node(members[0].etcd_command(etcd, &members, "http")));
         let mut system =
             Self { endpoint: members[0].endpoint(), backend: Backend::Etcd { node, _data: data } };
         system.restart();
-        Some(system)
+        system
     }
 
     /// Kills the server with SIGKILL.

@@ -120,11 +120,10 @@ impl Api {
         credentials: Credentials,
         _: pb::AuthStatusRequest,
     ) -> Result<pb::AuthStatusResponse, Status> {
-        self.run_authenticated(Method::AuthStatus, &credentials, |caller| async move {
+        // As in etcd 3.7, a client may ask whether it has to log in.
+        self.run_authenticated(Method::AuthStatus, &credentials, |_| async move {
             self.handle.linearizable_barrier().await?;
-            let (enabled, auth_revision) = self
-                .handle
-                .with_auth_state(&caller, |auth| (auth.is_enabled(), auth.revision()))?;
+            let (enabled, auth_revision) = self.handle.auth_status();
             Ok(pb::AuthStatusResponse { header: self.current_header(), enabled, auth_revision })
         })
         .await
