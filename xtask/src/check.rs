@@ -13,12 +13,13 @@ use crate::{lab, layering, python, tidy};
 
 /// Runs every check, cheapest first, and continues after a failure. Returns whether all passed.
 pub(crate) fn run(root: &Path) -> Result<bool> {
-    let steps: [(&str, Step); 9] = [
+    let steps: [(&str, Step); 10] = [
         ("layering", layering::check),
         ("tidiness", tidy::check),
         ("dependency policy", check_dependency_policy),
         ("format", check_format),
         ("python", python::check),
+        ("go", check_go),
         ("lab", lab::check),
         ("clippy", check_clippy),
         ("beside sqlx", check_beside_sqlx),
@@ -56,6 +57,20 @@ fn run_steps(root: &Path, steps: &[(&str, Step)]) -> Result<bool> {
 
 fn check_format(root: &Path) -> Result<bool> {
     succeeds(&mut cargo(root, &["fmt", "--all", "--check"]))
+}
+
+fn check_go(root: &Path) -> Result<bool> {
+    if find_in_path("go").is_none() {
+        println!("skipped: go is not in PATH");
+        return Ok(true);
+    }
+    let folder = root.join("crates/cli/tests/clients/go");
+    let unformatted =
+        Command::new("gofmt").arg("-l").arg(&folder).arg(root.join("bench")).output()?;
+    print!("{}", String::from_utf8_lossy(&unformatted.stdout));
+    let mut vet = Command::new("go");
+    vet.args(["vet", "."]).current_dir(folder).env("CGO_ENABLED", "0");
+    Ok(succeeds(&mut vet)? && unformatted.status.success() && unformatted.stdout.is_empty())
 }
 
 fn check_clippy(root: &Path) -> Result<bool> {

@@ -13,6 +13,7 @@ mod lab;
 mod layering;
 mod mutants;
 mod notices;
+mod other_builds;
 mod picture;
 mod program;
 mod python;

@@ -15,10 +15,10 @@ use tempfile::NamedTempFile;
 use crate::command::{cargo, find_in_path, is_env_flag_set, nice, succeeds, timed};
 use crate::program::{EnvVar, Priority, Program};
 use crate::tally::Tally;
-use crate::{clients, lab, python, schedule, servers};
+use crate::{clients, lab, other_builds, python, schedule, servers};
 
 /// External tools that the tests need: program, Debian package and purpose.
-const TOOLS: [(&str, &str, &str); 19] = [
+const TOOLS: [(&str, &str, &str); 20] = [
     ("etcdctl", "etcd-client", "the tests that speak to Althing with etcd's own client"),
     ("etcd", "etcd-server", "the tests that compare Althing with etcd"),
     ("ip", "iproute2", "the tests that start Althing in a private network namespace"),
@@ -33,6 +33,7 @@ const TOOLS: [(&str, &str, &str); 19] = [
     ("redis-server", "redis-server", "the suite of all engines on Redis"),
     ("mariadbd", "mariadb-server", "the suite of all engines on MariaDB"),
     ("mvn", "maven", "the suite of queues on Kafka"),
+    ("javac", "default-jdk-headless", "the test that speaks to Althing from Java"),
     ("chromium", "chromium", "the tests of the lab in a browser"),
     ("pgbouncer", "pgbouncer", "the test of PostgreSQL behind a pooler"),
     ("openssl", "openssl", "the tests that reach engines with a certificate"),
@@ -88,6 +89,9 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     // The build needs it, for Kafka's TLS.
     if !Path::new(OPENSSL_HEADER).exists() && can_apt_install() {
         install(&["libssl-dev", "pkg-config"]);
+    }
+    if options.soak && !options.only_python {
+        timed("building other versions", || other_builds::install(root))?;
     }
     // Downloads leave the cores idle, so the tests are built meanwhile.
     let (skipped, programs) = thread::scope(|scope| {

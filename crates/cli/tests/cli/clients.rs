@@ -32,12 +32,16 @@ pub(crate) fn python(test: &str) -> Option<PathBuf> {
 
 /// Runs a script against Althing and etcd. `words` are the arguments before the endpoint.
 fn works(test: &str, interpreter: &Path, script: &str, words: &[&str]) {
-    if !are_installed(test, interpreter) {
-        return;
+    if are_installed(test, interpreter) {
+        runs(test, interpreter, &[], script, words);
     }
+}
+
+fn runs(test: &str, interpreter: &Path, options: &[&str], script: &str, words: &[&str]) {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients").join(script);
     for system in systems(test) {
         let mut program = Command::new(interpreter)
+            .args(options)
             .arg(&script)
             .args(words)
             .arg(&system.endpoint)
@@ -78,4 +82,12 @@ fn etcd3_for_node_over_grpc() {
     let Some(node) = support::tool(test, "node", "npm") else { return };
     let modules = installed().join("node");
     works(test, &node, "node.mjs", &[&modules.display().to_string()]);
+}
+
+#[test]
+fn jetcd_over_grpc() {
+    let test = "jetcd_over_grpc";
+    let Some(jars) = althing_testbed::jetcd(test) else { return };
+    let Some(java) = support::tool(test, "java", "default-jdk-headless") else { return };
+    runs(test, &java, &["--class-path", &format!("{}/*", jars.display())], "Jetcd.java", &[]);
 }

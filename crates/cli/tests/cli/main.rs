@@ -16,6 +16,7 @@ mod elect;
 mod etcd_command;
 mod etcdctl;
 mod existing;
+mod go_client;
 mod gossip;
 mod import;
 mod jobs;

@@ -161,7 +161,8 @@ impl Server {
         self.start_with(althing());
     }
 
-    fn start_with(&mut self, mut command: Command) {
+    /// Like [`Self::start`], with another program.
+    pub fn start_with(&mut self, mut command: Command) {
         command.args(&self.arguments);
         self.node.set_command(command);
         self.node.start();

@@ -1,0 +1,122 @@
+//! Runs etcd's Go client with its recipes while nodes fail. Porcupine judges the history.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::{OnceLock, mpsc};
+
+use althing_testbed::{althing_command, other_althing};
+use rustix::process::Signal;
+
+use crate::support::{Cluster, Process, TEST_TIMEOUT, althing, retry, stderr, tool};
+
+#[tokio::test]
+async fn recipes_hold_and_the_history_is_linearizable_on_raft() {
+    holds("raft").await;
+}
+
+#[tokio::test]
+async fn recipes_hold_and_the_history_is_linearizable_on_paxos() {
+    holds("paxos").await;
+}
+
+async fn holds(protocol: &str) {
+    let Some(client) = build_client() else { return };
+    let report = run_under_faults(client, &[], protocol, &althing).await;
+    println!("{}", report.expect("every guarantee holds"));
+}
+
+#[tokio::test]
+async fn porcupine_rejects_serializable_reads() {
+    let Some(client) = build_client() else { return };
+    let flags = ["-only-history", "-serializable"];
+    assert_is_rejected(run_under_faults(client, &flags, "raft", &althing).await);
+}
+
+#[tokio::test]
+async fn porcupine_rejects_a_build_with_a_planted_stale_read() {
+    let Some(planted) = other_althing("a_planted_stale_read", "planted") else { return };
+    let Some(client) = build_client() else { return };
+    let server = || {
+        let mut command = althing_command(&planted);
+        command.env("ALTHING_PLANTED_BUG", "stale-reads");
+        command
+    };
+    assert_is_rejected(run_under_faults(client, &["-only-history"], "raft", &server).await);
+}
+
+fn assert_is_rejected(report: Result<String, String>) {
+    let report = report.expect_err("the reads are stale");
+    println!("{report}");
+    assert!(report.contains("Porcupine says Illegal"));
+}
+
+fn build_client() -> Option<&'static Path> {
+    static CLIENT: OnceLock<Option<PathBuf>> = OnceLock::new();
+    let build = || {
+        let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join("go-client");
+        let mut go = Command::new(tool("go_client", "go", "golang, 1.26 or later")?);
+        go.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/go"));
+        go.env("CGO_ENABLED", "0").args(["build", "-buildvcs=false", "-o"]).arg(&program);
+        let output = go.output().expect("go starts");
+        assert!(output.status.success(), "{}", stderr(&output));
+        Some(program)
+    };
+    CLIENT.get_or_init(build).as_deref()
+}
+
+/// Kills and pauses leaders, a follower and the whole cluster. Returns the client's log, as an error
+/// if the client fails or stalls.
+async fn run_under_faults(
+    client: &Path,
+    flags: &[&str],
+    protocol: &str,
+    server: &dyn Fn() -> Command,
+) -> Result<String, String> {
+    let mut cluster = Cluster::plan(3, &["--consensus", protocol, "--snapshot-entries", "500"]);
+    cluster.servers.iter_mut().for_each(|it| it.start_with(server()));
+    cluster.servers.iter().for_each(|it| it.wait_until_ready());
+    let mut command = Command::new(client);
+    command.args(["-endpoints", &cluster.endpoints()]).args(flags);
+    let mut client =
+        Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()));
+    let mut input = client.stdin.take().expect("it is piped");
+    let output = BufReader::new(client.stdout.take().expect("it is piped"));
+    let (sender, lines) = mpsc::channel();
+    std::thread::spawn(move || {
+        output.lines().map_while(Result::ok).try_for_each(|it| sender.send(it))
+    });
+    let mut is_well = true;
+    let mut await_progress = || {
+        is_well = is_well && writeln!(input).is_ok() && lines.recv_timeout(TEST_TIMEOUT).is_ok();
+    };
+    await_progress();
+    for after_leader in [0, 1, 0] {
+        let victim = (cluster.wait_for_leader().await + after_leader) % 3;
+        cluster.servers[victim].kill();
+        await_progress();
+        cluster.servers[victim].start_with(server());
+        cluster.servers[victim].wait_until_ready();
+        await_progress();
+    }
+    // A paused leader wakes up with an old state, and with newer reads in its sockets.
+    let paused = cluster.wait_for_leader().await;
+    let other = &cluster.servers[(paused + 1) % 3];
+    let term = other.status().await.expect("it runs").raft_term;
+    cluster.servers[paused].signal(Signal::STOP);
+    retry(async || other.status().await.filter(|it| it.raft_term > term).ok_or("no election"))
+        .await;
+    other.wait_until_ready();
+    cluster.servers[paused].signal(Signal::CONT);
+    await_progress();
+    cluster.servers.iter_mut().for_each(|it| it.kill());
+    cluster.servers.iter_mut().for_each(|it| it.start_with(server()));
+    await_progress();
+
+    drop(input);
+    let is_well = is_well && lines.recv_timeout(2 * TEST_TIMEOUT).is_ok_and(|line| line == "ok");
+    let (mut errors, mut log) = (client.stderr.take().expect("it is piped"), String::new());
+    drop(client);
+    errors.read_to_string(&mut log).expect("the log is text");
+    if is_well { Ok(log) } else { Err(log) }
+}
