@@ -29,6 +29,7 @@ mod lock;
 mod maintenance;
 mod members;
 mod misuse;
+mod mixed_versions;
 mod operation;
 mod parallel;
 mod patroni;

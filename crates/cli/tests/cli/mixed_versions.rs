@@ -1,0 +1,91 @@
+//! A rolling upgrade from the latest release. It is a soak test, because it builds that release.
+
+use std::process::Command;
+
+use althing_etcd_api::etcdserverpb as pb;
+use althing_testbed::{althing_command, other_althing};
+use futures_util::future::try_join_all;
+use pb::maintenance_client::MaintenanceClient;
+
+use crate::limits::{contents, puts};
+use crate::support::{Cluster, Server, althing, retry, wait_until};
+
+/// The writes of one round exceed the log that a node keeps for its followers, and make the store
+/// large enough for snapshot turns.
+const WRITES: usize = 300;
+const VALUE_BYTES: usize = 100_000;
+
+#[tokio::test]
+async fn released_and_new_nodes_share_writes_snapshots_and_leadership() {
+    let Some(release) = other_althing("released_and_new_nodes", "e89c7d97") else { return };
+    let old = || althing_command(&release);
+    let mut cluster = Cluster::plan(3, &["--snapshot-entries", "50"]);
+    cluster.servers.iter_mut().for_each(|server| server.start_with(old()));
+    write(&cluster.servers[0], "before").await;
+    upgrade(&mut cluster.servers[0]);
+
+    // Each version leads while a node of the other one is down, and then sends it a snapshot.
+    let lagging: [(usize, usize, &dyn Fn() -> Command); 2] = [(0, 1, &old), (2, 0, &althing)];
+    for (leader, follower, program) in lagging {
+        move_leader(&cluster, leader).await;
+        let installed = |server: &Server| server.log().matches("installed snapshot").count();
+        let before = installed(&cluster.servers[follower]);
+        cluster.servers[follower].kill();
+        for round in 0..3 {
+            write(&cluster.servers[leader], &format!("{leader}/{round}")).await;
+        }
+        cluster.servers[follower].start_with(program());
+        wait_until("it installs a snapshot", || installed(&cluster.servers[follower]) > before);
+        assert_equal(&cluster).await;
+    }
+    cluster.servers[2].kill();
+    write(&cluster.servers[0], "after the leader's crash").await;
+    cluster.servers[2].start_with(old());
+    assert_eq!(assert_equal(&cluster).await, 8 * WRITES);
+
+    // A released node would skip a large transaction.
+    for old in [1, 2] {
+        let refusal = cluster.servers[0].kv().txn(puts(200)).await.expect_err("a member is old");
+        assert!(refusal.message().contains("upgrade it"), "{refusal}");
+        upgrade(&mut cluster.servers[old]);
+    }
+    retry(async || cluster.servers[0].kv().txn(puts(200)).await).await;
+    assert_eq!(assert_equal(&cluster).await, 8 * WRITES + 200);
+}
+
+fn upgrade(server: &mut Server) {
+    server.kill();
+    server.add_arguments(&["--max-txn-ops", "1000"]);
+    server.start();
+    server.wait_until_ready();
+}
+
+async fn write(server: &Server, prefix: &str) {
+    for first in (0..WRITES).step_by(10) {
+        let put = |number| {
+            let (key, value) = (format!("{prefix}/{number}").into(), vec![7; VALUE_BYTES].into());
+            async move { server.kv().put(pb::PutRequest { key, value, ..Default::default() }).await }
+        };
+        retry(async || try_join_all((first..first + 10).map(put)).await).await;
+    }
+}
+
+async fn move_leader(cluster: &Cluster, to: usize) {
+    let header = cluster.servers[to].status().await.and_then(|status| status.header);
+    let request = pb::MoveLeaderRequest { target_id: header.expect("it runs").member_id };
+    retry(async || {
+        let leader = &cluster.servers[cluster.wait_for_leader().await];
+        MaintenanceClient::new(leader.channel()).move_leader(request).await
+    })
+    .await;
+    assert_eq!(cluster.wait_for_leader().await, to);
+}
+
+/// Returns the number of keys.
+async fn assert_equal(cluster: &Cluster) -> usize {
+    let first = contents(&cluster.servers[0]).await;
+    for server in &cluster.servers[1..] {
+        assert_eq!(contents(server).await, first, "{}", server.name);
+    }
+    first.0 as usize
+}
