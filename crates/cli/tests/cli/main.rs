@@ -45,6 +45,7 @@ mod send;
 mod share;
 mod snapshot;
 mod support;
+mod switch_guide;
 mod text;
 mod tls;
 mod traces;
