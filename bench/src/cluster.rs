@@ -1,6 +1,7 @@
 //! An Althing or etcd cluster on loopback, with its data in a temporary folder.
 
 use std::path::Path;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use althing_etcd_api::etcdserverpb::kv_client::KvClient;
@@ -8,13 +9,16 @@ use althing_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use althing_etcd_api::etcdserverpb::{PutRequest, StatusRequest};
 use althing_testbed::{Member, Node};
 use anyhow::{Context as _, Result, bail};
+use http::HeaderValue;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::metrics;
 use crate::process::cpu_seconds_of;
+use crate::security::{Certificates, enable_authentication};
 use crate::system::System;
+use crate::unary::UnaryClient;
 
 /// Maximum time for a started cluster to accept writes.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -27,6 +31,9 @@ pub(crate) struct Cluster {
     // Declared before the folder, so that the processes are killed before their data is deleted.
     nodes: Vec<Node>,
     members: Vec<Member>,
+    certificates: Option<Rc<Certificates>>,
+    /// The token of the measured requests.
+    token: Option<HeaderValue>,
     _folder: TempDir,
 }
 
@@ -47,8 +54,12 @@ impl Cluster {
             .with_context(|| format!("cannot create a folder in {}", parent.display()))?;
         let members = Member::numbered(size, folder.path());
         let nodes = members.iter().map(|member| member.node(system.command(member, &members)));
-        let mut cluster = Self { nodes: nodes.collect(), members, _folder: folder };
+        let (nodes, certificates) = (nodes.collect(), system.certificates.clone());
+        let mut cluster = Self { nodes, members, certificates, token: None, _folder: folder };
         cluster.restart(system).await?;
+        if cluster.certificates.is_some() {
+            cluster.token = Some(enable_authentication(cluster.connect(1).await?.remove(0)).await?);
+        }
         Ok(cluster)
     }
 
@@ -79,7 +90,7 @@ impl Cluster {
 
     /// Returns `count` client addresses, round-robin over the nodes. The first is the leader's, so
     /// a single client always uses the leader.
-    pub(crate) async fn addresses(&self, count: usize) -> Result<Vec<&str>> {
+    async fn addresses(&self, count: usize) -> Result<Vec<&str>> {
         let leader = self.leader_index().await?;
         Ok(self.nodes.iter().cycle().skip(leader).take(count).map(Node::address).collect())
     }
@@ -88,9 +99,23 @@ impl Cluster {
     pub(crate) async fn connect(&self, count: usize) -> Result<Vec<Channel>> {
         let mut channels = Vec::with_capacity(count);
         for address in self.addresses(count).await? {
-            channels.push(connect(address).await?);
+            channels.push(connect(address, self.certificates.as_deref()).await?);
         }
         Ok(channels)
+    }
+
+    /// Like [`Self::connect`], for the measured calls of one method.
+    pub(crate) async fn connect_unary(
+        &self,
+        count: usize,
+        method: &str,
+    ) -> Result<Vec<UnaryClient>> {
+        let mut clients = Vec::with_capacity(count);
+        for address in self.addresses(count).await? {
+            let tls = self.certificates.as_deref().map(Certificates::connector);
+            clients.push(UnaryClient::connect(address, method, tls, self.token.clone()).await?);
+        }
+        Ok(clients)
     }
 
     pub(crate) fn usage(&self) -> Result<Usage> {
@@ -102,7 +127,9 @@ impl Cluster {
     /// Returns the index of the leader.
     async fn leader_index(&self) -> Result<usize> {
         for (position, node) in self.nodes.iter().enumerate() {
-            let mut client = MaintenanceClient::new(connect(node.address()).await?);
+            let mut client = MaintenanceClient::new(
+                connect(node.address(), self.certificates.as_deref()).await?,
+            );
             let status =
                 timeout(REQUEST_TIMEOUT, client.status(StatusRequest {})).await??.into_inner();
             let id = status.header.map_or(0, |header| header.member_id);
@@ -116,7 +143,7 @@ impl Cluster {
     async fn wait_until_ready(&mut self) -> Result<()> {
         let start = Instant::now();
         for node in &mut self.nodes {
-            while let Err(error) = put_probe_key(node).await {
+            while let Err(error) = put_probe_key(node, self.certificates.as_deref()).await {
                 let has_exited = !matches!(node.process_mut().try_wait(), Ok(None));
                 if has_exited || start.elapsed() > READY_TIMEOUT {
                     bail!("{error:#}; end of its log:\n{}", node.log_tail(5).trim_end());
@@ -128,15 +155,19 @@ impl Cluster {
     }
 }
 
-async fn connect(address: &str) -> Result<Channel> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
+async fn connect(address: &str, tls: Option<&Certificates>) -> Result<Channel> {
+    let endpoint = match tls {
+        Some(tls) => Endpoint::from_shared(format!("https://{address}"))?
+            .tls_config(tls.for_channels.clone())?,
+        None => Endpoint::from_shared(format!("http://{address}"))?,
+    };
     let endpoint = endpoint.tcp_nodelay(true).connect_timeout(REQUEST_TIMEOUT);
     endpoint.connect().await.with_context(|| format!("cannot reach {address}"))
 }
 
 /// Writes a key through this node.
-async fn put_probe_key(node: &Node) -> Result<()> {
-    let mut client = KvClient::new(connect(node.address()).await?);
+async fn put_probe_key(node: &Node, tls: Option<&Certificates>) -> Result<()> {
+    let mut client = KvClient::new(connect(node.address(), tls).await?);
     let request = PutRequest { key: "ready".into(), ..PutRequest::default() };
     timeout(REQUEST_TIMEOUT, client.put(request)).await??;
     Ok(())

@@ -74,10 +74,7 @@ struct ClientStats {
 pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
     let connections = load.connections.min(load.clients) as usize;
     let channel = cluster.connect(1).await?.remove(0);
-    let mut stubs = Vec::new();
-    for address in cluster.addresses(connections).await? {
-        stubs.push(UnaryClient::connect(address, load.operation.method()).await?);
-    }
+    let stubs = cluster.connect_unary(connections, load.operation.method()).await?;
     if load.operation == Operation::Read {
         let (key, value) = (load.prefix.clone().into(), load.value.clone());
         let put = PutRequest { key, value, ..PutRequest::default() };

@@ -32,6 +32,7 @@ mod queues;
 mod report;
 #[cfg(feature = "ring")]
 mod ring;
+mod security;
 mod server;
 mod setup;
 mod system;

@@ -2,12 +2,14 @@
 
 use std::path::PathBuf;
 use std::process::Command;
+use std::rc::Rc;
 
 use althing_testbed::Member;
 use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum;
 
 use crate::Servers;
+use crate::security::Certificates;
 
 /// A system under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -33,6 +35,8 @@ pub(crate) struct System {
     pub(crate) version: String,
     /// Further arguments for each node.
     arguments: Vec<String>,
+    /// `None` without TLS and authentication.
+    pub(crate) certificates: Option<Rc<Certificates>>,
 }
 
 /// The storage quota. It is larger than any run writes.
@@ -60,7 +64,7 @@ impl System {
         let text = String::from_utf8_lossy(&output.stdout);
         let first = text.lines().next().unwrap_or_default();
         let version = first.rsplit(' ').next().unwrap_or_default().to_owned();
-        Ok(Self { name, program, version, arguments: Vec::new() })
+        Ok(Self { name, program, version, arguments: Vec::new(), certificates: None })
     }
 
     /// Returns the system with one more flag for each node.
@@ -68,6 +72,27 @@ impl System {
         let mut system = self.clone();
         system.arguments.extend([flag.to_owned(), value.to_string()]);
         system
+    }
+
+    /// Returns the system with TLS and authentication.
+    pub(crate) fn secured(&self) -> Result<Self> {
+        let certificates = Certificates::create()?;
+        let files: &[_] = match self.name {
+            Name::Althing => {
+                &[("tls-cert", "cert"), ("tls-key", "key"), ("client-ca", "ca"), ("peer-ca", "ca")]
+            }
+            Name::Etcd => &[
+                ("cert-file", "cert"),
+                ("key-file", "key"),
+                ("trusted-ca-file", "ca"),
+                ("peer-cert-file", "cert"),
+                ("peer-key-file", "key"),
+                ("peer-trusted-ca-file", "ca"),
+            ],
+        };
+        let mut system = self.clone();
+        system.arguments.extend(files.iter().map(|(flag, file)| certificates.flag(flag, file)));
+        Ok(Self { certificates: Some(certificates.into()), ..system })
     }
 
     /// Returns the command that runs `member` of the cluster of `members`.
@@ -84,7 +109,11 @@ impl System {
                 command
             }
             Name::Etcd => {
-                let mut command = member.etcd_command(&self.program, members, "http");
+                let scheme = if self.certificates.is_some() { "https" } else { "http" };
+                let mut command = member.etcd_command_with(&self.program, members, [scheme; 2]);
+                if self.certificates.is_some() {
+                    command.args(["--client-cert-auth", "--peer-client-cert-auth"]);
+                }
                 command.args(["--quota-backend-bytes", &quota]);
                 command.args(["--election-timeout", "1000", "--heartbeat-interval", "100"]);
                 command

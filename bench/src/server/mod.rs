@@ -51,6 +51,8 @@ pub(crate) struct Options {
 enum Part {
     /// Small puts and linearizable reads
     Rates,
+    /// The same with TLS and authentication
+    Secure,
     /// Puts of 100 KB and 1 MB
     Values,
     /// 1,000 watchers on one key
@@ -119,6 +121,7 @@ impl Part {
         let keys = run.options.keys;
         match self {
             Self::Rates => rates::small_requests(run).await,
+            Self::Secure => rates::secure_requests(run).await,
             Self::Values => rates::large_values(run).await,
             Self::Watchers => watchers::measure(run).await,
             Self::Size => size::measure(run, 3, keys).await,

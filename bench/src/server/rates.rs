@@ -15,11 +15,20 @@ pub(super) const VALUE_BYTES: usize = 256;
 /// Maximum number of connections that the clients share.
 pub(super) const CONNECTIONS: u32 = 12;
 
-pub(super) async fn small_requests(mut run: Run<'_>) -> Result<()> {
+pub(super) async fn small_requests(run: Run<'_>) -> Result<()> {
     let cluster = Cluster::start(run.system, 3, &run.setup.parent).await?;
-    let puts = [1, 64, 256, 1024].map(|clients| ("put", Operation::Put, clients));
-    let reads = [64, 256].map(|clients| ("read", Operation::Read, clients));
-    for (name, operation, clients) in puts.into_iter().chain(reads) {
+    puts_and_reads(run, cluster, &[1, 64, 256, 1024]).await
+}
+
+pub(super) async fn secure_requests(run: Run<'_>) -> Result<()> {
+    let cluster = Cluster::start(&run.system.secured()?, 3, &run.setup.parent).await?;
+    puts_and_reads(run, cluster, &[64, 256, 1024]).await
+}
+
+async fn puts_and_reads(mut run: Run<'_>, cluster: Cluster, writers: &[u32]) -> Result<()> {
+    let puts = writers.iter().map(|clients| ("put", Operation::Put, *clients));
+    let reads = [64, 256, 1024].map(|clients| ("read", Operation::Read, clients));
+    for (name, operation, clients) in puts.chain(reads) {
         let load = new_load(&run, operation, clients, VALUE_BYTES);
         measure(&mut run, &cluster, name, &load).await?;
     }

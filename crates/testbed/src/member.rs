@@ -78,7 +78,17 @@ impl Member {
     /// Returns the command that runs etcd as this member of the cluster of `members`. `scheme` is
     /// `http` or `https` and applies to the client port.
     pub fn etcd_command(&self, program: &Path, members: &[Self], scheme: &str) -> Command {
-        let peer_url = |member: &Self| format!("http://{}", member.peer_address());
+        self.etcd_command_with(program, members, [scheme, "http"])
+    }
+
+    /// Like [`Self::etcd_command`], with a scheme for clients and one for peers.
+    pub fn etcd_command_with(
+        &self,
+        program: &Path,
+        members: &[Self],
+        [scheme, peer_scheme]: [&str; 2],
+    ) -> Command {
+        let peer_url = |member: &Self| format!("{peer_scheme}://{}", member.peer_address());
         let peers =
             join_with_commas(members, |member| format!("{}={}", member.name, peer_url(member)));
         let (client, peer) = (format!("{scheme}://{}", self.endpoint()), peer_url(self));

@@ -1,0 +1,88 @@
+//! TLS and authentication, as a production cluster has them.
+//!
+//! Clients and peers use TLS with certificates on both sides. The certificate names `root`, so the
+//! benchmark's own checks need no token. The measured requests carry the token of a user with one
+//! role.
+
+use std::fs;
+use std::sync::Arc;
+
+use althing_etcd_api::{authpb, etcdserverpb as pb};
+use anyhow::Result;
+use http::HeaderValue;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rustls::pki_types::PrivateKeyDer;
+use rustls::{ClientConfig, RootCertStore};
+use tempfile::TempDir;
+use tokio_rustls::TlsConnector;
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
+
+/// A CA, and one certificate for all nodes and clients.
+#[derive(Debug)]
+pub(crate) struct Certificates {
+    folder: TempDir,
+    pub(crate) for_channels: ClientTlsConfig,
+    for_sockets: Arc<ClientConfig>,
+}
+
+impl Certificates {
+    pub(crate) fn create() -> Result<Self> {
+        let mut authority = CertificateParams::default();
+        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
+        let (mut own, key) = (CertificateParams::new(["127.0.0.1".into()])?, KeyPair::generate()?);
+        own.distinguished_name.push(DnType::CommonName, "root");
+        let own = own.signed_by(&key, &authority)?;
+        let folder = tempfile::tempdir()?;
+        for (name, pem) in
+            [("ca", authority.pem()), ("cert", own.pem()), ("key", key.serialize_pem())]
+        {
+            fs::write(folder.path().join(name), pem)?;
+        }
+        let for_channels = ClientTlsConfig::new()
+            .ca_certificate(Certificate::from_pem(authority.pem()))
+            .identity(Identity::from_pem(own.pem(), key.serialize_pem()));
+        let mut roots = RootCertStore::empty();
+        roots.add(authority.der().clone())?;
+        let mut config =
+            ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+                .with_safe_default_protocol_versions()?
+                .with_root_certificates(roots)
+                .with_client_auth_cert(
+                    vec![own.der().clone()],
+                    PrivateKeyDer::Pkcs8(key.serialize_der().into()),
+                )?;
+        config.alpn_protocols = vec![b"h2".into()];
+        Ok(Self { folder, for_channels, for_sockets: config.into() })
+    }
+
+    /// Returns `--FLAG=FILE` for the file `ca`, `cert` or `key`.
+    pub(crate) fn flag(&self, flag: &str, file: &str) -> String {
+        format!("--{flag}={}", self.folder.path().join(file).display())
+    }
+
+    pub(crate) fn connector(&self) -> TlsConnector {
+        Arc::clone(&self.for_sockets).into()
+    }
+}
+
+/// Enables authentication, and returns the token of a user who may read and write all keys.
+pub(crate) async fn enable_authentication(channel: Channel) -> Result<HeaderValue> {
+    const PASSWORD: &str = "only for this run";
+    let mut stub = pb::auth_client::AuthClient::new(channel);
+    for name in ["root", "app"] {
+        let password = PASSWORD.into();
+        stub.user_add(pb::AuthUserAddRequest { name: name.into(), password, ..Default::default() })
+            .await?;
+        stub.role_add(pb::AuthRoleAddRequest { name: name.into() }).await?;
+        stub.user_grant_role(pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() })
+            .await?;
+    }
+    let perm_type = authpb::permission::Type::Readwrite.into();
+    let perm = Some(authpb::Permission { perm_type, key: "A".into(), range_end: "z".into() });
+    stub.role_grant_permission(pb::AuthRoleGrantPermissionRequest { name: "app".into(), perm })
+        .await?;
+    stub.auth_enable(pb::AuthEnableRequest {}).await?;
+    let login = pb::AuthenticateRequest { name: "app".into(), password: PASSWORD.into() };
+    Ok(stub.authenticate(login).await?.into_inner().token.try_into()?)
+}
