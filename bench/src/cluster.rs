@@ -32,8 +32,8 @@ pub(crate) struct Cluster {
     nodes: Vec<Node>,
     members: Vec<Member>,
     certificates: Option<Rc<Certificates>>,
-    /// The token of the measured requests.
-    token: Option<HeaderValue>,
+    /// The tokens of the measured requests. Connections take them in turn.
+    tokens: Vec<HeaderValue>,
     _folder: TempDir,
 }
 
@@ -55,10 +55,11 @@ impl Cluster {
         let members = Member::numbered(size, folder.path());
         let nodes = members.iter().map(|member| member.node(system.command(member, &members)));
         let (nodes, certificates) = (nodes.collect(), system.certificates.clone());
-        let mut cluster = Self { nodes, members, certificates, token: None, _folder: folder };
+        let mut cluster =
+            Self { nodes, members, certificates, tokens: Vec::new(), _folder: folder };
         cluster.restart(system).await?;
         if cluster.certificates.is_some() {
-            cluster.token = Some(enable_authentication(cluster.connect(1).await?.remove(0)).await?);
+            cluster.tokens = enable_authentication(cluster.connect(1).await?.remove(0)).await?;
         }
         Ok(cluster)
     }
@@ -110,10 +111,10 @@ impl Cluster {
         count: usize,
         method: &str,
     ) -> Result<Vec<UnaryClient>> {
-        let mut clients = Vec::with_capacity(count);
+        let (mut clients, mut tokens) = (Vec::new(), self.tokens.iter().cloned().cycle());
         for address in self.addresses(count).await? {
             let tls = self.certificates.as_deref().map(Certificates::connector);
-            clients.push(UnaryClient::connect(address, method, tls, self.token.clone()).await?);
+            clients.push(UnaryClient::connect(address, method, tls, tokens.next()).await?);
         }
         Ok(clients)
     }

@@ -1,7 +1,7 @@
 //! TLS and authentication, as a production cluster has them.
 //!
 //! Clients and peers use TLS with certificates on both sides. The certificate names `root`, so the
-//! benchmark's own checks need no token. The measured requests carry the token of a user with one
+//! benchmark's own checks need no token. The measured requests carry the tokens of users with one
 //! role.
 
 use std::fs;
@@ -66,23 +66,35 @@ impl Certificates {
     }
 }
 
-/// Enables authentication, and returns the token of a user who may read and write all keys.
-pub(crate) async fn enable_authentication(channel: Channel) -> Result<HeaderValue> {
-    const PASSWORD: &str = "only for this run";
+/// Several users share the load, because Althing limits the rate of each.
+const USERS: [&str; 4] = ["ann", "bob", "cat", "dan"];
+
+/// Enables authentication, and returns the tokens of users who may read and write the run's keys.
+pub(crate) async fn enable_authentication(channel: Channel) -> Result<Vec<HeaderValue>> {
+    let password = || "only for this run".to_owned();
     let mut stub = pb::auth_client::AuthClient::new(channel);
-    for name in ["root", "app"] {
-        let password = PASSWORD.into();
-        stub.user_add(pb::AuthUserAddRequest { name: name.into(), password, ..Default::default() })
-            .await?;
-        stub.role_add(pb::AuthRoleAddRequest { name: name.into() }).await?;
-        stub.user_grant_role(pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() })
-            .await?;
+    for role in ["root", "app"] {
+        stub.role_add(pb::AuthRoleAddRequest { name: role.into() }).await?;
     }
     let perm_type = authpb::permission::Type::Readwrite.into();
     let perm = Some(authpb::Permission { perm_type, key: "A".into(), range_end: "z".into() });
     stub.role_grant_permission(pb::AuthRoleGrantPermissionRequest { name: "app".into(), perm })
         .await?;
+    for (user, role) in USERS.map(|user| (user, "app")).into_iter().chain([("root", "root")]) {
+        stub.user_add(pb::AuthUserAddRequest {
+            name: user.into(),
+            password: password(),
+            ..Default::default()
+        })
+        .await?;
+        stub.user_grant_role(pb::AuthUserGrantRoleRequest { user: user.into(), role: role.into() })
+            .await?;
+    }
     stub.auth_enable(pb::AuthEnableRequest {}).await?;
-    let login = pb::AuthenticateRequest { name: "app".into(), password: PASSWORD.into() };
-    Ok(stub.authenticate(login).await?.into_inner().token.try_into()?)
+    let mut tokens = Vec::new();
+    for user in USERS {
+        let login = pb::AuthenticateRequest { name: user.into(), password: password() };
+        tokens.push(stub.authenticate(login).await?.into_inner().token.try_into()?);
+    }
+    Ok(tokens)
 }
