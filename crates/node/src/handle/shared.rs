@@ -279,7 +279,7 @@ impl NodeState {
 
     /// Whether this node is the witness in the active configuration.
     pub(crate) fn is_witness(&self) -> bool {
-        self.membership().current.is_witness(self.node)
+        self.membership.borrow().current.is_witness(self.node)
     }
 
     /// Lists the members. IDs and peer URLs come from the committed configuration, and names and
