@@ -26,17 +26,15 @@ pub struct Export<'a> {
 impl<'a> Export<'a> {
     /// Sorts the writes and computes the layout. Reads the whole state.
     pub fn new(snapshot: &'a Snapshot) -> Self {
-        Self::with_draft(snapshot, &mut io::sink()).expect("a sink does not fail")
+        Self::with_pauses(snapshot, &mut || {})
     }
 
-    /// Like [`Self::new`], but writes the pages of that pass to `draft`, which can slow it down.
-    ///
-    /// # Errors
-    /// Returns the first error of `draft`.
-    pub fn with_draft(snapshot: &'a Snapshot, draft: &mut dyn Write) -> io::Result<Self> {
-        let mut export = Self { snapshot, writes: snapshot.writes(), layout: Layout::default() };
-        export.layout = export.write_pages(draft)?;
-        Ok(export)
+    /// Like [`Self::new`], but calls `pause` between small steps, so that it can be slowed down.
+    pub fn with_pauses(snapshot: &'a Snapshot, pause: &mut dyn FnMut()) -> Self {
+        let writes = snapshot.writes_with_pauses(pause);
+        let mut export = Self { snapshot, writes, layout: Layout::default() };
+        export.layout = export.write_pages(&mut PausingSink(pause)).expect("a sink does not fail");
+        export
     }
 
     /// Returns the size of the database in bytes, a multiple of 512.
@@ -91,6 +89,19 @@ impl<'a> Export<'a> {
             file.put(&lease.id.to_be_bytes(), &stored.encode_to_vec())?;
         }
         file.end_bucket(schema::LEASES)
+    }
+}
+
+struct PausingSink<'a>(&'a mut dyn FnMut());
+
+impl Write for PausingSink<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0();
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

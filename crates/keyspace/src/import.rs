@@ -236,12 +236,29 @@ impl StoredWrites<'_> {
 impl Snapshot {
     /// Sorts the stored writes by revision. Takes 24 bytes of memory per write.
     pub fn writes(&self) -> StoredWrites<'_> {
+        self.writes_with_pauses(&mut || {})
+    }
+
+    /// Like [`Self::writes`], but calls `pause` between small steps, so that it can be slowed down.
+    pub fn writes_with_pauses(&self, pause: &mut dyn FnMut()) -> StoredWrites<'_> {
+        const STEPS_PER_PAUSE: u64 = 512;
+        let mut steps = 0_u64;
+        let mut step = || {
+            steps += 1;
+            if steps.is_multiple_of(STEPS_PER_PAUSE) {
+                pause();
+            }
+        };
         let mut writes = Vec::new();
         for stored in self.keys.iter() {
             let versions = stored.surviving_compaction(self.compacted);
             writes.extend(versions.map(|version| (stored.key(), VersionRef::new(version))));
+            step();
         }
-        writes.sort_unstable_by_key(|(_, version)| version.get().revision_and_sub());
+        writes.sort_unstable_by_key(|(_, version)| {
+            step();
+            version.get().revision_and_sub()
+        });
         StoredWrites(writes)
     }
 

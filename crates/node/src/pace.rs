@@ -1,13 +1,13 @@
 //! Slows down a long background job, so that it leaves the processor and the disk to requests.
 
-use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The time that a job works between two pauses.
-const WORK_SLICE: Duration = Duration::from_millis(1);
+/// The time that a job works between two pauses. A request that wakes up on the same core can
+/// wait that long.
+const WORK_SLICE: Duration = Duration::from_micros(250);
 /// Maximum length of a pause. A slice can take long on a stalled disk.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
@@ -34,26 +34,5 @@ impl Pace {
                 resumed = Instant::now();
             }
         }
-    }
-}
-
-/// Returns a writer that pauses the thread as [`Pace::into_pauses`] does.
-pub(crate) fn paced(target: impl Write) -> impl Write {
-    Paced { target, pause: Pace::default().into_pauses() }
-}
-
-struct Paced<W, P> {
-    target: W,
-    pause: P,
-}
-
-impl<W: Write, P: FnMut()> Write for Paced<W, P> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        (self.pause)();
-        self.target.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.target.flush()
     }
 }

@@ -129,7 +129,7 @@ pub fn write_backup(
     snapshot: &Snapshot,
     target: &mut dyn Write,
 ) -> io::Result<u64> {
-    let writer = BackupWriter::new(format, snapshot, &mut io::sink())?;
+    let writer = BackupWriter::new(format, snapshot, &mut || {});
     let checksum = writer.write_body(target)?;
     target.write_all(&checksum)?;
     Ok(writer.file_size())
@@ -142,18 +142,18 @@ pub(crate) enum BackupWriter<'a> {
 }
 
 impl<'a> BackupWriter<'a> {
-    /// Writes the whole state once to `draft`, to compute the size.
+    /// Reads the whole state once to compute the size. Calls `pause` between small steps.
     pub(crate) fn new(
         format: BackupFormat,
         snapshot: &'a Snapshot,
-        draft: &mut dyn Write,
-    ) -> io::Result<Self> {
-        Ok(match format {
+        pause: &mut dyn FnMut(),
+    ) -> Self {
+        match format {
             BackupFormat::Althing => {
-                Self::Althing { snapshot, state_size: native::state_size(snapshot, draft)? }
+                Self::Althing { snapshot, state_size: native::state_size(snapshot, pause) }
             }
-            BackupFormat::Etcd => Self::Etcd(Export::with_draft(snapshot, draft)?),
-        })
+            BackupFormat::Etcd => Self::Etcd(Export::with_pauses(snapshot, pause)),
+        }
     }
 
     /// Returns the size of the file in bytes, including the checksum.

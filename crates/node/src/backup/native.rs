@@ -32,14 +32,16 @@ fn padding(state_size: u64) -> Vec<u8> {
     vec![0; (state_size.next_multiple_of(HEADER_SIZE) - state_size) as usize]
 }
 
-/// Returns the serialized size of a snapshot in bytes. The bytes go to `draft`.
-pub(super) fn state_size(snapshot: &Snapshot, draft: &mut dyn Write) -> io::Result<u64> {
+/// Returns the serialized size of a snapshot in bytes. Calls `pause` after each block.
+pub(super) fn state_size(snapshot: &Snapshot, pause: &mut dyn FnMut()) -> u64 {
     let mut size = 0;
-    snapshot.clone().write(&mut |block| {
+    let counted = snapshot.clone().write(&mut |block| {
         size += block.len() as u64;
-        draft.write_all(block)
-    })?;
-    Ok(size)
+        pause();
+        Ok::<_, std::convert::Infallible>(())
+    });
+    let Ok(()) = counted;
+    size
 }
 
 /// Returns the size in bytes of the first three parts, for a state of `state_size` bytes.

@@ -18,7 +18,7 @@ use super::credentials::Credentials;
 use super::{Api, ETCD_CLUSTER_VERSION};
 use crate::backup::{BackupFormat, BackupWriter};
 use crate::metrics::Method;
-use crate::pace::paced;
+use crate::pace::Pace;
 
 /// Size of a backup message in bytes, except for the last two. Requests wait while one is sent.
 const BLOB_SIZE: usize = 64 << 10;
@@ -87,7 +87,8 @@ impl Api {
         let messages = messages.clone();
         let runtime = Runtime::current();
         let sending = tokio::task::spawn_blocking(move || {
-            let mut sender = BackupSender { messages, runtime, blob: Vec::new(), left: 0 };
+            let pause = Box::new(Pace::default().into_pauses());
+            let mut sender = BackupSender { messages, runtime, blob: Vec::new(), left: 0, pause };
             // Sending only fails if the client is gone, so there is no receiver for the error.
             let _ = sender.send(format, &snapshot);
         });
@@ -103,6 +104,7 @@ struct BackupSender {
     /// The bytes of the next message.
     blob: Vec<u8>,
     left: u64,
+    pause: Box<dyn FnMut()>,
 }
 
 impl BackupSender {
@@ -111,9 +113,9 @@ impl BackupSender {
         if format == BackupFormat::Etcd && !users.is_empty() {
             tracing::warn!(?users, "etcd cannot verify these users' passwords in this snapshot");
         }
-        let writer = BackupWriter::new(format, snapshot, &mut paced(io::sink()))?;
+        let writer = BackupWriter::new(format, snapshot, &mut self.pause);
         self.left = writer.file_size();
-        let checksum = writer.write_body(&mut paced(&mut *self))?;
+        let checksum = writer.write_body(self)?;
         // As in etcd, the checksum is a message of its own.
         self.flush()?;
         self.write_all(&checksum)?;
@@ -123,6 +125,7 @@ impl BackupSender {
 
 impl Write for BackupSender {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        (self.pause)();
         // A page with a large value must not exceed the client's message limit.
         let count = bytes.len().min(BLOB_SIZE - self.blob.len());
         self.blob.extend_from_slice(&bytes[..count]);
