@@ -47,9 +47,9 @@ impl Database {
     /// Returns the changes in the log of `folder` that this database, its own, may lack.
     ///
     /// # Errors
-    /// The database or the log is unreadable.
+    /// The database or the log is unreadable or missing.
     pub fn later_changes(&self, folder: &Path) -> Result<Vec<LoggedChange>, Error> {
-        let Some(log) = Log::open(folder)? else { return Ok(Vec::new()) };
+        let log = Log::open(folder)?.ok_or(Error::NoLog)?;
         Ok(changes_after(self.applied_index()?, &log)?.iter().filter_map(Item::change).collect())
     }
 

@@ -84,6 +84,25 @@ impl Handover {
         ))
     }
 
+    /// Fails if an import could not compare its source with etcd's log. It works while etcd runs.
+    pub(crate) fn require_log(data: &Path) -> Result<(), Failure> {
+        match holds_etcd_data(data) && !data.join("member/wal").exists() {
+            true => Err(unreadable(data, &Error::NoLog)),
+            false => Ok(()),
+        }
+    }
+
+    /// Like [`Self::begin`], but returns `None` unless the folder is that of a stopped etcd.
+    pub(crate) fn of_stopped_etcd(data: &Path) -> Result<Option<Self>, Failure> {
+        Database::open_folder_unchecked(data).is_ok().then(|| Self::begin(data)).transpose()
+    }
+
+    /// Returns the peer URLs of the cluster of which etcd was a member here, if they are known.
+    pub(crate) fn etcd_peer_urls(&self) -> Vec<String> {
+        let database = Database::open_folder_unchecked(&self.data);
+        database.and_then(|it| it.peer_urls()).unwrap_or_default()
+    }
+
     /// Returns the size of the cluster of which etcd was a member here, or zero if it is unknown.
     pub(crate) fn etcd_member_count(&self) -> usize {
         Database::open_folder_unchecked(&self.data).and_then(|it| it.member_count()).unwrap_or(0)
@@ -151,6 +170,10 @@ fn recorded_position(data: &Path) -> io::Result<Option<Position>> {
 fn unreadable(data: &Path, error: &Error) -> Failure {
     let hint = match error {
         Error::InUse => "stop etcd",
+        Error::NoLog => {
+            "if etcd has --wal-dir, make member/wal a symbolic link to that folder; if etcd's data \
+             is not needed, move `member` out of the folder"
+        }
         _ => "check the permissions; if etcd's data is not needed, move `member` out of the folder",
     };
     let message = format!("cannot check etcd's data in {}", data.display());

@@ -183,6 +183,30 @@ fn a_crashed_folder_is_refused_whatever_change_its_database_lacks() {
 }
 
 #[test]
+fn a_log_in_another_folder_must_be_linked_and_is_then_compared() {
+    let Some(tools) = Tools::of("a_log_in_another_folder", etcd_3_7) else { return };
+    let cluster = Cluster::plan(1, &[]);
+    let member = Member::clone(&cluster.servers[0]);
+    let (log, file) = (member.data.with_extension("wal"), member.data.with_extension("db"));
+    let mut command = member.etcd_command(&tools.etcd, std::slice::from_ref(&member), "http");
+    command.arg("--backend-batch-interval=1h").arg("--wal-dir").arg(&log);
+    let (mut etcd, file) = (member.node(command), file.display().to_string());
+    etcd.start();
+    wait_for_etcd(&member);
+    tools
+        .script(&member.endpoint(), &["put key 1", &format!("snapshot save {file}"), "put late 1"]);
+    is_refused(althing_as_etcd(&member, &cluster.servers).arg("--check"), "symbolic link");
+    is_refused(import(&file, &cluster, 0).arg("--dry-run"), "symbolic link");
+    etcd.kill();
+    is_refused(&mut import(&file, &cluster, 0), "symbolic link");
+    std::os::unix::fs::symlink(&log, member.data.join("member/wal")).expect("a new link");
+    is_refused(import(&file, &cluster, 0).arg("--dry-run"), "differ at the key `late`");
+    is_refused(&mut import(&file, &cluster, 0), "differ at the key `late`");
+    etcd.start();
+    wait_for_etcd(&member);
+}
+
+#[test]
 fn a_snapshot_without_its_hash_needs_skip_hash_check() {
     let Some(tools) = Tools::of_3_5("a_snapshot_without_its_hash") else { return };
     let folder = tempfile::tempdir().expect("a temporary folder");

@@ -7,13 +7,16 @@ use super::values::Values;
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
 use crate::output::{Format, print_line, warn};
-use crate::server::check_rights;
+use crate::server::{Handover, check_rights};
 
 /// Prints every problem with its remedy. It changes no file, and opens no socket.
 pub(super) fn run(values: &Values) -> Result<Outcome, Failure> {
     let (server, mut problems) = convert::server_with_problems(values, Purpose::Check);
     server.warnings.iter().for_each(|warning| warn(warning));
     problems.extend(check_rights(&server.node.data).err());
+    if !althing_node::has_data(&server.node.data) {
+        problems.extend(Handover::require_log(&server.node.data).err());
+    }
     let addresses = server.addresses.client.iter().chain(&server.addresses.metrics);
     problems.extend(addresses.filter_map(|address| address.check_rights().err()));
     problems.extend(certificate_problems(&server.node));

@@ -92,7 +92,10 @@ pub(super) const TABLE: &[Row] = &[
     mapped("cors", "Browser origins that may call the API. Default: none, unlike etcd's `*`"),
     mapped("enable-v2?", "Only a warning. There is no v2 API, so its clients get 404"),
     mapped("log-level debug?", "`ALTHING_LOG` takes precedence"),
-    ignored("wal-dir", "The log is in the data folder"),
+    ignored(
+        "wal-dir",
+        "The log is in the data folder. An import needs etcd's at `member/wal`, so link it",
+    ),
     ignored(
         "snapshot-count max-snapshots max-wals +snapshot-catchup-entries",
         "A snapshot holds the whole store, so the size of the log decides when one is written",

@@ -93,6 +93,9 @@ pub(crate) async fn run(
         }
     };
     let Some(handover) = handover else {
+        if let Some(stopped) = Handover::of_stopped_etcd(&settings.data)? {
+            stopped.reject_older_source(source, &backup)?;
+        }
         return snapshot::rehearse_data_folder(settings, source, &backup, format)
             .map(|()| Outcome::Done);
     };
@@ -121,6 +124,7 @@ fn endpoints(source: &Path) -> Option<String> {
 /// Fails if an import could not write to the folder once etcd has stopped.
 fn check_folder(data: &Path) -> Result<(), Failure> {
     Handover::reject_earlier_import(data)?;
+    Handover::require_log(data)?;
     let entries = data.read_dir().into_iter().flatten().flatten();
     if let Some(file) = entries.map(|it| it.path()).find(|it| it.is_file()) {
         return Err(Failure::new(Kind::Other, "the data folder is not empty")
