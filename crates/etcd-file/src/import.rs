@@ -114,6 +114,21 @@ impl Database {
         Ok(count)
     }
 
+    /// Returns the peer URLs of all members.
+    ///
+    /// # Errors
+    /// See [`Self::load`].
+    pub fn peer_urls(&self) -> Result<Vec<String>, Error> {
+        let mut urls = Vec::new();
+        self.for_each(schema::MEMBERS, |_, record| {
+            let member: serde_json::Value = serde_json::from_slice(&record).unwrap_or_default();
+            let listed = member["peerURLs"].as_array().into_iter().flatten();
+            urls.extend(listed.filter_map(|url| url.as_str().map(str::to_owned)));
+            Ok(())
+        })?;
+        Ok(urls)
+    }
+
     pub(crate) fn compacted_revision(&self) -> Result<Option<i64>, Error> {
         let mut compacted = None;
         // A restarted etcd completes a scheduled compaction, so it counts too.

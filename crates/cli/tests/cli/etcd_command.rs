@@ -410,6 +410,12 @@ fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
     assert!(import("old").is_err_and(|it| it.contains("--cert needs X.509 version 3")));
     check("ca", "127.0.0.1").expect("members can share it");
     assert!(check("ca", "127.0.0.2").is_err_and(|it| it.contains("for another host")));
+    // After an import, the members dial the addresses of the data folder.
+    let stored = "--name a --data a.etcd --initial-cluster a=127.0.0.2:1,b=127.0.0.1:2";
+    let login = "--cacert ca.crt --cert ca.crt --key ca.key";
+    inside(althing(), &format!("import {url} {login} {stored}")).expect("imported");
+    assert!(check("ca", "127.0.0.1").is_err_and(|it| it.contains("for another host")));
+    fs::remove_dir_all(folder.path().join("a.etcd")).expect("the test owns it");
     assert!(check("missing", "127.0.0.1").is_err_and(|it| it.contains("cannot read")));
     for (name, options, reason) in
         [("long", "-extfile name -sha512", "SHA-512"), ("any", "-extfile any", "key usage")]

@@ -59,6 +59,8 @@ pub struct Backup {
     pub detached: Vec<Key>,
     /// The number of members that the source names, which can include former ones, or zero.
     pub members: usize,
+    /// The peer URLs of those members, if the source is etcd's.
+    pub peer_urls: Vec<String>,
 }
 
 impl Backup {
@@ -102,16 +104,31 @@ impl Backup {
         }
         let (keyspace, bytes) = native::BackupReader::read(start.chain(file))?;
         let members = keyspace.members().len();
-        Ok(Self { keyspace, format: BackupFormat::Althing, bytes, detached: Vec::new(), members })
+        Ok(Self {
+            keyspace,
+            format: BackupFormat::Althing,
+            bytes,
+            detached: Vec::new(),
+            members,
+            peer_urls: Vec::new(),
+        })
     }
 
     fn load_etcd(database: &Database, bytes: u64) -> Result<Self, ReadOrRestoreError> {
-        Ok(Self { members: database.member_count()?, ..Self::of_etcd(database.load()?, bytes) })
+        let (members, peer_urls) = (database.member_count()?, database.peer_urls()?);
+        Ok(Self { members, peer_urls, ..Self::of_etcd(database.load()?, bytes) })
     }
 
     /// Wraps a state that came from `bytes` bytes of etcd's data.
     pub fn of_etcd(Imported { keyspace, detached }: Imported, bytes: u64) -> Self {
-        Self { keyspace, format: BackupFormat::Etcd, bytes, detached, members: 0 }
+        Self {
+            keyspace,
+            format: BackupFormat::Etcd,
+            bytes,
+            detached,
+            members: 0,
+            peer_urls: Vec::new(),
+        }
     }
 
     /// Counts and hashes the contents.

@@ -25,7 +25,7 @@ pub(super) enum FrameError {
     #[error("connection closed: {0}")]
     Connection(#[from] io::Error),
     /// The length exceeds the limit. The sender is not a peer, or the stream is out of sync.
-    #[error("a frame of {0} bytes exceeds the limit of {PAYLOAD_SIZE_MAX}")]
+    #[error("a frame of {0} bytes exceeds the limit; is that the peer port of an Althing node?")]
     TooLong(usize),
     /// The checksum does not match.
     #[error("frame checksum mismatch")]

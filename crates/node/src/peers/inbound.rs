@@ -147,8 +147,16 @@ impl<M: Message> Acceptor<M> {
                 let _ = self.received.send(InboundEvent { from, event }).await;
                 return Ok(());
             }
-            HelloResponse::OtherCluster(_)
-            | HelloResponse::OtherNode(_)
+            HelloResponse::OtherCluster(ours) => {
+                tracing::warn!(
+                    "rejected peer {from} of cluster {}, because this is cluster {ours}; all \
+                     members need the same initial cluster and token, and the same snapshot if \
+                     they were imported or restored",
+                    hello.cluster
+                );
+                return Ok(());
+            }
+            HelloResponse::OtherNode(_)
             | HelloResponse::OtherProtocol(_)
             | HelloResponse::RolledBack { .. } => {
                 let Hello { cluster, protocol, .. } = hello;

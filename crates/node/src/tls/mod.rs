@@ -63,7 +63,7 @@ pub fn tls_problems(settings: &Settings) -> Vec<String> {
             let is_expired = contents.not_after().is_some_and(|it| it < unix_seconds() as i64);
             Ok(match is_peer && has_peers {
                 _ if is_expired => Some("it has expired; renew it".to_owned()),
-                true => contents.peer_refusal(&settings.advertise_peer)?.as_ref().map(explain),
+                true => contents.peer_refusal(&settings.own_addresses()[0])?.as_ref().map(explain),
                 false => None,
             })
         });

@@ -34,6 +34,7 @@ pub(super) struct Follower {
     keys: Importer,
     auth: AuthState,
     members: usize,
+    peer_urls: Vec<String>,
     /// The size of etcd's snapshot.
     bytes: u64,
     watch: Option<Streaming<pb::WatchResponse>>,
@@ -47,10 +48,17 @@ impl Follower {
         scratch: &PartialFile,
         format: Format,
     ) -> Result<Self, Failure> {
-        let read =
-            |database: Database| Ok((database.keys()?, database.auth()?, database.member_count()?));
-        let ((keys, auth, members), bytes) = read_snapshot(&client, scratch, read).await?;
-        Ok(Self { client, keys, auth, members, bytes, watch: None, format })
+        let read = |database: Database| {
+            Ok((
+                database.keys()?,
+                database.auth()?,
+                database.member_count()?,
+                database.peer_urls()?,
+            ))
+        };
+        let ((keys, auth, members, peer_urls), bytes) =
+            read_snapshot(&client, scratch, read).await?;
+        Ok(Self { client, keys, auth, members, peer_urls, bytes, watch: None, format })
     }
 
     /// Applies the source's writes until it is cancelled. Reconnects without limit, because the
@@ -104,7 +112,11 @@ impl Follower {
         compare::compare(&self.client, &imported).await?;
         let (keys, revision) = (imported.keyspace.key_count(), imported.keyspace.revision());
         note(self.format, &format!("compared {keys} keys at revision {revision}: no difference"));
-        Ok(Backup { members: self.members, ..Backup::of_etcd(imported, self.bytes) })
+        Ok(Backup {
+            members: self.members,
+            peer_urls: self.peer_urls.clone(),
+            ..Backup::of_etcd(imported, self.bytes)
+        })
     }
 
     async fn catch_up(&mut self) -> Result<(), Failure> {

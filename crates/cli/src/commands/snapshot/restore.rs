@@ -6,10 +6,11 @@ use althing_node::backup::{self, Backup, BackupFormat, BackupSummary};
 use clap::Args;
 
 use super::{HashCheck, backup_failure, read, show};
+use crate::client::Address;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
-use crate::output::{Format, format_size, note, warn};
+use crate::output::{Format, format_size, note, printable, warn};
 use crate::server::Handover;
 use crate::settings::{self, ServeArguments, Settings};
 use crate::{input, server};
@@ -64,6 +65,7 @@ pub(crate) fn create_data_folder(
     format: Format,
 ) -> Result<(), Failure> {
     check_member_count(&settings, handover.etcd_member_count(), backup.members)?;
+    warn_about_new_addresses(&settings, &handover.etcd_peer_urls());
     let (quota, source_format) = (settings.quota, backup.format);
     let node = server::node_settings(settings, Default::default());
     let summary = backup::restore(&node, backup, revision_bump);
@@ -87,6 +89,9 @@ pub(crate) fn rehearse_data_folder(
 ) -> Result<(), Failure> {
     let replaced = if server::holds_etcd_data(&settings.data) { backup.members } else { 0 };
     check_member_count(&settings, replaced, backup.members)?;
+    if replaced > 0 {
+        warn_about_new_addresses(&settings, &backup.peer_urls);
+    }
     let (summary, quota) = (BackupSummary::of(&backup.keyspace, backup.bytes), settings.quota);
     let node = server::node_settings(settings, Default::default());
     node.validate().map_err(|error| backup_failure(source, &error.into()))?;
@@ -108,6 +113,23 @@ fn quota_advice(memory: u64) -> String {
         format_size(memory),
         (2 * memory).next_multiple_of(1 << 20).max(1 << 20)
     )
+}
+
+/// The imported addresses override the unit's. Members can move, so this is no error.
+fn warn_about_new_addresses(settings: &Settings, etcd_urls: &[String]) {
+    let known: Vec<Address> = etcd_urls.iter().filter_map(|url| url.parse().ok()).collect();
+    if known.is_empty() || settings.initial_cluster.len() == 1 {
+        return;
+    }
+    for (name, address) in &settings.initial_cluster {
+        if !known.iter().any(|it| it.is_same(address)) {
+            warn(&format!(
+                "the members will dial {name} at {address}, but etcd's peer URLs are {}; the unit \
+                 must listen there for peers, and its certificate must name that host",
+                printable(etcd_urls.join(",").as_bytes())
+            ));
+        }
+    }
 }
 
 /// Guards against members that each become a cluster. A smaller copy in another folder is common,
