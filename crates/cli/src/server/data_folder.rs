@@ -2,10 +2,11 @@
 //! cannot write.
 
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use althing_node::Settings;
 use rustix::fs::{Access, access};
+use rustix::io::Errno;
 use rustix::process::geteuid;
 
 use super::handover::{holds_etcd_data, reject_outdated_import};
@@ -47,19 +48,42 @@ pub(crate) fn reject_unimported_data(settings: &Settings) -> Result<(), Failure>
         .hint(hint))
 }
 
-/// Fails if this user can neither write to the folder nor create it. It changes nothing.
+/// Fails if this user can neither use the folder and its files nor create it. It changes nothing.
 pub(crate) fn check_rights(data: &Path) -> Result<(), Failure> {
-    let data = Path::new(".").join(data);
-    let existing = data.ancestors().find(|it| it.exists()).unwrap_or(&data);
-    let owner = data.metadata().map(|it| it.uid());
-    if geteuid().is_root() && owner.is_ok_and(|user| user != 0) {
+    if is_root_in_foreign_folder(data) {
         warn("root has every right; run this as the owner of the data folder to check the rights");
     }
-    access(existing, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
-        Failure::new(Kind::Other, format!("cannot write to {}", existing.display()))
-            .cause(error)
-            .hint("run this as the user of the service, and give that user the folder")
-    })
+    let Some((path, error)) = first_unwritable(data) else { return Ok(()) };
+    let failure = Failure::new(Kind::Other, format!("cannot write to {}", path.display()));
+    Err(failure.cause(error).hint(RIGHTS_HINT))
+}
+
+pub(super) const RIGHTS_HINT: &str =
+    "run this as the user of the service, and give that user the folder with `chown -R`";
+
+/// Returns the folder, its nearest parent that exists, or one of its files.
+pub(super) fn first_unwritable(data: &Path) -> Option<(PathBuf, Errno)> {
+    let (data, rights) = (Path::new(".").join(data), Access::READ_OK | Access::WRITE_OK);
+    let existing = data.ancestors().find(|it| it.exists()).unwrap_or(&data).to_owned();
+    let entries = data.read_dir().into_iter().flatten().flatten();
+    let files = entries.map(|it| (it.path(), rights)).filter(|(path, _)| path.is_file());
+    let mut needs = std::iter::once((existing, rights | Access::EXEC_OK)).chain(files);
+    needs.find_map(|(path, rights)| access(&path, rights).err().map(|error| (path, error)))
+}
+
+/// Call this after writing files into the folder.
+pub(crate) fn warn_about_foreign_owner(data: &Path) {
+    if is_root_in_foreign_folder(data) {
+        let folder = quote(&data.to_string_lossy());
+        warn(&format!(
+            "the new files belong to root; for a node that runs as the folder's owner, run \
+             `chown -R --reference={folder} {folder}`"
+        ));
+    }
+}
+
+fn is_root_in_foreign_folder(data: &Path) -> bool {
+    geteuid().is_root() && data.metadata().is_ok_and(|it| it.uid() != 0)
 }
 
 /// Quotes a word for a POSIX shell if it needs that.

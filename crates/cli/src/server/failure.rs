@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use althing_node::{NodeError, OpenError};
+use rustix::io::Errno;
 
+use super::data_folder::{RIGHTS_HINT, first_unwritable};
 use crate::failure::{Failure, Kind};
 
 /// Converts a node's fatal error to a failure with a next step.
@@ -122,6 +124,9 @@ fn explain_open_error(data: &Path, error: &OpenError) -> (&'static str, &'static
              --write-quorum, or with --join if it joined. If it was imported or restored without \
              all members in --initial-cluster, repeat that on every member",
         ),
+        OpenError::Disk(_) if first_unwritable(data).is_some_and(|it| it.1 == Errno::ACCESS) => {
+            (UNUSABLE_FOLDER, RIGHTS_HINT)
+        }
         OpenError::Disk(_) => (UNUSABLE_FOLDER, "free disk space or repair the disk"),
         OpenError::InUse { .. } => {
             (UNUSABLE_FOLDER, "stop the other process, or choose another folder with --data")

@@ -39,6 +39,9 @@ impl ListenAddress {
     /// Fails if this user could not create the Unix socket. It changes nothing.
     pub(crate) fn check_rights(&self) -> Result<(), Failure> {
         let Place::Unix(path) = &self.place else { return Ok(()) };
+        if path.exists() && !is_socket(path) {
+            return Err(socket_failure(path, &ErrorKind::AddrInUse.into()));
+        }
         let full = Path::new(".").join(path);
         let folder = full.parent().unwrap_or(&full);
         let checked = SocketAddr::from_pathname(path)
@@ -87,7 +90,7 @@ pub(super) fn bind_sockets(
 
 /// Replaces the socket of a killed process, but neither that of a running one nor another file.
 fn bind_unix(path: &Path) -> io::Result<UnixListener> {
-    if path.symlink_metadata().is_ok_and(|it| it.file_type().is_socket())
+    if is_socket(path)
         && UnixStream::connect(path).is_err_and(|it| it.kind() == ErrorKind::ConnectionRefused)
     {
         std::fs::remove_file(path)?;
@@ -95,9 +98,16 @@ fn bind_unix(path: &Path) -> io::Result<UnixListener> {
     UnixListener::bind(path)
 }
 
+fn is_socket(path: &Path) -> bool {
+    path.symlink_metadata().is_ok_and(|it| it.file_type().is_socket())
+}
+
 fn socket_failure(path: &Path, error: &io::Error) -> Failure {
     let hint = match error.kind() {
-        ErrorKind::AddrInUse => "stop the process that uses this file, or choose another",
+        ErrorKind::AddrInUse if is_socket(path) => {
+            "stop the process that uses this file, or choose another"
+        }
+        ErrorKind::AddrInUse => "this file is not a socket; move it away, or choose another",
         _ => "choose a short path in a folder that this user can write to",
     };
     Failure::new(Kind::Other, format!("cannot listen on {}", path.display()))

@@ -13,7 +13,9 @@ use althing_node::{MemberAddress, Node, NodeError, Sockets, recommended_client_t
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::timeout;
 
-pub(crate) use self::data_folder::{check_rights, reject_unimported_data};
+pub(crate) use self::data_folder::{
+    check_rights, reject_unimported_data, warn_about_foreign_owner,
+};
 pub(crate) use self::failure::node_failure;
 pub(crate) use self::handover::{Handover, holds_etcd_data};
 use self::listen::bind_sockets;

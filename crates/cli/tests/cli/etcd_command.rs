@@ -350,7 +350,11 @@ fn unix_sockets_and_https_metrics_work_as_in_etcd() {
     }
     fs::remove_file(&absolute).and_then(|()| fs::write(&absolute, "data")).expect("writable");
     let member = Member::new("n1", folder.path());
-    run(inside(ours, "etcd"), &flags(&member)).expect_err("another file is not replaced");
+    for words in ["etcd --check", "etcd"] {
+        assert!(
+            run(inside(ours, words), &flags(&member)).is_err_and(|it| it.contains("not a socket"))
+        );
+    }
     assert_eq!(fs::read_to_string(&absolute).expect("it stays"), "data");
 }
 

@@ -1,7 +1,7 @@
 //! Follows `docs/server/from-etcd.md` on three machines, with the commands that the page has.
 //!
-//! A machine is a mount namespace with its own `/var/lib/etcd`. All share one private network, which
-//! has the page's addresses. The test stands in for systemd.
+//! A machine is a mount namespace with its own `/var/lib/etcd`. All share one private network,
+//! which has the page's addresses. The test stands in for systemd.
 
 use std::fs;
 use std::io::Read as _;
@@ -130,14 +130,26 @@ impl Site {
         for machine in 1..=3 {
             for command in [check.clone(), dry_run(machine)] {
                 let output = self.as_service(machine, &command).output().expect("it starts");
-                assert!(output.status.success(), "{command}: {}", stderr(&output));
+                let is_clean = output.status.success() && !stderr(&output).contains("will dial");
+                assert!(is_clean, "{command}: {}", stderr(&output));
             }
         }
-        self.run(1, "althing certificate authority && althing certificate node n1 && chmod 755 certificates");
+        self.run(
+            1,
+            "althing certificate authority && althing certificate node n1 && chmod 755 cert*",
+        );
+        let by_root =
+            "install -do etcd by-root && althing import etcd://10.0.0.1:2379 --data by-root";
+        assert!(self.run(1, by_root).contains("chown -R"));
+        assert!(self.run(1, &dry_run(1).replace("2:2380", "2:2379")).contains("will dial n2"));
+        let any_port =
+            "--listen-client-urls http://127.0.0.1:0 --listen-peer-urls http://127.0.0.1:0";
         let tls = "--cert-file certificates/n1.crt --key-file certificates/n1.key";
         for (command, problem) in [
             (format!("{check} --data-dir /mnt/data"), "cannot write to /mnt"),
             (dry_run(1).replace("/var/lib/etcd/default", "/mnt/data"), "cannot write to /mnt"),
+            (format!("{check} --data-dir /mnt/by-root"), "chown"),
+            (format!("althing etcd --data-dir /mnt/by-root {any_port}"), "chown"),
             (format!("{check} --listen-client-urls unix:///mnt/socket"), "cannot listen on /mnt"),
             (format!("{check} --listen-client-urls https://10.0.0.1:1 {tls}"), "n1.key"),
         ] {

@@ -71,9 +71,13 @@ impl PartialFile {
 
     /// Describes a failed write.
     pub(crate) fn write_error(&self, error: &io::Error) -> Failure {
+        let hint = match error.kind() {
+            io::ErrorKind::PermissionDenied => "choose a folder that this user can write to",
+            _ => "free disk space, or choose another file",
+        };
         Failure::new(Kind::Other, format!("cannot write {}", self.destination.display()))
             .cause(error)
-            .hint("free disk space, or choose another file")
+            .hint(hint)
     }
 }
 

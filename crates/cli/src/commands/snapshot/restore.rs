@@ -71,6 +71,7 @@ pub(crate) fn create_data_folder(
     let summary = backup::restore(&node, backup, revision_bump);
     let summary = summary.map_err(|error| backup_failure(source, &error))?;
     handover.finish()?;
+    server::warn_about_foreign_owner(&node.data);
     if summary.memory > quota {
         let (memory, quota) = (format_size(summary.memory), format_size(quota));
         warn(&format!("the keys need {memory}; the node rejects writes with a quota of {quota}"));
