@@ -161,7 +161,11 @@ impl PemFiles {
         let (Some(pem), Some(path)) = (&self.revoked, &self.files.revoked) else {
             return Ok(Vec::new());
         };
-        parse_sections(pem, path, "certificate revocation list")
+        match parse_sections(pem, path, "certificate revocation list") {
+            // etcd 3.7 reads only DER.
+            Err(_) if x509_parser::parse_x509_crl(pem).is_ok() => Ok(vec![pem.clone().into()]),
+            lists => lists,
+        }
     }
 
     fn key_mismatch_error(&self, error: rustls::Error) -> TlsError {

@@ -21,8 +21,8 @@ const EXPLANATIONS: [(&str, &str); 10] = [
     ("CaUsedAsEndEntity", "it is a CA; issue one with CA:FALSE, or add this one to the CA file"),
     (
         "UnsupportedSignatureAlgorithm",
-        "its signature uses SHA-1, P-521, or ECDSA with SHA-512; sign it with P-256, P-384 or RSA, \
-         and SHA-256",
+        "its signature uses SHA-1, P-521, ECDSA with SHA-512, or RSA-PSS with an unusual salt; \
+         sign it with P-256, P-384 or RSA, and SHA-256",
     ),
     ("InvalidPurpose", "its extended key usage lacks clientAuth or serverAuth; name each use"),
     ("BadSignature", "another CA of that name has signed it, or an RSA key has under 2048 bits"),

@@ -197,6 +197,12 @@ async fn a_revoked_certificate_is_rejected() {
     assert!(!can_connect(&revoked_node, &guarded).await, "as a client");
     assert!(!can_connect(&guarded, &revoked_node).await, "as a server");
     assert!(can_connect(&revoked_node, &revoked_node).await, "without a list, nothing is revoked");
+
+    let list = one.path().join("crl.pem");
+    let der = rustls_pki_types::CertificateRevocationListDer::from_pem_file(&list).expect("a list");
+    fs::write(list, der).expect("writable");
+    assert!(guarded.reload_if_changed().expect("DER is valid too"));
+    assert!(!can_connect(&revoked_node, &guarded).await, "with the list in DER");
 }
 
 #[test]
