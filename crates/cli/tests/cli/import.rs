@@ -240,8 +240,9 @@ fn a_packed_snapshot_is_imported_if_it_is_whole_and_alone() {
     let path = |name: &str| folder.path().join(name).display().to_string();
     let (member, _etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
     tools.script(&member.endpoint(), &["put key value", &format!("snapshot save {}", path("db"))]);
-    fs::write(path("notes"), "").expect("writable");
-    for words in ["-cMf one.zip db", "-cMf two.zip db notes"] {
+    fs::create_dir(path("__MACOSX")).expect("writable");
+    ["notes", "__MACOSX/._db"].iter().for_each(|it| fs::write(path(it), "").expect("writable"));
+    for words in ["-cMf one.zip db __MACOSX", "-cMf two.zip db notes"] {
         succeeds(Command::new(&jar).current_dir(&folder).args(words.split(' ')));
     }
     succeeds(Command::new("gzip").arg(path("db")));

@@ -33,7 +33,11 @@ fn copy_only_file(archive: &File, target: &mut File) -> io::Result<u64> {
     let mut archive = ZipArchive::new(archive)?;
     let mut files = Vec::new();
     for index in 0..archive.len() {
-        files.extend(archive.by_index_raw(index)?.is_file().then_some(index));
+        let entry = archive.by_index_raw(index)?;
+        // The Finder of macOS adds files of its own.
+        let is_extra =
+            entry.name_raw().starts_with(b"__MACOSX/") || entry.name_raw().ends_with(b".DS_Store");
+        files.extend((entry.is_file() && !is_extra).then_some(index));
     }
     let [index] = files[..] else {
         let why = format!("it holds {} files; unpack it, and name the snapshot", files.len());

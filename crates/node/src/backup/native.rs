@@ -171,10 +171,10 @@ fn diagnose_header(start: &[u8]) -> ReadOrRestoreError {
         && (start.starts_with(MAGIC) || MAGIC.starts_with(start));
     let reason = match start {
         [] => "the file is empty",
-        [0x1f, 0x8b, ..] => "the file is compressed with gzip; decompress it first",
+        [0x1f, 0x8b, ..] | [b'P', b'K', 3, 4, ..] => "the file is packed twice; unpack it first",
         [0x28, 0xb5, 0x2f, 0xfd, ..] => "the file is compressed with zstd; decompress it first",
         [0xfd, b'7', b'z', b'X', b'Z', ..] => "the file is compressed with xz; decompress it first",
-        [b'P', b'K', 3, 4, ..] => "the file is a zip archive; unpack it first",
+        _ if start.get(257..262) == Some(b"ustar") => "the file is a tar archive; unpack it first",
         _ if is_truncated => return ReadOrRestoreError::Checksum,
         _ => return ReadOrRestoreError::UnknownFormat,
     };
@@ -250,9 +250,9 @@ mod tests {
             (&file[..5], "is truncated"),
             (&file[..300], "is truncated"),
             (&file[..600], "is truncated"),
-            (&gzip[..20], "gzip"),
-            (&gzip[..], "gzip"),
-            (&b"PK\x03\x04"[..], "zip archive"),
+            (&gzip[..20], "packed twice"),
+            (&gzip[..], "packed twice"),
+            (&[&[b'a'; 257][..], b"ustar", &[0; 300]].concat(), "tar archive"),
         ] {
             let error = inspect(content).expect_err("not a complete backup").to_string();
             assert!(error.contains(reason), "{} bytes: {error}", content.len());

@@ -21,7 +21,7 @@ it is started under the name `etcd`, for example through a symbolic link.
 - A data folder of etcd must be imported first. The error shows the command.
 - Althing and etcd cannot be members of the same cluster.
 - As in etcd, an `http` URL can listen on any address. `0.0.0.0` covers only IPv4; `[::]` also
-  covers IPv6. Unix sockets, `etcd gateway` and `etcd grpc-proxy` are not supported.
+  covers IPv6. Unix sockets for peers, `etcd gateway` and `etcd grpc-proxy` are not supported.
 - `ALTHING_CONSENSUS`, `ALTHING_LOG` and the `OTEL_` variables apply as for
   [`althing serve`](configuration.md).
 ";

@@ -61,6 +61,10 @@ pub(crate) async fn run(
     arguments: &ImportArguments,
 ) -> Result<Outcome, Failure> {
     let (source, format) = (&arguments.source, global.format());
+    if source.to_str().is_some_and(|it| it.starts_with("unix://") || it.starts_with("unixs://")) {
+        return Err(Failure::usage("the import cannot connect to a Unix socket")
+            .hint("use a TCP address of etcd, or a file from `etcdctl snapshot save`"));
+    }
     let client = endpoints(source).map(|list| global.client_for("SOURCE", &list)).transpose()?;
     if let Some(file) = &arguments.follow {
         let client = client.ok_or_else(|| {

@@ -132,7 +132,7 @@ pub(crate) fn backup_failure(file: &Path, error: &ReadOrRestoreError) -> Failure
         ReadOrRestoreError::Read(cause) if cause.kind() == ErrorKind::InvalidData => {
             failure(format!("cannot use {name}"))
                 .cause(cause)
-                .hint("use the unmodified file that `althing snapshot save` wrote")
+                .hint("use the unmodified file that `snapshot save` of etcdctl or althing wrote")
         }
         ReadOrRestoreError::Read(cause) if cause.kind() == ErrorKind::PermissionDenied => {
             failure(format!("cannot read {name}")).cause(cause).hint(
