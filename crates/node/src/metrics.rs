@@ -54,6 +54,23 @@ pub struct Metrics {
     pub watch_events: Counter,
     /// Counts and durations of client requests, by method.
     pub requests: RequestCounters,
+    /// The results of each health check that has run, by its endpoint and its name.
+    pub(crate) health_checks: Mutex<BTreeMap<[&'static str; 2], HealthResults>>,
+}
+
+/// The results of one health check.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct HealthResults {
+    pub(crate) is_healthy: bool,
+    pub(crate) successes: u64,
+    pub(crate) errors: u64,
+}
+
+impl HealthResults {
+    pub(crate) const fn record(&mut self, is_healthy: bool) {
+        self.is_healthy = is_healthy;
+        *if is_healthy { &mut self.successes } else { &mut self.errors } += 1;
+    }
 }
 
 /// A monotonically increasing counter.

@@ -20,6 +20,7 @@ pub(super) fn write(handle: &AuthorizedHandle, page: &mut MetricWriter<'_, '_>) 
     write_consensus(&status, &handle.metrics, page)?;
     write_store(handle, &status, page)?;
     write_network(&status, &handle.metrics, page)?;
+    write_health(&handle.metrics, page)?;
     write_calls(&handle.metrics.requests, page)
 }
 
@@ -71,6 +72,21 @@ fn write_consensus(
         "Time to write and sync one batch to the write-ahead log.",
         &metrics.wal_fsync,
     )
+}
+
+fn write_health(metrics: &Metrics, page: &mut MetricWriter<'_, '_>) -> fmt::Result {
+    let checks = metrics.health_checks.lock().clone();
+    let last = checks
+        .iter()
+        .map(|([kind, name], it)| ([("type", *kind), ("name", *name)], u64::from(it.is_healthy)));
+    let help = "1 if the last run of this check of /livez or /readyz succeeded, otherwise 0.";
+    page.family("etcd_server_healthcheck", help, MetricType::Gauge, last)?;
+    let counts = checks.iter().flat_map(|([kind, name], it)| {
+        [("success", it.successes), ("error", it.errors)]
+            .map(|(status, count)| ([("type", *kind), ("name", *name), ("status", status)], count))
+    });
+    let help = "Number of runs of each check of /livez and /readyz.";
+    page.family("etcd_server_healthchecks", help, MetricType::Counter, counts)
 }
 
 fn write_store(

@@ -112,7 +112,7 @@ async fn readyz_check(State(api): State<Api>, Path(name): Path<String>) -> Respo
     run_named_check("readyz", &[READINESS_CHECKS, &[Check::Space]].concat(), &api, &name).await
 }
 
-async fn run_named_check(page: &str, checks: &[Check], api: &Api, name: &str) -> Response {
+async fn run_named_check(page: &'static str, checks: &[Check], api: &Api, name: &str) -> Response {
     match checks.iter().find(|check| check.name() == name) {
         Some(check) => run_checks(page, &[*check], api, &QueryString(None)).await,
         None => StatusCode::NOT_FOUND.into_response(),
@@ -120,7 +120,12 @@ async fn run_named_check(page: &str, checks: &[Check], api: &Api, name: &str) ->
 }
 
 /// Runs the checks. The response lists each result if `verbose` is set or a check failed.
-async fn run_checks(page: &str, checks: &[Check], api: &Api, query: &QueryString) -> Response {
+async fn run_checks(
+    page: &'static str,
+    checks: &[Check],
+    api: &Api,
+    query: &QueryString,
+) -> Response {
     let mut lines = String::new();
     let mut is_healthy = true;
     for check in checks {
@@ -129,7 +134,15 @@ async fn run_checks(page: &str, checks: &[Check], api: &Api, query: &QueryString
             lines.push_str(&format!("[+]{name} excluded: ok\n"));
             continue;
         }
-        match check.run(api).await {
+        let result = check.run(api).await;
+        api.handle
+            .metrics
+            .health_checks
+            .lock()
+            .entry([page, name])
+            .or_default()
+            .record(result.is_ok());
+        match result {
             Ok(()) => lines.push_str(&format!("[+]{name} ok\n")),
             Err(reason) => {
                 is_healthy = false;

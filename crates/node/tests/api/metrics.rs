@@ -71,6 +71,8 @@ const ABSENT: &[(&[&str], &str)] = &[
     (
         &[
             "etcd_server_slow_*",
+            "etcd_server_range_duration_seconds",
+            "etcd_server_request_duration_seconds",
             "etcd_server_apply_duration_seconds",
             "etcd_server_read_indexes_failed_total",
         ],
@@ -81,6 +83,7 @@ const ABSENT: &[(&[&str], &str)] = &[
         &[
             "etcd_server_heartbeat_send_failures_total",
             "etcd_network_disconnected_peers_total",
+            "etcd_network_known_peers",
             "etcd_network_peer_received_failures_total",
         ],
         "See `etcd_network_peer_sent_failures_total` and `etcd_network_active_peers`.",
@@ -109,6 +112,8 @@ const ABSENT: &[(&[&str], &str)] = &[
         &[
             "etcd_debugging_mvcc_*",
             "etcd_debugging_auth_revision",
+            "etcd_debugging_server_watch_*",
+            "etcd_server_feature_enabled",
             "etcd_snap_*",
             "etcd_debugging_snap_*",
             "etcd_network_snapshot_*",
@@ -205,6 +210,7 @@ async fn the_metrics_reference_is_up_to_date_and_covers_etcds_dashboards() {
     let handle = server.node.handle();
     handle.metrics.round_trips.observe(handle.node(), Duration::ZERO);
     let _traffic = handle.metrics.peers.of(handle.node());
+    exchange(&server.address(), "GET /readyz", "").await;
 
     let exposition = exchange(&server.address(), "GET /metrics", "Accept: text/plain\r\n").await;
     for name in PUBLISHED {

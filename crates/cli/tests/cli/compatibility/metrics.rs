@@ -1,10 +1,10 @@
-//! Compares the metrics of an Althing cluster with those of an etcd 3.5 cluster.
+//! Compares the metrics of an Althing cluster with those of an etcd 3.7 cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use althing_testbed::{Member, etcd_3_5};
+use althing_testbed::{Member, etcd_3_7};
 
 use crate::support::{Cluster, run, wait_until};
 
@@ -86,7 +86,7 @@ fn page_after_a_loss() -> String {
 #[test]
 fn metrics_have_etcds_types_and_labels_or_are_documented_as_absent() {
     let test = "metrics_have_etcds_types_and_labels_or_are_documented_as_absent";
-    let Some(etcd) = etcd_3_5(test, "etcd") else { return };
+    let Some(etcd) = etcd_3_7(test, "etcd") else { return };
     let folder = tempfile::tempdir().expect("a temporary folder");
     let members = Member::numbered(3, folder.path());
     // The third member never starts, so that etcd counts failures to send.
@@ -105,6 +105,7 @@ fn metrics_have_etcds_types_and_labels_or_are_documented_as_absent() {
     ours.retain(|name, _| !name.starts_with("althing_"));
     let mut etcd_page = String::new();
     wait_until("etcd exports every name that Althing borrows", || {
+        crate::support::http_get(running[0].client, "/readyz");
         etcd_page = running.iter().map(scrape).collect();
         let etcds = shapes(&etcd_page);
         ours.keys().all(|name| etcds.contains_key(name))
@@ -118,6 +119,5 @@ fn metrics_have_etcds_types_and_labels_or_are_documented_as_absent() {
 
     let etcd_methods = methods(&etcd_page);
     let unknown: Vec<_> = methods(&our_page).difference(&etcd_methods).cloned().collect();
-    let newer = r#"grpc_method="RangeStream""#;
-    assert!(matches!(&unknown[..], [only] if only.contains(newer)), "{unknown:?}");
+    assert!(unknown.is_empty(), "{unknown:?}");
 }
