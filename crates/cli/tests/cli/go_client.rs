@@ -65,8 +65,8 @@ fn build_client() -> Option<&'static Path> {
     CLIENT.get_or_init(build).as_deref()
 }
 
-/// Kills and pauses leaders, a follower and the whole cluster. Returns the client's log, as an error
-/// if the client fails or stalls.
+/// Kills and pauses leaders, a follower and the whole cluster. Returns the client's log, as an
+/// error if the client fails or stalls.
 async fn run_under_faults(
     client: &Path,
     flags: &[&str],

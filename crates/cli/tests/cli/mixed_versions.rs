@@ -34,6 +34,10 @@ async fn released_and_new_nodes_share_writes_snapshots_and_leadership() {
         for round in 0..3 {
             write(&cluster.servers[leader], &format!("{leader}/{round}")).await;
         }
+        let last = cluster.servers[leader].status().await.expect("it runs").raft_index;
+        wait_until("the leader saves a snapshot", || {
+            newest_snapshot(&cluster.servers[leader]) + 100 > last
+        });
         cluster.servers[follower].start_with(program());
         wait_until("it installs a snapshot", || installed(&cluster.servers[follower]) > before);
         assert_equal(&cluster).await;
@@ -60,11 +64,21 @@ fn upgrade(server: &mut Server) {
     server.wait_until_ready();
 }
 
+/// Returns the log index of the newest snapshot file.
+fn newest_snapshot(server: &Server) -> u64 {
+    let index = |name: &str| {
+        u64::from_str_radix(name.strip_prefix("snapshot-")?.split('-').next()?, 16).ok()
+    };
+    let files = server.data.read_dir().expect("the folder exists").flatten();
+    files.filter_map(|file| index(file.file_name().to_str()?)).max().unwrap_or(0)
+}
+
 async fn write(server: &Server, prefix: &str) {
     for first in (0..WRITES).step_by(10) {
         let put = |number| {
             let (key, value) = (format!("{prefix}/{number}").into(), vec![7; VALUE_BYTES].into());
-            async move { server.kv().put(pb::PutRequest { key, value, ..Default::default() }).await }
+            let request = pb::PutRequest { key, value, ..Default::default() };
+            async move { server.kv().put(request).await }
         };
         retry(async || try_join_all((first..first + 10).map(put)).await).await;
     }

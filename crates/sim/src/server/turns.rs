@@ -1,4 +1,4 @@
-//! Decides when a server saves a snapshot. Under a steady load it takes turns, as the real node does.
+//! Decides when a server saves a snapshot. Under a steady load it takes turns, as a node does.
 
 use std::sync::Arc;
 
