@@ -328,25 +328,36 @@ impl Api {
     where
         F: Future<Output = Result<T, Status>>,
     {
+        // A future that is passed to `run_with_metrics` is stored twice, and copied for each call.
+        let running = self.handle.metrics.requests.start(method);
         let mut user = None;
-        let response = self
-            .run_with_metrics(method, async {
-                // The witness stores no users. It serves Status and MemberList without
-                // authentication.
-                let is_about_itself = matches!(method, Method::Status | Method::MemberList);
-                let caller = match is_about_itself && self.handle.reject_if_witness().is_err() {
-                    true => Principal::Anonymous,
-                    false => self.handle.authenticate_caller(credentials).await?,
-                };
-                if let Principal::User { name, .. } = &caller {
-                    user = Some(Arc::clone(name));
-                }
-                self.rate_limiter.admit(&caller).map_err(status::from_rejection)?;
-                call(caller).await
-            })
-            .await;
+        let response = match self.admit(method, credentials, &mut user).await {
+            Ok(caller) => call(caller).await,
+            Err(status) => Err(status),
+        };
+        running.finish(response_code(&response));
         self.audit.record(method, user.as_deref(), response.as_ref().err());
         response
+    }
+
+    /// Returns the caller. Sets `user` even if the rate limit rejects the call.
+    async fn admit(
+        &self,
+        method: Method,
+        credentials: &Credentials,
+        user: &mut Option<Arc<str>>,
+    ) -> Result<Principal, Status> {
+        // The witness stores no users. It serves Status and MemberList without authentication.
+        let is_about_itself = matches!(method, Method::Status | Method::MemberList);
+        let caller = match is_about_itself && self.handle.reject_if_witness().is_err() {
+            true => Principal::Anonymous,
+            false => self.handle.authenticate_caller(credentials).await?,
+        };
+        if let Principal::User { name, .. } = &caller {
+            *user = Some(Arc::clone(name));
+        }
+        self.rate_limiter.admit(&caller).map_err(status::from_rejection)?;
+        Ok(caller)
     }
 
     /// Writes an audit entry for a request that was denied inside a running stream.

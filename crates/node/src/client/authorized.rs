@@ -217,7 +217,9 @@ impl AuthorizedHandle {
         if range.range_end.is_empty() || self.is_small_read(&[], [&range]) {
             return self.with_view(principal, |view| view.range(&range)).map(convert);
         }
-        self.with_view_blocking(principal, move |view| view.range(&range).map(convert)).await
+        // The box keeps the future of a small read small.
+        Box::pin(self.with_view_blocking(principal, move |view| view.range(&range).map(convert)))
+            .await
     }
 
     pub(super) async fn read_txn(
