@@ -22,8 +22,7 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
         }
         NodeError::Settings(_) => ("the settings are inconsistent", "althing serve --help"),
         NodeError::Tls(_) => {
-            let message = "cannot load a TLS certificate, key or CA";
-            return Failure::new(Kind::Other, message)
+            return Failure::new(Kind::Other, "cannot load a TLS certificate, key or CA")
                 .cause(error)
                 .hint("`althing certificate` creates valid certificates");
         }
