@@ -60,7 +60,7 @@ pub(crate) const SKIP_REASON: &str = "is not in the target folder";
 pub(crate) fn install(root: &Path) -> Result<()> {
     let folder = target_dir(root).join("servers");
     debian_programs(root, "ALTHING_ETCD_3_5", "etcd-3.5", &ETCD_PACKAGES)?;
-    etcd_from_go(root, "ALTHING_ETCD_3_6", "etcd-3.6", ETCD_3_6_VERSION, &ETCD_MODULES)?;
+    etcd_from_go(root, "ALTHING_ETCD_3_6", "etcd-3.6", ETCD_3_6_VERSION)?;
     install_current_etcd(root)?;
     debian_programs(root, "ALTHING_NATS", "nats", &NATS_PACKAGES)?;
     for (variable, name, packages) in [
@@ -90,21 +90,15 @@ pub(crate) fn install(root: &Path) -> Result<()> {
 
 /// Like [`install`], but only for etcd 3.7. Returns the folder of its programs.
 pub(crate) fn install_current_etcd(root: &Path) -> Result<PathBuf> {
-    etcd_from_go(root, "ALTHING_ETCD_3_7", "etcd-3.7", ETCD_3_7_VERSION, &ETCD_MODULES)
+    etcd_from_go(root, "ALTHING_ETCD_3_7", "etcd-3.7", ETCD_3_7_VERSION)
 }
 
-fn etcd_from_go(
-    root: &Path,
-    variable: &str,
-    name: &str,
-    version: &str,
-    programs: &[(&str, &str)],
-) -> Result<PathBuf> {
+fn etcd_from_go(root: &Path, variable: &str, name: &str, version: &str) -> Result<PathBuf> {
     if let Some(folder) = std::env::var_os(variable) {
         return Ok(folder.into());
     }
     let folder = target_dir(root).join("servers").join(name);
-    install_once(&folder, &[&format!("etcd {version}")], |it| build_etcd(it, version, programs))?;
+    install_once(&folder, &[&format!("etcd {version}")], |it| build_etcd(it, version))?;
     Ok(folder.join("bin"))
 }
 
@@ -193,7 +187,7 @@ pub(crate) fn install_from_conda(folder: &Path, packages: &[&str]) -> Result<(),
 }
 
 /// `go install` refuses etcd's modules for their `replace` lines, so an empty module needs them.
-fn build_etcd(folder: &Path, version: &str, programs: &[(&str, &str)]) -> Result<(), String> {
+fn build_etcd(folder: &Path, version: &str) -> Result<(), String> {
     fs::create_dir_all(folder).map_err(|error| error.to_string())?;
     let go = |arguments: &str| {
         let mut go = Command::new("go");
@@ -201,11 +195,10 @@ fn build_etcd(folder: &Path, version: &str, programs: &[(&str, &str)]) -> Result
         succeeds_quietly(&mut go).then_some(()).ok_or_else(|| format!("`go {arguments}` failed"))
     };
     go("mod init etcd")?;
-    let modules: Vec<_> = programs.iter().map(|it| format!("{}@{version}", it.1)).collect();
+    let modules = ETCD_MODULES.map(|it| format!("{}@{version}", it.1));
     go(&format!("get {}", modules.join(" ")))?;
-    let build =
-        |(name, module): &(_, _)| go(&format!("build -buildvcs=false -o bin/{name} {module}"));
-    programs.iter().try_for_each(build)
+    let build = |(name, module)| go(&format!("build -buildvcs=false -o bin/{name} {module}"));
+    ETCD_MODULES.into_iter().try_for_each(build)
 }
 
 fn install_with_go(folder: &Path, module: &str) -> Result<(), String> {
