@@ -402,7 +402,9 @@ fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
         let login = format!("--cacert ca.crt --cert {name}.crt --key {name}.key");
         inside(althing(), &format!("import {url} --dry-run {login}"))
     };
-    assert!(!import("ca").expect("the command accepts it too").contains("bytes\t0\n"));
+    let summary = import("ca").expect("the command accepts it too");
+    let bytes = summary.lines().find_map(|line| line.strip_prefix("bytes\t")?.parse::<u64>().ok());
+    assert!(bytes > Some(0), "{summary}");
     // OpenSSL 3.2 and later write version 1 only on request.
     let version_1 = |flag| {
         inside(
