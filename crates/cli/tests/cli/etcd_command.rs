@@ -387,9 +387,9 @@ fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
     };
     let flags = format!("--listen-client-urls {url} {}", files("", "ca"));
     let server = start(folder.path(), althing_etcd(&member, &flags));
+    let login = |name: &str| format!("--cacert ca.crt --cert {name}.crt --key {name}.key");
     let get = |name: &str| {
-        let login = format!("--cacert ca.crt --cert {name}.crt --key {name}.key");
-        inside(Command::new(&curl), &format!("-fsS --noproxy * {login} {url}/version"))
+        inside(Command::new(&curl), &format!("-fsS --noproxy * {} {url}/version", login(name)))
     };
     let check = |name: &str, host: &str| {
         let (own, other) = (format!("https://{host}:1"), "b=https://127.0.0.1:2");
@@ -398,10 +398,7 @@ fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
         inside(althing(), &format!("etcd --check {cluster} {}", files("peer-", name)))
     };
     get("ca").expect("the CA file has it");
-    let import = |name: &str| {
-        let login = format!("--cacert ca.crt --cert {name}.crt --key {name}.key");
-        inside(althing(), &format!("import {url} --dry-run {login}"))
-    };
+    let import = |name| inside(althing(), &format!("import {url} --dry-run {}", login(name)));
     let summary = import("ca").expect("the command accepts it too");
     let bytes = summary.lines().find_map(|line| line.strip_prefix("bytes\t")?.parse::<u64>().ok());
     assert!(bytes > Some(0), "{summary}");
@@ -418,8 +415,7 @@ fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
     assert!(check("ca", "127.0.0.2").is_err_and(|it| it.contains("for another host")));
     // After an import, the members dial the addresses of the data folder.
     let stored = "--name a --data a.etcd --initial-cluster a=127.0.0.2:1,b=127.0.0.1:2";
-    let login = "--cacert ca.crt --cert ca.crt --key ca.key";
-    inside(althing(), &format!("import {url} {login} {stored}")).expect("imported");
+    inside(althing(), &format!("import {url} {} {stored}", login("ca"))).expect("imported");
     assert!(check("ca", "127.0.0.1").is_err_and(|it| it.contains("for another host")));
     fs::remove_dir_all(folder.path().join("a.etcd")).expect("the test owns it");
     assert!(check("missing", "127.0.0.1").is_err_and(|it| it.contains("cannot read")));
