@@ -1,5 +1,6 @@
 //! The entry point: a connection to an engine.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -199,6 +200,15 @@ impl Althing {
     /// The engine fails the request, or cannot list its locks (PostgreSQL with `mode=advisory`).
     pub async fn list_resources(&self) -> Result<Vec<Resource>, Error> {
         self.client.engine().resources().await
+    }
+
+    /// Like [`Self::list_resources`], with the number of holders and waiters of each. It finds the
+    /// contended resources without a request for each.
+    ///
+    /// # Errors
+    /// See [`Self::list_resources`].
+    pub async fn count_members(&self) -> Result<BTreeMap<Resource, usize>, Error> {
+        self.client.engine().count_members().await
     }
 
     /// Former name of [`Self::list_resources`].

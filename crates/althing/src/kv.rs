@@ -7,9 +7,9 @@ use futures_util::stream::{self, BoxStream};
 
 use crate::client::Client;
 use crate::engine::{Written, check_name};
-use crate::{Error, ErrorKind};
+use crate::{Error, ErrorKind, Page};
 
-pub use crate::engine::{Condition, Entry, Write};
+pub use crate::engine::{Condition, Entry, ListedKey, Write};
 
 /// The engine's key-value store; created by [`Althing::kv`](crate::Althing::kv).
 ///
@@ -53,6 +53,39 @@ impl Kv {
     /// The engine fails the request.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
         self.client.engine().list(prefix).await
+    }
+
+    /// Returns one page of keys, without their values. Its cost does not grow with the number of
+    /// keys, except on ZooKeeper and on etcd, which visit all of them.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), althing::Error> {
+    /// # let kv = althing::Althing::connect("mem:").await?.kv();
+    /// # for key in ["user/1", "user/2", "user/3"] { kv.put(key, "").await?; }
+    /// let first = kv.list_keys(&althing::Page::new("user/", 2)).await?;
+    /// let second = kv.list_keys(&althing::Page::new("user/", 2).after(&first[1].key)).await?;
+    /// assert_eq!(second[0].key, "user/3");
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The prefix or the cursor has a control character, or the engine fails the request.
+    pub async fn list_keys(&self, page: &Page) -> Result<Vec<ListedKey>, Error> {
+        page.validate()?;
+        self.client.engine().list_keys(page).await
+    }
+
+    /// Returns one page of the names that follow `root` in keys, each with its revision.
+    #[cfg(any(feature = "jobs", feature = "schedules", feature = "services", feature = "share"))]
+    pub(crate) async fn list_names(
+        &self,
+        root: &str,
+        page: &Page,
+    ) -> Result<Vec<(String, u64)>, Error> {
+        let keys = self.list_keys(&page.under(root)).await?.into_iter();
+        Ok(keys.map(|it| (it.key[root.len()..].to_owned(), it.revision)).collect())
     }
 
     /// Writes a value unconditionally and returns the new revision.
@@ -99,6 +132,24 @@ impl Kv {
     pub fn watch(&self, prefix: &str) -> KvWatch {
         KvWatch { client: self.client.clone(), prefix: prefix.to_owned(), known: None }
     }
+}
+
+/// Returns whether a key or a resource belongs to Althing's jobs, schedules, shares or
+/// transactions, also behind the `prefix` of another client's URL.
+///
+/// Such a key can hold secrets, commands that workers run, and URLs that a coordinator calls. A
+/// tool that edits keys should neither show nor change its value.
+pub fn is_reserved(name: &str) -> bool {
+    const ROOTS: [&str; 6] = [
+        "althing/decisions/",
+        "althing/jobs/",
+        "althing/job-",
+        "althing/schedules/",
+        "althing/shares/",
+        "althing-transactions/",
+    ];
+    let starts = name.match_indices('/').map(|(at, _)| at + 1).chain([0]);
+    starts.map(|at| &name[at..]).any(|rest| ROOTS.iter().any(|root| rest.starts_with(root)))
 }
 
 /// Follows the entries under a prefix; created by [`Kv::watch`].

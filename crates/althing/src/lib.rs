@@ -43,7 +43,7 @@ pub use althing_engine_api::{EngineUrl, Error, ErrorKind, Host, engine};
 pub use althing::Althing;
 #[expect(deprecated, reason = "the former name stays available")]
 pub use engine::Place;
-pub use engine::{Kind, Member, Resource, Token};
+pub use engine::{Kind, Member, Page, Resource, Token};
 #[cfg(feature = "gossip")]
 pub use gossip::Gossip;
 pub use kv::{Kv, KvWatch};

@@ -119,13 +119,12 @@ async fn members_with_state(
     resource: &Resource,
 ) -> Result<Vec<(Member, MemberState)>, Failure> {
     let members = althing.list_members(resource.kind(), resource.name()).await?;
-    let readers = members.iter().take_while(|member| member.is_shared).count();
-    let state = |position: usize| match resource.kind() {
-        Kind::Lock | Kind::Election if position == 0 => "holds",
-        Kind::ReadWriteLock if position < readers.max(1) => "holds",
-        Kind::Lock | Kind::Election | Kind::ReadWriteLock | Kind::Barrier => "waits",
-        Kind::Group => "there",
-        Kind::Semaphore => "in line",
+    let holders = resource.kind().holders(&members);
+    let state = |position: usize| match holders {
+        _ if resource.kind() == Kind::Group => "there",
+        Some(holders) if position < holders => "holds",
+        Some(_) => "waits",
+        None => "in line",
     };
     let states: Vec<MemberState> = (0..members.len()).map(state).collect();
     Ok(members.into_iter().zip(states).collect())

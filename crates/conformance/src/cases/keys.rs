@@ -1,6 +1,6 @@
 //! Cases for the key-value store.
 
-use althing::{Change, ErrorKind, Write};
+use althing::{Change, ErrorKind, Page, Write};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
@@ -91,6 +91,39 @@ pub(super) async fn keys_are_listed_by_prefix(context: CaseContext) {
     assert_eq!(listed("a/%").await, [context.name("a/%")], "`%` is not a wildcard");
     assert_eq!(listed("").await.len(), names.len());
     assert!(listed("c").await.is_empty());
+}
+
+pub(super) async fn keys_are_listed_in_pages(context: CaseContext) {
+    let althing = context.connect().await;
+    let (kv, has_expiry) = (althing.kv(), context.guarantees().has_expiring_entries);
+    let mut expected = Vec::new();
+    for name in ["a/", "a/ ", "a/%", "a/1", "a/1 ", "a/1/x", "a/B", "a/_", "a/b", "a/é", "a/🦀"]
+    {
+        let (key, expires) = (context.name(name), has_expiry && name == "a/B");
+        let write = Write { ttl: expires.then_some(10 * TEST_TIMEOUT), ..Write::put(&key, "v") };
+        let revision = kv.write(write).await.expect("a response").expect("it is written");
+        expected.push(althing::kv::ListedKey { key, revision, expires });
+    }
+    for outside in ["a", "a0"] {
+        kv.put(&context.name(outside), "").await.expect("the write succeeds");
+    }
+    // On etcd, these are keys between the others.
+    let mut guards = Vec::new();
+    for name in ["a/2", "a/3", "a/4"] {
+        guards.push(althing.lock(&context.name(name)).acquire().await.expect("it is free"));
+    }
+    for limit in [1, 2, 100] {
+        let mut page = Page::new(context.name("a/"), limit);
+        for chunk in expected.chunks(limit) {
+            assert_eq!(kv.list_keys(&page).await.expect("a response"), chunk);
+            page = page.after(&chunk[chunk.len() - 1].key);
+        }
+        assert_eq!(kv.list_keys(&page).await.expect("a response"), []);
+    }
+    let from = async |after| kv.list_keys(&Page::new(context.name("a/"), 1).after(after)).await;
+    assert_eq!(from(context.name("A")).await.expect("a response"), expected[..1]);
+    assert_eq!(from(context.name("b")).await.expect("a response"), []);
+    assert_eq!(from("\0".to_owned()).await.expect_err("it is no name").kind(), ErrorKind::Input);
 }
 
 pub(super) async fn locks_are_not_listed_as_keys(context: CaseContext) {

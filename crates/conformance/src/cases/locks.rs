@@ -297,6 +297,9 @@ pub(super) async fn holders_and_waiters_are_listed(context: CaseContext) {
     let members = other.list_members(Kind::Lock, &name).await.expect("they can be read");
     assert_eq!([&*members[0].payload, &*members[1].payload], [b"ann", b"ben"]);
     assert_eq!(members[0].token, guard.token());
+    if !context.guarantees().ends_with_connection {
+        assert_eq!(other.count_members().await.expect("they can be read").get(&resource), Some(&2));
+    }
     guard.release().await.expect("the release succeeds");
     let guard = waiting.await.expect("no panic").expect("the waiter acquires");
     if context.guarantees().ends_with_connection {

@@ -94,6 +94,7 @@ pub(crate) const CASES: &[Case] = cases! {
         conditional_writes_are_atomic
         revisions_grow_across_a_deletion
         keys_are_listed_by_prefix
+        keys_are_listed_in_pages
         locks_are_not_listed_as_keys
         a_key_with_a_ttl_expires
         a_watch_reports_the_latest_state;

@@ -13,6 +13,17 @@ pub struct Entry {
     pub revision: u64,
 }
 
+/// A key without its value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedKey {
+    /// See [`Entry::key`].
+    pub key: String,
+    /// See [`Entry::revision`].
+    pub revision: u64,
+    /// Whether the key has a TTL, or a lease of etcd. A write without a TTL removes that.
+    pub expires: bool,
+}
+
 /// A put or delete of one key, with an optional condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {

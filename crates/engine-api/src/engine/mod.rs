@@ -18,16 +18,19 @@ mod access;
 mod claim;
 mod entry;
 mod guarantees;
+mod page;
 mod resource;
 
 pub use access::{Access, QueuePosition};
 pub use claim::{Claim, ClaimId, Lease};
-pub use entry::{Condition, Entry, Write, Written};
+pub use entry::{Condition, Entry, ListedKey, Write, Written};
 pub use guarantees::{Durability, Guarantees, Reach, Wakes, Weakness};
+pub use page::Page;
 #[doc(hidden)]
 pub use resource::check_name;
 pub use resource::{Kind, Member, Resource, Token};
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -196,6 +199,17 @@ pub trait WaitQueues: Send + Sync {
 
     /// Implements [`Self::resources`].
     async fn lines(&self) -> Result<Vec<Resource>, Error>;
+
+    /// Like [`Self::resources`], with the number of members of each. The default sends one request
+    /// for each resource.
+    async fn count_members(&self) -> Result<BTreeMap<Resource, usize>, Error> {
+        let mut counts = BTreeMap::new();
+        for resource in self.resources().await? {
+            let count = self.members(&resource).await?.len();
+            counts.extend((count > 0).then_some((resource, count)));
+        }
+        Ok(counts)
+    }
 }
 
 /// An engine's key-value store.
@@ -206,6 +220,19 @@ pub trait Entries: Send + Sync {
 
     /// Returns the entries whose keys start with `prefix`, sorted by key bytes.
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error>;
+
+    /// Returns one page of keys. The default reads all entries under the prefix, and reports no
+    /// expiry.
+    async fn list_keys(&self, page: &Page) -> Result<Vec<ListedKey>, Error> {
+        let (first, entries) = (page.first(), self.list(page.prefix()).await?);
+        let listed = |it: Entry| ListedKey { key: it.key, revision: it.revision, expires: false };
+        Ok(entries
+            .into_iter()
+            .filter(|it| it.key >= first)
+            .take(page.limit())
+            .map(listed)
+            .collect())
+    }
 
     /// Writes or deletes an entry, if its condition holds.
     async fn write(&self, write: &Write) -> Result<Written, Error>;

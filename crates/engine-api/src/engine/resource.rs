@@ -74,6 +74,19 @@ impl Kind {
             Self::Barrier => "barrier",
         }
     }
+
+    /// Returns how many of the first `members` hold a resource of this kind. The others wait.
+    /// Returns `None` for a semaphore, because only its clients know the number of permits.
+    pub fn holders(self, members: &[Member]) -> Option<usize> {
+        let holders = match self {
+            Self::Lock | Self::Election => 1,
+            Self::ReadWriteLock => members.iter().take_while(|it| it.is_shared).count().max(1),
+            Self::Group => members.len(),
+            Self::Barrier => 0,
+            Self::Semaphore => return None,
+        };
+        Some(holders.min(members.len()))
+    }
 }
 
 impl fmt::Display for Kind {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use althing_engine_api::Error;
-use althing_engine_api::engine::{Condition, Entries, Entry, Write, Written};
+use althing_engine_api::engine::{Condition, Entries, Entry, ListedKey, Page, Write, Written};
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_api::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use althing_etcd_api::mvccpb::KeyValue;
@@ -14,6 +14,7 @@ use super::Etcd;
 use super::keys::{self, prefix_end, prefix_start};
 use super::leases::parse_lease_id;
 use super::store::{create_revision_is, delete, get_key_only, get_prefix, mod_revision_is, put};
+use super::wait_queues::PAGE_KEYS_MAX;
 
 #[async_trait]
 impl Entries for Etcd {
@@ -27,6 +28,31 @@ impl Entries for Etcd {
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
         let range = self.store.range(get_prefix(&format!("{}{prefix}", self.prefix))).await?;
         Ok(range.kvs.iter().filter_map(|pair| self.to_entry(pair)).collect())
+    }
+
+    async fn list_keys(&self, page: &Page) -> Result<Vec<ListedKey>, Error> {
+        // The range starts after the hidden keys, of which queues can have millions.
+        let mut range = RangeRequest {
+            key: format!("{}{}", self.prefix, page.first()).into_bytes().into(),
+            limit: page.limit() as i64,
+            keys_only: true,
+            ..get_prefix(&format!("{}{}", self.prefix, page.prefix()))
+        };
+        let mut listed = Vec::new();
+        loop {
+            let found = self.store.range(range.clone()).await?;
+            listed.extend(found.kvs.iter().filter_map(|pair| {
+                let Entry { key, revision, .. } = self.to_entry(pair)?;
+                Some(ListedKey { key, revision, expires: pair.lease != 0 })
+            }));
+            let Some(last) = found.kvs.last().filter(|_| found.more && listed.len() < page.limit())
+            else {
+                listed.truncate(page.limit());
+                return Ok(listed);
+            };
+            // Members of locks have taken the places of entries.
+            (range.key, range.limit) = ([&last.key[..], &[0]].concat().into(), PAGE_KEYS_MAX);
+        }
     }
 
     async fn write(&self, write: &Write) -> Result<Written, Error> {

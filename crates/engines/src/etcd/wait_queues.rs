@@ -1,5 +1,6 @@
 //! Implements [`WaitQueues`]: members are keys with leases, ordered by their create revision.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ use super::store::{
 /// among them, so one response shows whether it is admitted.
 const EXTRA_FRONT_KEYS: u32 = 16;
 /// Maximum number of keys per range request.
-const PAGE_KEYS_MAX: i64 = 1000;
+pub(super) const PAGE_KEYS_MAX: i64 = 1000;
 /// Maximum number of concurrent requests for the keys of leases.
 const CONCURRENT_REQUESTS_MAX: usize = 16;
 
@@ -382,13 +383,19 @@ impl WaitQueues for Etcd {
     }
 
     async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        let mut resources = match none_if_denied(self.resources_from_leases().await)? {
+        Ok(self.count_members().await?.into_keys().collect())
+    }
+
+    async fn count_members(&self) -> Result<BTreeMap<Resource, usize>, Error> {
+        let of_each_member = match none_if_denied(self.resources_from_leases().await)? {
             Some(resources) => resources,
             None => self.resources_from_scan().await?,
         };
-        resources.sort();
-        resources.dedup();
-        Ok(resources)
+        let mut counts = BTreeMap::new();
+        for resource in of_each_member {
+            *counts.entry(resource).or_default() += 1;
+        }
+        Ok(counts)
     }
 }
 

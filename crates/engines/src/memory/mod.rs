@@ -15,8 +15,8 @@ use althing_engine_api::EngineUrl;
 use althing_engine_api::Error;
 use althing_engine_api::clock;
 use althing_engine_api::engine::{
-    Claim, Durability, Engine, Entries, Entry, Guarantees, Lease, Member, QueuePosition, Reach,
-    Resource, Token, WaitQueues, Wakes, Write, Written,
+    Claim, Durability, Engine, Entries, Entry, Guarantees, Lease, ListedKey, Member, Page,
+    QueuePosition, Reach, Resource, Token, WaitQueues, Wakes, Write, Written,
 };
 use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::sync::{Mutex, MutexGuard};
@@ -179,6 +179,10 @@ impl Entries for Memory {
 
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
         Ok(self.lock_state().await.list(prefix))
+    }
+
+    async fn list_keys(&self, page: &Page) -> Result<Vec<ListedKey>, Error> {
+        Ok(self.lock_state().await.list_keys(page))
     }
 
     async fn write(&self, write: &Write) -> Result<Written, Error> {

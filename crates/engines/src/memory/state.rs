@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use althing_engine_api::engine::{
-    Claim, ClaimId, Condition, Entry, Lease, Member, QueuePosition, Resource, Token, Write, Written,
+    Claim, ClaimId, Condition, Entry, Lease, ListedKey, Member, Page, QueuePosition, Resource,
+    Token, Write, Written,
 };
 use althing_engine_api::{Error, ErrorKind};
 use tokio::sync::watch;
@@ -183,6 +184,20 @@ impl State {
         under
             .take_while(|(key, _)| key.starts_with(prefix))
             .map(|(key, stored)| to_entry(key, stored))
+            .collect()
+    }
+
+    pub(super) fn list_keys(&self, page: &Page) -> Vec<ListedKey> {
+        let under = self.entries.range(page.first()..);
+        let listed = |(key, stored): (&String, &StoredEntry)| ListedKey {
+            key: key.clone(),
+            revision: stored.revision,
+            expires: stored.ends.is_some(),
+        };
+        under
+            .take_while(|it| it.0.starts_with(page.prefix()))
+            .take(page.limit())
+            .map(listed)
             .collect()
     }
 

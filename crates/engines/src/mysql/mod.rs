@@ -100,8 +100,20 @@ impl Server for StoredProcedures {
 
     async fn call(&self, request: Request) -> Result<Vec<Row>, Error> {
         let (routine, arguments) = request.encode();
-        let placeholders = vec!["?"; arguments.len()].join(",");
-        let query = format!("CALL {}_{routine}({placeholders})", self.prefix);
+        let (prefix, placeholders) = (&self.prefix, vec!["?"; arguments.len()].join(","));
+        let query = match routine {
+            "counts" => format!(
+                "SELECT place.kind, place.name, COUNT(*)
+                   FROM {prefix}_places place JOIN {prefix}_leases lease ON lease.id = place.lease
+                  WHERE lease.ends > UTC_TIMESTAMP(6) GROUP BY 1, 2 HAVING COUNT(*) > ?"
+            ),
+            "keys" => format!(
+                "SELECT name, revision, IF(ends IS NULL, NULL, revision) FROM {prefix}_entries
+                  WHERE name BETWEEN CAST(? AS BINARY) AND CAST(? AS BINARY)
+                    AND (ends IS NULL OR ends > UTC_TIMESTAMP(6)) ORDER BY name LIMIT ?"
+            ),
+            _ => format!("CALL {prefix}_{routine}({placeholders})"),
+        };
         self.pool.query(query, arguments, crate::sql::Lane::of(routine)).await
     }
 

@@ -53,6 +53,9 @@ impl Schema {
         mut arguments: Vec<Value>,
     ) -> Result<Vec<Row>, Error> {
         let Self { pool, prefix, name } = self;
+        if let Some(query) = self.plain_query(routine) {
+            return pool.query(query, arguments, Lane::Ordinary).await;
+        }
         let last = arguments.len() + 1;
         let parameters: Vec<String> = (1..last).map(|number| format!("${number}")).collect();
         // Uncorrelated subqueries run once, before the function. The setting lasts for this
@@ -75,6 +78,26 @@ impl Schema {
             locate(pool, prefix).await?;
         }
         Ok(rows)
+    }
+
+    /// Returns the query of a request without a function. It works on the tables of every version.
+    fn plain_query(&self, request: &str) -> Option<String> {
+        let tables = || format!("{}.{}", self.name, self.prefix);
+        match request {
+            "counts" => Some(format!(
+                "SELECT place.kind, place.name, count(*)
+                   FROM {0}_places place JOIN {0}_leases lease ON lease.id = place.lease
+                  WHERE lease.ends > clock_timestamp() GROUP BY 1, 2 HAVING count(*) > $1",
+                tables()
+            )),
+            "keys" => Some(format!(
+                "SELECT key, revision, CASE WHEN ends IS NOT NULL THEN revision END FROM {}_entries
+                  WHERE key BETWEEN $1 AND $2 AND (ends IS NULL OR ends > clock_timestamp())
+                  ORDER BY key LIMIT $3",
+                tables()
+            )),
+            _ => None,
+        }
     }
 }
 

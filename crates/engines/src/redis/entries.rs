@@ -1,7 +1,7 @@
 //! The key-value store on Redis.
 
 use althing_engine_api::Error;
-use althing_engine_api::engine::{Condition, Entries, Entry, Write, Written};
+use althing_engine_api::engine::{Condition, Entries, Entry, ListedKey, Page, Write, Written};
 use async_trait::async_trait;
 
 use super::Redis;
@@ -17,6 +17,13 @@ impl Entries for Redis {
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
         let found: Vec<RawEntry> = self.server.run_script("list", prefix).await?;
         Ok(found.into_iter().map(to_entry).collect())
+    }
+
+    async fn list_keys(&self, page: &Page) -> Result<Vec<ListedKey>, Error> {
+        let arguments = (page.prefix(), page.first(), page.limit());
+        let found: Vec<(String, u64, i64)> = self.server.run_script("keys", arguments).await?;
+        let listed = |(key, revision, left_us)| ListedKey { key, revision, expires: left_us >= 0 };
+        Ok(found.into_iter().map(listed).collect())
     }
 
     async fn write(&self, write: &Write) -> Result<Written, Error> {

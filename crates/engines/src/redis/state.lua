@@ -193,6 +193,14 @@ function operations.lines()
   return call('SMEMBERS', root .. 'lines')
 end
 
+function operations.sizes()
+  local sizes = {}
+  for _, line in ipairs(operations.lines()) do
+    sizes[#sizes + 1] = { line, call('ZCARD', root .. 'line:' .. line) }
+  end
+  return sizes
+end
+
 local function entry(key)
   local value, revision = unpack(call('HMGET', root .. 'entry:' .. key, 'value', 'revision'))
   return value and { key, value, revision, left('entry:' .. key) }
@@ -210,6 +218,17 @@ function operations.list(prefix)
     entries[#entries + 1] = entry(key)
   end
   return entries
+end
+
+function operations.keys(prefix, first, limit)
+  local listed = {}
+  local keys = call('ZRANGEBYLEX', root .. 'entries', '[' .. first, '(' .. prefix .. '\255',
+    'LIMIT', 0, limit)
+  for _, key in ipairs(keys) do
+    local revision = call('HGET', root .. 'entry:' .. key, 'revision')
+    listed[#listed + 1] = revision and { key, revision, left('entry:' .. key) } or nil
+  end
+  return listed
 end
 
 -- Returns the new revision, or 0 if the condition fails. The condition is `any` or a revision, with

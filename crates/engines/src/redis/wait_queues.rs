@@ -1,5 +1,6 @@
 //! Leases and wait queues on Redis.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use althing_engine_api::engine::{
@@ -105,6 +106,12 @@ impl WaitQueues for Redis {
             keys.iter().filter_map(|resource_key| parse_resource_key(resource_key).ok()).collect();
         resources.sort();
         Ok(resources)
+    }
+
+    async fn count_members(&self) -> Result<BTreeMap<Resource, usize>, Error> {
+        let found: Vec<(String, usize)> = self.server.run_script("sizes", None::<&str>).await?;
+        let known = |(key, count): &(String, usize)| Some((parse_resource_key(key).ok()?, *count));
+        Ok(found.iter().filter_map(known).collect())
     }
 }
 

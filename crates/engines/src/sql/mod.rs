@@ -26,14 +26,15 @@ mod subscriptions;
 mod value;
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::engine::{
-    Access, Claim, Condition, Engine, Entries, Entry, Guarantees, Kind, Lease, Member,
-    QueuePosition, Resource, Token, WaitQueues, Write, Written,
+    Access, Claim, Condition, Engine, Entries, Entry, Guarantees, Kind, Lease, ListedKey, Member,
+    Page, QueuePosition, Resource, Token, WaitQueues, Write, Written,
 };
 use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::{Error, ErrorKind};
@@ -301,6 +302,14 @@ impl<S: Server> WaitQueues for Database<S> {
         resources.sort();
         Ok(resources)
     }
+
+    async fn count_members(&self) -> Result<BTreeMap<Resource, usize>, Error> {
+        let counted = |row: &Row| {
+            let resource = Resource::new(row.text(0)?.parse::<Kind>()?, &row.text(1)?)?;
+            Ok((resource, row.count(2)? as usize))
+        };
+        self.0.call(Request::MemberCounts).await?.iter().map(counted).collect()
+    }
 }
 
 #[async_trait]
@@ -311,6 +320,16 @@ impl<S: Server> Entries for Database<S> {
 
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
         Ok(self.read_entries(prefix, &prefix_upper_bound(prefix), true).await?.0)
+    }
+
+    async fn list_keys(&self, page: &Page) -> Result<Vec<ListedKey>, Error> {
+        let (first, last) = (page.first(), prefix_upper_bound(page.prefix()));
+        let rows = self.0.call(Request::Keys { first, last, limit: page.limit() as i64 }).await?;
+        let listed = |row: &Row| {
+            let (key, revision) = (row.text(0)?, row.token(1)?.number());
+            Ok(ListedKey { key, revision, expires: !row.is_null(2) })
+        };
+        rows.iter().map(listed).collect()
     }
 
     async fn write(&self, write: &Write) -> Result<Written, Error> {

@@ -38,6 +38,15 @@ pub(crate) enum Request {
     Members(Resource),
     /// The kind and name of each resource that has a member.
     Resources,
+    /// The same, with the number of members. It is a plain query, and needs no routine.
+    MemberCounts,
+    /// The key and revision of the first entries from `first` to `last`, and a number if they
+    /// expire. It is a plain query too.
+    Keys {
+        first: String,
+        last: String,
+        limit: i64,
+    },
     /// The key, revision, remaining time and value of each entry from `first` to `last`.
     List {
         first: String,
@@ -77,6 +86,11 @@ impl Request {
             }
             Self::Members(resource) => ("line", of_resource(&resource, [])),
             Self::Resources => ("lines", Vec::new()),
+            // MySQL returns numbers only for a query with an argument.
+            Self::MemberCounts => ("counts", vec![Value::Number(0)]),
+            Self::Keys { first, last, limit } => {
+                ("keys", vec![first.into(), last.into(), limit.into()])
+            }
             Self::List { first, last, with_values } => {
                 ("list", vec![first.into(), last.into(), Value::Flag(with_values)])
             }

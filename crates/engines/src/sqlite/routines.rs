@@ -12,8 +12,9 @@ use crate::sql::{Request, Row, Value, encode_condition, microseconds, permits_or
 
 /// Returns whether a request is read-only, apart from deleting expired rows.
 pub(super) const fn is_read_only(request: &Request) -> bool {
-    use Request::{List, Members, Position, Remaining, Resources};
+    use Request::{Keys, List, MemberCounts, Members, Position, Remaining, Resources};
     matches!(request, Position(_) | Remaining(..) | Members(_) | Resources | List { .. })
+        || matches!(request, MemberCounts | Keys { .. })
 }
 
 /// Returns whether a request's result must survive a machine crash: tokens and entries.
@@ -88,6 +89,12 @@ impl Tables<'_> {
             Request::Members(resource) => self.query_resource(SELECT_MEMBERS, resource, &[]),
             Request::Resources => {
                 self.query("SELECT DISTINCT kind, name FROM {prefix}_places", &[])
+            }
+            Request::MemberCounts => {
+                self.query("SELECT kind, name, count(*) FROM {prefix}_places GROUP BY 1, 2", &[])
+            }
+            Request::Keys { first, last, limit } => {
+                self.query_entries(SELECT_KEYS, params![first, last, limit])
             }
             Request::List { first, last, with_values } => {
                 self.query_entries(SELECT_ENTRIES, params![first, last, with_values])
@@ -203,6 +210,10 @@ const SELECT_MEMBERS: &str = "
 const SELECT_ENTRIES: &str = "
   SELECT key, revision, ends - ?1, iif(?4, value, NULL) FROM {prefix}_entries
    WHERE key BETWEEN ?2 AND ?3 ORDER BY key";
+
+const SELECT_KEYS: &str = "
+  SELECT key, revision, ends FROM {prefix}_entries
+   WHERE key BETWEEN ?2 AND ?3 ORDER BY key LIMIT ?4";
 
 fn first_number(rows: &[Row]) -> Option<i64> {
     rows.first()?.number(0).ok()

@@ -7,7 +7,7 @@
 //! zxid.
 
 use althing_engine_api::Error;
-use althing_engine_api::engine::{Condition, Entries, Entry, Write, Written};
+use althing_engine_api::engine::{Condition, Entries, Entry, ListedKey, Page, Write, Written};
 use async_trait::async_trait;
 use futures_util::future::{join, join3};
 use tokio::time::Instant;
@@ -65,6 +65,38 @@ impl Entries for ZooKeeper {
                 entries.sort_by(|a, b| a.key.cmp(&b.key));
                 Ok(entries)
             }
+        };
+        self.ensemble.read(read).await.map_err(to_error)
+    }
+
+    async fn list_keys(&self, page: &Page) -> Result<Vec<ListedKey>, Error> {
+        let (dir, first) = (&self.paths.entries(), &page.first());
+        let read = |client: Client| async move {
+            let (synced, names) = join(client.sync("/"), client.list_children(dir)).await;
+            synced?;
+            let names = match names {
+                Err(ZkError::NoNode) => Vec::new(),
+                names => names?,
+            };
+            let keys = names.into_iter().filter_map(|name| Some((decode(&name)?, name)));
+            let mut keys: Vec<_> =
+                keys.filter(|(key, _)| key.starts_with(page.prefix()) && key >= first).collect();
+            keys.sort();
+            let (mut keys, mut listed) = (keys.into_iter().peekable(), Vec::new());
+            // A key can be deleted meanwhile, and only the last page may be short.
+            while listed.len() < page.limit() && keys.peek().is_some() {
+                let next: Vec<_> = keys.by_ref().take(page.limit() - listed.len()).collect();
+                let stats = next.into_iter().map(|(key, name)| {
+                    let (path, client) = (format!("{dir}/{name}"), &client);
+                    async move { (key, client.check_stat(&path).await) }
+                });
+                for (key, stat) in with_bounded_concurrency(stats).await {
+                    let found = |it| ListedKey { key, revision: revision(&it), expires: false };
+                    listed.extend(stat?.map(found));
+                }
+            }
+            listed.sort_by(|a, b| a.key.cmp(&b.key));
+            Ok(listed)
         };
         self.ensemble.read(read).await.map_err(to_error)
     }

@@ -71,8 +71,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::engine::{
-    Claim, Durability, Engine, Entries, Entry, Guarantees, Kind, Lease, Member, QueuePosition,
-    Resource, Token, WaitQueues, Wakes, Write, Written,
+    Claim, Durability, Engine, Entries, Entry, Guarantees, Kind, Lease, ListedKey, Member, Page,
+    QueuePosition, Resource, Token, WaitQueues, Wakes, Write, Written,
 };
 use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::sync::Mutex;
@@ -386,6 +386,10 @@ impl Entries for Advisory {
 
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
         self.rows.list(prefix).await
+    }
+
+    async fn list_keys(&self, page: &Page) -> Result<Vec<ListedKey>, Error> {
+        self.rows.list_keys(page).await
     }
 
     async fn write(&self, write: &Write) -> Result<Written, Error> {
