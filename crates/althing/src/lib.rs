@@ -39,6 +39,9 @@ pub mod term;
 
 #[doc(inline)]
 pub use althing_engine_api::{EngineUrl, Error, ErrorKind, Host, engine};
+#[cfg(feature = "etcd")]
+#[doc(inline)]
+pub use althing_engines::etcd::cluster;
 
 pub use althing::Althing;
 #[expect(deprecated, reason = "the former name stays available")]

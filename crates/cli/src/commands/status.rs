@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use althing_etcd_api::etcdserverpb::{Member, MemberListResponse, StatusResponse};
+use althing_etcd_client::{member_list_rank, parse_alarm, reported_leader};
 use clap::Args;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -96,13 +97,7 @@ impl ClusterStatus {
 
     /// Returns the ID of the leader that most nodes in the highest term report, if any.
     fn leader(&self) -> Option<u64> {
-        let statuses = || self.nodes.iter().filter_map(|node| node.status.as_ref().ok());
-        let term = statuses().map(|status| status.raft_term).max()?;
-        let mut votes: BTreeMap<u64, usize> = BTreeMap::new();
-        for status in statuses().filter(|status| status.raft_term == term && status.leader != 0) {
-            *votes.entry(status.leader).or_default() += 1;
-        }
-        votes.into_iter().max_by_key(|(_, count)| *count).map(|(leader, _)| leader)
+        reported_leader(self.nodes.iter().filter_map(|node| node.status.as_ref().ok()))
     }
 
     /// Returns the highest commit index that any node reports.
@@ -166,14 +161,14 @@ impl ClusterStatus {
     fn alarms(&self) -> BTreeSet<String> {
         let statuses = self.nodes.iter().filter_map(|node| node.status.as_ref().ok());
         let alarm = |error: &String| {
-            let (member, kind) = error.strip_prefix("memberID:")?.split_once(" alarm:")?;
-            let has_id = |node: &&NodeStatus| node.member.id.to_string() == member;
+            let (member, kind) = parse_alarm(error)?;
+            let has_id = |node: &&NodeStatus| node.member.id == member;
             let name = self
                 .nodes
                 .iter()
                 .find(has_id)
-                .map_or_else(|| member.to_owned(), NodeStatus::name_or_id);
-            Some(printable(format!("{name}: alarm {}", kind.trim()).as_bytes()))
+                .map_or_else(|| member.to_string(), NodeStatus::name_or_id);
+            Some(printable(format!("{name}: alarm {kind}").as_bytes()))
         };
         statuses.flat_map(|status| &status.errors).filter_map(alarm).collect()
     }
@@ -198,8 +193,7 @@ impl ClusterStatus {
 
 /// The member list, as collected from the endpoints.
 struct DiscoveredMembers {
-    /// The most complete response. A node that has just started and reaches no peer does not know
-    /// the other members' client addresses.
+    /// The most complete response.
     best: MemberListResponse,
     /// The endpoint at which each member responded, by member ID.
     addresses: BTreeMap<u64, Address>,
@@ -222,19 +216,12 @@ impl DiscoveredMembers {
         for (endpoint, list) in requests.join_all().await {
             let Ok(list) = list else { continue };
             addresses.insert(list.header.map_or(0, |header| header.member_id), endpoint);
-            if completeness_rank(&list) > completeness_rank(&best) {
+            if member_list_rank(&list) > member_list_rank(&best) {
                 best = list;
             }
         }
         Ok(Self { best, addresses })
     }
-}
-
-/// Ranks a member list by its number of client addresses, then by its term.
-fn completeness_rank(list: &MemberListResponse) -> (usize, u64) {
-    let has_address = |member: &&Member| !member.api_urls().is_empty();
-    let term = list.header.map_or(0, |header| header.raft_term);
-    (list.members.iter().filter(has_address).count(), term)
 }
 
 impl NodeStatus {
