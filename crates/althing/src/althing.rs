@@ -163,6 +163,15 @@ impl Althing {
         crate::jobs::list(self).await
     }
 
+    /// Like [`Self::list_jobs`], for one page of names. It does not wait for an unreachable engine.
+    ///
+    /// # Errors
+    /// See [`Kv::list_keys`].
+    #[cfg(feature = "jobs")]
+    pub async fn list_jobs_page(&self, page: &crate::Page) -> Result<Vec<(String, u64)>, Error> {
+        crate::jobs::list_page(self, page).await
+    }
+
     /// Returns the schedule with this name, which has the ticks of `cron`.
     #[cfg(feature = "schedules")]
     pub fn schedule(&self, name: &str, cron: crate::schedule::Cron) -> crate::schedule::Schedule {
@@ -178,6 +187,18 @@ impl Althing {
         crate::schedule::list(self).await
     }
 
+    /// Like [`Self::list_schedules`], for one page of names.
+    ///
+    /// # Errors
+    /// See [`Kv::list_keys`].
+    #[cfg(feature = "schedules")]
+    pub async fn list_schedules_page(
+        &self,
+        page: &crate::Page,
+    ) -> Result<Vec<crate::schedule::Status>, Error> {
+        crate::schedule::list_page(self, page).await
+    }
+
     /// Forgets the last tick of a schedule. A process that still runs it starts anew.
     ///
     /// # Errors
@@ -191,6 +212,18 @@ impl Althing {
     #[cfg(feature = "share")]
     pub fn share(&self, name: &str) -> crate::share::Share {
         crate::share::Share::new(self, name)
+    }
+
+    /// Lists one page of the shares with their peers, by name.
+    ///
+    /// # Errors
+    /// See [`Kv::list_keys`].
+    #[cfg(feature = "share")]
+    pub async fn list_shares(
+        &self,
+        page: &crate::Page,
+    ) -> Result<Vec<crate::share::Status>, Error> {
+        crate::share::list(self, page).await
     }
 
     /// Lists the locks, elections and other resources that have a holder or waiter, sorted by kind

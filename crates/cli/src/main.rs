@@ -7,6 +7,7 @@ mod client;
 mod command_line;
 mod commands;
 mod credentials;
+mod databases;
 mod duration;
 mod engine;
 mod failure;

@@ -22,6 +22,7 @@ mod attachment;
 mod options;
 mod record;
 mod results;
+pub mod roster;
 mod slots;
 mod status;
 mod submit;
@@ -39,6 +40,7 @@ use tokio::io::AsyncRead;
 
 pub use attachment::{Attachment, Limits};
 pub use options::{Halt, HaltOn, Options, Threshold};
+pub use record::is_job_queue;
 pub use slots::Slots;
 pub use status::{Phase, Status};
 #[doc(hidden)]
@@ -49,7 +51,7 @@ pub use worker::Worker;
 
 use self::record::{Control, Record, Store};
 use self::results::Reading;
-use crate::{Althing, Error};
+use crate::{Althing, Error, Page};
 
 /// A job whose inputs have the type `I` and whose outputs have the type `O`. Both travel as JSON.
 ///
@@ -225,4 +227,8 @@ pub(crate) async fn list(althing: &Althing) -> Result<Vec<(String, u64)>, Error>
     let entries = crate::queue::retry::persist(|| kv.list(record::KEY_PREFIX)).await?;
     let named = |it: crate::kv::Entry| (it.key[record::KEY_PREFIX.len()..].to_owned(), it.revision);
     Ok(entries.into_iter().map(named).collect())
+}
+
+pub(crate) async fn list_page(althing: &Althing, page: &Page) -> Result<Vec<(String, u64)>, Error> {
+    althing.kv().list_names(record::KEY_PREFIX, page).await
 }

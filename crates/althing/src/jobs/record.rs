@@ -15,6 +15,13 @@ pub(super) const KEY_PREFIX: &str = "althing/jobs/";
 /// Maximum size of a job's name in bytes. Its queues' names add the ID and the partition.
 const NAME_BYTES_MAX: usize = 60;
 
+/// Returns whether a queue has the name of one in which a job keeps its tasks.
+pub fn is_job_queue(queue: &str) -> bool {
+    let words: Vec<_> = queue.split('.').collect();
+    let ["job", _, .., id, partition] = words[..] else { return false };
+    id.len() == 8 && u32::from_str_radix(id, 16).is_ok() && partition.parse::<u32>().is_ok()
+}
+
 /// A job as it is stored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Record {

@@ -35,7 +35,7 @@ pub use self::cron::Cron;
 use self::peers::Peers;
 pub use self::record::Status;
 use self::record::{PREFIX, Record, time, unix};
-pub(crate) use self::record::{delete, list};
+pub(crate) use self::record::{delete, list, list_page};
 use crate::queue::engine::Outcome;
 use crate::queue::retry::persist;
 use crate::queue::{GroupName, Message, check_message};

@@ -8,7 +8,7 @@ use super::Cron;
 use crate::kv::{Entry, Write};
 use crate::queue::operating::nearest;
 use crate::queue::retry::persist;
-use crate::{Althing, Error, ErrorKind, Kind};
+use crate::{Althing, Error, ErrorKind, Kind, Page};
 
 /// The start of the name of each schedule's key, lock and group.
 pub(super) const PREFIX: &str = "althing/schedules/";
@@ -111,8 +111,20 @@ pub(super) fn time(unix: u64) -> SystemTime {
 }
 
 pub(crate) async fn list(althing: &Althing) -> Result<Vec<Status>, Error> {
+    describe(althing, althing.kv().list(PREFIX).await?).await
+}
+
+pub(crate) async fn list_page(althing: &Althing, page: &Page) -> Result<Vec<Status>, Error> {
+    let (kv, mut entries) = (althing.kv(), Vec::new());
+    for listed in kv.list_keys(&page.under(PREFIX)).await? {
+        entries.extend(kv.get(&listed.key).await?);
+    }
+    describe(althing, entries).await
+}
+
+async fn describe(althing: &Althing, entries: Vec<Entry>) -> Result<Vec<Status>, Error> {
     let mut schedules = Vec::new();
-    for entry in althing.kv().list(PREFIX).await? {
+    for entry in entries {
         let Record { expression, zone, last, mut outcome, .. } = Record::decode(&entry)?;
         if last.is_some() && outcome.is_none() {
             // A tick can end between the two reads, which changes the key.

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use super::body;
 use super::executor::{root_cause, run_executor};
 use super::state::{Reservation, Saga, Transaction, Workflow};
-use crate::{Althing, Error, ErrorKind, Write};
+use crate::{Althing, Error, ErrorKind, Kind, Page, Write};
 
 /// Accepts sagas and TCC transactions and reports their status. Services are called only while some
 /// process executes [`run`](Coordinator::run). Clones share their state.
@@ -203,6 +203,22 @@ impl Coordinator {
             Some(Status::new(id, Transaction::decode(&entry.value).ok()?))
         };
         Ok(entries.into_iter().filter_map(status).collect())
+    }
+
+    /// Returns one page of IDs. Each has a revision, which changes whenever its status does.
+    ///
+    /// # Errors
+    /// The engine is unreachable.
+    pub async fn list_ids(&self, page: &Page) -> Result<Vec<(String, u64)>, Error> {
+        self.0.althing.kv().list_names(KEY_PREFIX, page).await
+    }
+
+    /// Returns whether any process [runs](Self::run) a coordinator on this engine.
+    ///
+    /// # Errors
+    /// The engine is unreachable.
+    pub async fn is_running(&self) -> Result<bool, Error> {
+        Ok(!self.0.althing.list_members(Kind::Election, KEY_PREFIX).await?.is_empty())
     }
 
     /// Deletes a finished transaction. Returns whether it existed.

@@ -343,6 +343,28 @@ impl Workflow {
         true
     }
 
+    /// Returns the state of each branch, with the URL that performs or confirms it. A step is
+    /// `open`, `done`, `refused` or `undone`, and a reservation is `open` or `settled`.
+    pub fn branch_states(&self) -> Vec<(&'static str, &str)> {
+        match self {
+            Self::Saga { saga, answers, .. } => {
+                let state = |number| match answers.iter().rfind(|it| it.1 == number) {
+                    // A refused step caused the rollback, so show that. It is undone too, but only
+                    // as a precaution.
+                    _ if answers.contains(&(Operation::Do, number, true)) => "refused",
+                    None => "open",
+                    Some((Operation::Undo, ..)) => "undone",
+                    Some(_) => "done",
+                };
+                (0..).zip(&saga.steps).map(|(number, it)| (state(number), &*it.action)).collect()
+            }
+            Self::Tcc { reservations, settled, .. } => {
+                let state = |number| if settled.contains(&number) { "settled" } else { "open" };
+                (0..).zip(reservations).map(|(number, it)| (state(number), &*it.confirm)).collect()
+            }
+        }
+    }
+
     /// Returns `Some(true)` if all branches are done, `Some(false)` if all are undone, and `None`
     /// while the transaction is unfinished.
     pub fn outcome(&self) -> Option<bool> {

@@ -35,6 +35,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use peer::{Complete, Peer, Phase, Progress};
+pub(crate) use tracker::list;
+pub use tracker::{Role, Status};
 
 use crate::kv::Write;
 use crate::{Althing, Error};

@@ -7,12 +7,44 @@ use althing_swarm::Digest;
 
 use super::Share;
 use crate::kv::{Entry, Write};
-use crate::{Error, ErrorKind, Group, Guard};
+use crate::{Althing, Error, ErrorKind, Group, Guard, Page};
 
+/// The start of the name of each share's key and groups.
+const PREFIX: &str = "althing/shares/";
 /// It covers the key, the members' payloads, the manifest and the messages.
 const VERSION: &str = "1";
 /// How long a dead peer stays listed.
 const LEASE: Duration = Duration::from_secs(10);
+
+/// What the engine knows of a share, without its secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    /// The name of the share.
+    pub name: String,
+    /// The digest of its content in hex, and when that was published. `None` if its source is
+    /// another version of Althing.
+    pub content: Option<(String, SystemTime)>,
+    /// The role and the `HOST:PORT` of each live peer.
+    pub peers: Vec<(Role, String)>,
+}
+
+pub(crate) async fn list(althing: &Althing, page: &Page) -> Result<Vec<Status>, Error> {
+    let (kv, mut shares) = (althing.kv(), Vec::new());
+    for (name, _) in kv.list_names(PREFIX, page).await? {
+        let share = althing.share(&name);
+        let Some(entry) = kv.get(&share.key()?).await? else { continue };
+        let mut status = Status { name, content: None, peers: Vec::new() };
+        if let Some(record) = Record::parse(&entry.value) {
+            let time = SystemTime::UNIX_EPOCH + Duration::from_millis(record.time);
+            status.content = Some((hex(&record.digest), time));
+            let contacts = share.contacts(&record).await?;
+            status.peers = contacts.into_iter().map(|it| (it.role, it.address)).collect();
+        }
+        shares.push(status);
+    }
+    Ok(shares)
+}
 
 /// The content that a name stands for. Its key has `VERSION DIGEST SECRET TIME`.
 #[derive(Clone, Copy)]
@@ -31,10 +63,14 @@ pub(super) struct Contact {
     pub(super) fingerprint: Digest,
 }
 
+/// What a peer of a share has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub enum Role {
+    /// The original.
     Source,
+    /// Some of the pieces.
     Fetching,
+    /// A whole copy.
     Complete,
 }
 
@@ -103,13 +139,13 @@ impl Share {
 
     pub(super) fn key(&self) -> Result<String, Error> {
         crate::engine::check_name("share", &self.name)?;
-        Ok(format!("althing/shares/{}", self.name))
+        Ok(format!("{PREFIX}{}", self.name))
     }
 
     /// Peers with another secret are of no use, even if they have the same content.
     fn group(&self, record: &Record) -> Group {
         let swarm = hex(&super::files::digest(&record.secret)[..6]);
-        self.althing.group(&format!("althing/shares/{}/{swarm}", self.name))
+        self.althing.group(&format!("{PREFIX}{}/{swarm}", self.name))
     }
 }
 

@@ -80,6 +80,8 @@ pub use id::TransactionId;
 #[cfg(feature = "etcd")]
 pub use keyspace::{Keys, Keyspace};
 pub use manager::{Outcome, Transactions, TransactionsBuilder};
+#[cfg(all(feature = "mysql", feature = "postgres"))]
+pub use servers::AnyDatabase;
 #[cfg(feature = "mysql")]
 pub use servers::MySql;
 #[cfg(feature = "postgres")]

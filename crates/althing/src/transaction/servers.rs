@@ -40,3 +40,65 @@ impl MySql {
         Self::open(name, IDLE_MAX, dial).await
     }
 }
+
+/// A database whose kind only its URL says, for tools that look for prepared transactions.
+#[cfg(all(feature = "mysql", feature = "postgres"))]
+#[derive(Clone, Debug)]
+pub enum AnyDatabase {
+    /// From a `postgres://` URL.
+    Postgres(Postgres),
+    /// From a `mysql://` URL.
+    MySql(MySql),
+}
+
+#[cfg(all(feature = "mysql", feature = "postgres"))]
+impl AnyDatabase {
+    /// Connects like [`Postgres::connect`] or [`MySql::connect`].
+    ///
+    /// # Errors
+    /// See these. It also fails if the URL names another kind of server.
+    pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
+        let scheme = url.split_once(':').map(|(scheme, _)| scheme.trim().to_ascii_lowercase());
+        match scheme.as_deref() {
+            Some("postgres" | "postgresql") => {
+                Postgres::connect(name, url).await.map(Self::Postgres)
+            }
+            Some("mysql") => MySql::connect(name, url).await.map(Self::MySql),
+            _ => {
+                let message = format!("unsupported URL for the database {name}");
+                Err(Error::new(crate::ErrorKind::Input, message)
+                    .with_hint("use a URL that begins with postgres:// or mysql://"))
+            }
+        }
+    }
+
+    /// See [`Database::name`].
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Postgres(database) => database.name(),
+            Self::MySql(database) => database.name(),
+        }
+    }
+
+    /// Lists the prepared transactions.
+    ///
+    /// # Errors
+    /// See [`Database::prepared`].
+    pub async fn prepared(&self) -> Result<Vec<super::Prepared>, super::StatementError> {
+        match self {
+            Self::Postgres(database) => database.prepared().await,
+            Self::MySql(database) => database.prepared().await,
+        }
+    }
+
+    /// Commits or rolls back one of them.
+    ///
+    /// # Errors
+    /// See [`Database::resolve`].
+    pub async fn resolve(&self, name: &str, is_commit: bool) -> Result<(), super::StatementError> {
+        match self {
+            Self::Postgres(database) => database.resolve(name, is_commit).await,
+            Self::MySql(database) => database.resolve(name, is_commit).await,
+        }
+    }
+}

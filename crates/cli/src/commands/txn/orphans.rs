@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use althing::transaction::{
-    InDoubt, InDoubtReason, MySql, Postgres, Prepared, StatementError, Transactions,
+    AnyDatabase, InDoubt, InDoubtReason, Prepared, StatementError, Transactions,
 };
 use clap::{ArgGroup, Args};
 use serde_json::json;
 
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
-use crate::input;
 use crate::outcome::Outcome;
 use crate::output::{self, Format, print, print_escaped, print_json, print_line, printable};
 
@@ -85,78 +84,18 @@ pub(crate) struct SweepArguments {
     databases: Databases,
 }
 
-/// A connection to PostgreSQL or MySQL.
-enum Database {
-    Postgres(Postgres),
-    MySql(MySql),
-}
-
 impl Databases {
-    async fn open(&self) -> Result<Vec<Database>, Failure> {
+    async fn open(&self) -> Result<Vec<AnyDatabase>, Failure> {
         let mut databases = Vec::new();
-        for text in self.databases.iter().flat_map(|text| split_database_list(text)) {
-            let (name, url) =
-                text.split_once('=').filter(|(name, _)| !name.contains(':')).ok_or_else(|| {
-                    Failure::usage("expected a database as NAME=URL")
-                        .hint("for example bank=postgres://db1/bank")
-                })?;
-            databases.push(
-                match url.split_once(':').map(|(scheme, _)| input::normalize(scheme)).as_deref() {
-                    Some("postgres" | "postgresql") => {
-                        Database::Postgres(Postgres::connect(name, url).await?)
-                    }
-                    Some("mysql") => Database::MySql(MySql::connect(name, url).await?),
-                    _ => {
-                        return Err(Failure::usage(format!(
-                            "unsupported URL for the database {name}"
-                        ))
-                        .hint("use a URL that begins with postgres:// or mysql://"));
-                    }
-                },
-            );
+        for (name, url) in crate::databases::parse(&self.databases)? {
+            databases.push(AnyDatabase::connect(&name, &url).await?);
         }
         Ok(databases)
     }
 }
 
-/// Splits a list of `NAME=URL` at whitespace. A URL can contain commas, so they do not split it.
-fn split_database_list(text: &str) -> Vec<String> {
-    let lines = text.lines().map(input::trim).filter(|line| !input::is_comment(line));
-    let mut entries: Vec<String> = Vec::new();
-    for word in lines.flat_map(str::split_whitespace).map(|word| word.trim_end_matches(',')) {
-        match entries.last_mut() {
-            Some(last) if !last.contains(':') && (last.ends_with('=') || word.starts_with('=')) => {
-                last.push_str(word);
-            }
-            _ if word.is_empty() => {}
-            _ => entries.push(word.to_owned()),
-        }
-    }
-    entries
-}
-
-impl Database {
-    fn name(&self) -> &str {
-        match self {
-            Self::Postgres(database) => database.name(),
-            Self::MySql(database) => database.name(),
-        }
-    }
-
-    async fn prepared(&self) -> Result<Vec<Prepared>, Failure> {
-        let found = match self {
-            Self::Postgres(database) => database.prepared().await,
-            Self::MySql(database) => database.prepared().await,
-        };
-        found.map_err(|refusal| statement_failure(self.name(), &refusal))
-    }
-
-    async fn resolve(&self, name: &str, is_commit: bool) -> Result<(), StatementError> {
-        match self {
-            Self::Postgres(database) => database.resolve(name, is_commit).await,
-            Self::MySql(database) => database.resolve(name, is_commit).await,
-        }
-    }
+async fn list_prepared(database: &AnyDatabase) -> Result<Vec<Prepared>, Failure> {
+    database.prepared().await.map_err(|refusal| statement_failure(database.name(), &refusal))
 }
 
 fn statement_failure(database: &str, refusal: &StatementError) -> Failure {
@@ -172,7 +111,7 @@ pub(super) async fn show(
     let OrphansArguments { databases, older_than } = arguments;
     let mut found = Vec::new();
     for database in databases.open().await? {
-        for prepared in database.prepared().await? {
+        for prepared in list_prepared(&database).await? {
             let is_old = |least| prepared.age.is_none_or(|age| age >= least);
             if older_than.is_none_or(is_old) {
                 found.push((database.name().to_owned(), prepared));
@@ -217,7 +156,8 @@ pub(super) async fn resolve(
     let ResolveArguments { databases, name, commit, .. } = arguments;
     let mut found = Vec::new();
     for database in databases.open().await? {
-        let names: Vec<String> = database.prepared().await?.iter().map(Prepared::name).collect();
+        let names: Vec<String> =
+            list_prepared(&database).await?.iter().map(Prepared::name).collect();
         // A table shows the name escaped. An exact match has priority.
         let shown = || names.iter().find(|it| printable(it.as_bytes()) == name);
         if let Some(exact) = names.iter().find(|it| **it == name).or_else(shown) {
@@ -251,8 +191,8 @@ pub(super) async fn sweep(
     let mut opening = Transactions::with_log(arguments.log);
     for database in arguments.databases.open().await? {
         opening = match database {
-            Database::Postgres(database) => opening.database(&database),
-            Database::MySql(database) => opening.database(&database),
+            AnyDatabase::Postgres(database) => opening.database(&database),
+            AnyDatabase::MySql(database) => opening.database(&database),
         };
     }
     let transactions = opening.open().await?;

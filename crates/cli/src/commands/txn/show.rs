@@ -40,27 +40,8 @@ pub(super) fn details(format: Format, status: &Status) -> Result<Outcome, Failur
         return Ok(Outcome::Done);
     }
     print_escaped(&format!("{}: {}", status.id, status.state))?;
-    match &status.transaction.work {
-        Workflow::Saga { saga, answers, .. } => {
-            for (number, step) in saga.steps.iter().enumerate() {
-                let answered = |about: &&(Operation, usize, bool)| about.1 == number;
-                let word = match answers.iter().rfind(answered) {
-                    // A refused step caused the rollback, so show that. It is undone too, but only
-                    // as a precaution.
-                    _ if answers.contains(&(Operation::Do, number, true)) => "refused",
-                    None => "open",
-                    Some((Operation::Undo, ..)) => "undone",
-                    Some(_) => "done",
-                };
-                print_escaped(&format!("{number}  {word:<8}{}", redact(&step.action)))?;
-            }
-        }
-        Workflow::Tcc { reservations, settled, .. } => {
-            for (number, reservation) in reservations.iter().enumerate() {
-                let word = if settled.contains(&number) { "settled" } else { "open" };
-                print_escaped(&format!("{number}  {word:<8}{}", redact(&reservation.confirm)))?;
-            }
-        }
+    for (number, (state, url)) in status.transaction.work.branch_states().into_iter().enumerate() {
+        print_escaped(&format!("{number}  {state:<8}{}", redact(url)))?;
     }
     for FailingCall { operation, branch, error } in &status.transaction.trouble {
         print_escaped(&format!("{branch}  cannot be {}: {error}", past_participle(*operation)))?;
@@ -80,11 +61,7 @@ const fn past_participle(operation: Operation) -> &'static str {
 /// Returns the transaction's kind, its number of settled branches, and its total number of
 /// branches.
 fn progress(work: &Workflow) -> (&'static str, usize, usize) {
-    match work {
-        Workflow::Saga { saga, answers, .. } => {
-            let is_answered = |number: &usize| answers.iter().any(|(_, step, _)| step == number);
-            ("saga", (0..saga.steps.len()).filter(is_answered).count(), saga.steps.len())
-        }
-        Workflow::Tcc { reservations, settled, .. } => ("tcc", settled.len(), reservations.len()),
-    }
+    let kind = if matches!(work, Workflow::Saga { .. }) { "saga" } else { "tcc" };
+    let states = work.branch_states();
+    (kind, states.iter().filter(|(state, _)| *state != "open").count(), states.len())
 }

@@ -1,17 +1,16 @@
-//! The list of workers: a group in which each publishes what it does.
+//! Publishes what this worker does, and passes on requests to drain.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
-use althing::jobs::Status;
+use althing::jobs::roster::GROUP;
+pub(crate) use althing::jobs::roster::{Engagement, Entry, list};
 use althing::kv::Write;
 use althing::{Althing, Error, Token};
-use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::Machine;
 
-const GROUP: &str = "althing/job-workers";
 /// The interval at which a worker publishes its changes and looks for a request to drain.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The time before a worker first joins, which spares a short run the requests.
@@ -20,52 +19,6 @@ const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LEASE: Duration = Duration::from_secs(15);
 /// How long a request to drain waits for its worker.
 const REQUEST_TTL: Duration = Duration::from_secs(600);
-
-/// One process that runs tasks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Entry {
-    pub(crate) machine: String,
-    pub(crate) pid: u32,
-    pub(crate) slots: u32,
-    pub(crate) is_draining: bool,
-    pub(crate) jobs: Vec<Engagement>,
-}
-
-/// A worker's part in one job.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Engagement {
-    pub(crate) name: String,
-    pub(crate) id: u32,
-    pub(crate) running: usize,
-    /// The numbers of the first running tasks.
-    pub(crate) tasks: Vec<u64>,
-    pub(crate) warning: Option<String>,
-    /// Why the worker has left the job.
-    pub(crate) left: Option<String>,
-}
-
-impl Entry {
-    /// Returns what the submitter of the job with this `id` should know of this worker.
-    pub(crate) fn warnings(&self, id: u32) -> Vec<String> {
-        let Some(job) = self.jobs.iter().find(|it| it.id == id) else { return Vec::new() };
-        let left = job.left.iter().map(|why| format!(" has left the job: {why}"));
-        let texts = left.chain(job.warning.iter().map(|text| format!(": {text}")));
-        texts.map(|text| format!("warning: {}{text}", self.machine)).collect()
-    }
-
-    /// Returns `MACHINE:PID`.
-    pub(crate) fn name(&self) -> String {
-        format!("{}:{}", self.machine, self.pid)
-    }
-}
-
-impl Engagement {
-    pub(super) fn new(status: &Status) -> Self {
-        Self { name: status.name.clone(), id: status.id, ..Self::default() }
-    }
-}
 
 /// Keeps `machine` in the list. Its tasks do not depend on that, so errors only pause it.
 pub(crate) async fn publish(althing: &Althing, machine: &Machine) -> Infallible {
@@ -93,16 +46,6 @@ async fn stay_listed(althing: &Althing, machine: &Machine) -> Result<Infallible,
             published = entry;
         }
     }
-}
-
-/// Returns the live workers, sorted by name.
-pub(crate) async fn list(althing: &Althing) -> Result<Vec<(Token, Entry)>, Error> {
-    let members = althing.group(GROUP).members().await?.into_iter();
-    let mut entries: Vec<(_, Entry)> = members
-        .filter_map(|it| Some((it.token, serde_json::from_slice(&it.payload).ok()?)))
-        .collect();
-    entries.sort_by_key(|(_, entry)| (entry.machine.clone(), entry.pid));
-    Ok(entries)
 }
 
 /// Asks a worker to stop after its running tasks.

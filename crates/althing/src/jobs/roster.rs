@@ -1,0 +1,80 @@
+//! The processes of `althing run` and `althing work`, each of which publishes what it does.
+//!
+//! A [`Worker`](super::Worker) of the library is not in this list.
+
+use serde::{Deserialize, Serialize};
+
+use super::Status;
+use crate::{Althing, Error, Token};
+
+/// The group that the processes join, each with its [`Entry`] as JSON.
+pub const GROUP: &str = "althing/job-workers";
+
+/// One process that runs tasks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Entry {
+    /// The name of its machine.
+    pub machine: String,
+    /// Its process ID.
+    pub pid: u32,
+    /// How many tasks it runs at once.
+    pub slots: u32,
+    /// Whether it stops after its running tasks.
+    pub is_draining: bool,
+    /// The jobs that it works on, or has left.
+    pub jobs: Vec<Engagement>,
+}
+
+/// A worker's part in one job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Engagement {
+    /// The job's name.
+    pub name: String,
+    /// The job's [ID](Status::id).
+    pub id: u32,
+    /// The number of running tasks.
+    pub running: usize,
+    /// The numbers of the first running tasks.
+    pub tasks: Vec<u64>,
+    /// How the machine differs from the submitter's.
+    pub warning: Option<String>,
+    /// Why the worker has left the job.
+    pub left: Option<String>,
+}
+
+impl Entry {
+    /// Returns what the submitter of the job with this `id` should know of this worker.
+    pub fn warnings(&self, id: u32) -> Vec<String> {
+        let Some(job) = self.jobs.iter().find(|it| it.id == id) else { return Vec::new() };
+        let left = job.left.iter().map(|why| format!(" has left the job: {why}"));
+        let texts = left.chain(job.warning.iter().map(|text| format!(": {text}")));
+        texts.map(|text| format!("warning: {}{text}", self.machine)).collect()
+    }
+
+    /// Returns `MACHINE:PID`.
+    pub fn name(&self) -> String {
+        format!("{}:{}", self.machine, self.pid)
+    }
+}
+
+impl Engagement {
+    /// Returns the part of a worker that has no task of this job yet.
+    pub fn new(status: &Status) -> Self {
+        Self { name: status.name.clone(), id: status.id, ..Self::default() }
+    }
+}
+
+/// Returns the live workers with their tokens in [`GROUP`], sorted by name.
+///
+/// # Errors
+/// The engine has no groups, or fails the request.
+pub async fn list(althing: &Althing) -> Result<Vec<(Token, Entry)>, Error> {
+    let members = althing.group(GROUP).members().await?.into_iter();
+    let mut entries: Vec<(_, Entry)> = members
+        .filter_map(|it| Some((it.token, serde_json::from_slice(&it.payload).ok()?)))
+        .collect();
+    entries.sort_by_key(|(_, entry)| (entry.machine.clone(), entry.pid));
+    Ok(entries)
+}
