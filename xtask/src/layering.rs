@@ -44,7 +44,8 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
     (&["althing-node", "althing-etcd-client", "althing-engine-api"], &["althing-engines"]),
     (&["async-io", "async-net"], &["althing-engines"]),
     (&["althing-engines"], &["althing"]),
-    (&["althing-node", "althing", "althing-sim"], &["althing-cli"]),
+    (&["althing"], &["althing-console"]),
+    (&["althing-node", "althing-console", "althing-sim"], &["althing-cli"]),
     (&["althing", "althing-ring"], &["althing-python"]),
     (&["althing", "althing-ring", "althing-testbed"], &["althing-conformance"]),
     // The command's tests and examples use the conformance crate's servers.

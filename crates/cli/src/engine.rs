@@ -44,6 +44,19 @@ impl EngineArguments {
         url.map(|it| format!(" --engine {}", shell_quote(&redact(it)))).unwrap_or_default()
     }
 
+    /// Returns the given URL without its secrets.
+    pub(crate) fn redacted_url(&self) -> Option<String> {
+        self.engine.as_deref().map(redact)
+    }
+
+    /// Returns the URL of the engine, or of the cluster. May prompt for a password.
+    pub(crate) fn url(&self, global: &GlobalArguments) -> Result<EngineUrl, Failure> {
+        Ok(match self.target(global)? {
+            Target::Engine(url) => url,
+            Target::Cluster(client) => client.engine_url(),
+        })
+    }
+
     /// Formats the guard's lease ID. On the cluster it uses the format of `althing lease`.
     pub(crate) fn format_lease_id(&self, guard: &Guard) -> String {
         let id = lease_id::parse(guard.lease()).ok().filter(|_| self.engine.is_none());
@@ -124,13 +137,15 @@ impl Target {
         init_logging(if global.format() == Format::Json { "off" } else { "warn" });
         let althing = connect_with_timeout(url.clone(), limit.min(global.timeout())).await?;
         if althing.guarantees().reach == Reach::Process {
-            return Err(Failure::usage(
-                "an in-process engine cannot be shared with other processes",
-            )
-            .hint("use `sqlite:FILE` to coordinate processes on one machine"));
+            return Err(in_process_failure());
         }
         Ok(althing)
     }
+}
+
+pub(crate) fn in_process_failure() -> Failure {
+    Failure::usage("an in-process engine cannot be shared with other processes")
+        .hint("use `sqlite:FILE` to coordinate processes on one machine")
 }
 
 /// Minimum time for diagnosing a failed connection, even if the deadline has passed.

@@ -40,9 +40,9 @@ use std::process::ExitCode;
 
 use crate::command_line::{Arguments, Command, root_command, usage};
 use crate::commands::{
-    alarm, certificate, compact, cron, dev, elect, etcd, health, import, jobs, kv, lab, lease,
-    lock, locks, member, outbox, queue, ring, schema, serve, sim, snapshot, status, txn, users,
-    watch,
+    alarm, certificate, compact, console, cron, dev, elect, etcd, health, import, jobs, kv, lab,
+    lease, lock, locks, member, outbox, queue, ring, schema, serve, sim, snapshot, status, txn,
+    users, watch,
 };
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
@@ -113,6 +113,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Ring(command) => ring::run(&command, global.format()),
         Command::Sim(sim) => sim::run(&sim, global.format()),
         Command::Lab(arguments) => block_on(lab::run(arguments, global.format())),
+        Command::Console(arguments) => block_on_all_cores(console::run(global, &arguments)),
         Command::Member(command) => block_on(member::run(global, command)),
         Command::Status(status) => block_on(status::run(global, status)),
         Command::User(command) => block_on(users::user::run(global, command)),

@@ -4,7 +4,8 @@ use super::{File, Finding};
 
 /// Forbidden strings, each with advice. They are split in two so that this table does not match
 /// itself.
-const FORBIDDEN_STRINGS: [(&str, &str); 6] = [
+const FORBIDDEN_STRINGS: [(&str, &str); 7] = [
+    (concat!("Pre", "Escaped"), "let maud escape it, so that users' text stays text"),
     (concat!("TO", "DO"), "do it, or say in one sentence to the user what is left out"),
     (concat!("FIX", "ME"), "fix it, or say in one sentence to the user what does not work"),
     (concat!("/wo", "rk/"), "name a path inside the checkout, or a temporary folder"),

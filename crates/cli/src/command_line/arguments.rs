@@ -8,6 +8,7 @@ use clap_complete::Shell;
 use crate::commands::alarm::AlarmCommand;
 use crate::commands::certificate::CertificateCommand;
 use crate::commands::compact::CompactArguments;
+use crate::commands::console::ConsoleArguments;
 use crate::commands::cron::CronArguments;
 use crate::commands::dev::DevArguments;
 use crate::commands::elect::ElectArguments;
@@ -132,6 +133,8 @@ pub(crate) enum Command {
     Ring(RingCommand),
     /// Run randomized failure simulations of a cluster
     Sim(SimArguments),
+    /// Show in a browser what is stuck, since when and why
+    Console(ConsoleArguments),
     /// Run and break Raft, Paxos and 2PC in a browser
     Lab(LabArguments),
     /// Print the version

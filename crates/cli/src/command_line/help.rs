@@ -13,7 +13,7 @@ pub(crate) const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
     ("Peer to peer", &["share", "fetch", "gossip"]),
     ("Cluster administration", &["status", "health", "member", "snapshot", "import", "alarm"]),
     ("Security", &["auth", "user", "role", "certificate"]),
-    ("Tools", &["ring", "sim", "lab", "version", "completions", "manual"]),
+    ("Tools", &["console", "ring", "sim", "lab", "version", "completions", "manual"]),
 ];
 
 /// The environment variables that replace global options.

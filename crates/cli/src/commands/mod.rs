@@ -7,6 +7,7 @@
 pub(crate) mod alarm;
 pub(crate) mod certificate;
 pub(crate) mod compact;
+pub(crate) mod console;
 pub(crate) mod cron;
 pub(crate) mod dev;
 pub(crate) mod elect;

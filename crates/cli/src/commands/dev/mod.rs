@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
+use althing::EngineUrl;
+use althing_console::Console;
 use althing_node::{Consensus, Handle, Listeners, MemberAddress, Node, NodeError, Settings};
 use clap::Args;
 use clap::builder::TypedValueParser;
@@ -108,7 +110,7 @@ struct PreparedNode {
 
 /// Runs the cluster until a shutdown signal arrives or a node fails.
 pub(crate) async fn run(arguments: &DevArguments, format: Format) -> Result<Outcome, Failure> {
-    with_logging("warn", None, run_cluster(arguments, format)).await
+    with_logging(&super::console::log_filter(), None, run_cluster(arguments, format)).await
 }
 
 async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome, Failure> {
@@ -143,6 +145,7 @@ async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome
     }
     let consensus = arguments.consensus;
     let lab = lab_page::serve(lab_page::Page::find(), lab_page::listen(lab_page::ANY_PORT)?)?;
+    let console = start_console(&addresses, certificates.as_ref()).await?;
     let summary = Summary {
         addresses: &addresses,
         nodes: &nodes,
@@ -150,6 +153,7 @@ async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome
         consensus,
         certificates,
         lab,
+        console,
     };
     summary.print(started.elapsed(), format)?;
     tokio::select! {
@@ -170,6 +174,28 @@ async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome
         eprint_line(printable(folder.exit_message().as_bytes()));
     }
     Ok(Outcome::Done)
+}
+
+/// Serves a console in the background, and returns its URL. The cluster itself lets any local
+/// client write, so the console does too.
+async fn start_console(
+    nodes: &[NodeAddresses],
+    certificates: Option<&Certificates>,
+) -> Result<String, Failure> {
+    let hosts = nodes.iter().map(|node| node.client.parse()).collect::<Result<_, _>>()?;
+    let url = match certificates {
+        None => EngineUrl::new("etcd", hosts),
+        Some(Certificates { authority, client, .. }) => EngineUrl::new("etcds", hosts)
+            .with("cacert", authority.to_string_lossy())
+            .with("cert", client.certificate.to_string_lossy())
+            .with("key", client.key.to_string_lossy()),
+    };
+    let mut settings = althing_console::Settings::new(url);
+    settings.can_write = true;
+    let console = Console::bind(lab_page::ANY_PORT, settings).await?;
+    let url = console.url();
+    tokio::spawn(console.serve());
+    Ok(url)
 }
 
 /// The parent folder of the nodes' data folders.

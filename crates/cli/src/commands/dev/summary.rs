@@ -28,6 +28,8 @@ pub(super) struct Summary<'a> {
     pub(super) certificates: Option<Certificates>,
     /// The URL of the lab.
     pub(super) lab: String,
+    /// The URL of the console, with its token.
+    pub(super) console: String,
 }
 
 impl Summary<'_> {
@@ -61,10 +63,10 @@ impl Summary<'_> {
         let endpoints = self.endpoints().join(",");
         let exports =
             self.certificates.as_ref().map(Certificates::shell_exports).unwrap_or_default();
-        let lab = format!("The lab is at {}\n", self.lab);
+        let pages = format!("The console is at {}\nThe lab is at {}\n", self.console, self.lab);
         print_line(format!(
             "\nReady after {milliseconds} ms{protocol}.{kept} \
-             For development: {security}, one machine.\n{lab}\n\
+             For development: {security}, one machine.\n{pages}\n\
              export ETCDCTL_API=3 ETCDCTL_ENDPOINTS={endpoints}\n\
              export ALTHING_ENDPOINTS={endpoints}\n\
              {exports}\n\
@@ -91,6 +93,7 @@ impl Summary<'_> {
             summary["cert"] = json!(certificates.client.certificate);
             summary["key"] = json!(certificates.client.key);
         }
+        summary["console"] = json!(self.console);
         summary["lab"] = json!(self.lab);
         summary
     }

@@ -1,0 +1,139 @@
+//! `althing console`: serves the web pages that show what needs a person.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use althing::ErrorKind;
+use althing::engine::Reach;
+use althing_console::{ACTIONS_TARGET, Console, Settings};
+use clap::Args;
+use serde_json::json;
+
+use crate::engine::{EngineArguments, in_process_failure};
+use crate::failure::Failure;
+use crate::global::GlobalArguments;
+use crate::logging::init_logging;
+use crate::outcome::Outcome;
+use crate::output::{Format, note, print_json, print_line};
+use crate::signals::Signals;
+use crate::{databases, input};
+
+const DEFAULT_PORT: u16 = 2378;
+
+/// Arguments of `althing console`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Prints an address with a random token; open it in a browser. The pages show the cluster, locks,
+keys, queues, jobs, schedules, shares, the outbox and transactions, and update themselves.
+Beyond loopback it needs --token-file, and either --tls-cert or --public-url.
+
+Examples:
+  althing console --engine postgres://app@db/app
+  althing console --endpoints a,b,c --write
+  althing console --token-file token --public-url https://ops.example.com/althing")]
+pub(crate) struct ConsoleArguments {
+    #[command(flatten)]
+    engine: EngineArguments,
+    /// Address to serve at [default: 127.0.0.1:2378, or a free port if that is taken]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_listen)]
+    listen: Option<SocketAddr>,
+    /// Allow actions: replay, cancel, pause, retry, and editing keys. Each is logged
+    #[arg(long)]
+    write: bool,
+    /// Also show the outbox of this database
+    #[arg(long, value_name = "URL", env = "ALTHING_OUTBOX_FROM", hide_env_values = true)]
+    outbox: Option<String>,
+    /// Also show the prepared transactions of this database, as `althing txn orphans` does
+    #[arg(long, value_name = "NAME=URL", env = "ALTHING_DATABASES", hide_env_values = true)]
+    database: Vec<String>,
+    /// Take the token from this file, and do not print it
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// The address that viewers use, such as https://HOST/PATH of a proxy
+    #[arg(long, value_name = "URL")]
+    public_url: Option<String>,
+    /// Serve HTTPS with this certificate chain
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    tls_cert: Option<PathBuf>,
+    /// The private key of --tls-cert
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    tls_key: Option<PathBuf>,
+}
+
+/// Serves until a signal arrives.
+pub(crate) async fn run(
+    global: &GlobalArguments,
+    arguments: &ConsoleArguments,
+) -> Result<Outcome, Failure> {
+    let (format, mut stop) = (global.format(), Signals::listen()?);
+    init_logging(&log_filter());
+    let console = Console::bind(address(arguments), settings(global, arguments)?).await?;
+    match console.connect().await {
+        Ok(althing) if althing.guarantees().reach == Reach::Process => {
+            return Err(in_process_failure());
+        }
+        Ok(_) => {}
+        Err(error) => match error.kind() {
+            ErrorKind::Input | ErrorKind::Unsupported | ErrorKind::Denied => {
+                return Err(error.into());
+            }
+            // An outage is when a console is needed most.
+            _ => tracing::warn!(%error, "cannot connect yet; each page tries again"),
+        },
+    }
+    let (url, listen) = (console.url(), console.address().to_string());
+    match format {
+        Format::Json => {
+            print_json(json!({ "url": url, "listen": listen, "write": arguments.write }))
+        }
+        Format::Table | Format::Raw => print_line(url),
+    }?;
+    let mode =
+        if arguments.write { "each action is logged here" } else { "--write allows actions" };
+    note(format, &format!("listening on {listen}; {mode}"));
+    tokio::select! {
+        never = console.serve() => match never {},
+        _ = stop.received() => Ok(Outcome::Done),
+    }
+}
+
+/// Returns the default filter of a process that has a console.
+pub(super) fn log_filter() -> String {
+    format!("warn,{ACTIONS_TARGET}=info")
+}
+
+fn address(arguments: &ConsoleArguments) -> SocketAddr {
+    let usual = SocketAddr::from((Ipv4Addr::LOCALHOST, DEFAULT_PORT));
+    // A proxy expects its port, so only an address that is printed may vary.
+    let may_move = || arguments.public_url.is_none() && std::net::TcpListener::bind(usual).is_err();
+    arguments
+        .listen
+        .unwrap_or_else(|| if may_move() { SocketAddr::new(usual.ip(), 0) } else { usual })
+}
+
+fn settings(global: &GlobalArguments, arguments: &ConsoleArguments) -> Result<Settings, Failure> {
+    let read = |option: &str, path: &Path, read: fn(&Path) -> std::io::Result<String>| {
+        let failed =
+            |it| Failure::usage(format!("cannot read {option} {}", path.display())).cause(it);
+        read(path).map_err(failed)
+    };
+    let mut settings = Settings::new(arguments.engine.url(global)?);
+    settings.engine_option = arguments.engine.redacted_url();
+    settings.outbox = arguments.outbox.clone().filter(|it| !it.trim().is_empty());
+    settings.databases = databases::parse(&arguments.database)?;
+    settings.can_write = arguments.write;
+    settings.public_url.clone_from(&arguments.public_url);
+    if let Some(path) = &arguments.token_file {
+        settings.token = Some(read("--token-file", path, input::read_file)?.trim().to_owned());
+    }
+    if let (Some(chain), Some(key)) = (&arguments.tls_cert, &arguments.tls_key) {
+        let chain = read("--tls-cert", chain, input::read_pem)?;
+        settings.tls = Some((chain, read("--tls-key", key, input::read_pem)?));
+    }
+    Ok(settings)
+}
+
+fn parse_listen(text: &str) -> Result<SocketAddr, String> {
+    let address = input::normalize(text).replacen("localhost:", "127.0.0.1:", 1).parse();
+    address.map_err(|_| "write IP:PORT, such as 127.0.0.1:2378 or 0.0.0.0:443".to_owned())
+}

@@ -1,0 +1,257 @@
+//! The page that says what an action covers, before it happens.
+
+use althing::Error;
+use althing::queue::Stage;
+use maud::{Markup, html};
+
+use super::Verb;
+use super::perform::{Action, refused_rows};
+use crate::html::command::Command;
+use crate::html::format::{line, quoted};
+use crate::html::layout::Content;
+use crate::html::parts::{hidden, show};
+use crate::pages::messages::Selection;
+use crate::pages::queue::group_name;
+use crate::pages::{key, require};
+use crate::section::Section;
+use crate::view::View;
+
+struct Question {
+    question: String,
+    consequence: String,
+    command: Command,
+    /// See [`Action::expected`].
+    expected: u64,
+    /// The messages that it covers.
+    ids: Vec<String>,
+    /// The reason that they share.
+    reason: Option<String>,
+}
+
+impl Question {
+    const fn new(question: String, consequence: String, command: Command, expected: u64) -> Self {
+        Self { question, consequence, command, expected, ids: Vec::new(), reason: None }
+    }
+}
+
+pub(crate) async fn confirmation(view: &View) -> Option<Content> {
+    let action = Action::parse(&view.query).filter(|it| !it.verb.is_immediate())?;
+    let question = async {
+        match action.verb.section() {
+            Section::QUEUES => about_queue(view, &action).await,
+            Section::JOBS => about_job(view, &action).await,
+            _ => about_other(view, &action).await,
+        }
+    };
+    let body = show(view, &view.read_once(question).await, |it| form(view, &action, it));
+    let subject = Some(action.subject()).filter(|it| !it.is_empty());
+    Some(Content { section: action.verb.section(), subject, body })
+}
+
+fn form(view: &View, action: &Action, question: &Question) -> Markup {
+    let (verb, expected) = (action.verb, question.expected.to_string());
+    let is_harmless =
+        matches!(verb, Verb::ReplaySome | Verb::ReplayAll | Verb::RetryJob | Verb::RetryOutbox);
+    html! {
+        form.card.question method="post" action=(view.link("act", &[])) {
+            (hidden(&[
+                ("verb", verb.word()),
+                ("name", action.name()),
+                ("group", action.fields.get("group")),
+                ("expected", &expected),
+            ]))
+            @for id in &question.ids { (hidden(&[("id", id)])) }
+            h2 { (question.question) }
+            @if let Some(reason) = &question.reason {
+                p { (t!(view, "Reason: ", "原因：")) (quoted(reason)) }
+            }
+            p { (question.consequence) }
+            @if !question.ids.is_empty() {
+                details open[question.ids.len() <= 10] {
+                    summary { (view.count(question.ids.len(), "ID", "个 ID")) }
+                    @for id in &question.ids { div { code { (quoted(id)) } } }
+                }
+            }
+            @if verb.needs_name() {
+                label {
+                    span {
+                        (t!(view, "To confirm, type ", "请输入以下名称以确认：")) code {
+                            (quoted(action.name()))
+                        }
+                    }
+                    input name="typed" required autocomplete="off" spellcheck="false";
+                }
+            }
+            div.row {
+                button.primary[is_harmless].danger[!is_harmless] { (verb.label(view)) }
+                a.button href=(action.link_back(view)) { (t!(view, "Back", "返回")) }
+            }
+        }
+        (question.command.footer(view))
+    }
+}
+
+async fn about_queue(view: &View, action: &Action) -> Result<Question, Error> {
+    let name = group_name(&action.fields)?;
+    let command = |verb| Command::on_queue(view, verb, &name);
+    let dead = |count: u64| view.count(count, "dead message", "条死信");
+    let replay = |count, command| {
+        let dead = dead(count);
+        let consequence = t!(
+            view,
+            "They become ready again, with zero attempts.",
+            "它们将重新就绪，尝试次数归零。"
+        );
+        Question::new(t!(view, "Replay {dead}?", "重放 {dead}？"), consequence, command, count)
+    };
+    if action.verb == Verb::Cancel {
+        let id = action.fields.get("id");
+        let consequence = t!(
+            view,
+            "It is deleted for good. A consumer that holds it loses it.",
+            "消息将被永久删除，正在处理它的消费者会失去它。"
+        );
+        let question = Question::new(
+            t!(view, "Cancel this message?", "取消这条消息？"),
+            consequence,
+            command("cancel").argument(id),
+            0,
+        );
+        return Ok(Question { ids: vec![id.to_owned()], ..question });
+    }
+    if action.verb == Verb::ReplaySome {
+        let listing =
+            Selection::new(name.clone(), Stage::Dead, &action.fields).load(view.servers()).await?;
+        let (ids, reason) = listing.ids(action.fields.get("reason"));
+        let first = require(ids.first(), "dead message")?;
+        let command = command("replay").option("--id", first).followed_by(if ids.len() > 1 {
+            " # And so on, for each ID"
+        } else {
+            ""
+        });
+        let question = replay(ids.len() as u64, command);
+        return Ok(Question { ids, reason, ..question });
+    }
+    let count = action.queue(view.servers()).await?.counts().await?.dead;
+    require((count > 0).then_some(()), "dead message")?;
+    if action.verb == Verb::ReplayAll {
+        return Ok(replay(count, command("replay")));
+    }
+    let (dead, consequence) =
+        (dead(count), t!(view, "They cannot be brought back.", "删除后无法恢复。"));
+    Ok(Question::new(
+        t!(view, "Delete {dead}?", "删除 {dead}？"),
+        consequence,
+        command("purge --dead"),
+        count,
+    ))
+}
+
+async fn about_job(view: &View, action: &Action) -> Result<Question, Error> {
+    let (_, status) = action.job(view.servers()).await?;
+    let failed = view.count(status.failed, "failed task", "个失败的任务");
+    let open = view.count(status.open + status.running, "unfinished task", "个未完成的任务");
+    let results = view.count(status.done + status.failed, "result", "个结果");
+    let (question, consequence, command, expected) = match action.verb {
+        Verb::RetryJob => (
+            t!(view, "Retry {failed}?", "重试 {failed}？"),
+            t!(
+                view,
+                "They run again when a worker is there, and a halted job continues.",
+                "有工作进程时它们会再次执行，已中止的作业也会继续。"
+            ),
+            "jobs retry",
+            status.failed,
+        ),
+        Verb::CancelJob => (
+            t!(view, "Cancel the job with {open}?", "取消此作业及其 {open}？"),
+            t!(
+                view,
+                "The job cannot continue afterwards. Its results stay.",
+                "取消后作业无法继续，已有的结果会保留。"
+            ),
+            "jobs cancel",
+            status.id.into(),
+        ),
+        _ => (
+            t!(
+                view,
+                "Delete the job with {results} and {open}?",
+                "删除此作业及其 {results}和 {open}？"
+            ),
+            t!(view, "They cannot be brought back.", "删除后无法恢复。"),
+            "jobs delete",
+            status.id.into(),
+        ),
+    };
+    Ok(Question::new(
+        question,
+        consequence,
+        Command::on_engine(view, command).argument(action.name()),
+        expected,
+    ))
+}
+
+async fn about_other(view: &View, action: &Action) -> Result<Question, Error> {
+    let (name, servers) = (action.name(), view.servers());
+    let on_saga = |command| Command::on_engine(view, command).argument(name);
+    Ok(match action.verb {
+        Verb::RetryOutbox => {
+            let count = refused_rows(servers).await?;
+            let rows = view.count(count, "refused row", "行被拒绝的记录");
+            let consequence = t!(
+                view,
+                "The relays try those of all queues again.",
+                "中继会重试所有队列中的这些记录。"
+            );
+            Question::new(
+                t!(view, "Retry {rows}?", "重试 {rows}？"),
+                consequence,
+                Command::on_outbox(view, "retry"),
+                count,
+            )
+        }
+        Verb::CancelSaga => {
+            let consequence = t!(
+                view,
+                "The coordinator undoes the steps that it has started.",
+                "协调者会撤销已经开始的步骤。"
+            );
+            Question::new(
+                t!(view, "Cancel this transaction?", "取消此事务？"),
+                consequence,
+                on_saga("txn cancel"),
+                0,
+            )
+        }
+        Verb::ForgetSaga => {
+            let consequence = t!(
+                view,
+                "If a client submits it again, it runs again.",
+                "如果客户端再次提交，它会重新执行。"
+            );
+            Question::new(
+                t!(view, "Delete the record of this transaction?", "删除此事务的记录？"),
+                consequence,
+                on_saga("txn forget"),
+                0,
+            )
+        }
+        _ => {
+            let (revision, key) = (key::load(servers, name).await?.revision, line(name));
+            let consequence = t!(
+                view,
+                "It is deleted only if it still has revision {revision}.",
+                "仅当它的修订版本仍为 {revision} 时才会删除。"
+            );
+            let command =
+                Command::on_key(view, "del", name, &format!("delete(KEY, if_revision={revision})"));
+            Question::new(
+                t!(view, "Delete the key {key}?", "删除键 {key}？"),
+                consequence,
+                command,
+                revision,
+            )
+        }
+    })
+}

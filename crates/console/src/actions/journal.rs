@@ -1,0 +1,102 @@
+//! Logs each action, and remembers the last ones for the pages.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::time::SystemTime;
+
+use althing::Error;
+use maud::{Markup, html};
+use parking_lot::Mutex;
+use tracing::info;
+
+use super::Verb;
+use super::perform::Action;
+use crate::ACTIONS_TARGET as TARGET;
+use crate::html::format::{line, quoted};
+use crate::html::parts::{Tone, badge, explain, notice};
+use crate::html::table::{Row, cells, table, text, word};
+use crate::view::View;
+
+const RECORDS_MAX: usize = 10;
+
+/// The last actions, with the newest first.
+#[derive(Default)]
+pub(crate) struct Journal(Mutex<VecDeque<Record>>);
+
+struct Record {
+    id: String,
+    time: SystemTime,
+    verb: Verb,
+    subject: String,
+    peer: SocketAddr,
+    result: Result<u64, Error>,
+}
+
+impl Journal {
+    /// Returns the record's ID. The log never has the value of a key.
+    pub(super) fn record(
+        &self,
+        action: &Action,
+        result: &Result<u64, Error>,
+        peer: SocketAddr,
+    ) -> String {
+        let (verb, name, from) = (action.verb, line(action.subject()), peer.ip());
+        let ids =
+            Some(Vec::from_iter(action.fields.all("id").map(line))).filter(|it| !it.is_empty());
+        let (action, ids) = (verb.word(), ids.map(tracing::field::debug));
+        let error = result.as_ref().err().map(|it| line(it.to_string()));
+        let (count, outcome) =
+            (result.as_ref().ok(), error.as_ref().map_or("is done", |_| "has failed"));
+        info!(target: TARGET, action, name, ids, %from, count, error, "an action {outcome}");
+        let (id, time) = (format!("{:08x}", rand::random::<u32>()), SystemTime::now());
+        let mut records = self.0.lock();
+        records.truncate(RECORDS_MAX - 1);
+        records.push_front(Record {
+            id: id.clone(),
+            time,
+            verb,
+            subject: name,
+            peer,
+            result: result.clone(),
+        });
+        id
+    }
+
+    /// Says what the action with this ID has done.
+    pub(crate) fn describe(&self, view: &View, id: &str) -> Option<Markup> {
+        let records = self.0.lock();
+        let record = records.iter().find(|it| it.id == id)?;
+        Some(notice(
+            Tone::Good,
+            &record.verb.done(view, *record.result.as_ref().ok()?),
+            quoted(&record.subject),
+        ))
+    }
+
+    pub(crate) fn recent(&self, view: &View) -> Markup {
+        let row = |record: &Record| {
+            let result = match &record.result {
+                Ok(count) => html! { (record.verb.done(view, *count)) },
+                Err(error) => {
+                    html! { (badge(Tone::Bad, record.verb.label(view))) " " (explain(error)) }
+                }
+            };
+            Row::new(
+                &record.id,
+                cells![
+                    result,
+                    quoted(&record.subject),
+                    record.peer.ip().to_string(),
+                    view.time(record.time)
+                ],
+            )
+        };
+        let columns = [
+            text("Recent action", "最近的操作"),
+            text("On", "对象"),
+            word("From", "来源"),
+            word("Time", "时间"),
+        ];
+        table(view, columns, self.0.lock().iter().map(row))
+    }
+}

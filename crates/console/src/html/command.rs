@@ -1,0 +1,158 @@
+//! The commands that do the same as a page or an action.
+
+use althing::queue::GroupName;
+use maud::{Markup, html};
+
+use super::format::is_invisible;
+use crate::view::View;
+
+/// A command line that is safe to paste into a shell.
+#[derive(Clone, Default)]
+pub(crate) struct Command {
+    start: String,
+    /// The options that name the server.
+    server: String,
+    arguments: Vec<String>,
+    /// What follows the arguments, as it is written.
+    end: &'static str,
+}
+
+impl Command {
+    /// Starts `althing WORDS`, for a command that names no server.
+    pub(crate) fn plain(words: &str) -> Self {
+        Self { start: format!("althing {words}"), ..Self::default() }
+    }
+
+    /// Starts a command that takes `--engine`.
+    pub(crate) fn on_engine(view: &View, words: &str) -> Self {
+        match &view.servers().engine_option {
+            Some(url) => Self::plain(words).server("--engine", url),
+            None => Self::on_cluster(view, words),
+        }
+    }
+
+    /// Starts a command that takes `--endpoints`.
+    pub(crate) fn on_cluster(view: &View, words: &str) -> Self {
+        let url = &view.servers().url;
+        let scheme = if url.scheme() == "etcds" { "https://" } else { "" };
+        let hosts: Vec<_> =
+            url.hosts().iter().map(|it| format!("{scheme}{}", it.with_port(2379))).collect();
+        let mut command = Self::plain(words);
+        if !hosts.is_empty() {
+            command = command.server("--endpoints", &hosts.join(","));
+        }
+        url.user().into_iter().fold(command, |command, user| command.server("--user", user))
+    }
+
+    pub(crate) fn on_queue(view: &View, verb: &str, name: &GroupName) -> Self {
+        let command = Self::on_engine(view, &format!("queue {verb}")).argument(name.queue());
+        match name.group() {
+            GroupName::DEFAULT => command,
+            group => command.option("--group", group),
+        }
+    }
+
+    pub(crate) fn on_outbox(view: &View, verb: &str) -> Self {
+        let url = view.servers().outbox.as_ref().map(|it| it.1.to_string());
+        Self::plain(&format!("outbox {verb}")).server("--from", url.as_deref().unwrap_or("URL"))
+    }
+
+    /// Returns `althing kv VERB KEY` on a cluster. Only the library reaches other engines' keys,
+    /// so for them it returns the `call` in Python.
+    pub(crate) fn on_key(view: &View, verb: &str, key: &str, call: &str) -> Self {
+        let servers = view.servers();
+        if servers.cluster().is_ok() {
+            let prefix = servers.url.clone().take("prefix").unwrap_or_default();
+            let slash = if prefix.is_empty() || prefix.ends_with('/') { "" } else { "/" };
+            return Self::on_cluster(view, &format!("kv {verb}"))
+                .argument(&format!("{prefix}{slash}{key}"));
+        }
+        let url = servers.engine_option.as_deref().unwrap_or("URL");
+        let (url, key) = (serde_json::Value::from(url), serde_json::Value::from(key).to_string());
+        let code = format!(
+            "import althing; print(althing.connect({url}).kv.{})",
+            call.replace("KEY", &key)
+        );
+        Self { start: "python3 -c".to_owned(), ..Self::default() }.argument(&code)
+    }
+
+    pub(crate) fn server(mut self, name: &str, value: &str) -> Self {
+        self.server += &option(name, value);
+        self
+    }
+
+    pub(crate) fn option(mut self, name: &str, value: &str) -> Self {
+        self.start += &option(name, value);
+        self
+    }
+
+    pub(crate) fn argument(mut self, value: &str) -> Self {
+        self.arguments.push(value.to_owned());
+        self
+    }
+
+    pub(crate) const fn followed_by(mut self, end: &'static str) -> Self {
+        self.end = end;
+        self
+    }
+
+    /// Returns the words before the server's options, and those after them.
+    fn parts(&self) -> (String, String) {
+        let arguments: String = self.arguments.iter().map(|it| format!(" {}", quote(it))).collect();
+        match self.arguments.iter().any(|it| it.starts_with('-')) {
+            true => (self.start.clone(), format!(" --{arguments}{}", self.end)),
+            false => (format!("{}{arguments}", self.start), self.end.to_owned()),
+        }
+    }
+
+    pub(crate) fn show(&self, view: &View) -> Markup {
+        let (start, end) = self.parts();
+        html! {
+            div.command {
+                code { (start) span.soft { (self.server) } (end) }
+                button.copy type="button" data-copied=(t!(view, "Copied", "已复制")) {
+                    (t!(view, "Copy", "复制"))
+                }
+            }
+        }
+    }
+
+    /// Shows it as the last part of a page.
+    pub(crate) fn footer(&self, view: &View) -> Markup {
+        html! {
+            section.same {
+                h2 { (t!(view, "The same in a terminal", "在终端中执行")) }
+                (self.show(view))
+            }
+        }
+    }
+}
+
+fn option(name: &str, value: &str) -> String {
+    format!(" {name}{}{}", if value.starts_with('-') { '=' } else { ' ' }, quote(value))
+}
+
+fn quote(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:,@".contains(&byte);
+    if !text.is_empty() && text.bytes().all(is_plain) {
+        text.to_owned()
+    } else if text.contains(is_invisible) || text.contains('\u{a0}') {
+        format!("$'{}'", text.as_bytes().escape_ascii())
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+#[test]
+fn a_shell_reads_each_name_as_one_argument() {
+    for name in ["a b", "'; echo $(id) `id` \"\\", "-x", "", "a\u{202e}'\n!", "名 *"] {
+        let (start, end) = Command::plain("get").option("--id", name).argument(name).parts();
+        let script = format!("althing() {{ printf '%s\\0' \"$@\"; }}; {start}{end}");
+        let printed = std::process::Command::new("bash").args(["-c", &script]).output();
+        let expected = match name {
+            "-x" => "get\0--id=-x\0--\0-x\0".to_owned(),
+            _ => format!("get\0--id\0{name}\0{name}\0"),
+        };
+        assert_eq!(String::from_utf8_lossy(&printed.expect("bash runs").stdout), expected);
+    }
+}

@@ -1,0 +1,128 @@
+//! The console: web pages that show an operator what is stuck, since when, and why.
+//!
+//! A request passes `access`, and `routes` gives it to one of the `pages` or `actions`. A page
+//! reads through the `cache`, which all viewers share, and builds its markup from the parts in
+//! `html`. Everything comes from the public API of [`althing`], and nothing is stored.
+
+#[macro_use]
+mod language;
+
+mod access;
+mod actions;
+mod cache;
+mod fields;
+mod history;
+mod html;
+mod listener;
+mod pages;
+mod routes;
+mod section;
+mod servers;
+mod view;
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use althing::{EngineUrl, Error};
+
+use crate::access::Access;
+use crate::actions::Journal;
+use crate::cache::Cache;
+use crate::listener::Listener;
+use crate::servers::Servers;
+
+/// The `tracing` target of the log of actions.
+pub const ACTIONS_TARGET: &str = "althing_console";
+
+/// What a console shows, and who may see it.
+#[non_exhaustive]
+pub struct Settings {
+    /// The engine.
+    pub engine: EngineUrl,
+    /// The value of `--engine` in the commands that pages show, without secrets. Without one, the
+    /// commands name the cluster's endpoints.
+    pub engine_option: Option<String>,
+    /// The URL of the database that has the outbox.
+    pub outbox: Option<String>,
+    /// The name and URL of each database that can have transactions in doubt.
+    pub databases: Vec<(String, String)>,
+    /// Whether viewers may change anything.
+    pub can_write: bool,
+    /// The token that viewers need. Without one, it is random and part of [`Console::url`].
+    pub token: Option<String>,
+    /// The address at which viewers reach the console, such as that of a proxy.
+    pub public_url: Option<String>,
+    /// The certificate chain and the private key for HTTPS, as PEM.
+    pub tls: Option<(String, String)>,
+}
+
+impl Settings {
+    /// Returns the settings of a read-only console with a random token.
+    pub const fn new(engine: EngineUrl) -> Self {
+        Self {
+            engine,
+            engine_option: None,
+            outbox: None,
+            databases: Vec::new(),
+            can_write: false,
+            token: None,
+            public_url: None,
+            tls: None,
+        }
+    }
+}
+
+/// A console that listens, but does not respond before [`Console::serve`].
+pub struct Console {
+    app: Arc<App>,
+    listener: Listener,
+}
+
+/// The state that all requests share.
+struct App {
+    access: Access,
+    servers: Arc<Servers>,
+    cache: Cache,
+    journal: Journal,
+    can_write: bool,
+}
+
+impl Console {
+    /// Listens at `address`. It contacts no server, so it also starts during an outage.
+    ///
+    /// # Errors
+    /// A setting is invalid, or the address is not free. An address beyond loopback needs a token,
+    /// and TLS or a public `https://` URL.
+    pub async fn bind(address: SocketAddr, settings: Settings) -> Result<Self, Error> {
+        access::check_exposure(address, &settings)?;
+        let servers = Arc::new(Servers::new(&settings).await?);
+        let listener = Listener::bind(address, settings.tls.as_ref()).await?;
+        let access = Access::new(listener.address(), &settings)?;
+        let (cache, journal, can_write) = (Cache::new(), Journal::default(), settings.can_write);
+        Ok(Self { app: Arc::new(App { access, servers, cache, journal, can_write }), listener })
+    }
+
+    /// Returns the address for a browser. It has the token, unless the settings have named that.
+    pub fn url(&self) -> String {
+        self.app.access.url()
+    }
+
+    /// Returns the address at which it listens.
+    pub const fn address(&self) -> SocketAddr {
+        self.listener.address()
+    }
+
+    /// Connects to the engine now, and not for the first viewer.
+    ///
+    /// # Errors
+    /// See [`althing::Althing::connect`]. Each page tries again.
+    pub async fn connect(&self) -> Result<&althing::Althing, Error> {
+        cache::in_time(self.app.servers.althing()).await
+    }
+
+    /// Responds to requests until it is cancelled.
+    pub async fn serve(self) -> Infallible {
+        self.listener.serve(self.app).await
+    }
+}

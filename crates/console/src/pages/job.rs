@@ -1,0 +1,173 @@
+//! One job: its progress, its workers, and its failed tasks by reason.
+
+use std::sync::Arc;
+
+use althing::Error;
+use althing::jobs::{Finished, Phase};
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use maud::{Markup, html};
+use serde_json::Value;
+
+use super::jobs::{Job, workers};
+use super::{by_frequency, require};
+use crate::actions::{self, Verb};
+use crate::html::command::Command;
+use crate::html::format::{line, number, quoted};
+use crate::html::parts::{self, show, stat};
+use crate::html::table::{Row, cells, figure, table, text};
+use crate::section::Section;
+use crate::servers::Servers;
+use crate::view::{View, contains};
+
+/// The number of failed tasks that are read.
+const FAILURES_MAX: usize = 1000;
+
+struct Details {
+    job: Job,
+    failures: Vec<Failure>,
+}
+
+struct Failure {
+    /// Counted from 1, as the commands do.
+    number: u64,
+    input: String,
+    machine: String,
+    attempts: u32,
+    reason: String,
+    /// The last line that a command has written to its standard error.
+    complaint: String,
+}
+
+impl Failure {
+    fn new(task: Finished<Value, Value>) -> Self {
+        let output = task.output.unwrap_or_default();
+        let field = |name: &str| output.get(name).and_then(Value::as_str).unwrap_or_default();
+        Self {
+            number: task.index.saturating_add(1),
+            input: line(words(&task.input).unwrap_or_else(|| task.input.to_string())),
+            machine: line(field("machine")),
+            attempts: task.attempts,
+            reason: line(task.failure.unwrap_or_default()),
+            complaint: line(field("stderr").trim_end().lines().last().unwrap_or_default()),
+        }
+    }
+}
+
+/// Joins the input of a command, which is rows of columns.
+fn words(input: &Value) -> Option<String> {
+    let rows = input.as_array()?.iter().map(Value::as_array).collect::<Option<Vec<_>>>()?;
+    Some(rows.into_iter().flatten().map(Value::as_str).collect::<Option<Vec<_>>>()?.join(" "))
+}
+
+async fn load(
+    servers: Arc<Servers>,
+    name: String,
+    last: Option<Arc<Details>>,
+) -> Result<Details, Error> {
+    let althing = servers.althing().await?;
+    let job =
+        require(Job::load(althing, name.clone(), last.as_ref().map(|it| &it.job)).await?, "job")?;
+    let mut failures = Vec::new();
+    let mut failed = althing
+        .jobs::<Value, Value>(&name)
+        .failed()
+        .take(FAILURES_MAX.min(job.status.failed as usize));
+    while let Some(task) = failed.try_next().await? {
+        failures.push(Failure::new(task));
+    }
+    Ok(Details { job, failures })
+}
+
+pub(super) async fn page(view: &View) -> Markup {
+    let name = view.query.get("name");
+    let (read, workers) =
+        tokio::join!(view.read(Section::JOBS, name.to_owned(), load), workers(view, Some(name)));
+    let content = |Details { job, failures }: &Details| {
+        let (status, fields) = (&job.status, [("name", name)]);
+        let done = html! { (number(status.done)) span.soft { " / " (number(job.total())) } };
+        let failed = html! { span.bad[status.failed > 0] { (number(status.failed)) } };
+        let can_retry =
+            status.failed > 0 && status.phase != Phase::Cancelled || status.phase == Phase::Halted;
+        html! {
+            div.tools {
+                div.row {
+                    (job.phase(view))
+                    @if let Some(after) = &status.after {
+                        span {
+                            (t!(view, "Runs after ", "前置作业："))
+                            (parts::named_link(&view.link_to("job", after), after))
+                        }
+                    }
+                }
+                div.row {
+                    @if can_retry { (actions::button(view, Verb::RetryJob, &fields)) }
+                    @if !matches!(status.phase, Phase::Finished | Phase::Cancelled) {
+                        (actions::button(view, Verb::CancelJob, &fields))
+                    }
+                    (actions::button(view, Verb::DeleteJob, &fields))
+                }
+            }
+            div.stats {
+                (stat(&t!(view, "Done", "已完成"), done, job.bar()))
+                (stat(&t!(view, "Running", "运行中"), number(status.running), ""))
+                (stat(&t!(view, "Failed", "失败"), failed, ""))
+                (stat(&t!(view, "Tasks per second", "每秒任务"), job.rate(), job.rate_chart()))
+                (stat(&t!(view, "Time left", "剩余时间"), job.time_left(view), ""))
+            }
+            (workers)
+            @if status.failed > 0 { (failures_by_reason(view, failures, status.failed)) }
+        }
+    };
+    html! {
+        (show(view, &read, content))
+        (Command::on_engine(view, "jobs failed").argument(name).footer(view))
+    }
+}
+
+fn failures_by_reason(view: &View, failures: &[Failure], total: u64) -> Markup {
+    let is_sought = |it: &&Failure| {
+        [&it.input, &it.machine, &it.reason, &it.complaint]
+            .iter()
+            .any(|it| contains(it, view.search()))
+    };
+    let found: Vec<_> = failures.iter().filter(is_sought).collect();
+    let reasons = by_frequency(found.iter().map(|it| &it.reason));
+    let reason = |(reason, count): &(&String, usize)| {
+        Row::new(reason, cells![quoted(reason), number(*count)])
+    };
+    let task = |it: &&Failure| {
+        let why = html! {
+            (quoted(&it.reason)) @if !it.complaint.is_empty() {
+                div.note { (quoted(&it.complaint)) }
+            }
+        };
+        let machine = html! { @if !it.machine.is_empty() { (quoted(&it.machine)) } };
+        Row::new(it.number, cells![quoted(&it.input), it.number, why, machine, it.attempts])
+    };
+    let columns = [
+        text("Input", "输入"),
+        figure("Task", "任务"),
+        text("Reason", "原因"),
+        text("Machine", "机器"),
+        figure("Attempts", "尝试次数"),
+    ];
+    let ((shown, pager), read, all) =
+        (parts::page_by_position(view, &found), number(failures.len()), number(total));
+    html! {
+        h2 { (t!(view, "Failed tasks", "失败的任务")) }
+        (parts::search(view, &t!(view, "Part of an input, a machine or a reason", "输入、机器或原因的一部分")))
+        @if total > FAILURES_MAX as u64 {
+            p.note { (t!(view,
+                "This covers the first {read} of {all}. The command below lists all.",
+                "这里仅包含 {all} 个中的前 {read} 个，下方的命令可列出全部。")) }
+        }
+        @if found.is_empty() { div.empty { p { (t!(view, "Nothing matches", "没有匹配项")) } } }
+        (table(
+            view,
+            [text("Reason", "原因"), figure("Tasks", "任务数")],
+            reasons.iter().take(10).map(reason),
+        ))
+        (table(view, columns, shown.iter().map(task)))
+        (pager)
+    }
+}

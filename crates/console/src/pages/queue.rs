@@ -1,0 +1,138 @@
+//! One group of a queue: its figures, and its messages in each state.
+
+use std::sync::Arc;
+
+use althing::Error;
+use althing::queue::{GroupName, Stage};
+use maud::{Markup, html};
+
+use super::messages::{self, Selection};
+use super::queues::{Group, fields};
+use crate::actions::{self, Verb};
+use crate::fields::Fields;
+use crate::html::chart;
+use crate::html::command::Command;
+use crate::html::format::{number, or_dash, quoted};
+use crate::html::parts::{self, Tone, notice, show, stat};
+use crate::section::Section;
+use crate::servers::Servers;
+use crate::view::{Missing, View};
+
+/// Returns the group that a link or a form names, also as `QUEUE/GROUP`.
+pub(crate) fn group_name(fields: &Fields) -> Result<GroupName, Error> {
+    let name = fields.get("name").trim();
+    let (queue, group) = name.split_once('/').unwrap_or_else(|| (name, fields.get("group")));
+    GroupName::new(queue, if group.is_empty() { GroupName::DEFAULT } else { group })
+}
+
+pub(super) async fn page(view: &View) -> Markup {
+    let load = |servers: Arc<Servers>, name: GroupName, last: Option<Arc<Group>>| async move {
+        Group::load(servers.althing().await?, name, last.as_deref()).await
+    };
+    let read = match group_name(&view.query) {
+        Ok(name) => view.read(Section::QUEUES, name, load).await,
+        Err(error) => Err(Missing::Failed(error)),
+    };
+    let Ok(group) = &read else { return show(view, &read, |_| html! {}) };
+    let chosen = messages::STAGES.into_iter().find(|it| it.name() == view.query.get("stage"));
+    let urgent = if group.counts.last().dead > 0 { Stage::Dead } else { Stage::Ready };
+    let stage = chosen.unwrap_or(urgent);
+    let selection = Selection::new(group.name.clone(), stage, &view.query);
+    let listing = if group.can_peek || chosen == Some(Stage::Dead) {
+        messages::listing(view, selection, group.can_peek).await
+    } else {
+        let text = t!(
+            view,
+            "A broker lists only its dead messages, and the console asks for them only when you \
+             open that tab.",
+            "消息代理只能列出死信，并且控制台只在你打开该标签页时才读取。"
+        );
+        html! { div.empty { p { (text) } } }
+    };
+    let command = match stage {
+        Stage::Dead => Command::on_queue(view, "dead", &group.name),
+        _ if !group.can_peek => Command::on_queue(view, "list", &group.name),
+        _ => Command::on_queue(view, "peek", &group.name).option("--state", stage.name()),
+    };
+    html! {
+        @if group.name.group() != GroupName::DEFAULT {
+            p { (t!(view, "Consumer group ", "消费组 ")) strong { (quoted(group.name.group())) } }
+        }
+        @if group.is_paused {
+            (notice(Tone::Warm, &t!(view, "Paused", "已暂停"),
+                t!(view, "Consumers get no messages. Sending goes on.", "消费者不会收到消息，发送不受影响。")))
+        }
+        (figures(view, group))
+        (tools(view, group, Some(stage).filter(|_| group.can_peek).or(chosen)))
+        (listing)
+        (command.footer(view))
+    }
+}
+
+fn figures(view: &View, group: &Group) -> Markup {
+    let (history, counts) = (&group.counts, group.counts.last());
+    let dead = html! { span.bad[counts.dead > 0] { (number(counts.dead)) } };
+    let oldest = or_dash(counts.oldest.map(|it| view.duration(it)));
+    html! {
+        div.stats {
+            (stat(
+                &t!(view, "Ready", "就绪"),
+                number(counts.ready),
+                chart::line(&history.levels(|it| it.ready), Tone::Active),
+            ))
+            (stat(&t!(view, "Longest wait", "最长等待"), oldest, ""))
+            (stat(
+                &t!(view, "Sent per second", "每秒发送"),
+                group.rate(|it| it.sent),
+                group.rate_chart(|it| it.sent, Tone::Active),
+            ))
+            (stat(
+                &t!(view, "Done per second", "每秒完成"),
+                group.rate(|it| it.done),
+                group.rate_chart(|it| it.done, Tone::Good),
+            ))
+            (stat(
+                &t!(view, "Dead", "死信"),
+                dead,
+                chart::line(&history.levels(|it| it.dead), Tone::Bad),
+            ))
+        }
+    }
+}
+
+fn tools(view: &View, group: &Group, current: Option<Stage>) -> Markup {
+    let (counts, fields) = (group.counts.last(), fields(&group.name));
+    let numbers = [counts.ready, counts.leased, counts.delayed, counts.dead];
+    html! {
+        div.tools {
+            div.tabs {
+                @for (stage, count) in messages::STAGES.into_iter().zip(numbers) {
+                    a href=(view.link("queue", &[fields[0], fields[1], ("stage", stage.name())]))
+                        aria-current=[(current == Some(stage)).then_some("true")] {
+                        (messages::stage_name(view, stage)) " " span.soft { (number(count)) }
+                    }
+                }
+            }
+            div.row {
+                @if counts.dead > 0 {
+                    (actions::button(view, Verb::ReplayAll, &fields))
+                    (actions::button(view, Verb::PurgeDead, &fields))
+                }
+                @if group.can_pause {
+                    (actions::button(
+                        view,
+                        if group.is_paused { Verb::Resume } else { Verb::Pause },
+                        &fields,
+                    ))
+                }
+            }
+        }
+        @if let Some(stage) = current {
+            (parts::search_with(
+                view,
+                &t!(view, "Part of an ID, a key or a reason", "ID、键或原因的一部分"),
+                &[("stage", stage.name())],
+            ))
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Checks every request in one place, and passes it to its page, asset or action.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::{self, HeaderName};
+use http::request::Parts;
+use http::{HeaderValue, Method, Request, StatusCode};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
+use maud::Markup;
+use tokio::time::{Instant, timeout};
+
+use crate::actions::{self, Ending};
+use crate::fields::Fields;
+use crate::html::{layout, sign_in};
+use crate::language::Language;
+use crate::listener::CLIENT_TIMEOUT;
+use crate::view::View;
+use crate::{App, access, cache, pages};
+
+type Response = http::Response<Full<Bytes>>;
+
+const POLICY: &str =
+    "default-src 'self'; frame-ancestors 'none'; form-action 'self'; base-uri 'none'";
+const FORM_BYTES_MAX: usize = 2 << 20;
+const THEMES: [&str; 3] = ["auto", "light", "dark"];
+
+const ASSETS: [(&str, &str, &str); 4] = [
+    ("style.css", "text/css; charset=utf-8", include_str!("../assets/style.css")),
+    ("live.js", "text/javascript; charset=utf-8", include_str!("../assets/live.js")),
+    ("idiomorph.js", "text/javascript", include_str!("../assets/vendor/idiomorph.min.js")),
+    ("icon.svg", "image/svg+xml", include_str!("../assets/icon.svg")),
+];
+
+pub(crate) async fn respond(
+    app: Arc<App>,
+    request: Request<Incoming>,
+    peer: SocketAddr,
+) -> Response {
+    let (head, body) = request.into_parts();
+    let mut response = check_and_respond(view(app, &head), &head, body, peer).await;
+    for (name, value) in [
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        // With `no-referrer`, a browser would send its forms with `Origin: null`.
+        (header::REFERRER_POLICY, "same-origin"),
+        (header::CACHE_CONTROL, "no-store"),
+    ] {
+        response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
+    }
+    response
+}
+
+fn view(app: Arc<App>, head: &Parts) -> View {
+    let cookie = |name| app.access.cookies(&head.headers, name).next();
+    let lists = cookie("lang").into_iter().chain(access::header(&head.headers, "accept-language"));
+    let language = lists.filter_map(Language::find).next().unwrap_or(Language::English);
+    let theme = THEMES.into_iter().find(|it| cookie("theme") == Some(it)).unwrap_or(THEMES[0]);
+    // Links repeat the route, and with other characters they could lead to another site.
+    let is_plain = |it: &&str| it.bytes().all(|it| it.is_ascii_lowercase() || b".-".contains(&it));
+    let route = Some(app.access.route(head.uri.path())).filter(is_plain).unwrap_or("unknown");
+    let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
+    let (route, began, freshness) = (route.to_owned(), Instant::now(), Default::default());
+    View { app, route, query, language, theme, began, freshness }
+}
+
+async fn check_and_respond(view: View, head: &Parts, body: Incoming, peer: SocketAddr) -> Response {
+    let (access, is_read) = (&view.app.access, matches!(head.method, Method::GET | Method::HEAD));
+    if !access.is_own_host(&head.uri, &head.headers) {
+        let text = "the console does not have this name; start it with --public-url";
+        return refuse(StatusCode::MISDIRECTED_REQUEST, text);
+    }
+    if is_read && access.is_token(view.query.get("token")) {
+        // After a redirect, a browser that came from another site would withhold the new cookie.
+        let target = view.link_here(&[("token", "")]);
+        let response = page(StatusCode::OK, sign_in::accepted(&view, &target));
+        let response = with(response, header::SET_COOKIE, &access.set_token_cookie());
+        return with(response, header::REFRESH, &format!("0; url={target}"));
+    }
+    if !access.has_token(&head.headers) {
+        let nonce = format!("{:032x}", rand::random::<u128>());
+        let response = page(StatusCode::UNAUTHORIZED, sign_in::form(&view, &nonce));
+        let policy = format!("{POLICY}; style-src 'nonce-{nonce}'");
+        let response = with(response, header::CONTENT_SECURITY_POLICY, &policy);
+        return with(response, header::WWW_AUTHENTICATE, "Bearer");
+    }
+    if is_read {
+        read(&view).await
+    } else if !view.app.can_write {
+        refuse(StatusCode::METHOD_NOT_ALLOWED, "the console is read-only; start it with --write")
+    } else if !access.is_own_origin(&head.headers) {
+        let text = "only the console's own pages may write; behind a proxy, pass --public-url";
+        refuse(StatusCode::FORBIDDEN, text)
+    } else if head.method != Method::POST || view.route != "act" {
+        refuse(StatusCode::METHOD_NOT_ALLOWED, "this address can only be read")
+    } else {
+        write(&view, body, peer).await
+    }
+}
+
+async fn read(view: &View) -> Response {
+    if let Some((_, kind, content)) = ASSETS.iter().find(|it| it.0 == view.route) {
+        return respond_with(StatusCode::OK, kind, *content);
+    }
+    for (name, values) in [("lang", &["en", "zh"][..]), ("theme", &THEMES)] {
+        if let Some(value) = values.iter().find(|it| **it == view.query.get(name)) {
+            let cookie = view.app.access.set_cookie(name, value);
+            return with(redirect(&view.link_here(&[(name, "")])), header::SET_COOKIE, &cookie);
+        }
+    }
+    if view.route == "download" {
+        return match cache::in_time(pages::key::value(view)).await {
+            Ok(value) => {
+                let response = respond_with(StatusCode::OK, "application/octet-stream", value);
+                with(response, header::CONTENT_DISPOSITION, "attachment; filename=value.bin")
+            }
+            Err(error) => refuse(actions::status_of(&error), &error.to_string()),
+        };
+    }
+    match pages::render(view).await {
+        Some(content) => page(StatusCode::OK, layout::document(view, &content)),
+        None => page(StatusCode::NOT_FOUND, layout::document(view, &pages::not_found(view))),
+    }
+}
+
+async fn write(view: &View, body: Incoming, peer: SocketAddr) -> Response {
+    let Ok(Ok(body)) = timeout(CLIENT_TIMEOUT, Limited::new(body, FORM_BYTES_MAX).collect()).await
+    else {
+        return refuse(StatusCode::PAYLOAD_TOO_LARGE, "the form is incomplete, or exceeds 2 MiB");
+    };
+    match actions::submit(view, &Fields::parse(&body.to_bytes()), peer).await {
+        Ending::Invalid => refuse(StatusCode::BAD_REQUEST, "the form names no action"),
+        Ending::Done(target) => redirect(&target),
+        Ending::Failed(status, content) => page(status, layout::document(view, &content)),
+    }
+}
+
+fn page(status: StatusCode, document: Markup) -> Response {
+    respond_with(status, "text/html; charset=utf-8", document.into_string())
+}
+
+fn refuse(status: StatusCode, reason: &str) -> Response {
+    respond_with(status, "text/plain; charset=utf-8", format!("{reason}\n"))
+}
+
+fn redirect(target: &str) -> Response {
+    with(respond_with(StatusCode::SEE_OTHER, "text/plain", ""), header::LOCATION, target)
+}
+
+fn respond_with(status: StatusCode, kind: &str, body: impl Into<Bytes>) -> Response {
+    let mut response = Response::new(Full::new(body.into()));
+    *response.status_mut() = status;
+    with(response, header::CONTENT_TYPE, kind)
+}
+
+fn with(mut response: Response, name: HeaderName, value: &str) -> Response {
+    let value = value.parse().expect("links are percent-encoded, and the rest is validated");
+    response.headers_mut().insert(name, value);
+    response
+}
