@@ -9,11 +9,11 @@ use anyhow::Result;
 
 use crate::command::{cargo, find_in_path, is_env_flag_set, succeeds, target_dir};
 use crate::servers::{install_from_conda, install_once};
-use crate::{lab, layering, python, tidy};
+use crate::{console, lab, layering, python, tidy};
 
 /// Runs every check, cheapest first, and continues after a failure. Returns whether all passed.
 pub(crate) fn run(root: &Path) -> Result<bool> {
-    let steps: [(&str, Step); 10] = [
+    let steps: [(&str, Step); 11] = [
         ("layering", layering::check),
         ("tidiness", tidy::check),
         ("dependency policy", check_dependency_policy),
@@ -21,6 +21,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
         ("python", python::check),
         ("go", check_go),
         ("lab", lab::check),
+        ("console", console::check),
         ("clippy", check_clippy),
         ("beside sqlx", check_beside_sqlx),
         ("documentation", check_documentation),

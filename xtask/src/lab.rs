@@ -12,11 +12,12 @@ use serde_json::{Map, Value};
 use crate::command::{cargo, succeeds, succeeds_quietly, target_dir};
 use crate::servers::install_once;
 
-/// The npm packages that bundle, check and test the page.
-const TOOLS: [&str; 5] = [
+/// The npm packages that bundle, check and test the page and the console.
+const TOOLS: [&str; 6] = [
     "@biomejs/biome@2.6.11",
     "axe-core@4.14.1",
     "esbuild@0.28.2",
+    "idiomorph@0.8.0",
     "playwright-core@1.66.1",
     "typescript@7.1.2",
 ];
@@ -30,10 +31,13 @@ pub(crate) fn check(root: &Path) -> Result<bool> {
         println!("skipped: the tools from npm are not installed");
         return Ok(true);
     };
+    lint(&tools, &root.join("web/lab"))
+}
+
+/// Runs the linter and the type checker in a folder that has their settings.
+pub(crate) fn lint(tools: &Path, folder: &Path) -> Result<bool> {
     let run = |program: &str, arguments: &[&str]| {
-        succeeds(
-            Command::new(tools.join(program)).args(arguments).current_dir(root.join("web/lab")),
-        )
+        succeeds(Command::new(tools.join(program)).args(arguments).current_dir(folder))
     };
     Ok(run("biome", &["check", "--error-on-warnings"])? & run("tsc", &[])?)
 }
@@ -142,7 +146,7 @@ fn rules_with_lines(root: &Path) -> Result<String> {
 }
 
 /// Returns the folder of the tools' programs, unless their installation fails.
-fn install_tools(root: &Path) -> Result<Option<PathBuf>> {
+pub(crate) fn install_tools(root: &Path) -> Result<Option<PathBuf>> {
     let folder = target_dir(root).join("lab/tools");
     let is_installed = install_once(&folder, &TOOLS, |folder| {
         fs::create_dir_all(folder).map_err(|error| error.to_string())?;

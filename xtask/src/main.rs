@@ -8,6 +8,7 @@ mod bench;
 mod check;
 mod clients;
 mod command;
+mod console;
 mod dist;
 mod lab;
 mod layering;
@@ -43,6 +44,7 @@ usage: cargo xtask <task>
                                  with ARGS, only print the results; --help lists them
   lab [--screenshots|--commit]   build the lab's page, and the pictures of it in docs/, or replace
                                  the committed page for a release
+  console                        take the screenshots of the console, and put some in docs/
   picture                        take the README's picture of `althing run`; needs tmux
   dist                           build the release archive and the Debian package
   wheel                          build the Python package, with the command in it
@@ -64,6 +66,7 @@ fn main() -> ExitCode {
         Some("lab") if arguments.len() == 1 => lab::run(&root(), false),
         Some("lab") if arguments[1..] == ["--screenshots"] => lab::run(&root(), true),
         Some("lab") if arguments[1..] == ["--commit"] => lab::commit(&root()),
+        Some("console") if arguments.len() == 1 => console::screenshots(&root()),
         Some("picture") if arguments.len() == 1 => picture::run(&root()),
         Some("dist") if arguments.len() == 1 => dist::run(&root()),
         Some("wheel") if arguments.len() == 1 => python::release(&root()),

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use crate::command::cargo;
+use crate::console::VENDORED;
 use crate::python::COMMAND_FEATURES;
 
 /// The name of the file in a package.
@@ -57,6 +58,8 @@ pub(crate) fn text(root: &Path) -> Result<String> {
             }
         }
     }
+    list += "idiomorph, a script of the console from npm: 0BSD\n";
+    texts.entry(fs::read(root.join(VENDORED[1].0))?).or_default().push("idiomorph".to_owned());
     for (text, names) in texts {
         list += &format!("\n==== {} ====\n\n{}", names.join(", "), String::from_utf8_lossy(&text));
     }

@@ -34,7 +34,7 @@ const TOOLS: [(&str, &str, &str); 20] = [
     ("mariadbd", "mariadb-server", "the suite of all engines on MariaDB"),
     ("mvn", "maven", "the suite of queues on Kafka"),
     ("javac", "default-jdk-headless", "the test that speaks to Althing from Java"),
-    ("chromium", "chromium", "the tests of the lab in a browser"),
+    ("chromium", "chromium", "the tests of the lab and the console"),
     ("pgbouncer", "pgbouncer", "the test of PostgreSQL behind a pooler"),
     ("openssl", "openssl", "the tests that reach engines with a certificate"),
     ("parallel", "parallel", "the test that compares `althing run` with GNU parallel"),

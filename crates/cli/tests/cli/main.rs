@@ -8,6 +8,7 @@ mod catch_up;
 mod clients;
 mod commands;
 mod compatibility;
+mod console;
 mod coordination;
 mod corruption;
 mod cron;

@@ -1,0 +1,160 @@
+//! The token, the host name, the origin, and what it takes to leave loopback.
+
+use std::process::Command;
+
+use althing::Althing;
+use tempfile::TempDir;
+
+use super::{Console, run};
+use crate::support::{Background, althing, stderr, tool};
+
+const ROUTES: &str = " cluster locks lock keys key edit download queues queue message jobs job \
+    schedules shares outbox sagas saga in-doubt confirm act style.css live.js idiomorph.js \
+    icon.svg unknown /example.com";
+const METHODS: [&str; 6] = ["GET", "HEAD", "POST", "PUT", "DELETE", "OPTIONS"];
+const PAUSE: &str = "verb=pause&name=mail";
+const TOKEN: &str = "0123456789+abcdef/=";
+
+fn engine() -> (TempDir, String) {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let url = format!("sqlite:{}/a.db", folder.path().display());
+    run(&url, "queue send mail hello");
+    (folder, url)
+}
+
+fn is_paused(engine: &str) -> bool {
+    run(engine, "queue list -o json").contains(r#""paused":true"#)
+}
+
+#[test]
+fn every_route_refuses_strangers() {
+    let (_folder, engine) = engine();
+    let (writable, read_only) =
+        (Console::start(&engine, &["--write"]), Console::start(&engine, &[]));
+    let (own, origin, bearer) =
+        ("Host: localhost", "Origin: http://localhost", &*writable.bearer());
+    for (route, method) in ROUTES.split(' ').flat_map(|route| METHODS.map(|it| (route, it))) {
+        let request = format!("{method} /{route}?{PAUSE}");
+        let refuses = |console: &Console, headers: &[&str], status| {
+            let response = console.send(&request, headers, PAUSE);
+            assert_eq!(response.status, status, "{request} {headers:?}");
+            assert!(response.head.contains("default-src 'self'; frame-ancestors 'none'"));
+        };
+        refuses(&writable, &[own, origin], 401);
+        refuses(&writable, &[own, origin, &read_only.bearer()], 401);
+        for host in ["example.com", "localhost.example.com", "127.0.0.1.example.com", "a@localhost"]
+        {
+            refuses(&writable, &[&format!("Host: {host}"), origin, bearer], 421);
+        }
+        if !["GET", "HEAD"].contains(&method) {
+            refuses(&read_only, &[own, origin, &read_only.bearer()], 405);
+            refuses(&writable, &[own, bearer], 403);
+            for foreign in
+                ["Origin: http://localhost:1", "Origin: null", "Sec-Fetch-Site: same-site"]
+            {
+                refuses(&writable, &[own, foreign, bearer], 403);
+            }
+            refuses(&writable, &[own, origin, "Sec-Fetch-Site: cross-site", bearer], 403);
+        }
+        writable.send(&format!("GET /{route}?{PAUSE}"), &[own, origin, bearer], PAUSE);
+    }
+    assert!(!is_paused(&engine));
+    assert!(!read_only.get("/queue?name=mail").contains("verb"));
+    assert_eq!(writable.post(PAUSE).status, 303);
+    assert!(is_paused(&engine));
+    let logged = writable.process.lock().wait_for_error("an action is done");
+    assert!(logged.contains(r#"action="pause" name="mail" from=127.0.0.1"#), "{logged}");
+}
+
+#[tokio::test]
+async fn the_keys_of_althing_itself_are_neither_shown_nor_changed() {
+    let (_folder, engine) = engine();
+    let kv = Althing::connect(&engine).await.expect("the file opens").kv();
+    let console = Console::start(&engine, &["--write"]);
+    let roots =
+        "althing/jobs althing/shares althing-transactions althing/decisions app/althing/jobs";
+    for key in roots.split(' ').map(|root| format!("{root}/a")) {
+        let revision = kv.put(&key, "hunter2").await.expect("it is written");
+        for route in
+            ["keys?q", "key?name", "edit?name", "download?name", "confirm?verb=delete-key&name"]
+        {
+            assert!(!console.get(&format!("/{route}={key}")).contains("hunter2"), "{route}");
+        }
+        for verb in ["save-key", "delete-key"] {
+            let response =
+                console.post(&format!("verb={verb}&name={key}&typed={key}&expected={revision}"));
+            assert!(response.status == 422 && !response.body.contains("hunter2"), "{response:?}");
+        }
+        assert_eq!(kv.get(&key).await.expect("a response").map(|it| it.revision), Some(revision));
+    }
+    kv.put("page", "<script>").await.expect("it is written");
+    let head =
+        console.send("GET /download?name=page", &["Host: [::1]:1", &console.bearer()], "").head;
+    assert!(["octet-stream", "attachment", "nosniff"].iter().all(|it| head.contains(it)), "{head}");
+}
+
+#[test]
+fn beyond_loopback_it_needs_https_and_a_token_file() {
+    let (folder, engine) = engine();
+    std::fs::write(folder.path().join("token"), TOKEN).expect("it is writable");
+    std::fs::write(folder.path().join("short"), "secret").expect("it is writable");
+    // No machine has this address, so a missing check could not expose anything.
+    for (options, reason) in [
+        ("--listen 192.0.2.1:1 --token-file token", "needs HTTPS"),
+        ("--listen 192.0.2.1:1 --token-file token --public-url http://a", "needs HTTPS"),
+        ("--listen 192.0.2.1:1 --public-url https://a", "--token-file"),
+        ("--listen 127.0.0.1:0 --public-url https://a", "--token-file"),
+        ("--listen 127.0.0.1:0 --token-file short", "the token is invalid"),
+        ("--token-file token --public-url ops.example.com", "the public URL is invalid"),
+    ] {
+        let mut command = althing();
+        command
+            .current_dir(&folder)
+            .args(["console", "--engine", &engine])
+            .args(options.split(' '));
+        let (code, printed) = Background::of(command).ended();
+        assert!(code == Some(2) && printed.contains(reason), "{options}: {printed}");
+    }
+}
+
+#[test]
+fn behind_a_proxy_it_has_the_public_name_and_path() {
+    let (folder, engine) = engine();
+    let file = format!("{}/token", folder.path().display());
+    std::fs::write(&file, format!("\u{feff}{TOKEN}\r\n")).expect("it is writable");
+    let public = "https://Ops.example.com:443/althing/";
+    let console =
+        Console::start(&engine, &["--write", "--token-file", &file, "--public-url", public]);
+    assert_eq!(console.url, "https://ops.example.com/althing/");
+    let head = console
+        .send(&format!("GET /althing/queues?token={TOKEN}"), &["Host: ops.example.com"], "")
+        .head;
+    assert!(head.contains("Path=/althing;") && head.contains("HttpOnly; SameSite=Strict; Secure"));
+    assert!(head.contains("url=/althing/queues\r\n"), "{head}");
+    let cookie = head.split_once("set-cookie: ").and_then(|it| it.1.split(';').next());
+    let cookie = format!("Cookie: other=é; {}", cookie.expect("it sets one"));
+    // A proxy can pass on the name and the path, or replace both.
+    for (host, path) in [("Host: ops.example.com", "/althing"), ("Host: 127.0.0.1", "")] {
+        let page = console.send(&format!("GET {path}/queues"), &[host, &cookie], "").body;
+        assert!(page.contains(r#"href="/althing/style.css""#), "{page}");
+        let headers = [host, &cookie, "Origin: https://ops.example.com"];
+        let done = console.send(&format!("POST {path}/act"), &headers, PAUSE);
+        assert!(done.head.contains("location: /althing/queue?name=mail"), "{done:?}");
+    }
+}
+
+#[test]
+fn it_serves_https() {
+    let Some(curl) = tool("it_serves_https", "curl", "curl") else { return };
+    let (folder, engine) = engine();
+    let pair = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
+    let [chain, key] = ["chain", "key"].map(|it| format!("{}/{it}", folder.path().display()));
+    std::fs::write(&chain, pair.cert.pem()).expect("it is writable");
+    std::fs::write(&key, pair.signing_key.serialize_pem()).expect("it is writable");
+    let console = Console::start(&engine, &["--tls-cert", &chain, "--tls-key", &key]);
+    let output = Command::new(curl)
+        .args(["-fisS", "--noproxy", "*", "--cacert", &chain, &console.url])
+        .output();
+    let output = output.expect("curl runs");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("; Secure"), "{}", stderr(&output));
+}

@@ -1,0 +1,93 @@
+//! What the console asks of an engine, and what it shows if that is down or lacks a feature.
+
+use std::time::{Duration, Instant};
+
+use althing_conformance::servers::{self, RedisSetup};
+
+use super::{Console, run};
+use crate::support::{Background, althing, wait_until};
+
+const BEAT: Duration = Duration::from_secs(2);
+
+#[test]
+fn twenty_viewers_cost_as_much_as_one_and_none_cost_nothing() {
+    let Some(setup) = RedisSetup::redis() else { return };
+    let redis = setup.single();
+    wait_until("Redis is up", || setup.command(&redis.addresses()[0], &["ping"]).contains("PONG"));
+    run(&redis.url(), "queue send mail hello");
+    let scripts = || -> u32 {
+        let stats = setup.command(&redis.addresses()[0], &["info", "commandstats"]);
+        let calls =
+            stats.split_once("cmdstat_evalsha:calls=").and_then(|it| it.1.split(',').next());
+        calls.and_then(|it| it.parse().ok()).expect("Redis counts the scripts")
+    };
+    let console = Console::start(&redis.url(), &[]);
+    let look = || console.wait_for("/", "Nothing needs attention");
+    let settled = || {
+        std::thread::sleep(BEAT);
+        scripts()
+    };
+    look();
+    let before = settled();
+    assert_eq!(settled(), before, "nobody looks");
+    look();
+    let (after_one, start) = (settled(), Instant::now());
+    std::thread::scope(|scope| {
+        for _ in 0..20 {
+            scope.spawn(|| (0..10).for_each(|_| drop(look())));
+        }
+    });
+    let beats = start.elapsed().div_duration_f64(BEAT) as u32 + 2;
+    let (one, twenty) = (after_one - before, scripts() - after_one);
+    assert!(one > 0 && twenty <= beats * one, "{twenty} scripts in {beats} beats, {one} for one");
+}
+
+#[test]
+fn an_unreachable_engine_leaves_the_old_data_as_old() {
+    let Some(mut redis) = servers::redis() else { return };
+    redis.nodes()[0].kill();
+    let console = Console::start(&redis.url(), &[]);
+    console.wait_for("/", "Cannot be read");
+    redis.nodes()[0].start();
+    console.wait_for("/", "Nothing needs attention");
+    run(&redis.url(), "queue send mail hello");
+    console.wait_for("/queues", "name=mail");
+    redis.nodes()[0].pause();
+    assert!(console.wait_for("/queues", "Old data: Queues").contains("name=mail"));
+    redis.nodes()[0].kill();
+    assert!(!console.wait_for("/", "The state is unknown").contains("Nothing needs attention"));
+    redis.nodes()[0].start();
+    console.wait_for("/", "Nothing needs attention");
+}
+
+#[test]
+fn a_broker_lists_its_dead_only_on_request() {
+    let Some(nats) = servers::nats() else { return };
+    let (console, engine) = (Console::start(&nats.url(), &["--write"]), nats.url());
+    assert!(console.wait_for("/locks", "Not on this engine").contains("NATS"));
+    run(&engine, "queue send mail --id first hello");
+    run(&engine, "queue run mail --attempts 1 --wait 1s -- false");
+    console.wait_for("/", "1 dead message");
+    let (live, listed) = (
+        console.wait_for("/queue?name=mail", "Replay all"),
+        console.get("/queue?name=mail&stage=dead"),
+    );
+    assert!(live.contains("data-next-ms") && !live.contains("id=first"), "{live}");
+    assert!(!listed.contains("data-next-ms") && listed.contains("id=first"), "{listed}");
+    assert!(!listed.contains("verb=cancel") && !listed.contains("Pause the queue"));
+    assert_eq!(console.post("verb=replay&name=mail&id=first").status, 303);
+    assert_eq!(run(&engine, "queue dead mail"), "");
+}
+
+#[test]
+fn a_development_cluster_has_a_console() {
+    let mut command = althing();
+    command.args(["dev", "--tls", "--ports", "random", "-o", "json"]);
+    let process = parking_lot::Mutex::new(Background::of(command));
+    let url = process.lock().json()["console"].as_str().expect("it prints the address").to_owned();
+    let (listen, token) = url["http://".len()..].split_once("/?token=").expect("it has a token");
+    let console = Console { process, listen: listen.to_owned(), token: token.to_owned(), url };
+    console.wait_for("/", "3 of 3 up");
+    assert_eq!(console.post("verb=save-key&name=greeting&value=hello").status, 303);
+    assert_eq!(console.get("/download?name=greeting"), "hello");
+}
