@@ -1,6 +1,7 @@
 //! Converts the errors of the etcd client to the library's error kinds, messages and hints.
 
 use std::error::Error as _;
+use std::io;
 
 use althing_engine_api::{Error, ErrorKind};
 use althing_etcd_client::{Error as ClientError, Reason, TlsFault, server_message};
@@ -66,6 +67,9 @@ fn from_status(status: &Status, endpoint: &str) -> Error {
         Reason::Learner => error(Unreachable, "the member is a learner and serves no clients")
             .with_hint("list voting members in the URL"),
         Reason::TooManyRequests => error(Unreachable, "too many requests"),
+        Reason::NotSent if is_refused(status) => {
+            error(Unreachable, "cannot connect").with_hint(NOT_RUNNING_HINT)
+        }
         Reason::NotSent => error(Unreachable, "the connection closed before the request was sent")
             .with_hint(TLS_MISMATCH_HINT),
         Reason::Tls(fault) => {
@@ -92,6 +96,15 @@ fn from_status(status: &Status, endpoint: &str) -> Error {
         }
         Reason::Compacted | Reason::FutureRevision | Reason::Other => refused(Server),
     }
+}
+
+/// A connection dials again by itself after its server has died.
+fn is_refused(status: &Status) -> bool {
+    let mut causes = std::iter::successors(status.source(), |&it| it.source());
+    causes.any(|it| {
+        it.downcast_ref()
+            .is_some_and(|it: &io::Error| it.kind() == io::ErrorKind::ConnectionRefused)
+    })
 }
 
 const fn tls_hint(fault: TlsFault) -> &'static str {
