@@ -110,7 +110,7 @@ struct PreparedNode {
 
 /// Runs the cluster until a shutdown signal arrives or a node fails.
 pub(crate) async fn run(arguments: &DevArguments, format: Format) -> Result<Outcome, Failure> {
-    with_logging(&super::console::log_filter(), None, run_cluster(arguments, format)).await
+    with_logging("warn", None, run_cluster(arguments, format)).await
 }
 
 async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome, Failure> {
@@ -176,8 +176,7 @@ async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome
     Ok(Outcome::Done)
 }
 
-/// Serves a console in the background, and returns its URL. The cluster itself lets any local
-/// client write, so the console does too.
+/// Serves a console in the background, and returns its URL.
 async fn start_console(
     nodes: &[NodeAddresses],
     certificates: Option<&Certificates>,
@@ -190,9 +189,7 @@ async fn start_console(
             .with("cert", client.certificate.to_string_lossy())
             .with("key", client.key.to_string_lossy()),
     };
-    let mut settings = althing_console::Settings::new(url);
-    settings.can_write = true;
-    let console = Console::bind(lab_page::ANY_PORT, settings).await?;
+    let console = Console::bind(lab_page::ANY_PORT, althing_console::Settings::new(url)).await?;
     let url = console.url();
     tokio::spawn(console.serve());
     Ok(url)
