@@ -140,6 +140,12 @@ impl Kv {
 /// Such a key can hold secrets, commands that workers run, and URLs that a coordinator calls. A
 /// tool that edits keys should neither show nor change its value.
 pub fn is_reserved(name: &str) -> bool {
+    reserved_prefix(name).is_some()
+}
+
+/// Returns the start of a [reserved](is_reserved) name. Every name with that start is reserved, so
+/// a listing can skip them all.
+pub fn reserved_prefix(name: &str) -> Option<&str> {
     const ROOTS: [&str; 6] = [
         "althing/decisions/",
         "althing/jobs/",
@@ -148,8 +154,11 @@ pub fn is_reserved(name: &str) -> bool {
         "althing/shares/",
         "althing-transactions/",
     ];
-    let starts = name.match_indices('/').map(|(at, _)| at + 1).chain([0]);
-    starts.map(|at| &name[at..]).any(|rest| ROOTS.iter().any(|root| rest.starts_with(root)))
+    let mut starts = [0].into_iter().chain(name.match_indices('/').map(|(at, _)| at + 1));
+    starts.find_map(|at| {
+        let root = ROOTS.iter().find(|root| name[at..].starts_with(**root))?;
+        Some(&name[..at + root.len()])
+    })
 }
 
 /// Follows the entries under a prefix; created by [`Kv::watch`].

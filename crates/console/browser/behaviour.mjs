@@ -140,6 +140,17 @@ test("messages are replayed, cancelled and purged, and a queue is paused", async
   await until("it is logged", () => /purge-dead.*name="mail".*count=5/.test(site.log));
 });
 
+test("the command of a bulk action does the same in a shell", async () => {
+  for (const id of ["it's", "$(a b)", "other"]) await send("paste", id, id === "other" ? "b" : "a");
+  await site.bury("paste");
+  await go("queue", { name: "paste" });
+  await Promise.all([page.waitForEvent("load"), page.getByRole("link", { name: "65: a" }).click()]);
+  assert.doesNotMatch(await page.innerText("main"), /Replay all|Delete the dead/);
+  await press("Replay these…", row("65: a"));
+  site.shell(await page.innerText(".same code"));
+  assert.deepEqual(await counts("paste"), { ready: 2, dead: 1 });
+});
+
 test("a search and its pages reach messages beyond the first rows", async () => {
   await site.feed("x\n".repeat(1100), "queue", "send", "long", "--lines");
   await send("long", "needle", "the last body");
@@ -152,6 +163,8 @@ test("a search and its pages reach messages beyond the first rows", async () => 
   await press("Search");
   await see(page, ".pager", "1,101 messages");
   await page.click("tbody .name");
+  await see(page, "pre", "the last body");
+  await go("message", { name: "long", stage: "ready", id: "needle" });
   await see(page, "pre", "the last body");
 });
 
@@ -265,6 +278,7 @@ if (Object.keys(NODES).length > 0) {
     await appears(context, `${leader} Does not respond`);
     process.kill(Object.entries(NODES).find(([name]) => name !== leader)[1], "SIGKILL");
     await see(page, ".findings li", "No leader");
+    assert.doesNotMatch(await page.innerText("main"), /TLS|closed before/);
     await see(page, "#notices", "Old data");
     await see(page, ".findings li", "odd 1 dead message");
   });

@@ -1,12 +1,12 @@
 // A console in Chromium, and the commands that give it something to show.
 // `crates/cli/tests/cli/console` starts the servers, and names them in the environment.
 
-import { execFile, spawn } from "node:child_process";
+import { execFile, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:http";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -81,6 +81,12 @@ export class Site {
     const running = promisify(execFile)(ALTHING, words, { cwd: this.folder, timeout: TIMEOUT_MS });
     running.child.stdin.end(input);
     return (await running).stdout;
+  }
+
+  /** Runs a command from a page, which must name its engine itself. */
+  shell(script) {
+    const env = { PATH: `${dirname(ALTHING)}:/usr/bin:/bin` };
+    execFileSync("bash", ["--norc", "-ec", script], { env });
   }
 
   async json(...words) {

@@ -47,6 +47,8 @@ pub struct Settings {
     pub outbox: Option<String>,
     /// The name and URL of each database that can have transactions in doubt.
     pub databases: Vec<(String, String)>,
+    /// The queues to show if the engine cannot list its own, each as `QUEUE` or `QUEUE/GROUP`.
+    pub queues: Vec<String>,
     /// Whether viewers may change anything.
     pub can_write: bool,
     /// The token that viewers need. Without one, it is random and part of [`Console::url`].
@@ -65,6 +67,7 @@ impl Settings {
             engine_option: None,
             outbox: None,
             databases: Vec::new(),
+            queues: Vec::new(),
             can_write: false,
             token: None,
             public_url: None,

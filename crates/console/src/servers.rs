@@ -4,6 +4,7 @@
 
 use althing::cluster::Cluster;
 use althing::outbox::Outbox;
+use althing::queue::GroupName;
 use althing::services::Coordinator;
 use althing::transaction::AnyDatabase;
 use althing::{Althing, EngineUrl, Error, ErrorKind};
@@ -21,6 +22,7 @@ pub(crate) struct Servers {
     /// With its URL, which is printed without a password.
     pub(crate) outbox: Option<(Outbox, EngineUrl)>,
     pub(crate) databases: Vec<Database>,
+    pub(crate) queues: Vec<GroupName>,
 }
 
 /// A database that can have prepared transactions.
@@ -48,6 +50,7 @@ impl Servers {
             coordinator: OnceCell::new(),
             cluster: Cluster::open(settings.engine.clone()),
             outbox,
+            queues: settings.queues.iter().map(|it| parse_group(it)).collect::<Result<_, _>>()?,
             databases: settings.databases.iter().map(database).collect::<Result<_, Error>>()?,
         })
     }
@@ -81,4 +84,10 @@ impl Database {
             .get_or_try_init(|| AnyDatabase::connect(&self.name, &self.secret_url).boxed())
             .await
     }
+}
+
+/// Parses `QUEUE` or `QUEUE/GROUP`.
+pub(crate) fn parse_group(text: &str) -> Result<GroupName, Error> {
+    let (queue, group) = text.trim().split_once('/').unwrap_or_else(|| (text.trim(), ""));
+    GroupName::new(queue, if group.is_empty() { GroupName::DEFAULT } else { group })
 }

@@ -46,6 +46,9 @@ pub(crate) struct ConsoleArguments {
     /// Also show the prepared transactions of this database, as `althing txn orphans` does
     #[arg(long, value_name = "NAME=URL", env = "ALTHING_DATABASES", hide_env_values = true)]
     database: Vec<String>,
+    /// Show this queue if the engine cannot list its queues, as RabbitMQ cannot; can be repeated
+    #[arg(long, value_name = "QUEUE[/GROUP]", value_delimiter = ',')]
+    queue: Vec<String>,
     /// Take the token from this file, and do not print it
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
@@ -66,7 +69,7 @@ pub(crate) async fn run(
     arguments: &ConsoleArguments,
 ) -> Result<Outcome, Failure> {
     let (format, mut stop) = (global.format(), Signals::listen()?);
-    init_logging(&log_filter());
+    init_logging(&format!("warn,{ACTIONS_TARGET}=info"));
     let console = Console::bind(address(arguments), settings(global, arguments)?).await?;
     match console.connect().await {
         Ok(althing) if althing.guarantees().reach == Reach::Process => {
@@ -97,11 +100,6 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns the default filter of a process that has a console.
-pub(super) fn log_filter() -> String {
-    format!("warn,{ACTIONS_TARGET}=info")
-}
-
 fn address(arguments: &ConsoleArguments) -> SocketAddr {
     let usual = SocketAddr::from((Ipv4Addr::LOCALHOST, DEFAULT_PORT));
     // A proxy expects its port, so only an address that is printed may vary.
@@ -121,6 +119,7 @@ fn settings(global: &GlobalArguments, arguments: &ConsoleArguments) -> Result<Se
     settings.engine_option = arguments.engine.redacted_url();
     settings.outbox = arguments.outbox.clone().filter(|it| !it.trim().is_empty());
     settings.databases = databases::parse(&arguments.database)?;
+    settings.queues.clone_from(&arguments.queue);
     settings.can_write = arguments.write;
     settings.public_url.clone_from(&arguments.public_url);
     if let Some(path) = &arguments.token_file {

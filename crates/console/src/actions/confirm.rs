@@ -123,13 +123,8 @@ async fn about_queue(view: &View, action: &Action) -> Result<Question, Error> {
         let listing =
             Selection::new(name.clone(), Stage::Dead, &action.fields).load(view.servers()).await?;
         let (ids, reason) = listing.ids(action.fields.get("reason"));
-        let first = require(ids.first(), "dead message")?;
-        let command = command("replay").option("--id", first).followed_by(if ids.len() > 1 {
-            " # And so on, for each ID"
-        } else {
-            ""
-        });
-        let question = replay(ids.len() as u64, command);
+        require(ids.first(), "dead message")?;
+        let question = replay(ids.len() as u64, command("replay").for_each_id(&ids));
         return Ok(Question { ids, reason, ..question });
     }
     let count = action.queue(view.servers()).await?.counts().await?.dead;

@@ -91,6 +91,16 @@ impl Command {
         self
     }
 
+    /// Runs the command once for each ID.
+    pub(crate) fn for_each_id(self, ids: &[String]) -> Self {
+        if let [id] = ids {
+            return self.option("--id", id);
+        }
+        let ids: Vec<_> = ids.iter().map(|it| quote(it)).collect();
+        let start = format!("for id in {}; do {} --id=\"$id\"", ids.join(" "), self.start);
+        Self { start, end: "; done", ..self }
+    }
+
     pub(crate) const fn followed_by(mut self, end: &'static str) -> Self {
         self.end = end;
         self

@@ -26,7 +26,7 @@ pub(crate) fn number(value: impl TryInto<u64>) -> String {
 pub(crate) fn rate(per_second: f64) -> String {
     match per_second {
         ..=0.0 => "0".to_owned(),
-        ..10.0 => format!("{per_second:.1}"),
+        ..9.95 => format!("{per_second:.1}"),
         _ => number(per_second.round() as u64),
     }
 }

@@ -6,6 +6,7 @@ use maud::{DOCTYPE, Markup, html};
 
 use super::format::quoted;
 use super::parts::{Tone, explain, notice};
+use crate::cache::BEAT;
 use crate::section::Section;
 use crate::view::{Freshness, View};
 
@@ -117,6 +118,8 @@ fn liveness(view: &View, freshness: &Freshness) -> Markup {
         (Tone::Warm, t!(view, "Old: read {age} ago", "已过时：{age}前读取"))
     } else if freshness.has_gap {
         (Tone::Bad, t!(view, "A read has failed", "读取失败"))
+    } else if freshness.age <= Some(BEAT) {
+        (Tone::Good, t!(view, "Read just now", "刚刚读取"))
     } else {
         (Tone::Good, t!(view, "Read {age} ago", "{age}前读取"))
     };

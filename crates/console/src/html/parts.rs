@@ -75,13 +75,20 @@ pub(crate) fn notice(tone: Tone, title: &str, text: impl Render) -> Markup {
 
 /// Returns an error with its cause and its next step. The library has them only in English.
 pub(crate) fn explain(error: &Error) -> Markup {
+    html! {
+        (cause(error))
+        @if let Some(step) = error.next_step() { span lang="en" { " (" (quoted(line(step))) ")" } }
+    }
+}
+
+/// Like [`explain`], without the next step.
+pub(crate) fn cause(error: &Error) -> Markup {
     let causes = std::iter::successors(std::error::Error::source(error), |it| it.source());
     let cause = causes.last().map(ToString::to_string).filter(|it| !error.message().contains(it));
     html! {
         span lang="en" {
             (quoted(line(error.message())))
             @if let Some(cause) = cause { ": " (quoted(line(cause))) }
-            @if let Some(step) = error.next_step() { " (" (quoted(line(step))) ")" }
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::history::History;
 use crate::html::chart;
 use crate::html::command::Command;
 use crate::html::format::{Since, line, number, or_dash, quoted, rate, size, tally};
-use crate::html::parts::{Tone, badge, explain, notice, show, stat};
+use crate::html::parts::{Tone, badge, cause, notice, show, stat};
 use crate::html::table::{Row, cells, figure, table, text, word};
 use crate::section::Section;
 use crate::servers::Servers;
@@ -118,7 +118,7 @@ fn nodes_table(view: &View, cluster: &Cluster) -> Markup {
             of(|it| size(it.bytes)),
             of(|it| line(&it.version)),
             or_dash(node.address.as_ref().map(quoted)),
-            node.report.as_ref().err().map(explain).unwrap_or_default(),
+            node.report.as_ref().err().map(cause).unwrap_or_default(),
         ];
         Row::new(node.id, cells)
     };
@@ -131,7 +131,7 @@ fn nodes_table(view: &View, cluster: &Cluster) -> Markup {
         word("Recent lag", "近期落后"),
         figure("Size", "大小"),
         word("API", "API"),
-        text("Address", "地址"),
+        word("Address", "地址"),
         text("Problem", "问题"),
     ];
     table(view, columns, cluster.status.nodes.iter().map(row))

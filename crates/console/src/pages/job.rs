@@ -34,21 +34,18 @@ struct Failure {
     machine: String,
     attempts: u32,
     reason: String,
-    /// The last line that a command has written to its standard error.
-    complaint: String,
 }
 
 impl Failure {
     fn new(task: Finished<Value, Value>) -> Self {
         let output = task.output.unwrap_or_default();
-        let field = |name: &str| output.get(name).and_then(Value::as_str).unwrap_or_default();
+        let machine = output.get("machine").and_then(Value::as_str).unwrap_or_default();
         Self {
             number: task.index.saturating_add(1),
             input: line(words(&task.input).unwrap_or_else(|| task.input.to_string())),
-            machine: line(field("machine")),
+            machine: line(machine),
             attempts: task.attempts,
             reason: line(task.failure.unwrap_or_default()),
-            complaint: line(field("stderr").trim_end().lines().last().unwrap_or_default()),
         }
     }
 }
@@ -126,9 +123,7 @@ pub(super) async fn page(view: &View) -> Markup {
 
 fn failures_by_reason(view: &View, failures: &[Failure], total: u64) -> Markup {
     let is_sought = |it: &&Failure| {
-        [&it.input, &it.machine, &it.reason, &it.complaint]
-            .iter()
-            .any(|it| contains(it, view.search()))
+        [&it.input, &it.machine, &it.reason].iter().any(|it| contains(it, view.search()))
     };
     let found: Vec<_> = failures.iter().filter(is_sought).collect();
     let reasons = by_frequency(found.iter().map(|it| &it.reason));
@@ -136,13 +131,11 @@ fn failures_by_reason(view: &View, failures: &[Failure], total: u64) -> Markup {
         Row::new(reason, cells![quoted(reason), number(*count)])
     };
     let task = |it: &&Failure| {
-        let why = html! {
-            (quoted(&it.reason)) @if !it.complaint.is_empty() {
-                div.note { (quoted(&it.complaint)) }
-            }
-        };
         let machine = html! { @if !it.machine.is_empty() { (quoted(&it.machine)) } };
-        Row::new(it.number, cells![quoted(&it.input), it.number, why, machine, it.attempts])
+        Row::new(
+            it.number,
+            cells![quoted(&it.input), it.number, quoted(&it.reason), machine, it.attempts],
+        )
     };
     let columns = [
         text("Input", "输入"),

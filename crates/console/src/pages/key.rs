@@ -99,6 +99,7 @@ pub(super) async fn page(view: &View) -> Markup {
                 }
                 a.button href=(view.link_to("download", name)) { (t!(view, "Download", "下载")) }
                 (actions::button(view, Verb::DeleteKey, &[("name", name)]))
+                @if view.app.can_write && key.draft.is_none() { span.note { (not_editable(view)) } }
             }
         }
     };
@@ -126,15 +127,7 @@ pub(super) async fn edit_page(view: &View) -> Markup {
         Some(draft) => {
             html! { (expiry_warning(view, key)) (editor(view, name, key.revision, draft)) }
         }
-        None => notice(
-            Tone::Plain,
-            &t!(view, "Not editable here", "无法在此编辑"),
-            t!(
-                view,
-                "The value is binary, mixes line ends, or exceeds 64 KiB.",
-                "该值是二进制数据、混用了换行符，或超过 64 KiB。"
-            ),
-        ),
+        None => html! { p { (not_editable(view)) } },
     };
     show(view, &view.read_once(load(view.servers(), name)).await, content)
 }
@@ -151,6 +144,14 @@ pub(crate) async fn after_failure(view: &View, name: &str, revision: u64, draft:
         },
         _ => editor(view, name, revision, draft),
     }
+}
+
+fn not_editable(view: &View) -> String {
+    t!(
+        view,
+        "The editor would damage this value: it is binary, mixes line ends, or exceeds 64 KiB.",
+        "编辑器会损坏此值：它是二进制数据、混用了换行符，或超过 64 KiB。"
+    )
 }
 
 fn expiry_warning(view: &View, key: &Key) -> Markup {

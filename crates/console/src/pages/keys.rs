@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use althing::Page;
-use althing::kv::{ListedKey, is_reserved};
+use althing::kv::{ListedKey, is_reserved, reserved_prefix};
+use althing::{Error, Page};
 use maud::{Markup, html};
 
 use crate::html::command::Command;
@@ -13,10 +13,26 @@ use crate::section::Section;
 use crate::servers::Servers;
 use crate::view::View;
 
+/// Leaves out Althing's own keys unless they are sought. A week of sagas would bury all others.
+async fn load(
+    servers: Arc<Servers>,
+    mut page: Page,
+    _: Option<Arc<Vec<ListedKey>>>,
+) -> Result<Vec<ListedKey>, Error> {
+    let (kv, mut keys) = (servers.althing().await?.kv(), Vec::new());
+    let is_shown = |key: &str, page: &Page| page.prefix().contains("althing") || !is_reserved(key);
+    while keys.len() < page.limit() {
+        let found = kv.list_keys(&page).await?;
+        let last = found.get(page.limit() - 1).map(|it| it.key.clone());
+        keys.extend(found.into_iter().filter(|it| is_shown(&it.key, &page)));
+        let Some(last) = last else { break };
+        let past_reserved = reserved_prefix(&last).map(|it| format!("{it}{}", char::MAX));
+        page = page.after(past_reserved.unwrap_or_default().max(last));
+    }
+    Ok(keys)
+}
+
 pub(super) async fn page(view: &View) -> Markup {
-    let load = |servers: Arc<Servers>, page: Page, _| async move {
-        servers.althing().await?.kv().list_keys(&page).await
-    };
     let read = view.read(Section::KEYS, view.page(), load).await;
     let row = |listed: &ListedKey| {
         let notes = html! {

@@ -25,7 +25,7 @@ pub(super) const STAGES: [Stage; 4] = [Stage::Ready, Stage::Leased, Stage::Delay
 /// The number of messages that are grouped by reason, and that one bulk action covers.
 const MATCHES_MAX: usize = 1000;
 /// The number of messages that one search reads.
-const SEARCHED_MAX: usize = 10_000;
+const SEARCHED_MAX: usize = 4000;
 const REASONS_SHOWN: usize = 10;
 
 /// Which messages a page shows.
@@ -147,16 +147,16 @@ pub(super) async fn listing(view: &View, selection: Selection, can_peek: bool) -
             (number(items.len()), view.count(listing.searched, "message", "条消息"));
         let note = match listing.rest {
             _ if selection.sought.is_empty() && selection.stage != Stage::Dead => String::new(),
-            _ if listing.searched == 0 => String::new(),
+            None if selection.sought.is_empty() => String::new(),
             Some(_) => t!(
                 view,
-                "{found} of the next {searched}. More follow.",
-                "在接下来的 {searched}中有 {found} 条，后面还有更多。"
+                "This covers {searched}, of which {found} match. More follow.",
+                "此处涵盖 {searched}，其中 {found} 条符合条件，后面还有更多。"
             ),
             None => t!(
                 view,
-                "{found} of the remaining {searched}.",
-                "在剩余的 {searched}中有 {found} 条。"
+                "Searched {searched} to the end, and found {found}.",
+                "已搜索至末尾，{searched}中找到 {found} 条。"
             ),
         };
         html! {
@@ -164,6 +164,12 @@ pub(super) async fn listing(view: &View, selection: Selection, can_peek: bool) -
             @if items.is_empty() { div.empty { p { (t!(view, "No messages here", "这里没有消息")) } } }
             (items_table(view, &selection, &items[..items.len().min(ROWS)], can_peek))
             (parts::pager(view, &note, next))
+            @if listing.rest.is_some() && !selection.sought.is_empty() {
+                p.note { (t!(view,
+                    "This command looks for a whole ID among all of them:",
+                    "下面的命令会在全部消息中查找完整的 ID：")) }
+                (command(view, &selection.name, selection.stage, &selection.sought).show(view))
+            }
         }
     })
 }
@@ -258,6 +264,12 @@ fn buttons(view: &View, name: &GroupName, stage: Stage, id: &str, can_cancel: bo
     }
 }
 
+/// Returns the command that prints the message with this ID.
+fn command(view: &View, name: &GroupName, stage: Stage, id: &str) -> Command {
+    let verb = if stage == Stage::Dead { "dead" } else { "peek" };
+    Command::on_queue(view, verb, name).option("--id", id)
+}
+
 pub(super) fn stage_name(view: &View, stage: Stage) -> &'static str {
     match stage {
         Stage::Ready => view.language.pick("Ready", "就绪"),
@@ -271,14 +283,19 @@ pub(super) fn stage_name(view: &View, stage: Stage) -> &'static str {
 async fn find(view: &View, stage: Stage) -> Result<(GroupName, Peeked, bool), Error> {
     let name = group_name(&view.query)?;
     let queue = view.servers().althing().await?.queue(name.queue()).group(name.group());
-    let page = queue.peek_page(stage, view.query.find("after"), ROWS).await?;
-    let Some(peeked) =
-        page.into_iter().find(|it| it.message.id.as_deref() == view.query.find("id"))
-    else {
-        return Err(Error::new(ErrorKind::NotFound, "the message has moved on")
-            .with_hint("search its queue for its ID"));
-    };
-    Ok((name, peeked, queue.guarantees().await?.supports(Feature::Cancel)))
+    let (mut after, mut searched) = (view.query.find("after").map(str::to_owned), 0);
+    while searched < SEARCHED_MAX {
+        let page = queue.peek_page(stage, after.as_deref(), searched.max(ROWS)).await?;
+        let Some(last) = page.last() else { break };
+        (after, searched) = (Some(last.cursor.clone()), searched + page.len());
+        if let Some(it) =
+            page.into_iter().find(|it| it.message.id.as_deref() == view.query.find("id"))
+        {
+            return Ok((name, it, queue.guarantees().await?.supports(Feature::Cancel)));
+        }
+    }
+    let message = format!("it is not among the next {searched} {} messages", stage.name());
+    Err(Error::new(ErrorKind::NotFound, message).with_hint("search its queue for its ID"))
 }
 
 pub(super) async fn page_of_one(view: &View) -> Markup {
@@ -288,10 +305,6 @@ pub(super) async fn page_of_one(view: &View) -> Markup {
         let (message, id) = (&peeked.message, view.query.get("id"));
         let header =
             |(name, value): (&String, &String)| Row::new(name, cells![quoted(name), quoted(value)]);
-        let command = match stage {
-            Stage::Dead => Command::on_queue(view, "dead", name),
-            _ => Command::on_queue(view, "peek", name),
-        };
         html! {
             (parts::facts(&[
                 ("ID".to_owned(), quoted(id)),
@@ -312,7 +325,7 @@ pub(super) async fn page_of_one(view: &View) -> Markup {
                 message.headers.iter().map(header),
             ))
             (buttons(view, name, stage, id, *can_cancel))
-            (command.option("--id", id).footer(view))
+            (command(view, name, stage, id).footer(view))
         }
     };
     let back = ["name", "group", "stage"].map(|it| (it, view.query.get(it)));

@@ -36,9 +36,10 @@ pub(super) async fn page(view: &View) -> Markup {
     let mut findings: Vec<_> = failures.iter().map(|it| (it.0, &it.1)).chain(found).collect();
     findings.sort_by_key(|(_, it)| it.tone);
     let is_complete = !surveys.iter().any(|it| matches!(it.1, Err(Missing::Pending)));
+    let is_checked = surveys.iter().any(|it| it.1.is_ok());
     let (shown, pager) = page_by_position(view, &findings);
     html! {
-        (verdict(view, &findings, is_complete))
+        (verdict(view, &findings, is_complete, is_checked))
         div.overview {
             div {
                 @if findings.is_empty() {
@@ -75,7 +76,12 @@ fn failures(
     failures
 }
 
-fn verdict(view: &View, findings: &[(Section, &Finding)], is_complete: bool) -> Markup {
+fn verdict(
+    view: &View,
+    findings: &[(Section, &Finding)],
+    is_complete: bool,
+    is_checked: bool,
+) -> Markup {
     let urgent: Vec<_> =
         findings.iter().map(|it| it.1).filter(|it| it.tone < Tone::Plain).collect();
     let is_current = view.freshness.lock().old.is_empty();
@@ -83,6 +89,7 @@ fn verdict(view: &View, findings: &[(Section, &Finding)], is_complete: bool) -> 
     let (tone, text) = match &urgent[..] {
         [] if !is_current => (Tone::Warm, t!(view, "The state is unknown", "当前状态未知")),
         [] if !is_complete => (Tone::Plain, t!(view, "Checking…", "正在检查…")),
+        [] if !is_checked => (Tone::Warm, t!(view, "Nothing is checked", "没有可检查的内容")),
         [] => (Tone::Good, t!(view, "Nothing needs attention", "一切正常")),
         [only] => (only.tone, t!(view, "{count} needs attention", "{count}需要处理")),
         [first, ..] => (first.tone, t!(view, "{count} need attention", "{count}需要处理")),
@@ -109,7 +116,11 @@ fn finding(view: &View, section: Section, finding: &Finding) -> Markup {
                 div.what { @if !name.is_empty() { (named_link(link, name)) " " } (problem) }
                 @if let Some(why) = why { div.why { (quoted(why)) } }
                 @if let Some(command) = command {
-                    details { summary { (t!(view, "Command", "命令")) } (command.show(view)) }
+                    @let label = t!(view, "Show the command", "显示命令");
+                    details {
+                        summary.button title=(label) aria-label=(label) { ">_" }
+                        (command.show(view))
+                    }
                 }
             }
             span.since { (since.map(|it| Since::show(it, view)).unwrap_or_default()) }

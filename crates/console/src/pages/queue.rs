@@ -15,14 +15,15 @@ use crate::html::command::Command;
 use crate::html::format::{number, or_dash, quoted};
 use crate::html::parts::{self, Tone, notice, show, stat};
 use crate::section::Section;
-use crate::servers::Servers;
+use crate::servers::{Servers, parse_group};
 use crate::view::{Missing, View};
 
 /// Returns the group that a link or a form names, also as `QUEUE/GROUP`.
 pub(crate) fn group_name(fields: &Fields) -> Result<GroupName, Error> {
-    let name = fields.get("name").trim();
-    let (queue, group) = name.split_once('/').unwrap_or_else(|| (name, fields.get("group")));
-    GroupName::new(queue, if group.is_empty() { GroupName::DEFAULT } else { group })
+    match fields.get("group") {
+        "" => parse_group(fields.get("name")),
+        group => GroupName::new(fields.get("name"), group),
+    }
 }
 
 pub(super) async fn page(view: &View) -> Markup {
@@ -102,6 +103,8 @@ fn figures(view: &View, group: &Group) -> Markup {
 
 fn tools(view: &View, group: &Group, current: Option<Stage>) -> Markup {
     let (counts, fields) = (group.counts.last(), fields(&group.name));
+    // Beside a filtered list, "all" could be taken for the listed ones.
+    let is_filtered = !view.search().is_empty() || !view.query.get("reason").is_empty();
     let numbers = [counts.ready, counts.leased, counts.delayed, counts.dead];
     html! {
         div.tools {
@@ -114,7 +117,7 @@ fn tools(view: &View, group: &Group, current: Option<Stage>) -> Markup {
                 }
             }
             div.row {
-                @if counts.dead > 0 {
+                @if counts.dead > 0 && !is_filtered {
                     (actions::button(view, Verb::ReplayAll, &fields))
                     (actions::button(view, Verb::PurgeDead, &fields))
                 }

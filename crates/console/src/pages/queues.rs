@@ -101,16 +101,26 @@ async fn load(
     last: Option<Arc<Queues>>,
 ) -> Result<Queues, Error> {
     let (althing, last) = (servers.althing().await?, last.as_deref());
-    let mut names = althing.list_queues().await?;
+    let (mut names, is_listed) = match althing.list_queues().await {
+        // Without `--queue`, the overview would pass over a broker's queues in silence.
+        Err(error) if error.kind() == ErrorKind::Unsupported && has_queues(althing).await => {
+            if servers.queues.is_empty() {
+                let unlisted = Error::new(ErrorKind::Input, error.message());
+                return Err(unlisted.with_hint("start the console with --queue NAME for each"));
+            }
+            (servers.queues.clone(), false)
+        }
+        names => (names?, true),
+    };
     names.retain(|it| !is_job_queue(it.queue()) && contains(&title(it), &sought));
     let known: HashMap<_, _> =
         last.iter().flat_map(|it| &it.page).map(|it| (&it.name, it)).collect();
     let request = |name: &GroupName| {
         let group = Group::load(althing, name.clone(), known.get(name).copied());
-        async {
+        async move {
             match group.await {
                 // It was deleted after it was listed.
-                Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+                Err(error) if is_listed && error.kind() == ErrorKind::NotFound => Ok(None),
                 group => group.map(Some),
             }
         }
@@ -123,6 +133,10 @@ async fn load(
         total: names.len(),
         unfinished: History::extend(last.map(|it| &it.unfinished), unfinished),
     })
+}
+
+async fn has_queues(althing: &Althing) -> bool {
+    althing.queue(GroupName::DEFAULT).guarantees().await.is_ok()
 }
 
 pub(super) async fn page(view: &View) -> Markup {

@@ -1,11 +1,12 @@
 //! The sagas and TCC transactions, with the unfinished ones first.
 
 use std::collections::HashMap;
+use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use althing::services::{Coordinator, Status, Workflow};
-use althing::{Error, ErrorKind, Page};
+use althing::{Error, Page};
 use maud::{Markup, html};
 
 use super::finding::{Finding, Survey};
@@ -81,10 +82,8 @@ async fn read_one(
     revision: u64,
 ) -> Result<Option<Arc<Saga>>, Error> {
     match coordinator.status(&id).await {
-        // Like the coordinator, this skips a record that it cannot decode.
-        Err(error)
-            if error.kind() == ErrorKind::Server && error.message().ends_with("is invalid") =>
-        {
+        // One record that cannot be decoded must not hide the others.
+        Err(error) if error.source().is_some_and(|it| it.is::<serde_json::Error>()) => {
             let (kind, state, began, failure) =
                 ("–", "open", SystemTime::now(), Some(line(error.message())));
             Ok(Some(Arc::new(Saga { id, revision, kind, state, began, branches: (0, 0), failure })))

@@ -88,6 +88,32 @@ fn a_development_cluster_has_a_console() {
     let (listen, token) = url["http://".len()..].split_once("/?token=").expect("it has a token");
     let console = Console { process, listen: listen.to_owned(), token: token.to_owned(), url };
     console.wait_for("/", "3 of 3 up");
-    assert_eq!(console.post("verb=save-key&name=greeting&value=hello").status, 303);
-    assert_eq!(console.get("/download?name=greeting"), "hello");
+    assert_eq!(console.post("verb=save-key&name=greeting&value=hello").status, 405);
+}
+
+#[test]
+fn the_queues_of_rabbitmq_are_checked_once_they_are_named() {
+    let Some(rabbitmq) = servers::rabbitmq() else { return };
+    let engine = rabbitmq.url();
+    let unnamed = Console::start(&engine, &[]);
+    assert!(!unnamed.wait_for("/", "--queue NAME").contains("Nothing needs attention"));
+    run(&engine, "queue send mail hello");
+    run(&engine, "queue run mail --attempts 1 --wait 1s -- false");
+    Console::start(&engine, &["--queue", "mail"]).wait_for("/", "1 dead message");
+    Console::start(&engine, &["--queue", "mail,male"]).wait_for("/", "male/default does not exist");
+}
+
+#[tokio::test]
+async fn internal_keys_and_invalid_records_hide_nothing_else() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let engine = format!("sqlite:{}/a.db", folder.path().display());
+    let kv = althing_conformance::connect(&engine).await.kv();
+    let internal = (0..120).map(|it| format!("althing-transactions/{it}"));
+    for key in internal.chain(["a", "althing.x", "b"].map(str::to_owned)) {
+        kv.put(&key, "no JSON").await.expect("it is written");
+    }
+    let console = Console::start(&engine, &[]);
+    assert_eq!(console.wait_for("/keys", "name=b").matches("key?name=").count(), 3);
+    console.wait_for("/keys?q=althing-", "Next page");
+    console.wait_for("/sagas", "1 to 50 of 120");
 }
