@@ -32,9 +32,6 @@ use crate::cache::Cache;
 use crate::listener::Listener;
 use crate::servers::Servers;
 
-/// The `tracing` target of the log of actions.
-pub const ACTIONS_TARGET: &str = "althing_console";
-
 /// What a console shows, and who may see it.
 #[non_exhaustive]
 pub struct Settings {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use althing::ErrorKind;
 use althing::engine::Reach;
-use althing_console::{ACTIONS_TARGET, Console, Settings};
+use althing_console::{Console, Settings};
 use clap::Args;
 use serde_json::json;
 
@@ -69,7 +69,7 @@ pub(crate) async fn run(
     arguments: &ConsoleArguments,
 ) -> Result<Outcome, Failure> {
     let (format, mut stop) = (global.format(), Signals::listen()?);
-    init_logging(&format!("warn,{ACTIONS_TARGET}=info"));
+    init_logging("warn");
     let console = Console::bind(address(arguments), settings(global, arguments)?).await?;
     match console.connect().await {
         Ok(althing) if althing.guarantees().reach == Reach::Process => {

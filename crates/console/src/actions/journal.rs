@@ -7,11 +7,9 @@ use std::time::SystemTime;
 use althing::Error;
 use maud::{Markup, html};
 use parking_lot::Mutex;
-use tracing::info;
 
 use super::Verb;
 use super::perform::Action;
-use crate::ACTIONS_TARGET as TARGET;
 use crate::html::format::{line, quoted};
 use crate::html::parts::{Tone, badge, explain, notice};
 use crate::html::table::{Row, cells, table, text, word};
@@ -47,7 +45,8 @@ impl Journal {
         let error = result.as_ref().err().map(|it| line(it.to_string()));
         let (count, outcome) =
             (result.as_ref().ok(), error.as_ref().map_or("is done", |_| "has failed"));
-        info!(target: TARGET, action, name, ids, %from, count, error, "an action {outcome}");
+        // At this level, the usual filters keep it.
+        tracing::warn!(action, name, ids, %from, count, error, "an action {outcome}");
         let (id, time) = (format!("{:08x}", rand::random::<u32>()), SystemTime::now());
         let mut records = self.0.lock();
         records.truncate(RECORDS_MAX - 1);

@@ -112,14 +112,10 @@ async fn load(
     all.retain(|(it, _)| {
         contains(it.name(), &sought) && !(sought.is_empty() && is_reserved(it.name()))
     });
-    all.sort_by_key(|(it, count)| {
-        (
-            !may_be_stuck(it.kind(), *count),
-            it.kind() == Kind::ReadWriteLock && *count > 1,
-            *count == 1,
-        )
-    });
-    let contended = all.iter().filter(|(it, count)| may_be_stuck(it.kind(), *count)).count();
+    // Several members of a read-write lock are often all readers, so it comes after the locks.
+    let rank = |kind, count| (!may_be_stuck(kind, count), kind == Kind::ReadWriteLock, count == 1);
+    all.sort_by_key(|(it, count)| rank(it.kind(), *count));
+    let suspects = all.iter().filter(|(it, count)| may_be_stuck(it.kind(), *count)).count();
     let (total, last) = (all.len(), last.as_deref());
     let request = |(resource, _): (Resource, usize)| {
         let last = last.and_then(|it| it.page.iter().find(|it| it.resource == resource));
@@ -128,6 +124,9 @@ async fn load(
     let requests = all.into_iter().skip(offset).take(ROWS).map(request).collect();
     let mut page = cache::all(requests).await?;
     page.retain(|it| it.count > 0);
+    let is_cleared =
+        |it: &&Line| may_be_stuck(it.resource.kind(), it.count) && it.waiters() == Some(0);
+    let contended = suspects.saturating_sub(page.iter().filter(is_cleared).count());
     Ok(Locks {
         page,
         total,
