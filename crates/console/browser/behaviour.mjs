@@ -155,7 +155,10 @@ test("a search and its pages reach messages beyond the first rows", async () => 
   await site.feed("x\n".repeat(1100), "queue", "send", "long", "--lines");
   await send("long", "needle", "the last body");
   await go("queue", { name: "long" });
-  const ids = () => page.locator("tbody .name").allInnerTexts();
+  const ids = async () => {
+    await see(page, "tbody .name", "auto");
+    return page.locator("tbody .name").allInnerTexts();
+  };
   const first = await ids();
   await press("Next page");
   assert.equal(new Set([...first, ...(await ids())]).size, 100);
@@ -254,7 +257,10 @@ test("markup is text on every page, and no page has a secret", async () => {
     seen.add(site.link(route, { name: MARKUP, q: MARKUP }));
   // The browser's own parser reads each page that any link leads to.
   const read = async (link) => {
-    const html = await (await fetch(link)).text();
+    let html;
+    // With this pause, the page says that a read is still on its way.
+    do html = await (await fetch(link)).text();
+    while (html.includes('data-next-ms="300"'));
     const { body } = new DOMParser().parseFromString(html, "text/html");
     const links = [...body.querySelectorAll("a")].map((it) => it.href);
     return { html, text: body.textContent, links, isInjected: body.querySelector(".x") !== null };
@@ -274,6 +280,7 @@ if (Object.keys(NODES).length > 0) {
     await go("cluster");
     const leader = await row("Leader").locator(".name").innerText();
     await go("");
+    await see(page, ".findings li", "odd 1 dead message");
     process.kill(NODES[leader], "SIGKILL");
     await appears(context, `${leader} Does not respond`);
     process.kill(Object.entries(NODES).find(([name]) => name !== leader)[1], "SIGKILL");

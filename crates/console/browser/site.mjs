@@ -107,7 +107,21 @@ export class Site {
 
   /** Makes the ready messages of `queue` dead, each with its body as the reason. */
   async bury(queue) {
-    await this.run("queue", "run", queue, "--wait", "300ms", "--", "sh", "-c", "cat >&2; exit 65");
+    await until(`${queue} has no ready message`, async () => {
+      await this.run(
+        "queue",
+        "run",
+        queue,
+        "--wait",
+        "300ms",
+        "--",
+        "sh",
+        "-c",
+        "cat >&2; exit 65",
+      );
+      const [{ ready, paused }] = (await this.json("queue", "list", queue)).groups;
+      return ready === 0 || paused;
+    });
   }
 
   async submitSaga(id, ...paths) {
