@@ -113,7 +113,7 @@ impl Cluster {
     /// Asks every member at once, and gives each a second to respond.
     ///
     /// # Errors
-    /// No node lists the members.
+    /// No node lists the members, or reports its status. Some versions of etcd let only root ask.
     pub async fn status(&self) -> Result<Status, Error> {
         let endpoints = self.client.endpoints();
         let known = self.connections.lock().keys().chain(endpoints).cloned().collect();
@@ -134,7 +134,11 @@ impl Cluster {
             all.iter().filter(|it| endpoints.contains(&it.address) || others.contains(&it.address));
         *self.connections.lock() =
             kept.map(|it| (it.address.clone(), it.connection.clone())).collect();
-        Ok(Status::new(&list, &all))
+        let errors = all.iter().map(|it| it.status.as_ref().err()).collect::<Option<Vec<_>>>();
+        match errors.and_then(|it| it.into_iter().min_by_key(|it| it.is_transient())) {
+            Some(error) => Err(error.clone()),
+            None => Ok(Status::new(&list, &all)),
+        }
     }
 
     async fn ask(&self, addresses: BTreeSet<String>) -> Vec<Responses> {
