@@ -13,6 +13,7 @@ fn main() -> std::process::ExitCode {
         ("redis", servers::redis),
         ("zookeeper", servers::zookeeper),
         ("etcd", servers::etcd),
+        ("etcd_3_7", servers::etcd_3_7),
         ("althing_raft", || Some(servers::althing("raft"))),
         ("althing_paxos", || Some(servers::althing("paxos"))),
     ];

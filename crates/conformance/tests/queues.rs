@@ -25,6 +25,7 @@ fn main() -> ExitCode {
     ];
     if std::env::var_os("ALTHING_SOAK").is_some() {
         engines.extend(servers::VARIANTS);
+        engines.push(("etcd_3_7", servers::etcd_3_7));
         engines.push(("nats_cluster", servers::nats_current_cluster));
         engines.push(("nats_2_10_cluster", servers::nats_cluster));
         engines.push(("rabbitmq_cluster", servers::rabbitmq_cluster));

@@ -15,7 +15,7 @@ mod zookeeper;
 
 pub use althing_testbed::SmallDisk;
 pub use cluster::althing;
-pub use etcd::etcd;
+pub use etcd::{etcd, etcd_3_7};
 pub use kafka::{SecuredKafka, kafka, kafka_cluster};
 #[expect(deprecated, reason = "they are aliases for older tests")]
 pub use kafka::{kafka_mock, kafka_tansu};

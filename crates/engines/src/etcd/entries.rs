@@ -1,5 +1,6 @@
 //! Implements [`Entries`] with plain etcd keys, which other etcd clients can read and write.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use althing_engine_api::Error;
@@ -13,15 +14,16 @@ use async_trait::async_trait;
 use super::Etcd;
 use super::keys::{self, prefix_end, prefix_start};
 use super::leases::parse_lease_id;
-use super::store::{create_revision_is, delete, get_key_only, get_prefix, mod_revision_is, put};
+use super::store::{
+    create_revision_is, delete, get_key, get_prefix, keys_with_leases, mod_revision_is, put,
+};
 use super::wait_queues::PAGE_KEYS_MAX;
 
 #[async_trait]
 impl Entries for Etcd {
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
         let key = format!("{}{key}", self.prefix);
-        let range = RangeRequest { keys_only: false, ..get_key_only(&key) };
-        let range = self.store.range(range).await?;
+        let range = self.store.range(get_key(&key)).await?;
         Ok(range.kvs.first().and_then(|pair| self.to_entry(pair)))
     }
 
@@ -35,12 +37,11 @@ impl Entries for Etcd {
         let mut range = RangeRequest {
             key: format!("{}{}", self.prefix, page.first()).into_bytes().into(),
             limit: page.limit() as i64,
-            keys_only: true,
             ..get_prefix(&format!("{}{}", self.prefix, page.prefix()))
         };
         let mut listed = Vec::new();
         loop {
-            let found = self.store.range(range.clone()).await?;
+            let found = self.store.page_with_leases(range.clone()).await?;
             listed.extend(found.kvs.iter().filter_map(|pair| {
                 let Entry { key, revision, .. } = self.to_entry(pair)?;
                 Some(ListedKey { key, revision, expires: pair.lease != 0 })
@@ -72,7 +73,7 @@ impl Entries for Etcd {
             Some(value) => put(&key, value, lease),
             None => delete(&key),
         };
-        let before = Operation::RequestRange(get_key_only(&key));
+        let before = Operation::RequestRange(keys_with_leases(get_key(&key)));
         let written =
             self.store.transact(Retry::Never, condition, vec![before, change], Vec::new()).await?;
         if !written.succeeded {
@@ -95,11 +96,10 @@ impl Entries for Etcd {
             ..Default::default()
         };
         let subscription = self.store.watches.subscribe(&[watched]).await?;
-        let range =
-            self.store.range(RangeRequest { keys_only: true, ..get_prefix(&prefix) }).await?;
+        let range = self.store.range(keys_with_leases(get_prefix(&prefix))).await?;
         let now = range.kvs.iter().filter_map(|pair| self.to_entry(pair));
-        let now = now.map(|entry| (entry.key, entry.revision));
-        if !now.eq(known.iter().map(|entry| (entry.key.clone(), entry.revision))) {
+        let now: BTreeMap<_, _> = now.map(|entry| (entry.key, entry.revision)).collect();
+        if !now.into_iter().eq(known.iter().map(|entry| (entry.key.clone(), entry.revision))) {
             return Ok(());
         }
         let is_entry = |pair: &KeyValue| self.to_entry(pair).is_some();

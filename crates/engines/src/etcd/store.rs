@@ -68,6 +68,28 @@ impl Store {
         Ok(response)
     }
 
+    /// Returns the first keys of a range with their leases, up to its limit and in their order.
+    pub(super) async fn page_with_leases(
+        &self,
+        range: RangeRequest,
+    ) -> Result<RangeResponse, Error> {
+        // Sorting by value comes before the limit, so a first read finds the end of the page.
+        let mut rest = RangeRequest { keys_only: true, ..range };
+        loop {
+            let page = self.range(rest.clone()).await?;
+            let Some(last) = page.kvs.last() else { return Ok(page) };
+            let end: Vec<u8> = [&last.key[..], &[0]].concat();
+            let bounded = RangeRequest { limit: 0, range_end: end.clone().into(), ..rest.clone() };
+            let mut kvs = self.range(keys_with_leases(bounded)).await?.kvs;
+            if !kvs.is_empty() || !page.more {
+                kvs.sort_by(|one, other| one.key.cmp(&other.key));
+                return Ok(RangeResponse { kvs, ..page });
+            }
+            // All its keys were deleted between the two reads.
+            rest.key = end.into();
+        }
+    }
+
     /// Reads from one server's local state, which needs no quorum. Falls back to a linearizable
     /// read if that state is older than a revision already seen.
     pub(super) async fn range_local(&self, range: RangeRequest) -> Result<RangeResponse, Error> {
@@ -143,9 +165,17 @@ pub(super) fn get_key(key: &str) -> RangeRequest {
     RangeRequest { key: key.as_bytes().to_vec().into(), ..Default::default() }
 }
 
-/// Returns a request for one key, without its value.
+/// Returns a request for one key, without its value. See [`keys_with_leases`] for its lease.
 pub(super) fn get_key_only(key: &str) -> RangeRequest {
     RangeRequest { keys_only: true, ..get_key(key) }
+}
+
+/// Makes a request without a limit return keys with their leases, in any order and without values.
+///
+/// etcd 3.7 answers `keys_only` from an index that has no leases, unless it must sort by value.
+/// That is undocumented, so a read that decides who holds a lock takes the values instead.
+pub(super) fn keys_with_leases(range: RangeRequest) -> RangeRequest {
+    RangeRequest { keys_only: true, sort_target: SortTarget::Value.into(), ..range }
 }
 
 /// Returns a request for all keys that start with `prefix`.

@@ -63,11 +63,12 @@ impl ClaimKeys<'_> {
         sort_by_creation(SortOrder::Descend, self.page_request())
     }
 
-    /// Returns a request for as many keys as usually decide admission.
+    /// Returns a request for as many keys as usually decide admission. A member is known by its
+    /// lease, which etcd 3.7 leaves out with `keys_only`.
     fn page_request(&self) -> RangeRequest {
         let permits = self.claim.access.permits().map_or(0, NonZeroU32::get);
         let limit = i64::from(permits.saturating_add(EXTRA_FRONT_KEYS)).min(PAGE_KEYS_MAX);
-        RangeRequest { limit, keys_only: true, ..get_prefix(&self.queue.prefix) }
+        RangeRequest { limit, ..get_prefix(&self.queue.prefix) }
     }
 
     fn parse_page(&self, range: &RangeResponse) -> QueuePage {
@@ -105,7 +106,7 @@ impl Etcd {
         if front.is_complete {
             return Ok(None);
         }
-        let own = self.store.range(get_key_only(&claim_keys.key)).await?;
+        let own = self.store.range(get_key(&claim_keys.key)).await?;
         let own = own.kvs.first().and_then(|pair| claim_keys.queue.parse_member(pair));
         let Some(MemberMetadata { token, .. }) = own else { return Ok(None) };
         let ahead = self.blockers(claim_keys, token.number(), true, None).await?;
@@ -424,11 +425,10 @@ impl Etcd {
 
     /// Scans the prefix page by page, for a user who may not inspect the leases of other users.
     async fn resources_from_scan(&self) -> Result<Vec<Resource>, Error> {
-        let mut page =
-            RangeRequest { limit: PAGE_KEYS_MAX, keys_only: true, ..get_prefix(&self.prefix) };
+        let mut page = RangeRequest { limit: PAGE_KEYS_MAX, ..get_prefix(&self.prefix) };
         let mut resources = Vec::new();
         loop {
-            let found = self.store.range(page.clone()).await?;
+            let found = self.store.page_with_leases(page.clone()).await?;
             let resource = |pair: &KeyValue| keys::resource_of(&self.prefix, &pair.key, pair.lease);
             resources.extend(found.kvs.iter().filter_map(resource));
             let Some(last) = found.kvs.last().filter(|_| found.more) else { return Ok(resources) };

@@ -87,7 +87,7 @@ async fn use_other_primitives(althing: &Althing) {
 async fn etcd_and_althing_need_readwrite_on_the_prefix() {
     let Some(etcdctl) = servers::tool("etcdctl", "etcd-client") else { return };
     let ours = ["raft", "paxos"].into_iter().map(servers::althing);
-    for server in servers::etcd().into_iter().chain(ours) {
+    for server in servers::etcd().into_iter().chain(servers::etcd_3_7()).chain(ours) {
         // The user may not inspect this lease.
         let other = connect(&server.url()).await.lock("other");
         let _held = other.acquire().lease(10 * TEST_TIMEOUT).await.expect("the lock is free");
