@@ -44,9 +44,9 @@ impl EngineArguments {
         url.map(|it| format!(" --engine {}", shell_quote(&redact(it)))).unwrap_or_default()
     }
 
-    /// Returns the given URL without its secrets.
-    pub(crate) fn redacted_url(&self) -> Option<String> {
-        self.engine.as_deref().map(redact)
+    /// Returns the given URL without its passwords. Unlike a redacted one, it still works.
+    pub(crate) fn url_without_passwords(&self) -> Option<String> {
+        self.engine.as_deref().map(without_passwords)
     }
 
     /// Returns the URL of the engine, or of the cluster. May prompt for a password.
@@ -106,6 +106,29 @@ impl EngineArguments {
             None => Target::Cluster(global.client()?),
         })
     }
+}
+
+/// Takes a URL that parses, so that its password has no `?`.
+fn without_passwords(url: &str) -> String {
+    let (location, query) = url.trim().split_once('?').unwrap_or_else(|| (url.trim(), ""));
+    let mut plain = match location
+        .split_once("://")
+        .and_then(|(it, rest)| Some((it, rest.rsplit_once('@')?)))
+    {
+        Some((scheme, (login, rest))) => match login.split(':').next().unwrap_or_default() {
+            "" => format!("{scheme}://{rest}"),
+            user => format!("{scheme}://{user}@{rest}"),
+        },
+        None => location.to_owned(),
+    };
+    let is_public = |pair: &&str| {
+        let pair = percent_encoding::percent_decode_str(pair).decode_utf8_lossy();
+        !pair.is_empty() && redact(&pair) == pair
+    };
+    for (index, pair) in query.split('&').filter(is_public).enumerate() {
+        plain.extend([if index == 0 { "?" } else { "&" }, pair]);
+    }
+    plain
 }
 
 /// The pause between two connection attempts.
@@ -198,5 +221,17 @@ impl From<Error> for Failure {
             Some(step) => failure.hint(step.split_once(":\n").map_or(step, |it| it.0)),
             None => failure,
         }
+    }
+}
+
+#[test]
+fn a_url_loses_only_its_passwords() {
+    for (url, plain) in [
+        ("mysql://app:a:b@c@db/app?prefix=x", "mysql://app@db/app?prefix=x"),
+        ("redis://:a@db?sentinel_password=b&replicas=1", "redis://db?replicas=1"),
+        ("postgres://db/app?pass%77ord=a", "postgres://db/app"),
+        ("sqlite:a@b.db", "sqlite:a@b.db"),
+    ] {
+        assert_eq!(without_passwords(url), plain);
     }
 }

@@ -59,6 +59,10 @@ impl Servers {
         self.althing.get_or_try_init(|| Althing::connect_with(self.url.clone()).boxed()).await
     }
 
+    pub(crate) fn has_password(&self) -> bool {
+        self.url.password().is_some() || self.url.clone().take("password").is_some()
+    }
+
     pub(crate) fn connected(&self) -> Option<&Althing> {
         self.althing.get()
     }

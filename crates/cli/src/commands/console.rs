@@ -116,7 +116,7 @@ fn settings(global: &GlobalArguments, arguments: &ConsoleArguments) -> Result<Se
         read(path).map_err(failed)
     };
     let mut settings = Settings::new(arguments.engine.url(global)?);
-    settings.engine_option = arguments.engine.redacted_url();
+    settings.engine_option = arguments.engine.url_without_passwords();
     settings.outbox = arguments.outbox.clone().filter(|it| !it.trim().is_empty());
     settings.databases = databases::parse(&arguments.database)?;
     settings.queues.clone_from(&arguments.queue);

@@ -131,7 +131,12 @@ impl Command {
     pub(crate) fn footer(&self, view: &View) -> Markup {
         html! {
             section.same {
-                h2 { (t!(view, "The same in a terminal", "在终端中执行")) }
+                h2 {
+                    (t!(view, "The same in a terminal", "在终端中执行"))
+                    @if view.servers().has_password() {
+                        (t!(view, " (add the password)", "（请补上密码）"))
+                    }
+                }
                 (self.show(view))
             }
         }
