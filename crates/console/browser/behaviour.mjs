@@ -162,9 +162,12 @@ test("a search and its pages reach messages beyond the first rows", async () => 
   const first = await ids();
   await press("Next page");
   assert.equal(new Set([...first, ...(await ids())]).size, 100);
+  const second = await ids();
+  await confirm("Cancel", "Cancel this message?", { within: row(second[0]) });
+  await until("the place is kept", async () => (await ids())[0] === second[1]);
   await page.fill("[name=q]", "NEEDLE");
   await press("Search");
-  await see(page, ".pager", "1,101 messages");
+  await see(page, ".pager", "1,100 messages");
   await page.click("tbody .name");
   await see(page, "pre", "the last body");
   await go("message", { name: "long", stage: "ready", id: "needle" });
@@ -207,10 +210,14 @@ test("a job is retried, cancelled and deleted", async () => {
   await go("job", { name: "crunch" });
   await confirm("Retry", "Retry 2 failed tasks?");
   assert.deepEqual([(await job()).failed, (await job()).open], [0, 2]);
+  await site.run("run", "later", "--detach", "--after", "crunch", "--", "true", ":::", "1");
+  await see(page, ".badge", "No worker");
   await confirm("Cancel the job", "with 2 unfinished tasks?");
   assert.equal((await job()).phase, "cancelled");
   await confirm("Delete the job", "with 1 result", { typed: "crunch" });
   assert.equal(await job(), undefined);
+  await go("");
+  await see(page, ".findings li", "later Waits for crunch");
 });
 
 test("refused rows are retried, and a saga is cancelled and forgotten", async () => {
@@ -228,7 +235,17 @@ test("refused rows are retried, and a saga is cancelled and forgotten", async ()
   assert.equal(await site.run("txn", "list"), "");
 });
 
-test("markup is text on every page, and no page has a secret", async () => {
+test("a saga says if its undoing is what fails", async () => {
+  const down = `http://127.0.0.1:${site.service.address().port}/down`;
+  await site.feed(JSON.stringify({ steps: [{ do: down, undo: down }] }), "txn", "submit", "stuck");
+  await go("saga", { name: "stuck" });
+  await see(page, "td", "Do: HTTP status 503");
+  await confirm("Cancel and undo", "Cancel this transaction?");
+  await see(page, "td", "Undo: HTTP status 503");
+  assert.doesNotMatch(await page.innerText("main"), /Retrying|Cancel and undo/);
+});
+
+test("every page keeps markup as text, hides secrets, and has valid commands", async () => {
   const quoted = `'${MARKUP.replace("'", "''")}'`;
   await site.sql(
     `INSERT INTO althing_outbox (queue, body, refusal) VALUES (${quoted}, '', ${quoted})`,
@@ -244,6 +261,7 @@ test("markup is text on every page, and no page has a secret", async () => {
   await site.bury("odd");
   const failing = ["sh", "-c", 'echo "$0" >&2; exit 1', ":::", MARKUP];
   await assert.rejects(site.run("run", "odd", "--machine", MARKUP, "--", ...failing));
+  await site.run("run", "idle", "--detach", "--", "true", ":::", "1");
   await site.submitSaga("odd", `${MARKUP}?token=hunter2`);
   await go("edit");
   await page.fill("[name=name]", MARKUP);
@@ -251,8 +269,10 @@ test("markup is text on every page, and no page has a secret", async () => {
   await press("Save");
   await go("shares");
   await see(page, "tbody", "Served");
+  await go("");
+  await see(page, ".findings li", "no worker runs one");
 
-  const [seen, withMarkup] = [new Set([site.link("")]), new Set()];
+  const [seen, withMarkup, commands] = [new Set([site.link("")]), new Set(), new Set()];
   for (const route of ["keys", "lock", "nothing"])
     seen.add(site.link(route, { name: MARKUP, q: MARKUP }));
   // The browser's own parser reads each page that any link leads to.
@@ -263,14 +283,25 @@ test("markup is text on every page, and no page has a secret", async () => {
     while (html.includes('data-next-ms="300"'));
     const { body } = new DOMParser().parseFromString(html, "text/html");
     const links = [...body.querySelectorAll("a")].map((it) => it.href);
-    return { html, text: body.textContent, links, isInjected: body.querySelector(".x") !== null };
+    const shown = [...body.querySelectorAll(".command code")].map((it) => it.textContent);
+    return {
+      html,
+      text: body.textContent,
+      links,
+      shown,
+      isInjected: body.querySelector(".x") !== null,
+    };
   };
   for (const link of seen) {
-    const { html, text, links, isInjected } = await page.evaluate(read, link);
+    const { html, text, links, shown, isInjected } = await page.evaluate(read, link);
     assert.ok(!isInjected && !/hunter2|[0-9a-f]{64} [0-9a-f]{64}/.test(html), link);
+    for (const command of shown) if (command.startsWith("althing")) commands.add(command);
     if (text.includes(MARKUP)) withMarkup.add(new URL(link).pathname.slice(1));
     for (const next of links) if (!/#|lang=|theme=|download|=long/.test(next)) seen.add(next);
   }
+  // An unknown option or argument would be reported before `--help`.
+  for (const command of commands)
+    site.shell(command.replace(/ --engine | --endpoints | --from | --database /, " --help$&"));
   const routes = " confirm edit in-doubt job key keys lock locks message outbox queue saga shares";
   assert.deepEqual([...withMarkup].sort(), routes.split(" "));
 });

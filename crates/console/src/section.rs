@@ -64,6 +64,11 @@ impl Section {
         Self { route, english, chinese, icon }
     }
 
+    /// Joins the titles of several.
+    pub(crate) fn list(sections: &[Self], language: Language) -> String {
+        Vec::from_iter(sections.iter().map(|it| it.title(language))).join(language.pick(", ", "、"))
+    }
+
     pub(crate) const fn title(self, language: Language) -> &'static str {
         language.pick(self.english, self.chinese)
     }

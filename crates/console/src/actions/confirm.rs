@@ -60,6 +60,7 @@ fn form(view: &View, action: &Action, question: &Question) -> Markup {
                 ("group", action.fields.get("group")),
                 ("expected", &expected),
             ]))
+            (hidden(&action.place()))
             @for id in &question.ids { (hidden(&[("id", id)])) }
             h2 { (question.question) }
             @if let Some(reason) = &question.reason {

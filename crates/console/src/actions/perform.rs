@@ -12,6 +12,7 @@ use super::Verb;
 use crate::cache::in_time;
 use crate::fields::Fields;
 use crate::pages::key::{Draft, refuse_reserved};
+use crate::pages::messages::PLACE;
 use crate::pages::queue::group_name;
 use crate::pages::require;
 use crate::section::Section;
@@ -74,10 +75,14 @@ impl Action {
             Section::SAGAS => "saga",
             _ => "key",
         };
-        view.link(
-            route,
-            &[("name", self.name()), ("group", self.fields.get("group")), ("done", done)],
-        )
+        let target = [("name", self.name()), ("group", self.fields.get("group")), ("done", done)];
+        view.link(route, &[&target[..], &self.place()].concat())
+    }
+
+    /// Returns where in a list of messages the viewer was, if the action leaves the rest of it.
+    pub(super) fn place(&self) -> Vec<(&str, &str)> {
+        let is_single = matches!(self.verb, Verb::Replay | Verb::Cancel);
+        PLACE.into_iter().filter(|_| is_single).map(|it| (it, self.fields.get(it))).collect()
     }
 
     /// Returns the number of things that it has changed.

@@ -141,8 +141,7 @@ fn liveness(view: &View, freshness: &Freshness) -> Markup {
 }
 
 fn notices(view: &View, freshness: &Freshness) -> Markup {
-    let old: Vec<_> = freshness.old.iter().map(|it| it.title(view.language)).collect();
-    let old = old.join(view.language.pick(", ", "、"));
+    let old = Section::list(&freshness.old, view.language);
     let why = freshness.error.as_ref().map_or_else(
         || html! { (t!(view, "The server has not responded yet.", "服务器尚未响应。")) },
         explain,

@@ -70,10 +70,6 @@ fn command(view: &View, start: Command) -> Command {
     view.servers().databases.iter().fold(start, add)
 }
 
-fn sweep(view: &View) -> Command {
-    command(view, Command::plain("txn sweep").option("--log", "LOG"))
-}
-
 pub(super) async fn page(view: &View) -> Markup {
     if view.servers().databases.is_empty() {
         view.hold_still();
@@ -126,9 +122,11 @@ pub(super) async fn page(view: &View) -> Markup {
         }
         p.note { (t!(view,
             "There is no button here, because resolving one branch by hand can break atomicity. \
-             This command resolves Althing's transactions from their decision log:",
-            "这里没有按钮，因为手动了结单个分支可能破坏原子性。下面的命令依据决策日志了结 Althing 的事务：")) }
-        (sweep(view).show(view))
+             This command resolves Althing's transactions from their decision log, \
+             if you replace LOG by the URL that the application uses:",
+            "这里没有按钮，因为手动了结单个分支可能破坏原子性。下面的命令依据决策日志了结 Althing 的事务，\
+             请把 LOG 换成应用所用的 URL：")) }
+        (command(view, Command::plain("txn sweep --log LOG")).show(view))
         (command(view, Command::plain("txn orphans")).footer(view))
     }
 }
@@ -157,7 +155,11 @@ pub(super) async fn survey(view: &View) -> Result<Survey, Missing> {
                     let count = view.count(overdue, "prepared transaction", "个已准备的事务");
                     let stuck = finding(t!(view, "{count} holding locks", "{count}仍持有锁"))
                         .why(line(oldest.prepared.name()));
-                    findings.push(stuck.since(Some(oldest.since())).command(sweep(view)));
+                    findings.push(
+                        stuck
+                            .since(Some(oldest.since()))
+                            .command(command(view, Command::plain("txn orphans"))),
+                    );
                 }
             }
         }

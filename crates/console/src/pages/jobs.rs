@@ -34,6 +34,16 @@ pub(super) struct Job {
     progress: History<(u64, u64)>,
     /// Why its first failed task has failed.
     first_failure: Option<String>,
+    predecessor: Predecessor,
+}
+
+/// The state of the job that must succeed first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Predecessor {
+    NoneOrSucceeded,
+    Running,
+    /// It has stopped without success, or does not exist.
+    Stuck,
 }
 
 impl Job {
@@ -54,11 +64,20 @@ impl Job {
             }
             None => None,
         };
+        let predecessor = match status.after.as_ref().filter(|_| !status.phase.has_stopped()) {
+            Some(name) => match althing.jobs::<Value, Value>(name).status().await? {
+                Some(it) if it.has_succeeded() => Predecessor::NoneOrSucceeded,
+                Some(it) if !it.phase.has_stopped() => Predecessor::Running,
+                _ => Predecessor::Stuck,
+            },
+            None => Predecessor::NoneOrSucceeded,
+        };
         let sample = (status.done + status.failed, status.running);
         Ok(Some(Self {
             progress: History::extend(last.map(|it| &it.progress), sample),
             status,
             first_failure,
+            predecessor,
         }))
     }
 
@@ -96,6 +115,13 @@ impl Job {
 
     pub(super) fn phase(&self, view: &View) -> Markup {
         match self.status.phase {
+            _ if self.predecessor == Predecessor::Stuck => {
+                badge(Tone::Bad, t!(view, "Blocked", "受阻"))
+            }
+            _ if self.predecessor == Predecessor::Running => {
+                badge(Tone::Plain, t!(view, "Waiting", "等待中"))
+            }
+            _ if self.stall().is_some() => badge(Tone::Warm, t!(view, "No worker", "没有工作进程")),
             Phase::Submitting => badge(Tone::Active, t!(view, "Submitting", "提交中")),
             Phase::Finished if self.status.has_succeeded() => {
                 badge(Tone::Good, t!(view, "Succeeded", "成功"))
@@ -110,7 +136,9 @@ impl Job {
     /// Returns for how long no task has run although some are open.
     fn stall(&self) -> Option<Duration> {
         let (status, finished) = (&self.status, self.progress.last().0);
-        let can_run = status.open > 0 && !status.phase.has_stopped() && status.after.is_none();
+        let can_run = status.open > 0
+            && !status.phase.has_stopped()
+            && self.predecessor == Predecessor::NoneOrSucceeded;
         self.progress.has_held_for(|it| *it == (finished, 0)).filter(|it| can_run && *it >= STALL)
     }
 }
@@ -248,11 +276,19 @@ pub(super) async fn survey(view: &View) -> Result<Survey, Missing> {
                 "jobs results",
             ));
         }
+        if let Some(after) = status.after.as_ref().filter(|_| job.predecessor == Predecessor::Stuck)
+        {
+            let problem =
+                t!(view, "Waits for {after}, which has not succeeded", "在等待未能成功的 {after}");
+            findings.push(finding(Tone::Bad, problem, "jobs cancel"));
+        }
         if let Some(stall) = job.stall() {
             let open = view.count(status.open, "open task", "个任务待处理");
             let problem =
                 t!(view, "{open}, and no worker runs one", "{open}，但没有工作进程在执行");
-            findings.push(finding(Tone::Warm, problem, "work").since(Some(Since::AtLeast(stall))));
+            findings.push(
+                finding(Tone::Warm, problem, "work --only").since(Some(Since::AtLeast(stall))),
+            );
         }
     }
     if jobs.len() > SURVEYED_MAX {

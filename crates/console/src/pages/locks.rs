@@ -66,7 +66,9 @@ impl Line {
         let place = |(position, Member { token, payload, age, .. }): (usize, Member)| {
             let exact = age.and_then(|age| now.checked_sub(age));
             let joined = exact.or_else(|| seen.get(&token).copied()).unwrap_or(now);
-            Place { position, token, owner: line(payload), joined, is_exact: exact.is_some() }
+            // etcd's own clients publish no name.
+            let owner = if payload.is_empty() { "–".to_owned() } else { line(payload) };
+            Place { position, token, owner, joined, is_exact: exact.is_some() }
         };
         let members =
             members.into_iter().enumerate().filter(|it| it.0 < kept || Some(it.0) == holders);

@@ -22,6 +22,8 @@ use crate::servers::Servers;
 use crate::view::{ROWS, View, contains};
 
 pub(super) const STAGES: [Stage; 4] = [Stage::Ready, Stage::Leased, Stage::Delayed, Stage::Dead];
+/// The fields of a queue's page that say which messages it shows.
+pub(crate) const PLACE: [&str; 4] = ["stage", "after", "q", "reason"];
 /// The number of messages that are grouped by reason, and that one bulk action covers.
 const MATCHES_MAX: usize = 1000;
 /// The number of messages that one search reads.
@@ -251,14 +253,16 @@ fn items_table(view: &View, selection: &Selection, items: &[&Item], can_cancel: 
 }
 
 fn buttons(view: &View, name: &GroupName, stage: Stage, id: &str, can_cancel: bool) -> Markup {
-    let [name, group] = fields(name);
+    let place =
+        PLACE.into_iter().filter(|_| view.route == "queue").map(|it| (it, view.query.get(it)));
+    let fields: Vec<_> = fields(name).into_iter().chain([("id", id)]).chain(place).collect();
     html! {
         @if view.app.can_write && !id.is_empty() {
             div.row {
                 @if stage == Stage::Dead {
-                    (actions::button(view, Verb::Replay, &[name, group, ("id", id)]))
+                    (actions::button(view, Verb::Replay, &fields))
                 }
-                @if can_cancel { (actions::button(view, Verb::Cancel, &[name, group, ("id", id)])) }
+                @if can_cancel { (actions::button(view, Verb::Cancel, &fields)) }
             }
         }
     }

@@ -1,6 +1,7 @@
 //! What needs a person, from all sections.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use althing::ErrorKind;
 use futures_util::FutureExt as _;
@@ -63,17 +64,21 @@ fn failures(
     view: &View,
     surveys: &[(Section, Result<Survey, Missing>)],
 ) -> Vec<(Section, Finding)> {
-    let mut failures: Vec<(Section, Finding)> = Vec::new();
+    let mut by_error = BTreeMap::<_, Vec<Section>>::new();
     for (section, survey) in surveys {
-        let Err(Missing::Failed(error)) = survey else { continue };
-        let why = Some(line(error.to_string()));
-        if error.kind() != ErrorKind::Unsupported && failures.iter().all(|it| it.1.why != why) {
-            let (link, problem) =
-                (view.link(section.route, &[]), t!(view, "Cannot be read", "无法读取"));
-            failures.push((*section, Finding::new(Tone::Bad, &link, "", problem).why(why)));
+        if let Err(Missing::Failed(error)) = survey
+            && error.kind() != ErrorKind::Unsupported
+        {
+            by_error.entry(line(error.to_string())).or_default().push(*section);
         }
     }
-    failures
+    let finding = |(why, sections): (String, Vec<Section>)| {
+        let (link, names) =
+            (view.link(sections[0].route, &[]), Section::list(&sections, view.language));
+        let problem = t!(view, "Cannot be read: {names}", "无法读取：{names}");
+        (sections[0], Finding::new(Tone::Bad, &link, "", problem).why(why))
+    };
+    by_error.into_iter().map(finding).collect()
 }
 
 fn verdict(

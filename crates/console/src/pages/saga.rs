@@ -6,7 +6,7 @@ use althing::Error;
 use maud::{Markup, html};
 
 use super::require;
-use super::sagas::Saga;
+use super::sagas::{Saga, describe};
 use crate::actions::{self, Verb};
 use crate::html::command::Command;
 use crate::html::format::{line, quoted};
@@ -31,12 +31,7 @@ async fn load(
     let status = require(servers.coordinator().await?.status(&id).await?, "transaction")?;
     let step = |(number, (state, url))| {
         let call = status.transaction.trouble.iter().find(|it| it.branch == number);
-        Step {
-            number,
-            state,
-            service: line(without_secrets(url)),
-            error: call.map(|it| line(&it.error)),
-        }
+        Step { number, state, service: line(without_secrets(url)), error: call.map(describe) }
     };
     let steps = status.transaction.work.branch_states().into_iter().enumerate().map(step).collect();
     Ok((Saga::new(&status, 0), steps))
@@ -86,11 +81,11 @@ pub(super) async fn page(view: &View) -> Markup {
             (table(view, columns, shown.iter().map(row)))
             (pager)
             div.row {
-                (actions::button(
-                    view,
-                    if saga.is_finished() { Verb::ForgetSaga } else { Verb::CancelSaga },
-                    &[("name", id)],
-                ))
+                @if saga.is_finished() {
+                    (actions::button(view, Verb::ForgetSaga, &[("name", id)]))
+                } @else if !saga.is_decided {
+                    (actions::button(view, Verb::CancelSaga, &[("name", id)]))
+                }
             }
         }
     };

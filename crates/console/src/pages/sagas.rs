@@ -5,7 +5,7 @@ use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use althing::services::{Coordinator, Status, Workflow};
+use althing::services::{Coordinator, FailingCall, Status, Workflow};
 use althing::{Error, Page};
 use maud::{Markup, html};
 
@@ -42,6 +42,8 @@ pub(super) struct Saga {
     /// The number of branches that have responded, and of all.
     branches: (u64, u64),
     failure: Option<String>,
+    /// Whether it is being undone or confirmed, which cancelling does not change.
+    pub(super) is_decided: bool,
 }
 
 impl Saga {
@@ -57,7 +59,13 @@ impl Saga {
                 states.iter().filter(|it| it.0 != "open").count() as u64,
                 states.len() as u64,
             ),
-            failure: transaction.trouble.first().map(|it| line(&it.error)),
+            failure: transaction.trouble.first().map(describe),
+            is_decided: match &transaction.work {
+                Workflow::Saga { is_cancelled, answers, .. } => {
+                    *is_cancelled || answers.iter().any(|it| it.2)
+                }
+                Workflow::Tcc { is_confirmed, .. } => is_confirmed.is_some(),
+            },
         }
     }
 
@@ -69,11 +77,20 @@ impl Saga {
         match self.state {
             "done" => badge(Tone::Good, t!(view, "Done", "已完成")),
             "undone" => badge(Tone::Plain, t!(view, "Undone", "已撤销")),
+            _ if self.is_decided && self.kind == "Saga" => badge(
+                if self.failure.is_some() { Tone::Bad } else { Tone::Active },
+                t!(view, "Undoing", "撤销中"),
+            ),
             _ if self.failure.is_some() => badge(Tone::Bad, t!(view, "Retrying", "重试中")),
             "open" => badge(Tone::Active, t!(view, "Open", "未决定")),
             _ => badge(Tone::Active, t!(view, "Running", "进行中")),
         }
     }
+}
+
+/// Names the operation too, because a step and its undoing can fail alike.
+pub(super) fn describe(call: &FailingCall) -> String {
+    line(format!("{:?}: {}", call.operation, call.error))
 }
 
 async fn read_one(
@@ -86,7 +103,16 @@ async fn read_one(
         Err(error) if error.source().is_some_and(|it| it.is::<serde_json::Error>()) => {
             let (kind, state, began, failure) =
                 ("–", "open", SystemTime::now(), Some(line(error.message())));
-            Ok(Some(Arc::new(Saga { id, revision, kind, state, began, branches: (0, 0), failure })))
+            Ok(Some(Arc::new(Saga {
+                id,
+                revision,
+                kind,
+                state,
+                began,
+                branches: (0, 0),
+                failure,
+                is_decided: true,
+            })))
         }
         status => Ok(status?.map(|it| Arc::new(Saga::new(&it, revision)))),
     }
