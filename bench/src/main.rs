@@ -10,6 +10,7 @@
 //! More subcommands each need the Cargo feature of the same name:
 //! - `ring` compares Althing's ring with other consistent-hashing crates.
 //! - `locks` compares its locks with the usual ones on each engine.
+//! - `console` times the console's pages on a full engine.
 //! - `jobs` measures the speed-up, survival, growth and cost of jobs.
 //! - `queues` compares its queues with each engine's bare client. So do `delivery` and `topic`,
 //!   and `queue-peers` compares them with other libraries.
@@ -17,6 +18,8 @@
 
 mod cluster;
 mod compare;
+#[cfg(feature = "console")]
+mod console;
 mod figures;
 #[cfg(feature = "jobs")]
 mod jobs;
@@ -99,6 +102,12 @@ Example: cargo run --release -p althing-bench --features queues -- topic --parti
     #[command(after_help = "\
 Example: cargo run --release -p althing-bench --features queues -- queue-peers")]
     QueuePeers(queues::peers::Options),
+    /// Time the console's pages with a million keys, a million messages and 1,000 locks
+    #[cfg(feature = "console")]
+    #[command(after_help = "\
+Build both first: cargo build --release -p althing-cli -p althing-bench --features console
+Example: target/release/althing-bench console --engines redis --size 100000")]
+    Console(console::Options),
     /// Measure jobs: speed-up, survival, growth and cost
     #[cfg(feature = "jobs")]
     #[command(after_help = "\
@@ -196,6 +205,8 @@ fn main() -> ExitCode {
         Benchmark::Topic(options) => queues::topic::run(&options),
         #[cfg(feature = "queues")]
         Benchmark::QueuePeers(options) => queues::peers::run(&options),
+        #[cfg(feature = "console")]
+        Benchmark::Console(options) => console::run(&options),
         #[cfg(feature = "jobs")]
         Benchmark::Jobs(options) => jobs::run(&options),
         #[cfg(feature = "jobs")]
