@@ -160,7 +160,8 @@ test("every page is accessible, and fits on its screen", async (context) => {
       );
       if (FOLDER)
         await page.screenshot({ path: join(FOLDER, `${name}.${screen}.png`), fullPage: true });
-      assert.ok(await page.evaluate("document.documentElement.scrollWidth <= innerWidth"), name);
+      const widest = "Math.max(document.documentElement.scrollWidth, sidebar.scrollWidth)";
+      assert.ok(await page.evaluate(`${widest} <= innerWidth`), name);
       await page.evaluate(tool("axe-core").source);
       const { violations } = await page.evaluate("axe.run({ preload: false })");
       const faults = violations.map((it) => `${it.id}: ${it.nodes[0].html}`);

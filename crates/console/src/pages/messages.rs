@@ -16,7 +16,7 @@ use crate::fields::Fields;
 use crate::html::command::Command;
 use crate::html::format::{Body, digest, line, number, or_dash, quoted, size};
 use crate::html::parts::{self, Tone, badge, named_link, show};
-use crate::html::table::{BUTTONS, Row, cells, figure, table, text, word};
+use crate::html::table::{BUTTONS, Row, cells, figure, table, text};
 use crate::section::Section;
 use crate::servers::Servers;
 use crate::view::{ROWS, View, contains};
@@ -325,7 +325,7 @@ pub(super) async fn page_of_one(view: &View) -> Markup {
             (Body::new(&message.body).show(view))
             (table(
                 view,
-                [word("Header", "消息头"), text("Value", "值")],
+                [text("Header", "消息头"), text("Value", "值")],
                 message.headers.iter().map(header),
             ))
             (buttons(view, name, stage, id, *can_cancel))
