@@ -91,10 +91,12 @@ fn a_development_cluster_has_a_console() {
     assert_eq!(console.post("verb=save-key&name=greeting&value=hello").status, 405);
 }
 
-#[test]
-fn the_queues_of_rabbitmq_are_checked_once_they_are_named() {
+#[tokio::test]
+async fn the_queues_of_rabbitmq_are_checked_once_they_are_named() {
     let Some(rabbitmq) = servers::rabbitmq() else { return };
     let engine = rabbitmq.url();
+    // A broker that is starting can refuse the login, which would end the console.
+    althing_conformance::connect(&engine).await.close().await;
     let unnamed = Console::start(&engine, &[]);
     assert!(!unnamed.wait_for("/", "--queue NAME").contains("Nothing needs attention"));
     run(&engine, "queue send mail hello");
