@@ -55,7 +55,8 @@ impl Job {
         let job = althing.jobs::<Value, Value>(&name);
         let Some(mut status) = job.status().await? else { return Ok(None) };
         (status.description, status.parameters) = (Value::Null, Value::Null);
-        let last = last.filter(|it| it.status.id == status.id);
+        // While nobody looked, the tasks may have been retried and failed for another reason.
+        let last = last.filter(|it| it.status.id == status.id && it.progress.is_recent());
         let first_failure = match last.filter(|it| (1..=status.failed).contains(&it.status.failed))
         {
             Some(last) => last.first_failure.clone(),
