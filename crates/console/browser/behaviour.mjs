@@ -131,11 +131,11 @@ test("messages are replayed, cancelled and purged, and a queue is paused", async
   assert.deepEqual(await counts("mail"), { ready: 5, dead: 0 });
   await press("Resume");
   await site.bury("mail");
-  await see(page, ".button", "Delete the dead");
-  await confirm("Delete the dead", "Delete 5 dead messages?", { typed: "male" });
+  await see(page, ".button", "Purge dead");
+  await confirm("Purge dead", "Delete 5 dead messages?", { typed: "male" });
   assert.deepEqual(await counts("mail"), { ready: 0, dead: 5 });
   await press("Back");
-  await confirm("Delete the dead", "Delete 5 dead messages?", { typed: "mail" });
+  await confirm("Purge dead", "Delete 5 dead messages?", { typed: "mail" });
   assert.deepEqual(await counts("mail"), { ready: 0, dead: 0 });
   await until("it is logged", () => /purge-dead.*name="mail".*count=5/.test(site.log));
 });
@@ -145,7 +145,7 @@ test("the command of a bulk action does the same in a shell", async () => {
   await site.bury("paste");
   await go("queue", { name: "paste" });
   await Promise.all([page.waitForEvent("load"), page.getByRole("link", { name: "65: a" }).click()]);
-  assert.doesNotMatch(await page.innerText("main"), /Replay all|Delete the dead/);
+  assert.doesNotMatch(await page.innerText("main"), /Replay all|Purge dead/);
   await press("Replay these…", row("65: a"));
   site.shell(await page.innerText(".same code"));
   assert.deepEqual(await counts("paste"), { ready: 2, dead: 1 });

@@ -28,7 +28,7 @@ const VERBS: [(Verb, &str, Section, &str, &str); 15] = [
     (Verb::Replay, "replay", Section::QUEUES, "Replay", "重放"),
     (Verb::ReplaySome, "replay-some", Section::QUEUES, "Replay these", "重放这些"),
     (Verb::ReplayAll, "replay-all", Section::QUEUES, "Replay all", "全部重放"),
-    (Verb::PurgeDead, "purge-dead", Section::QUEUES, "Delete the dead", "清空死信"),
+    (Verb::PurgeDead, "purge-dead", Section::QUEUES, "Purge dead", "清空死信"),
     (Verb::Cancel, "cancel", Section::QUEUES, "Cancel", "取消"),
     (Verb::Pause, "pause", Section::QUEUES, "Pause the queue", "暂停队列"),
     (Verb::Resume, "resume", Section::QUEUES, "Resume", "恢复队列"),

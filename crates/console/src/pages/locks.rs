@@ -27,22 +27,22 @@ const MEMBERS_MAX: usize = 1000;
 
 struct Locks {
     /// The resources of one page. Those with waiters come first.
-    page: Vec<Line>,
+    page: Vec<WaitQueue>,
     total: usize,
-    /// The number of resources that can have waiters.
+    /// The number of resources with waiters. Beyond this page, readers count as waiters too.
     contended: History<u64>,
 }
 
 /// One resource with its wait queue.
-struct Line {
+struct WaitQueue {
     resource: Resource,
     holders: Option<usize>,
     count: usize,
     /// The first members, and the first waiter if it is not among them.
-    places: Vec<Place>,
+    participants: Vec<Participant>,
 }
 
-struct Place {
+struct Participant {
     position: usize,
     token: Token,
     owner: String,
@@ -51,7 +51,7 @@ struct Place {
     is_exact: bool,
 }
 
-impl Line {
+impl WaitQueue {
     async fn load(
         althing: &Althing,
         resource: Resource,
@@ -62,29 +62,29 @@ impl Line {
         let (holders, count, now) =
             (resource.kind().holders(&members), members.len(), Instant::now());
         let seen: HashMap<_, _> =
-            last.iter().flat_map(|it| &it.places).map(|it| (it.token, it.joined)).collect();
-        let place = |(position, Member { token, payload, age, .. }): (usize, Member)| {
+            last.iter().flat_map(|it| &it.participants).map(|it| (it.token, it.joined)).collect();
+        let member = |(position, Member { token, payload, age, .. }): (usize, Member)| {
             let exact = age.and_then(|age| now.checked_sub(age));
             let joined = exact.or_else(|| seen.get(&token).copied()).unwrap_or(now);
             // etcd's own clients publish no name.
             let owner = if payload.is_empty() { "–".to_owned() } else { line(payload) };
-            Place { position, token, owner, joined, is_exact: exact.is_some() }
+            Participant { position, token, owner, joined, is_exact: exact.is_some() }
         };
         let members =
             members.into_iter().enumerate().filter(|it| it.0 < kept || Some(it.0) == holders);
-        Ok(Self { resource, holders, count, places: members.map(place).collect() })
+        Ok(Self { resource, holders, count, participants: members.map(member).collect() })
     }
 
     fn waiters(&self) -> Option<u64> {
         self.holders.map(|holders| (self.count - holders) as u64)
     }
 
-    fn first_waiter(&self) -> Option<&Place> {
-        self.places.iter().find(|it| Some(it.position) == self.holders)
+    fn first_waiter(&self) -> Option<&Participant> {
+        self.participants.iter().find(|it| Some(it.position) == self.holders)
     }
 
-    fn first_holder(&self) -> Option<&Place> {
-        self.places.first().filter(|_| self.holders != Some(0))
+    fn first_holder(&self) -> Option<&Participant> {
+        self.participants.first().filter(|_| self.holders != Some(0))
     }
 
     fn link(&self, view: &View) -> String {
@@ -92,7 +92,7 @@ impl Line {
     }
 }
 
-impl Place {
+impl Participant {
     fn since(&self) -> Since {
         (if self.is_exact { Since::Exactly } else { Since::AtLeast })(self.joined.elapsed())
     }
@@ -121,13 +121,13 @@ async fn load(
     let (total, last) = (all.len(), last.as_deref());
     let request = |(resource, _): (Resource, usize)| {
         let last = last.and_then(|it| it.page.iter().find(|it| it.resource == resource));
-        Line::load(althing, resource, last, 1)
+        WaitQueue::load(althing, resource, last, 1)
     };
     let requests = all.into_iter().skip(offset).take(ROWS).map(request).collect();
     let mut page = cache::all(requests).await?;
     page.retain(|it| it.count > 0);
     let is_cleared =
-        |it: &&Line| may_be_stuck(it.resource.kind(), it.count) && it.waiters() == Some(0);
+        |it: &&WaitQueue| may_be_stuck(it.resource.kind(), it.count) && it.waiters() == Some(0);
     let contended = suspects.saturating_sub(page.iter().filter(is_cleared).count());
     Ok(Locks {
         page,
@@ -138,12 +138,12 @@ async fn load(
 
 pub(super) async fn page(view: &View) -> Markup {
     let read = view.read(Section::LOCKS, (view.search().to_owned(), view.offset()), load).await;
-    let row = |line: &Line| {
-        let (kind, holder) = (line.resource.kind(), line.first_holder());
-        let more = line.holders.unwrap_or(line.count).saturating_sub(1);
+    let row = |queue: &WaitQueue| {
+        let (kind, holder) = (queue.resource.kind(), queue.first_holder());
+        let more = queue.holders.unwrap_or(queue.count).saturating_sub(1);
         let tone = if kind == Kind::Election { Tone::Plain } else { Tone::Warm };
         let cells = cells![
-            named_link(&line.link(view), line.resource.name()),
+            named_link(&queue.link(view), queue.resource.name()),
             html! { span.soft { (kind_name(view, kind)) } },
             html! {
                 (or_dash(holder.map(|it| quoted(&it.owner)))) @if more > 0 {
@@ -152,10 +152,10 @@ pub(super) async fn page(view: &View) -> Markup {
             },
             or_dash(holder.map(|it| it.since().show(view))),
             or_dash(holder.map(|it| it.token.number())),
-            or_dash(line.waiters().map(|it| alarming(tone, it))),
-            or_dash(line.first_waiter().map(|it| it.since().show(view))),
+            or_dash(queue.waiters().map(|it| alarming(tone, it))),
+            or_dash(queue.first_waiter().map(|it| it.since().show(view))),
         ];
-        Row::new(&line.resource, cells)
+        Row::new(&queue.resource, cells)
     };
     let columns = [
         text("Name", "名称"),
@@ -191,10 +191,10 @@ pub(super) async fn page(view: &View) -> Markup {
 async fn load_one(
     servers: Arc<Servers>,
     (kind, name): (Kind, String),
-    last: Option<Arc<Line>>,
-) -> Result<Line, Error> {
+    last: Option<Arc<WaitQueue>>,
+) -> Result<WaitQueue, Error> {
     let resource = Resource::new(kind, &name)?;
-    Line::load(servers.althing().await?, resource, last.as_deref(), MEMBERS_MAX).await
+    WaitQueue::load(servers.althing().await?, resource, last.as_deref(), MEMBERS_MAX).await
 }
 
 pub(super) async fn page_of_one(view: &View) -> Markup {
@@ -207,26 +207,31 @@ pub(super) async fn page_of_one(view: &View) -> Markup {
         figure("Age", "时长"),
         figure("Token", "令牌"),
     ];
-    let content = |line: &Line| {
-        let row = |place: &Place| {
-            let state = match line.holders {
+    let content = |queue: &WaitQueue| {
+        let row = |member: &Participant| {
+            let state = match queue.holders {
                 _ if kind == Kind::Group => badge(Tone::Good, t!(view, "Member", "成员")),
-                Some(holders) if place.position < holders => {
+                Some(holders) if member.position < holders => {
                     badge(Tone::Good, t!(view, "Holds", "持有"))
                 }
                 Some(_) => badge(Tone::Warm, t!(view, "Waits", "等待")),
                 None => badge(Tone::Plain, t!(view, "In line", "排队中")),
             };
             Row::new(
-                place.token,
-                cells![state, quoted(&place.owner), place.since().show(view), place.token.number()],
+                member.token,
+                cells![
+                    state,
+                    quoted(&member.owner),
+                    member.since().show(view),
+                    member.token.number()
+                ],
             )
         };
-        let (shown, pager) = parts::page_by_position(view, &line.places);
+        let (shown, pager) = parts::page_by_position(view, &queue.participants);
         html! {
             (parts::facts(&[
                 (t!(view, "Kind", "类型"), html! { (kind_name(view, kind)) }),
-                (t!(view, "Holders and waiters", "持有者与等待者"), html! { (number(line.count)) }),
+                (t!(view, "Holders and waiters", "持有者与等待者"), html! { (number(queue.count)) }),
             ]))
             (table(view, columns, shown.iter().map(row)))
             (pager)
@@ -256,16 +261,16 @@ fn kind_name(view: &View, kind: Kind) -> &'static str {
 
 pub(super) async fn survey(view: &View) -> Result<Survey, Missing> {
     let locks = view.read(Section::LOCKS, (String::new(), 0), load).await?;
-    let finding = |line: &Line| {
-        let (kind, name) = (line.resource.kind(), line.resource.name());
-        let since = line.first_waiter().filter(|_| may_be_stuck(kind, line.count))?.since();
+    let finding = |queue: &WaitQueue| {
+        let (kind, name) = (queue.resource.kind(), queue.resource.name());
+        let since = queue.first_waiter().filter(|_| may_be_stuck(kind, queue.count))?.since();
         let tone = if since.duration() >= LONG_WAIT { Tone::Warm } else { Tone::Plain };
-        let why = line.first_holder().map(|holder| {
+        let why = queue.first_holder().map(|holder| {
             let (owner, age) = (&holder.owner, holder.since().show(view));
             t!(view, "Held by {owner}, age {age}", "持有者 {owner}，时长 {age}")
         });
-        let problem = view.count(line.waiters()?, "waiter", "个等待者");
-        let finding = Finding::new(tone, &line.link(view), name, problem);
+        let problem = view.count(queue.waiters()?, "waiter", "个等待者");
+        let finding = Finding::new(tone, &queue.link(view), name, problem);
         Some(finding.why(why).since(Some(since)).command(command(view, kind, name)))
     };
     let mut findings: Vec<_> = locks.page.iter().filter_map(finding).collect();
