@@ -275,11 +275,14 @@ test("every page keeps markup as text, hides secrets, and has valid commands", a
   const [seen, withMarkup, commands] = [new Set([site.link("")]), new Set(), new Set()];
   for (const route of ["keys", "lock", "nothing"])
     seen.add(site.link(route, { name: MARKUP, q: MARKUP }));
+  // No page links to Althing's own keys, which have the share's secret and the saga's password.
+  seen.add(site.link("keys", { q: "althing" }));
   // The browser's own parser reads each page that any link leads to.
   const read = async (link) => {
+    const signal = AbortSignal.timeout(60_000);
     let html;
     // With this pause, the page says that a read is still on its way.
-    do html = await (await fetch(link)).text();
+    do html = await (await fetch(link, { signal })).text();
     while (html.includes('data-next-ms="300"'));
     const { body } = new DOMParser().parseFromString(html, "text/html");
     const links = [...body.querySelectorAll("a")].map((it) => it.href);
@@ -300,8 +303,9 @@ test("every page keeps markup as text, hides secrets, and has valid commands", a
     for (const next of links) if (!/#|lang=|theme=|download|=long/.test(next)) seen.add(next);
   }
   // An unknown option or argument would be reported before `--help`.
-  for (const command of commands)
-    site.shell(command.replace(/ --engine | --endpoints | --from | --database /, " --help$&"));
+  const server = / --engine | --endpoints | --from | --database /;
+  assert.ok(commands.size > 20 && [...commands].every((it) => server.test(it)));
+  for (const command of commands) site.shell(command.replace(server, " --help$&"));
   const routes = " confirm edit in-doubt job key keys lock locks message outbox queue saga shares";
   assert.deepEqual([...withMarkup].sort(), routes.split(" "));
 });
