@@ -99,6 +99,10 @@ impl WaitQueues for FaultyEngine {
         renewed
     }
 
+    async fn claims_of_lease(&self, lease: &Lease) -> Result<Option<Vec<Claim>>, Error> {
+        self.engine.claims_of_lease(lease).await
+    }
+
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
         self.engine.revoke(lease).await
     }

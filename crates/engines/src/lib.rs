@@ -68,6 +68,15 @@ mod runtime_probe;
 mod sql;
 #[cfg(feature = "sqlite")]
 pub mod sqlite;
+#[cfg(any(
+    feature = "etcd",
+    feature = "mysql",
+    feature = "postgres",
+    feature = "redis",
+    feature = "sqlite",
+    feature = "zookeeper"
+))]
+mod stored_claim;
 #[cfg(feature = "zookeeper")]
 mod zookeeper;
 

@@ -14,7 +14,7 @@ use super::active_claim::ActiveClaim;
 use super::guard::Guard;
 use super::session::{LeaseSettings, Session};
 use crate::client::Client;
-use crate::engine::{Access, Claim, Resource};
+use crate::engine::{Access, Claim, ClaimId, Resource};
 use crate::last_error::{LastError, warn_if_persistent};
 use crate::{Error, ErrorKind, clock, observe};
 
@@ -213,7 +213,7 @@ impl Acquire {
                 }
                 Err(error) => return Err(error),
             };
-            let claim = self.new_claim(resource, &session);
+            let claim = session.add_claim(|id| self.new_claim(id, resource, &session));
             let mut active_claim = ActiveClaim::new(&self.client, session, claim, last_error);
             let error = match active_claim.acquire().await {
                 Ok(token) => return Ok(Guard::new(active_claim, token)),
@@ -232,14 +232,14 @@ impl Acquire {
         }
     }
 
-    fn new_claim(&self, resource: &Resource, session: &Session) -> Claim {
+    fn new_claim(&self, id: ClaimId, resource: &Resource, session: &Session) -> Claim {
         let owner = || match &self.owner {
             Some(owner) => owner.as_bytes().into(),
             None => self.client.default_owner().clone(),
         };
         Claim {
             line: resource.clone(),
-            id: session.next_claim_id(),
+            id,
             lease: session.lease().clone(),
             access: self.access,
             waits: self.wait_policy != WaitPolicy::NoWait,

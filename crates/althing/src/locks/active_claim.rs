@@ -6,7 +6,7 @@
 //! 1. **Entering.** `pending_enter` holds the request in flight, so that `drop` can await it. A
 //!    request with an unknown outcome sets `enter_may_arrive`, which is never cleared.
 //! 2. **Admitted.** `was_admitted` is set once no member blocks the claim and the session is not
-//!    lost. From then on `is_removed` can be set, and is never cleared.
+//!    lost. From then on the claim can be marked as removed, which is final.
 //! 3. **Updating.** `update_in_flight` is set before a payload update is sent. It is cleared only
 //!    after the update has succeeded and [`PendingUpdates`](super::payload_updates::PendingUpdates)
 //!    has it.
@@ -24,6 +24,7 @@ use std::time::Duration;
 use althing_engine_api::sync::Mutex;
 use futures_util::future::{BoxFuture, FutureExt as _};
 
+use super::own_claims::OwnClaim;
 use super::session::{Loss, Session};
 use crate::client::Client;
 use crate::engine::{Claim, Kind, QueuePosition, Token};
@@ -37,7 +38,7 @@ use crate::{Error, ErrorKind, background};
 pub(crate) struct ActiveClaim {
     client: Arc<Client>,
     session: Arc<Session>,
-    claim: Arc<Claim>,
+    own: Arc<OwnClaim>,
     /// The `enter` request that awaits its response. The mutex is never locked: it only makes the
     /// guard `Sync`, which this future is not.
     pending_enter: Mutex<Option<EnterRequest>>,
@@ -48,8 +49,6 @@ pub(crate) struct ActiveClaim {
     has_left: bool,
     /// Whether the claim became a holder.
     was_admitted: bool,
-    /// Whether the claim was found missing from its queue while the lease was valid.
-    is_removed: Arc<AtomicBool>,
     /// Whether a payload update was started and has not succeeded.
     update_in_flight: AtomicBool,
     last_error: LastError,
@@ -61,19 +60,18 @@ impl ActiveClaim {
     pub(crate) fn new(
         client: &Arc<Client>,
         session: Arc<Session>,
-        claim: Claim,
+        own: Arc<OwnClaim>,
         last_error: &LastError,
     ) -> Self {
         Self {
             client: client.clone(),
             session,
-            claim: Arc::new(claim),
+            own,
             pending_enter: Mutex::default(),
             enter_may_arrive: false,
             leave_was_sent: false,
             has_left: false,
             was_admitted: false,
-            is_removed: Arc::default(),
             update_in_flight: AtomicBool::new(false),
             last_error: last_error.clone(),
         }
@@ -84,16 +82,16 @@ impl ActiveClaim {
     }
 
     pub(crate) fn claim(&self) -> &Arc<Claim> {
-        &self.claim
+        &self.own.claim
     }
 
     pub(crate) fn kind(&self) -> Kind {
-        self.claim.line.kind()
+        self.own.claim.line.kind()
     }
 
     /// Returns the claim's key or node path on the server.
     pub(crate) fn key(&self) -> Option<String> {
-        self.session.engine().key(&self.claim)
+        self.session.engine().key(&self.own.claim)
     }
 
     /// Stops new claims from using this claim's session.
@@ -109,13 +107,13 @@ impl ActiveClaim {
     pub(crate) async fn acquire(&mut self) -> Result<Token, Error> {
         let Some(mut position) = self.enter_with_retries().await? else {
             if !self.enter_may_arrive {
-                self.session.recycle_claim_id(&self.claim);
+                self.session.recycle_claim_id(&self.own.claim);
             }
             self.mark_left();
-            return Err(self.claim.line.busy());
+            return Err(self.own.claim.line.busy());
         };
         self.last_error.record_busy();
-        if !position.is_admitted(self.claim.access) {
+        if !position.is_admitted(self.own.claim.access) {
             // Boxing keeps the future of the uncontended path small.
             position = self.wait_for_admission(position).boxed().await?;
         }
@@ -123,7 +121,7 @@ impl ActiveClaim {
             Some(loss) => Err(self.lost_error(loss)),
             None => {
                 self.was_admitted = true;
-                self.session.track_holder(&self.claim, &self.is_removed);
+                self.own.set_held(true);
                 Ok(position.token)
             }
         }
@@ -134,8 +132,8 @@ impl ActiveClaim {
         &self,
         mut position: QueuePosition,
     ) -> Result<QueuePosition, Error> {
-        while !position.is_admitted(self.claim.access) {
-            let removed = self.session.engine().wait_removed(&self.claim.line, &position.ahead);
+        while !position.is_admitted(self.own.claim.access) {
+            let removed = self.session.engine().wait_removed(&self.own.claim.line, &position.ahead);
             let waited = tokio::select! {
                 loss = self.session.lost() => return Err(self.lost_error(loss)),
                 waited = removed => waited,
@@ -157,7 +155,7 @@ impl ActiveClaim {
         loop {
             let slot = self.pending_enter.get_mut();
             let pending_enter = slot.get_or_insert_with(|| {
-                let (engine, claim) = (self.session.engine().clone(), self.claim.clone());
+                let (engine, claim) = (self.session.engine().clone(), self.own.claim.clone());
                 async move { engine.enter(&claim).await }.boxed()
             });
             let response = pending_enter.await;
@@ -168,10 +166,10 @@ impl ActiveClaim {
                     self.enter_may_arrive |= error.kind() == ErrorKind::Unknown;
                     // Even without waiting, retry once: the connection may have broken while idle.
                     failures += 1;
-                    if failures > 1 && !self.claim.waits {
+                    if failures > 1 && !self.own.claim.waits {
                         return Err(error);
                     }
-                    warn_if_persistent(failures, &self.claim.line, &error);
+                    warn_if_persistent(failures, &self.own.claim.line, &error);
                     self.sleep_before_retry(error).boxed().await?;
                 }
             }
@@ -180,7 +178,7 @@ impl ActiveClaim {
 
     async fn read_position(&self) -> Result<Option<QueuePosition>, Error> {
         loop {
-            match self.session.engine().position(&self.claim).await {
+            match self.session.engine().position(&self.own.claim).await {
                 Ok(position) => return Ok(position),
                 Err(error) => self.sleep_before_retry(error).await?,
             }
@@ -189,10 +187,17 @@ impl ActiveClaim {
 
     /// Waits until the claim is removed from its queue.
     pub(crate) async fn wait_for_removal(&self, token: Token) -> Loss {
+        tokio::select! {
+            () = self.own.removed() => Loss::Removed,
+            loss = self.watch_for_removal(token) => loss,
+        }
+    }
+
+    async fn watch_for_removal(&self, token: Token) -> Loss {
         let engine = self.session.engine();
         loop {
-            let watched = engine.wait_removed(&self.claim.line, &[token]).await;
-            if let (Ok(()), Ok(None)) = (watched, engine.position(&self.claim).await) {
+            let watched = engine.wait_removed(&self.own.claim.line, &[token]).await;
+            if let (Ok(()), Ok(None)) = (watched, engine.position(&self.own.claim).await) {
                 return Loss::Removed;
             }
             tokio::time::sleep(self.session.term().pause()).await;
@@ -200,20 +205,19 @@ impl ActiveClaim {
     }
 
     pub(crate) fn mark_removed(&self) {
-        self.is_removed.store(true, Ordering::Relaxed);
+        self.own.mark_removed();
     }
 
     /// Returns why the claim is lost, if it is, without a request to the server.
     pub(crate) fn loss(&self) -> Option<Loss> {
-        let is_gone = self.session.engine().is_gone(&self.claim);
+        let is_gone = self.session.engine().is_gone(&self.own.claim);
         if is_gone { Some(Loss::Removed) } else { self.recorded_loss() }
     }
 
     /// Like [`Self::loss`], but ignores
     /// [`WaitQueues::is_gone`](crate::engine::WaitQueues::is_gone).
     pub(crate) fn recorded_loss(&self) -> Option<Loss> {
-        let is_removed = self.is_removed.load(Ordering::Relaxed);
-        if is_removed { Some(Loss::Removed) } else { self.session.loss() }
+        if self.own.is_removed() { Some(Loss::Removed) } else { self.session.loss() }
     }
 
     pub(crate) const fn has_left(&self) -> bool {
@@ -225,7 +229,7 @@ impl ActiveClaim {
     fn mark_left(&mut self) {
         self.has_left = true;
         if self.enter_may_arrive {
-            self.client.sessions().abandon_claim_and_retire(&self.session, &self.claim, true);
+            self.client.sessions().abandon_claim_and_retire(&self.session, &self.own.claim, true);
         }
     }
 
@@ -233,7 +237,7 @@ impl ActiveClaim {
     pub(crate) async fn set_payload(&self, payload: &[u8]) -> Result<(), Error> {
         let mut may_arrive = self.update_in_flight.swap(true, Ordering::Relaxed);
         loop {
-            match self.session.engine().set_payload(&self.claim, payload).await {
+            match self.session.engine().set_payload(&self.own.claim, payload).await {
                 Ok(true) => break,
                 Ok(false) => return Err(self.lost_error(Loss::Removed)),
                 Err(error) => {
@@ -242,14 +246,14 @@ impl ActiveClaim {
                 }
             }
         }
-        self.session.pending_updates().record(&self.claim, payload, may_arrive);
+        self.session.pending_updates().record(&self.own.claim, payload, may_arrive);
         self.update_in_flight.store(false, Ordering::Relaxed);
         Ok(())
     }
 
     /// Stops resending the payload. Returns whether an update may still arrive.
     fn stop_resending_payload(&mut self) -> bool {
-        self.session.pending_updates().forget(&self.claim) || *self.update_in_flight.get_mut()
+        self.session.pending_updates().forget(&self.own.claim) || *self.update_in_flight.get_mut()
     }
 
     /// Leaves the queue and waits for confirmation or for the lease to expire.
@@ -257,11 +261,12 @@ impl ActiveClaim {
     /// # Errors
     /// The claim was already removed, or the engine rejects the request.
     pub(crate) async fn leave(&mut self) -> Result<(), Error> {
+        self.own.set_held(false);
         let update_may_arrive = self.stop_resending_payload();
         let may_arrive = std::mem::replace(&mut self.leave_was_sent, true)
             || self.enter_may_arrive
             || update_may_arrive;
-        let left = leave_with_retries(&self.session, &self.claim, may_arrive).await;
+        let left = leave_with_retries(&self.session, &self.own.claim, may_arrive).await;
         // After an error, `drop` tries again.
         if left.is_ok() {
             self.mark_left();
@@ -279,7 +284,7 @@ impl ActiveClaim {
         if !error.is_transient() {
             return Err(error);
         }
-        tracing::debug!(%error, resource = %self.claim.line, "request failed, retrying");
+        tracing::debug!(%error, resource = %self.own.claim.line, "request failed, retrying");
         self.last_error.record(&error);
         tokio::select! {
             loss = self.session.lost() => Err(self.lost_error(loss).with_source(error)),
@@ -288,7 +293,7 @@ impl ActiveClaim {
     }
 
     pub(crate) fn lost_error(&self, loss: Loss) -> Error {
-        let message = format!("{} was lost: {loss}", self.claim.line);
+        let message = format!("{} was lost: {loss}", self.own.claim.line);
         Error::new(ErrorKind::Lost, message)
     }
 }
@@ -298,24 +303,27 @@ impl Drop for ActiveClaim {
         if self.has_left || self.was_admitted && self.session.must_not_revoke() {
             return;
         }
-        let (client, session, claim) =
-            (self.client.clone(), self.session.clone(), self.claim.clone());
+        self.own.set_held(false);
+        let client = self.client.clone();
+        let session = self.session.clone();
+        let own = self.own.clone();
         let slot = self.pending_enter.get_mut();
         let (pending_enter, mut enter_may_arrive) = (slot.take(), self.enter_may_arrive);
         let update_may_arrive = self.stop_resending_payload();
         let may_arrive = self.leave_was_sent || update_may_arrive;
         let home = client.runtime().clone();
-        session.track_pending_release(&claim);
+        session.track_pending_release(&own.claim);
         background::spawn(&home, async move {
+            let claim = &own.claim;
             if let Some(pending_enter) = pending_enter {
                 // The request may use timers of its original runtime, so skip it if that has
                 // stopped.
                 enter_may_arrive |= session.has_stopped_renewing() || pending_enter.await.is_err();
             }
-            let left = leave_with_retries(&session, &claim, may_arrive || enter_may_arrive).await;
-            session.untrack_pending_release(&claim);
+            let left = leave_with_retries(&session, claim, may_arrive || enter_may_arrive).await;
+            session.untrack_pending_release(claim);
             if enter_may_arrive || left.is_err() {
-                client.sessions().abandon_claim_and_retire(&session, &claim, enter_may_arrive);
+                client.sessions().abandon_claim_and_retire(&session, claim, enter_may_arrive);
             }
         });
     }
@@ -339,7 +347,6 @@ async fn leave_with_retries(
             response => {
                 if response.is_ok() && !may_have_left && !may_arrive {
                     session.recycle_claim_id(claim);
-                    session.record_release(claim);
                 }
                 return response;
             }
@@ -356,7 +363,7 @@ async fn leave_with_retries(
 /// Minimum delay before retrying a failed `leave` request.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(1);
 
-althing_engine_api::debug_fields!(ActiveClaim, claim);
+althing_engine_api::debug_fields!(ActiveClaim, own);
 
 #[cfg(test)]
 mod tests {

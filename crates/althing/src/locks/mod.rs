@@ -10,6 +10,7 @@ mod election;
 mod group;
 mod guard;
 mod lock;
+mod own_claims;
 pub(crate) mod owner;
 mod payload_updates;
 mod reconcile;

@@ -1,27 +1,44 @@
-//! Repairs the effects of delayed requests and server failovers after each lease renewal.
+//! Makes the claims of a lease on the server and in the client agree, at each renewal.
+//!
+//! They differ after a delayed request, a failover or a restore. A pooler can hide the last two
+//! from the client, so it compares the claims whether or not it has seen an outage.
 
-use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use althing_engine_api::sync::Mutex;
+use althing_engine_api::sync::{Mutex, MutexGuard};
 
+use super::own_claims::{OwnClaim, OwnClaims};
 use super::payload_updates::PendingUpdates;
-use crate::clock;
-use crate::engine::{Claim, Engine};
+use crate::engine::{Claim, Engine, Lease};
+use crate::{Error, clock};
 
-/// Tracks the claims of one lease whose state on the server is uncertain.
-#[derive(Clone, Debug, Default)]
+/// The claims of one lease, and the repairs that they await.
+#[derive(Clone, Debug)]
 pub(crate) struct Reconciler {
+    own: Arc<Mutex<OwnClaims>>,
     /// Claims without an owner that may still be in a queue.
     abandoned: Arc<AbandonedClaims>,
-    released: Arc<Mutex<ReleasedClaims>>,
-    admitted: Arc<AdmittedClaims>,
     pending_updates: Arc<PendingUpdates>,
+    /// Held by the task that a comparison leaves behind, so that those do not pile up.
+    follow_up: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Reconciler {
+    pub(crate) fn new() -> Self {
+        Self {
+            own: Arc::new(Mutex::new(OwnClaims::new())),
+            abandoned: Arc::default(),
+            pending_updates: Arc::default(),
+            follow_up: Arc::default(),
+        }
+    }
+
+    pub(crate) fn own_claims(&self) -> MutexGuard<'_, OwnClaims> {
+        self.own.lock()
+    }
+
     /// Removes this claim after each renewal until the engine confirms. If an `enter` request
     /// `may_arrive` late, the removals continue for [`REQUEST_DELAY_MAX`].
     pub(crate) fn abandon(&self, claim: &Arc<Claim>, may_arrive: bool) {
@@ -29,42 +46,68 @@ impl Reconciler {
         self.abandoned.claims.lock().push((claim.clone(), until));
     }
 
-    /// Registers an admitted claim. Sets `is_removed` if a check after an outage finds it missing.
-    pub(crate) fn track_holder(&self, claim: &Arc<Claim>, is_removed: &Arc<AtomicBool>) {
-        self.admitted.track(claim, is_removed);
-    }
-
     pub(crate) fn pending_updates(&self) -> &PendingUpdates {
         &self.pending_updates
     }
 
-    /// Maximum number of released claims remembered per renewal interval.
-    const RELEASED_MAX: usize = 1024;
-
-    /// Remembers a released claim, to remove it again after a failover.
-    pub(crate) fn record_release(&self, claim: &Arc<Claim>) {
-        let recent = &mut self.released.lock().recent;
-        if recent.len() == Self::RELEASED_MAX {
-            recent.pop_front();
-        }
-        recent.push_back(claim.clone());
+    /// Marks the held claims that the server lacks as removed, and starts to remove the released
+    /// claims that it has.
+    ///
+    /// # Errors
+    /// The server has not confirmed a held claim, so the renewal must not count.
+    pub(crate) async fn confirm_claims(
+        &self,
+        engine: &Arc<dyn Engine>,
+        lease: &Lease,
+    ) -> Result<(), Error> {
+        // A claim that is admitted during the request need not be in the response.
+        let mut held = self.own_claims().held();
+        held.retain(|own| !engine.ends_with_connection(&own.claim.line));
+        let stored = match engine.claims_of_lease(lease).await {
+            Ok(Some(stored)) => stored,
+            Err(error) if error.is_transient() && !held.is_empty() => return Err(error),
+            Ok(None) | Err(_) => {
+                self.look_up_in_background(engine.clone(), held);
+                return Ok(());
+            }
+        };
+        let found: BTreeSet<_> = stored.iter().map(|claim| (claim.id, &claim.line)).collect();
+        held.retain(|own| !found.contains(&(own.claim.id, &own.claim.line)));
+        self.remove_strays_in_background(engine.clone(), stored);
+        // etcd's list can lag behind a write that it has acknowledged.
+        mark_missing(&**engine, held).await
     }
 
-    /// Starts the pending repairs. `had_outage` means that the server may have changed since the
-    /// previous renewal.
-    pub(crate) fn on_renewal(&self, engine: &Arc<dyn Engine>, had_outage: bool) {
-        let mut released = self.released.lock();
-        let previous = std::mem::take(&mut released.recent);
-        let previous = std::mem::replace(&mut released.previous, previous);
-        if had_outage {
-            let last = std::mem::take(&mut released.previous);
-            let again = previous.into_iter().chain(last).map(|claim| (claim, Duration::ZERO));
-            self.abandoned.claims.lock().extend(again);
-        }
-        drop(released);
-        if had_outage {
-            tokio::spawn(self.admitted.clone().flag_missing(engine.clone()));
-        }
+    /// One request for each claim can take longer than a renewal may.
+    fn look_up_in_background(&self, engine: Arc<dyn Engine>, held: Vec<Arc<OwnClaim>>) {
+        let Ok(turn) = self.follow_up.clone().try_lock_owned() else { return };
+        tokio::spawn(async move {
+            let _turn = turn;
+            if let Err(error) = mark_missing(&*engine, held).await {
+                tracing::debug!(%error, "failed to look up a held claim");
+            }
+        });
+    }
+
+    fn remove_strays_in_background(&self, engine: Arc<dyn Engine>, stored: Vec<Claim>) {
+        let Ok(turn) = self.follow_up.clone().try_lock_owned() else { return };
+        let strays = self.own_claims().find_strays(stored);
+        let own = self.own.clone();
+        tokio::spawn(async move {
+            let _turn = turn;
+            for stray in &strays {
+                if let Err(error) = engine.leave(&stray.claim).await {
+                    // The next renewal finds the claim again.
+                    tracing::debug!(%error, "failed to remove a released claim");
+                    return;
+                }
+            }
+            strays.iter().for_each(|stray| own.lock().unbar(stray));
+        });
+    }
+
+    /// Starts the repairs of requests whose outcome is unknown.
+    pub(crate) fn on_renewal(&self, engine: &Arc<dyn Engine>) {
         if !self.abandoned.claims.lock().is_empty() {
             tokio::spawn(self.abandoned.clone().remove_all(engine.clone()));
         }
@@ -74,46 +117,15 @@ impl Reconciler {
     }
 }
 
-/// Admitted claims, each with its `is_removed` flag. A lagging failover server may know the lease
-/// but not the claim.
-#[derive(Debug, Default)]
-struct AdmittedClaims {
-    all: Mutex<Vec<(Arc<Claim>, Weak<AtomicBool>)>>,
-    verifying: tokio::sync::Mutex<()>,
-}
-
-impl AdmittedClaims {
-    fn track(&self, claim: &Arc<Claim>, is_removed: &Arc<AtomicBool>) {
-        let mut admitted = self.all.lock();
-        if admitted.len() == admitted.capacity() {
-            admitted.retain(|(_, is_removed)| is_removed.strong_count() > 0);
-        }
-        admitted.push((claim.clone(), Arc::downgrade(is_removed)));
-    }
-
-    /// Looks up every claim and flags the missing ones as removed.
-    async fn flag_missing(self: Arc<Self>, engine: Arc<dyn Engine>) {
-        // Run one check at a time, so that checks do not pile up on a slow server.
-        let Ok(_verifying) = self.verifying.try_lock() else { return };
-        let all = self.all.lock().clone();
-        for (claim, is_removed) in all {
-            if let Some(is_removed) = is_removed.upgrade()
-                && let Ok(None) = engine.position(&claim).await
-            {
-                is_removed.store(true, Ordering::Relaxed);
-            }
+/// Looks up each claim, and marks the missing ones as removed.
+async fn mark_missing(engine: &dyn Engine, claims: Vec<Arc<OwnClaim>>) -> Result<(), Error> {
+    for own in claims {
+        // A release can begin at any time.
+        if own.is_held() && engine.position(&own.claim).await?.is_none() && own.is_held() {
+            own.mark_removed();
         }
     }
-}
-
-/// Recently released claims. A lagging failover server may still have them, and they would block
-/// waiters for as long as the lease is renewed.
-#[derive(Debug, Default)]
-struct ReleasedClaims {
-    /// Released since the last renewal.
-    recent: VecDeque<Arc<Claim>>,
-    /// Released in the renewal interval before that.
-    previous: VecDeque<Arc<Claim>>,
+    Ok(())
 }
 
 /// Claims to remove after each renewal, each with the time until which a delayed `enter` request

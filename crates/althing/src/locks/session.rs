@@ -5,7 +5,8 @@
 //!
 //! # Order of state changes
 //!
-//! 1. Each renewal that is confirmed before [`Term::stop_at`] extends the term.
+//! 1. Each renewal that confirms the lease and its claims before [`Term::stop_at`] extends the
+//!    term.
 //! 2. From `stop_at` on, the clock alone makes the session [`Loss::Unconfirmed`], even before the
 //!    renewal task runs. A later confirmation is ignored, so a lost session stays lost.
 //! 3. The renewal task stores the loss and wakes waiters when it stops.
@@ -15,18 +16,17 @@
 //!
 //! An unconfirmed session with a lock delay is never revoked; see [`Session::must_not_revoke`].
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use althing_engine_api::sync::Mutex;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
+use super::own_claims::OwnClaim;
 use super::payload_updates::PendingUpdates;
 use super::reconcile::Reconciler;
 use crate::engine::{Claim, ClaimId, Engine, Lease};
@@ -40,8 +40,8 @@ pub enum Loss {
     /// The engine reported that the lease has expired or was revoked, or the connection was closed
     /// with [`Althing::close`](crate::Althing::close).
     LeaseEnded,
-    /// The claim was removed while its lease was valid, by another client or with a broken
-    /// connection.
+    /// The claim was removed while its lease was valid, by another client, with a broken
+    /// connection, or in a failover or a restore.
     Removed,
     /// No renewal was confirmed in time, so another client may acquire the resource soon.
     Unconfirmed,
@@ -75,19 +75,10 @@ pub(crate) struct Session {
     state: watch::Sender<LeaseState>,
     reconciler: Reconciler,
     releases: PendingReleases,
-    claim_ids: Mutex<ClaimIds>,
     /// Whether [`Session::end`] has completed, so that `drop` need not revoke the lease.
     has_ended: AtomicBool,
     renewal_task: AbortHandle,
     runtime: Handle,
-}
-
-/// The allocator of a session's claim IDs.
-#[derive(Debug)]
-struct ClaimIds {
-    last: ClaimId,
-    /// IDs of finished claims that can be reused.
-    free: Vec<ClaimId>,
 }
 
 /// The local view of a lease: its deadlines and whether it is lost.
@@ -126,7 +117,7 @@ impl Session {
         }
         let state = watch::Sender::new(LeaseState { term: Term::new(sent, ttl), loss: None });
         let runtime = Handle::current();
-        let reconciler = Reconciler::default();
+        let reconciler = Reconciler::new();
         let renewing =
             renew_until_lost(engine.clone(), lease.clone(), ttl, state.clone(), reconciler.clone());
         let renewal_task = runtime.spawn(renewing).abort_handle();
@@ -137,7 +128,6 @@ impl Session {
             state,
             reconciler,
             releases: PendingReleases::new(),
-            claim_ids: Mutex::new(ClaimIds { last: ClaimId::random(), free: Vec::new() }),
             has_ended: AtomicBool::new(false),
             renewal_task,
             runtime,
@@ -197,34 +187,15 @@ impl Session {
         }
     }
 
-    /// Returns an unused claim ID.
-    pub(crate) fn next_claim_id(&self) -> ClaimId {
-        let mut claim_ids = self.claim_ids.lock();
-        claim_ids.free.pop().unwrap_or_else(|| {
-            claim_ids.last = claim_ids.last.next();
-            claim_ids.last
-        })
+    /// Builds a claim with an unused ID. The session removes it once the result is dropped.
+    pub(crate) fn add_claim(&self, build: impl FnOnce(ClaimId) -> Claim) -> Arc<OwnClaim> {
+        self.reconciler.own_claims().add(build)
     }
 
     /// Makes a finished claim's ID reusable. No request for that claim may still be in flight.
     pub(crate) fn recycle_claim_id(&self, claim: &Claim) {
         if self.engine.remembers_names() {
-            self.claim_ids.lock().free.push(claim.id);
-        }
-    }
-
-    /// Registers an admitted claim. Sets `is_removed` if a check after an outage finds it missing.
-    pub(crate) fn track_holder(&self, claim: &Arc<Claim>, is_removed: &Arc<AtomicBool>) {
-        if !self.engine.ends_with_connection(&claim.line) {
-            self.reconciler.track_holder(claim, is_removed);
-        }
-    }
-
-    /// Remembers a released claim, to remove it again after a failover.
-    pub(crate) fn record_release(&self, claim: &Arc<Claim>) {
-        // A reused ID could make the repeated removal hit a newer claim.
-        if !self.engine.remembers_names() && !self.engine.ends_with_connection(&claim.line) {
-            self.reconciler.record_release(claim);
+            self.reconciler.own_claims().recycle(claim.id);
         }
     }
 
@@ -299,11 +270,8 @@ async fn renew_until_lost(
     state: watch::Sender<LeaseState>,
     reconciler: Reconciler,
 ) {
-    let renew = async |sent| (sent, engine.renew(&lease).await);
+    let renew = async |sent| (sent, renew_with_claims(&engine, &lease, &reconciler).await);
     let mut renewals = FuturesUnordered::new();
-    // Send times of the renewals that await a response.
-    let mut in_flight = BTreeSet::new();
-    let (mut had_outage, mut breaks) = (false, engine.breaks());
     let mut next_renewal = state.borrow().term.renew_at();
     let loss = loop {
         let term = state.borrow().term;
@@ -312,7 +280,6 @@ async fn renew_until_lost(
             () = clock::wait_until(next_renewal) => {
                 let now = clock::now();
                 renewals.push(renew(now));
-                in_flight.insert(now);
                 next_renewal = now + term.answer_max();
             }
             Some((sent, response)) = renewals.next() => match response {
@@ -323,19 +290,13 @@ async fn renew_until_lost(
                         break Loss::Unconfirmed;
                     }
                     observe::record_renewal(true);
-                    // An earlier renewal without a response may have gone to a server that failed.
-                    had_outage |= in_flight.first().is_some_and(|first| *first < sent);
-                    had_outage |= std::mem::replace(&mut breaks, engine.breaks()) != breaks;
                     renewals.clear();
-                    in_flight.clear();
                     next_renewal = state.borrow().term.renew_at();
-                    reconciler.on_renewal(&engine, std::mem::take(&mut had_outage));
+                    reconciler.on_renewal(&engine);
                 }
                 Ok(false) => break Loss::LeaseEnded,
                 Err(error) => {
                     tracing::debug!(%error, "lease renewal failed");
-                    in_flight.remove(&sent);
-                    had_outage = true;
                     observe::record_renewal(false);
                     next_renewal = next_renewal.min(clock::now() + term.pause());
                 }
@@ -344,6 +305,19 @@ async fn renew_until_lost(
     };
     tracing::warn!(lease = &*lease.id, "lost all claims of a lease: {loss}");
     state.send_modify(|state| state.loss = Some(loss));
+}
+
+/// Renews a lease and confirms its claims. Returns `false` if the lease has ended.
+async fn renew_with_claims(
+    engine: &Arc<dyn Engine>,
+    lease: &Lease,
+    reconciler: &Reconciler,
+) -> Result<bool, Error> {
+    let is_renewed = engine.renew(lease).await?;
+    if is_renewed {
+        reconciler.confirm_claims(engine, lease).await?;
+    }
+    Ok(is_renewed)
 }
 
 /// Extends the term after a successful renewal. Returns `false` if the confirmation came too late.

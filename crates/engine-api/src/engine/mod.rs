@@ -105,6 +105,16 @@ pub trait WaitQueues: Send + Sync {
     /// expired or was revoked, which is final.
     async fn renew(&self, lease: &Lease) -> Result<bool, Error>;
 
+    /// Returns the claims that the server has under a lease, each with enough detail for
+    /// [`leave`](Self::leave). A failover or a restore can keep a lease and change its claims, so
+    /// the client compares them with its own at each renewal.
+    ///
+    /// The default returns `None`. The client then asks for the position of each claim that it
+    /// holds, and cannot find a released claim that has returned.
+    async fn claims_of_lease(&self, _lease: &Lease) -> Result<Option<Vec<Claim>>, Error> {
+        Ok(None)
+    }
+
     /// Revokes a lease and removes its members. Succeeds if the lease no longer exists.
     async fn revoke(&self, lease: &Lease) -> Result<(), Error>;
 

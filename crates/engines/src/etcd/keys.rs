@@ -7,8 +7,10 @@
 
 use althing_engine_api::EngineUrl;
 use althing_engine_api::Error;
-use althing_engine_api::engine::{Claim, Kind, Resource, Token};
+use althing_engine_api::engine::{Claim, Kind, Lease, Resource, Token};
 use althing_etcd_api::mvccpb::KeyValue;
+
+use crate::stored_claim::stored_claim;
 
 /// The first character of the keys of all kinds except locks and elections.
 const HIDDEN_PREFIX: char = '\u{1}';
@@ -88,6 +90,13 @@ pub(super) fn resource_of(prefix: &str, key: &[u8], lease: i64) -> Option<Resour
     resource.ok()
 }
 
+/// Returns the claim that a key of `lease` represents, if it represents one.
+pub(super) fn claim_of(prefix: &str, key: &[u8], lease: &Lease, lease_id: i64) -> Option<Claim> {
+    let resource = resource_of(prefix, key, lease_id)?;
+    let (start, id) = std::str::from_utf8(key).ok()?.rsplit_once('.')?;
+    stored_claim(lease, resource, id, start.ends_with(SHARED_LABEL))
+}
+
 /// Extracts `KIND` from the last segment of a member's key, `LEASE.KIND.CLAIM`. Returns
 /// `Some(None)` for a bare `LEASE`, and `None` if the segment is not a member's.
 fn kind_label(segment: &str, lease: i64) -> Option<Option<&str>> {
@@ -120,7 +129,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use althing_engine_api::engine::{Access, ClaimId, Lease};
+    use althing_engine_api::engine::{Access, ClaimId};
 
     fn pair(key: &str) -> KeyValue {
         let key = key.as_bytes().to_vec().into();

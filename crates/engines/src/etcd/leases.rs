@@ -6,7 +6,9 @@ use std::time::Duration;
 use althing_engine_api::engine::Lease;
 use althing_engine_api::{Error, ErrorKind};
 use althing_etcd_api::etcdserverpb::lease_client::LeaseClient;
-use althing_etcd_api::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
+use althing_etcd_api::etcdserverpb::{
+    LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
+};
 use althing_etcd_client::{Client, Retry, keep_alive_once};
 
 use super::connection::Connection;
@@ -58,6 +60,19 @@ impl Leases {
             Err(error) if error.is_lost() => Ok(false),
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns the keys of a lease. It asks the server that has just confirmed a renewal.
+    pub(super) async fn attached_keys(&self, id: i64) -> Result<Vec<Vec<u8>>, Error> {
+        let position = self.last_good.load(Ordering::Relaxed);
+        let _in_flight = InFlightRenewal::start(&self.in_flight);
+        let request = LeaseTimeToLiveRequest { id, keys: true };
+        let send = async |channel| {
+            let mut client = LeaseClient::new(channel).max_decoding_message_size(usize::MAX);
+            client.lease_time_to_live(request).await
+        };
+        let response = self.renewals[position].call(Retry::Safe, send).await?;
+        Ok(response.keys.into_iter().map(Vec::from).collect())
     }
 
     /// Revokes a lease, which deletes its keys. Succeeds if the lease no longer exists.

@@ -212,6 +212,13 @@ impl WaitQueues for Etcd {
         self.leases.renew(parse_lease_id(lease)?).await
     }
 
+    async fn claims_of_lease(&self, lease: &Lease) -> Result<Option<Vec<Claim>>, Error> {
+        let id = parse_lease_id(lease)?;
+        let attached = self.leases.attached_keys(id).await?;
+        let claims = attached.iter().filter_map(|key| keys::claim_of(&self.prefix, key, lease, id));
+        Ok(Some(claims.collect()))
+    }
+
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
         self.leases.revoke(parse_lease_id(lease)?).await
     }

@@ -102,6 +102,9 @@ impl Server for StoredProcedures {
         let (routine, arguments) = request.encode();
         let (prefix, placeholders) = (&self.prefix, vec!["?"; arguments.len()].join(","));
         let query = match routine {
+            "claims" => {
+                format!("SELECT kind, name, claim, is_shared FROM {prefix}_places WHERE lease = ?")
+            }
             "counts" => format!(
                 "SELECT place.kind, place.name, COUNT(*)
                    FROM {prefix}_places place JOIN {prefix}_leases lease ON lease.id = place.lease

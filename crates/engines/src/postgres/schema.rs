@@ -54,7 +54,7 @@ impl Schema {
     ) -> Result<Vec<Row>, Error> {
         let Self { pool, prefix, name } = self;
         if let Some(query) = self.plain_query(routine) {
-            return pool.query(query, arguments, Lane::Ordinary).await;
+            return pool.query(query, arguments, Lane::of(routine)).await;
         }
         let last = arguments.len() + 1;
         let parameters: Vec<String> = (1..last).map(|number| format!("${number}")).collect();
@@ -84,6 +84,10 @@ impl Schema {
     fn plain_query(&self, request: &str) -> Option<String> {
         let tables = || format!("{}.{}", self.name, self.prefix);
         match request {
+            "claims" => Some(format!(
+                "SELECT kind, name, claim, is_shared::int::bigint FROM {}_places WHERE lease = $1",
+                tables()
+            )),
             "counts" => Some(format!(
                 "SELECT place.kind, place.name, count(*)
                    FROM {0}_places place JOIN {0}_leases lease ON lease.id = place.lease

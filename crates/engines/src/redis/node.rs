@@ -59,7 +59,7 @@ pub(super) struct Events {
 }
 
 impl Events {
-    /// Makes holders check their claims, and waiters subscribe again.
+    /// Makes waiters subscribe again.
     pub(super) fn record_break(&self) {
         self.breaks.fetch_add(1, Ordering::Relaxed);
         self.pubsub.wake_all();

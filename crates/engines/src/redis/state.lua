@@ -107,6 +107,15 @@ function operations.renew(lease, length)
   return 1
 end
 
+function operations.claims(lease)
+  local claims = {}
+  for _, claim in ipairs(call('SMEMBERS', root .. lease)) do
+    local line, role = unpack(call('HMGET', root .. 'place:' .. claim, 'line', 'role'))
+    claims[#claims + 1] = line and { claim, line, role } or nil
+  end
+  return claims
+end
+
 function operations.revoke(lease)
   finish(lease)
 end

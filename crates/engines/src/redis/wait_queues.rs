@@ -10,6 +10,7 @@ use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 
 use super::Redis;
+use crate::stored_claim::stored_claim;
 
 /// Minimum lease duration, longer than an intercontinental round trip.
 pub(super) const LEASE_MIN: Duration = Duration::from_millis(500);
@@ -26,6 +27,15 @@ impl WaitQueues for Redis {
 
     async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
         self.server.run_script("renew", (&*lease.id, microseconds(lease.ttl))).await
+    }
+
+    async fn claims_of_lease(&self, lease: &Lease) -> Result<Option<Vec<Claim>>, Error> {
+        let found: Vec<(String, String, String)> =
+            self.server.run_script("claims", &*lease.id).await?;
+        let claims = found.iter().filter_map(|(id, key, role)| {
+            stored_claim(lease, parse_resource_key(key).ok()?, id, role == READER_ROLE)
+        });
+        Ok(Some(claims.collect()))
     }
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {

@@ -41,6 +41,7 @@ use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
+use crate::stored_claim::stored_claim;
 pub(super) use polling::Polling;
 pub(super) use pool::REQUEST_TIMEOUT;
 pub(crate) use pool::{Driver, Lane, Pool};
@@ -227,6 +228,15 @@ impl<S: Server> WaitQueues for Database<S> {
     async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
         let request = Request::Renew { lease: parse_lease_id(lease)?, ttl: lease.ttl };
         Ok(!self.0.call(request).await?.is_empty())
+    }
+
+    async fn claims_of_lease(&self, lease: &Lease) -> Result<Option<Vec<Claim>>, Error> {
+        let mut claims = Vec::new();
+        for row in self.0.call(Request::Claims { lease: parse_lease_id(lease)? }).await? {
+            let resource = Resource::new(row.text(0)?.parse()?, &row.text(1)?)?;
+            claims.extend(stored_claim(lease, resource, &row.text(2)?, row.number(3)? != 0));
+        }
+        Ok(Some(claims))
     }
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {

@@ -68,7 +68,7 @@ impl Lane {
     pub(crate) fn of(routine: &str) -> Self {
         match routine {
             "queue_renew" => Self::MessageRenewal,
-            "renew" => Self::SessionRenewal,
+            "renew" | "claims" => Self::SessionRenewal,
             _ => Self::Ordinary,
         }
     }

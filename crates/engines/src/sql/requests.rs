@@ -18,6 +18,10 @@ pub(crate) enum Request {
         lease: i64,
         ttl: Duration,
     },
+    /// The kind, name, ID and sharing of each claim of a lease. It is a plain query.
+    Claims {
+        lease: i64,
+    },
     Revoke {
         lease: i64,
     },
@@ -67,6 +71,7 @@ impl Request {
         match self {
             Self::Grant { lease, ttl } => ("grant", vec![lease.into(), ttl.into()]),
             Self::Renew { lease, ttl } => ("renew", vec![lease.into(), ttl.into()]),
+            Self::Claims { lease } => ("claims", vec![lease.into()]),
             Self::Revoke { lease } => ("revoke", vec![lease.into()]),
             Self::Enter { claim, lease } => {
                 let ([is_shared, permits], waits) = (access(&claim), Value::Flag(claim.waits));

@@ -12,9 +12,9 @@ use crate::sql::{Request, Row, Value, encode_condition, microseconds, permits_or
 
 /// Returns whether a request is read-only, apart from deleting expired rows.
 pub(super) const fn is_read_only(request: &Request) -> bool {
-    use Request::{Keys, List, MemberCounts, Members, Position, Remaining, Resources};
+    use Request::{Claims, Keys, List, MemberCounts, Members, Position, Remaining, Resources};
     matches!(request, Position(_) | Remaining(..) | Members(_) | Resources | List { .. })
-        || matches!(request, MemberCounts | Keys { .. })
+        || matches!(request, MemberCounts | Keys { .. } | Claims { .. })
 }
 
 /// Returns whether a request's result must survive a machine crash: tokens and entries.
@@ -68,6 +68,10 @@ impl Tables<'_> {
                                WHERE id = ?2 RETURNING id";
                 self.query(update, params![lease, microseconds(*ttl)])
             }
+            Request::Claims { lease } => self.query(
+                "SELECT kind, name, claim, is_shared FROM {prefix}_places WHERE lease = ?2",
+                &[lease],
+            ),
             Request::Revoke { lease } => {
                 self.query("DELETE FROM {prefix}_leases WHERE id = ?2", &[lease])
             }

@@ -10,6 +10,7 @@
 //! minimum session timeout. The lease is shorter than its session by these two amounts.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -31,6 +32,8 @@ pub(super) struct Leases {
     closing: Mutex<BTreeMap<Arc<str>, StateWatcher>>,
     /// The minimum session timeout that the servers grant.
     shortest: Duration,
+    /// Whether the servers may be able to list the nodes of a session.
+    can_list_nodes: AtomicBool,
 }
 
 type SessionHandles = BTreeMap<Arc<str>, Arc<SessionHandle>>;
@@ -57,7 +60,12 @@ pub(super) struct ClaimState {
 
 impl Leases {
     pub(super) fn new(shortest: Duration) -> Self {
-        Self { handles: Arc::default(), closing: Mutex::default(), shortest }
+        Self {
+            handles: Arc::default(),
+            closing: Mutex::default(),
+            shortest,
+            can_list_nodes: true.into(),
+        }
     }
 
     /// Returns the longest lease that a session with this timeout guarantees.
@@ -105,6 +113,25 @@ impl Leases {
                 error if error.is_lost() => Ok(false),
                 error => Err(error),
             },
+        }
+    }
+
+    /// Returns the paths of a lease's nodes, or `None` before ZooKeeper 3.6.
+    pub(super) async fn ephemeral_nodes(
+        &self,
+        lease: &Lease,
+    ) -> Result<Option<Vec<String>>, Error> {
+        if !self.can_list_nodes.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let handle = self.session_of(lease)?;
+        match with_timeout(handle.client.list_ephemerals("/")).await {
+            // Such a server also closes the connection, so the client asks only once.
+            Err(ZkError::Unimplemented) => {
+                self.can_list_nodes.store(false, Ordering::Relaxed);
+                Ok(None)
+            }
+            listed => listed.map(Some).map_err(to_error),
         }
     }
 

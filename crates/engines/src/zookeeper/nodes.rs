@@ -6,8 +6,10 @@
 //! ROOT/deletions, ROOT/changes        counters of entry deletions and of all entry writes
 //! ```
 
-use althing_engine_api::engine::{Claim, ClaimId, Kind, Resource};
+use althing_engine_api::engine::{Claim, ClaimId, Kind, Lease, Resource};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+
+use crate::stored_claim::stored_claim;
 
 /// Characters that are invalid or special in a node name. Non-ASCII characters are always encoded,
 /// because servers reject some of them.
@@ -28,6 +30,15 @@ impl Paths {
 
     pub(super) fn resource(&self, resource: &Resource) -> String {
         format!("{}/{}", self.kind_parent(resource.kind()), encode(resource.name()))
+    }
+
+    /// Returns the claim that a node of `lease` represents, if it represents one.
+    pub(super) fn claim_at(&self, path: &str, lease: &Lease) -> Option<Claim> {
+        let mut parts = path.strip_prefix(&self.root)?.strip_prefix('/')?.split('/');
+        let kind = parts.next()?.parse().ok()?;
+        let resource = Resource::new(kind, &decode(parts.next()?)?).ok()?;
+        let node = MemberNode::parse(parts.next()?.to_owned())?;
+        stored_claim(lease, resource, &node.claim.to_string(), node.is_shared)
     }
 
     /// Returns the parent node of all queues of one kind.

@@ -31,6 +31,11 @@ impl WaitQueues for ZooKeeper {
         self.leases.renew(lease).await
     }
 
+    async fn claims_of_lease(&self, lease: &Lease) -> Result<Option<Vec<Claim>>, Error> {
+        let Some(paths) = self.leases.ephemeral_nodes(lease).await? else { return Ok(None) };
+        Ok(Some(paths.iter().filter_map(|path| self.paths.claim_at(path, lease)).collect()))
+    }
+
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
         self.leases.revoke(lease).await
     }
@@ -211,7 +216,8 @@ impl ZooKeeper {
 
     async fn delete_node(&self, claim: &Claim) -> Result<bool, Error> {
         let Ok(handle) = self.leases.session_of(&claim.lease) else { return Ok(false) };
-        let Some(claim_state) = handle.claim_state(claim) else { return Ok(false) };
+        // A restore can bring back the node of a claim that has left.
+        let claim_state = handle.claim_state(claim).unwrap_or_default();
         let resource = self.paths.resource(&claim.line);
         // A session outlives the runtime of its client, and another session can delete its nodes.
         let client = match handle.runtime_probe.is_shut_down() {

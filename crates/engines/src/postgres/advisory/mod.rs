@@ -240,6 +240,10 @@ impl WaitQueues for Advisory {
         Ok(false)
     }
 
+    async fn claims_of_lease(&self, lease: &Lease) -> Result<Option<Vec<Claim>>, Error> {
+        self.rows.claims_of_lease(lease).await
+    }
+
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
         self.leases.lock().remove(&lease.id);
         let claims = self.claims.claims_with_lease(lease);
