@@ -10,11 +10,14 @@ use tokio::time::timeout;
 
 use super::driver::MySql;
 use super::failure;
-use crate::sql::migrations::{Migration, Part, Series};
+use crate::sql::migrations::{Migration, Part, Series, Tokens};
 use crate::sql::outbox::Dialect;
 use crate::sql::{Driver as _, Pool, REQUEST_TIMEOUT};
 
-const LOCKS: &[Migration] = &[Migration { version: 2, statements: include_str!("schema.sql") }];
+const LOCKS: &[Migration] = &[
+    Migration { version: 2, statements: include_str!("schema.sql") },
+    Migration { version: 3, statements: include_str!("schema_3.sql") },
+];
 const QUEUES: &[Migration] = &[
     Migration { version: 1, statements: include_str!("messages.sql") },
     Migration { version: 2, statements: include_str!("messages_2.sql") },
@@ -62,6 +65,15 @@ DROP PROCEDURE {name} $$\n\n"
     let statements: String =
         statements(series, prefix, after).into_iter().map(repeatable).collect();
     format!("DELIMITER $$\n{statements}DELIMITER ;\n")
+}
+
+/// Runs the missing migrations of locks, as far as the user may.
+pub(super) async fn run_for_locks(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<Tokens, Error> {
+    let series = series(Part::Locks);
+    let Err(error) = run(pool, prefix, &series).await else { return Ok(Tokens::FollowClock) };
+    let first = format!("CALL {}()", series.marker(prefix, LOCKS[0].version));
+    let is_usable = error.kind() == ErrorKind::Denied && pool.run(first).await.is_ok();
+    if is_usable { Ok(series.counted_tokens(prefix)) } else { Err(error) }
 }
 
 /// Runs the missing migrations.

@@ -1,7 +1,7 @@
 //! The `mysql://` engine, for MySQL 8.0 and MariaDB 10.5 or newer.
 //!
 //! Every operation is one procedure call, such as `CALL althing_enter(...)`: one round trip and one
-//! transaction. Connecting installs the procedures from `schema.sql` if they are missing. Each
+//! transaction. Connecting installs the procedures from `schema*.sql` if they are missing. Each
 //! resource name maps to a row of a small table, which serializes changes to the queue and stores
 //! the last token. Only rows decide, so the engine also works on Galera, where a transaction that
 //! loses a conflict is retried.
@@ -32,7 +32,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use mysql_async::Conn;
 
-use super::sql::migrations::{Part, Series};
+use super::sql::migrations::{Series, Tokens};
 use super::sql::outbox::Statements;
 use super::sql::{
     Database, Polling, Pool, Request, Row, Server, Subscription, Subscriptions, Topic, take_prefix,
@@ -49,6 +49,7 @@ const POLL_INTERVAL_RANGE: (Duration, Duration) =
 struct StoredProcedures {
     pool: Arc<Pool<MySql>>,
     prefix: String,
+    tokens: Tokens,
     guarantees: Guarantees,
     subscriptions: Arc<Subscriptions>,
 }
@@ -57,10 +58,11 @@ struct StoredProcedures {
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let prefix = take_prefix(url)?;
     let pool = Pool::new(MySql::new(url)?);
-    let guarantees = checks::check_server(&pool).await?;
-    migrations::run(&pool, &prefix, &migrations::series(Part::Locks)).await?;
+    let mut guarantees = checks::check_server(&pool).await?;
+    let tokens = migrations::run_for_locks(&pool, &prefix).await?;
+    guarantees.weaknesses.extend(tokens.weakness());
     let subscriptions = Arc::default();
-    Ok(Arc::new(Database(StoredProcedures { pool, prefix, guarantees, subscriptions })))
+    Ok(Arc::new(Database(StoredProcedures { pool, prefix, tokens, guarantees, subscriptions })))
 }
 
 /// Returns a function that opens a connection with the server's default session settings, for
@@ -115,6 +117,9 @@ impl Server for StoredProcedures {
                   WHERE name BETWEEN CAST(? AS BINARY) AND CAST(? AS BINARY)
                     AND (ends IS NULL OR ends > UTC_TIMESTAMP(6)) ORDER BY name LIMIT ?"
             ),
+            "enter" | "write" if self.tokens == Tokens::FollowClock => {
+                format!("CALL {prefix}_{routine}_3({placeholders})")
+            }
             _ => format!("CALL {prefix}_{routine}({placeholders})"),
         };
         self.pool.query(query, arguments, crate::sql::Lane::of(routine)).await

@@ -2,16 +2,19 @@
 
 use std::sync::Arc;
 
-use althing_engine_api::Error;
+use althing_engine_api::{Error, ErrorKind};
 
 use super::driver::Postgres;
 use super::errors;
 use super::schema::lease_tables_sql;
 use crate::sql::Pool;
-use crate::sql::migrations::{Migration, Part, Series, if_busy};
+use crate::sql::migrations::{Migration, Part, Series, Tokens, if_busy};
 use crate::sql::outbox::Dialect;
 
-const LOCKS: &[Migration] = &[Migration { version: 5, statements: include_str!("schema.sql") }];
+const LOCKS: &[Migration] = &[
+    Migration { version: 5, statements: include_str!("schema.sql") },
+    Migration { version: 6, statements: include_str!("schema_6.sql") },
+];
 const QUEUES: &[Migration] = &[
     Migration { version: 1, statements: include_str!("messages.sql") },
     Migration { version: 2, statements: include_str!("messages_2.sql") },
@@ -65,6 +68,17 @@ END IF;
         );
     }
     script + "END $migrations$;\n"
+}
+
+/// Runs the missing migrations of locks, as far as the role may.
+pub(super) async fn run_for_locks(
+    pool: &Arc<Pool<Postgres>>,
+    prefix: &str,
+) -> Result<Tokens, Error> {
+    let series = series(Part::Locks);
+    let Err(error) = run(pool, prefix, &series).await else { return Ok(Tokens::FollowClock) };
+    let is_usable = error.kind() == ErrorKind::Denied && version(pool, prefix, &series).await? > 0;
+    if is_usable { Ok(series.counted_tokens(prefix)) } else { Err(error) }
 }
 
 /// Runs the missing migrations.

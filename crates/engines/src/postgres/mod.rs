@@ -1,6 +1,6 @@
 //! The `postgres://` engine, for PostgreSQL 12 or newer.
 //!
-//! Every operation is one call of a function in `schema.sql`, such as `SELECT * FROM
+//! Every operation is one call of a function in `schema*.sql`, such as `SELECT * FROM
 //! althing_enter(...)`, so it takes one round trip and one transaction. Opening the engine creates
 //! missing tables and functions. A transaction-level advisory lock serializes changes to a wait
 //! queue. Fencing tokens come from one sequence, so empty queues need no rows.
@@ -63,8 +63,9 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     let is_advisory = take_advisory_mode(url)?;
     let (server, address) = driver_from_url(url)?;
     let pool = Pool::new(server);
-    let guarantees = checks::check_server(&pool, &address, is_advisory).await?;
+    let mut guarantees = checks::check_server(&pool, &address, is_advisory).await?;
     let schema = Arc::new(Schema::open(pool.clone(), prefix).await?);
+    guarantees.weaknesses.extend(schema.tokens().weakness());
     let channel = (guarantees.wakes == Wakes::Told).then_some(schema.prefix());
     let listener = Arc::new(Listener::new(pool.clone(), channel));
     let releases = ReleaseBatch::new(schema.clone());

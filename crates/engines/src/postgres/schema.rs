@@ -9,7 +9,7 @@ use althing_engine_api::{Error, ErrorKind};
 
 use super::driver::{FREQUENT, Postgres};
 use super::migrations;
-use crate::sql::migrations::{Part, Series};
+use crate::sql::migrations::{Series, Tokens};
 use crate::sql::{Lane, Pool, Row, Value};
 
 /// The tables and functions of one prefix.
@@ -19,21 +19,26 @@ pub(super) struct Schema {
     prefix: String,
     /// The name of the PostgreSQL schema, quoted as an identifier.
     name: String,
+    tokens: Tokens,
 }
 
 impl Schema {
     /// Finds and migrates the tables. If there are none, creates them in the role's current schema.
     pub(super) async fn open(pool: Arc<Pool<Postgres>>, prefix: String) -> Result<Self, Error> {
         let found = locate(&pool, &prefix).await?;
-        migrations::run(&pool, &prefix, &migrations::series(Part::Locks)).await?;
+        let tokens = migrations::run_for_locks(&pool, &prefix).await?;
         let found = if found.is_some() { found } else { locate(&pool, &prefix).await? };
         let dropped =
             || Error::new(ErrorKind::Server, "Althing's tables were dropped after their creation");
-        Ok(Self { name: found.ok_or_else(dropped)?, pool, prefix })
+        Ok(Self { name: found.ok_or_else(dropped)?, pool, prefix, tokens })
     }
 
     pub(super) fn prefix(&self) -> &str {
         &self.prefix
+    }
+
+    pub(super) const fn tokens(&self) -> &Tokens {
+        &self.tokens
     }
 
     /// Returns the `search_path` under which the functions find their tables.
@@ -52,7 +57,7 @@ impl Schema {
         routine: &str,
         mut arguments: Vec<Value>,
     ) -> Result<Vec<Row>, Error> {
-        let Self { pool, prefix, name } = self;
+        let Self { pool, prefix, name, .. } = self;
         if let Some(query) = self.plain_query(routine) {
             return pool.query(query, arguments, Lane::of(routine)).await;
         }

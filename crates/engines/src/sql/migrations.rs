@@ -12,6 +12,7 @@
 //!
 //! SQLite and Redis need none, because their routines are part of the client.
 
+use althing_engine_api::engine::Weakness;
 use althing_engine_api::queue::{
     BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, LEASE_EXPIRED_REASON, Message,
 };
@@ -50,6 +51,23 @@ pub struct Migration {
     pub statements: &'static str,
 }
 
+/// How the installed routines of locks draw tokens. A user who may not migrate keeps the routines
+/// of the first migration, which are right until a restore.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Tokens {
+    FollowClock,
+    Counted(Weakness),
+}
+
+impl Tokens {
+    pub(crate) fn weakness(&self) -> Option<Weakness> {
+        match self {
+            Self::FollowClock => None,
+            Self::Counted(weakness) => Some(weakness.clone()),
+        }
+    }
+}
+
 impl Series {
     pub(crate) fn latest(&self) -> u32 {
         self.migrations.last().map_or(0, |migration| migration.version)
@@ -67,32 +85,56 @@ impl Series {
         }
     }
 
+    /// Describes the tokens of a database that has only the first migration of locks.
+    pub(crate) fn counted_tokens(&self, prefix: &str) -> Tokens {
+        Tokens::Counted(Weakness {
+            word: "old-routines",
+            found: "the user may not upgrade the routines of locks, so fencing tokens can repeat \
+                    after a restore"
+                .to_owned(),
+            remedy: self.remedy(prefix, self.migrations[0].version),
+            is_grave: false,
+        })
+    }
+
     /// Returns the error for a user who may not migrate from the version `found`.
     pub(crate) fn denied(&self, prefix: &str, found: u32, source: Error) -> Error {
-        let database = if self.dialect == Dialect::Postgres { "postgres" } else { "mysql" };
-        let part = match self.part {
-            Part::Locks => "locks",
-            Part::Queues => "queues",
-        };
-        let (verb, mut options) = match (found, self.part) {
-            (0, Part::Locks) => ("create", String::new()),
-            (0, Part::Queues) => ("create", " --only queues".to_owned()),
-            _ => ("upgrade", format!(" --only {part} --after {found}")),
-        };
-        if prefix != DEFAULT_PREFIX {
-            options += &format!(" --prefix {prefix}");
-        }
+        let verb = if found == 0 { "create" } else { "upgrade" };
+        let part = self.part.word();
         let message =
             format!("permission denied: the user may not use or {verb} the tables of {part}");
         let rights = match self.dialect {
             Dialect::Postgres => "on its tables, and USAGE on its sequences",
             _ => "and EXECUTE on the database",
         };
-        let hint = format!(
-            "run the script that `althing schema {database}{options}` prints as the schema's \
-             owner; the user needs SELECT, INSERT, UPDATE, DELETE {rights}"
-        );
+        let remedy = self.remedy(prefix, found);
+        let hint = format!("{remedy}; the user needs SELECT, INSERT, UPDATE, DELETE {rights}");
         Error::new(ErrorKind::Denied, message).with_hint(hint).with_source(source)
+    }
+
+    /// Says how another user migrates from the version `found`.
+    fn remedy(&self, prefix: &str, found: u32) -> String {
+        let database = if self.dialect == Dialect::Postgres { "postgres" } else { "mysql" };
+        let mut options = match (found, self.part) {
+            (0, Part::Locks) => String::new(),
+            (0, Part::Queues) => " --only queues".to_owned(),
+            _ => format!(" --only {} --after {found}", self.part.word()),
+        };
+        if prefix != DEFAULT_PREFIX {
+            options += &format!(" --prefix {prefix}");
+        }
+        format!(
+            "run the script that `althing schema {database}{options}` prints as the schema's owner"
+        )
+    }
+}
+
+impl Part {
+    const fn word(self) -> &'static str {
+        match self {
+            Self::Locks => "locks",
+            Self::Queues => "queues",
+        }
     }
 }
 

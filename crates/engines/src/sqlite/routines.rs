@@ -158,9 +158,10 @@ impl Tables<'_> {
         Ok(vec![Row(vec![revision.into()])])
     }
 
-    /// Returns a new token or revision.
+    /// Returns a new token or revision. It follows the wall clock, so it grows after a restore.
     fn next_number(self) -> Result<i64> {
-        let rows = self.query("UPDATE {prefix}_numbers SET last = last + 1 RETURNING last", &[])?;
+        let draw = "UPDATE {prefix}_numbers SET last = max(last + 1, ?1) RETURNING last";
+        let rows = self.query_at(unix_micros(), draw, &[])?;
         first_number(&rows).ok_or(rusqlite::Error::QueryReturnedNoRows)
     }
 

@@ -21,6 +21,7 @@ use super::super::driver::Postgres;
 use super::super::errors;
 use super::super::schema::Schema;
 use super::key::Key;
+use crate::sql::migrations::Tokens;
 use crate::sql::{Pool, REQUEST_TIMEOUT};
 
 /// Skips the disk sync (the stored functions turn it on where they need it), and avoids replanning
@@ -85,7 +86,11 @@ impl Session {
         };
         let connection = ConnectionTask(tokio::spawn(connected).abort_handle());
         let prefix = schema.prefix();
-        let set = format!("{SESSION_SETTINGS}; SET search_path TO {}", schema.search_path());
+        let mut set = format!("{SESSION_SETTINGS}; SET search_path TO {}", schema.search_path());
+        if *schema.tokens() == Tokens::FollowClock {
+            // The lock statement reads the sequence itself, which this advances after a restore.
+            set += &format!("; SELECT {prefix}_draw()");
+        }
         let init = format!("SELECT {prefix}_attend({})", ttl.as_millis());
         let prepared = async {
             client.batch_execute(&set).await?;
