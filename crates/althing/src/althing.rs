@@ -53,7 +53,7 @@ impl Althing {
     /// # Panics
     /// If called outside a tokio runtime.
     pub async fn connect_with(mut url: EngineUrl) -> Result<Self, Error> {
-        let accepted = url.take("accept").unwrap_or_default();
+        let accepted = url.take_accepted().to_owned();
         let host = url.hosts().first().map(|it| it.name.as_str().into());
         let engine = althing_engines::open(&mut url).await?;
         let guarantees = engine.guarantees();

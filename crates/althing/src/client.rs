@@ -110,16 +110,14 @@ pub(crate) fn check_weaknesses(
     weaknesses: &[Weakness],
     accepted: &str,
 ) -> Result<(), Error> {
-    let accepts = |word| accepted.split(',').any(|it| it.trim().eq_ignore_ascii_case(word));
-    for Weakness { word, found, remedy, is_grave } in weaknesses {
+    let accepts = |word| Weakness::is_accepted(word, accepted);
+    for weakness @ Weakness { word, found, remedy, is_grave } in weaknesses {
         // Accepting `fsync` implies accepting the lesser risk of `full-page-writes`.
         if accepts(word) || *word == "full-page-writes" && accepts("fsync") {
             continue;
         }
         if *is_grave {
-            let message = format!("{engine} is not safe: {found}");
-            let hint = format!("{remedy}, or accept it with `accept={word}` in the URL");
-            return Err(Error::new(ErrorKind::Unsafe, message).with_hint(hint));
+            return Err(weakness.refusal(engine));
         }
         tracing::warn!(engine, "{found} ({remedy}; `accept={word}` silences this)");
     }

@@ -25,6 +25,8 @@ pub struct EngineUrl {
     /// Whether errors must not quote option names, which may be fragments of an unencoded password.
     hides_options: bool,
     has_three_slashes: bool,
+    /// The option `accept`, once it is taken.
+    accepted: String,
 }
 
 /// A server's host name or IP address, with an optional port.
@@ -51,6 +53,7 @@ impl EngineUrl {
             options: BTreeMap::new(),
             hides_options: false,
             has_three_slashes: false,
+            accepted: String::new(),
         }
     }
 
@@ -101,6 +104,16 @@ impl EngineUrl {
     /// Removes and returns an option. [`EngineUrl::finish`] rejects the options that remain.
     pub fn take(&mut self, option: &str) -> Option<String> {
         self.options.remove(option)
+    }
+
+    /// Removes the option `accept`, and returns its value, also when called again. The library and
+    /// the engine both need it.
+    #[doc(hidden)]
+    pub fn take_accepted(&mut self) -> &str {
+        if let Some(accepted) = self.take("accept") {
+            self.accepted = accepted;
+        }
+        &self.accepted
     }
 
     /// Removes and parses an option.

@@ -16,8 +16,9 @@ impl Table {
     /// # Errors
     /// The URL is invalid, or names no SQL database.
     pub async fn open(mut url: EngineUrl) -> Result<Self, Error> {
+        url.take_accepted();
         // These options concern the engine's own tables.
-        for option in ["accept", "mode", "prefix"] {
+        for option in ["mode", "prefix"] {
             url.take(option);
         }
         let (database, dialect): (Arc<dyn Statements>, _) = match url.scheme() {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::resource::Kind;
+use crate::{Error, ErrorKind};
 
 /// The scope, durability and limits of an engine, as found when connecting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,4 +80,20 @@ pub struct Weakness {
     /// Whether the weakness is serious: two clients can hold one lock, or tokens can go backwards,
     /// without the loss of a server.
     pub is_grave: bool,
+}
+
+impl Weakness {
+    /// Returns whether `accepted`, the value of the URL option `accept`, has this word.
+    #[doc(hidden)]
+    pub fn is_accepted(word: &str, accepted: &str) -> bool {
+        accepted.split(',').any(|given| given.trim().eq_ignore_ascii_case(word))
+    }
+
+    /// Returns the error with which a client refuses a server that has this weakness.
+    #[doc(hidden)]
+    pub fn refusal(&self, server: &str) -> Error {
+        let Self { word, found, remedy, .. } = self;
+        Error::new(ErrorKind::Unsafe, format!("{server} is not safe: {found}"))
+            .with_hint(format!("{remedy}, or accept it with `accept={word}` in the URL"))
+    }
 }

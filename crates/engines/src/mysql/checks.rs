@@ -6,11 +6,11 @@ use std::sync::Arc;
 use althing_engine_api::engine::{Durability, Guarantees, Reach, Wakes, Weakness};
 use althing_engine_api::{Error, ErrorKind};
 
-use super::driver::{MySql, is_read_only};
+use super::driver::MySql;
 use crate::sql::{LEASE_RANGE, Pool, Row};
 
 const SETTINGS_QUERY: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN (
-  'version', 'read_only', 'innodb_flush_log_at_trx_commit', 'log_bin', 'sync_binlog',
+  'version', 'innodb_flush_log_at_trx_commit', 'log_bin', 'sync_binlog',
   'binlog_format', 'wsrep_on')";
 
 /// Semi-synchronous replication falls back to asynchronous after a timeout. Only the status shows
@@ -32,10 +32,6 @@ pub(super) async fn check_server(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, 
         let message = format!("{name} is too old");
         let hint = "upgrade to MySQL 8.0, MariaDB 10.5 or newer";
         return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
-    }
-    if settings.get("read_only").is_some_and(|setting| is_read_only(setting)) {
-        let message = format!("{name} is read-only: it is a replica, or `read_only` is set");
-        return Err(Error::new(ErrorKind::Server, message).with_hint("name the primary in the URL"));
     }
     if is("log_bin", "ON") && is("binlog_format", "STATEMENT") {
         let message =

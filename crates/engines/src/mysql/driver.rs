@@ -1,17 +1,19 @@
 //! Opens MySQL connections and runs queries on them.
 
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use althing_engine_api::{EngineUrl, Host};
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, OptsBuilder, Params};
-use tokio::time::timeout;
 
-use super::failure;
+use super::role::{Inspection, Inspector};
 use super::tls::Tls;
-use crate::sql::{Driver, REQUEST_TIMEOUT, Row, Value};
+use super::{failure, galera};
+use crate::sql::primary::{Primary, Purpose, ServerId};
+use crate::sql::{Driver, Row, Value};
 
 /// The connection settings for one or more MySQL or MariaDB servers.
 pub(crate) struct MySql {
@@ -19,11 +21,16 @@ pub(crate) struct MySql {
     servers: Vec<Opts>,
     tls: Tls,
     name: String,
+    primary: Primary,
+    inspector: Inspector,
+    is_galera: AtomicBool,
+    /// The prefix of the queues whose writer these connections must reach on Galera.
+    queue_prefix: Option<String>,
 }
 
 impl MySql {
     /// Parses the URL and consumes its options.
-    pub(crate) fn new(url: &mut EngineUrl) -> Result<Self, Error> {
+    pub(crate) fn new(url: &mut EngineUrl, purpose: Purpose) -> Result<Self, Error> {
         const PORT: u16 = 3306;
         let database = url.path().trim_matches('/').to_owned();
         if database.is_empty() {
@@ -33,6 +40,7 @@ impl MySql {
             );
         }
         let (tls, socket) = (Tls::from_url(url)?, url.take("socket"));
+        let primary = Primary::new(url, url.hosts().len().max(1), purpose);
         url.finish()?;
         let password =
             url.password().map(str::to_owned).or_else(|| std::env::var("MYSQL_PWD").ok());
@@ -59,7 +67,29 @@ impl MySql {
         };
         let servers = hosts.iter().map(options).collect();
         let names: Vec<String> = hosts.iter().map(ToString::to_string).collect();
-        Ok(Self { servers, tls, name: socket.unwrap_or_else(|| names.join(",")) })
+        Ok(Self {
+            servers,
+            tls,
+            name: socket.unwrap_or_else(|| names.join(",")),
+            primary,
+            inspector: Inspector::default(),
+            is_galera: false.into(),
+            queue_prefix: None,
+        })
+    }
+
+    /// Returns a driver for the node that writes the queues of `prefix`, if the server is a Galera
+    /// cluster. Locks are safe on every node, and must not wait for that one.
+    pub(super) fn for_galera_queues(&self, prefix: &str) -> Option<Self> {
+        self.is_galera.load(Ordering::Relaxed).then(|| Self {
+            servers: self.servers.clone(),
+            tls: self.tls.clone(),
+            name: self.name.clone(),
+            primary: self.primary.another(),
+            inspector: Inspector::default(),
+            is_galera: true.into(),
+            queue_prefix: Some(prefix.to_owned()),
+        })
     }
 
     /// Drops the session setup statements, so that connections use the server's defaults.
@@ -76,14 +106,14 @@ impl MySql {
         &self.name
     }
 
-    /// Connects to one server. Returns `None` if it is read-only and the URL names several servers.
-    async fn connect_if_usable(&self, server: &Opts) -> Result<Option<Conn>, mysql_async::Error> {
-        let mut connection = self.tls.connect(server).await?;
+    async fn connect_to_host(&self, index: usize) -> Result<(Conn, ServerId), Error> {
+        let connected = self.tls.connect(&self.servers[index]).await;
+        let mut connection = connected.map_err(|error| failure::from_connect(error, &self.name))?;
         // On Galera, reads must see the writes of other nodes. Other servers reject the setting and
         // do not need it.
         let _ = connection.query_drop("SET SESSION wsrep_sync_wait = 7").await;
-        let is_useful = self.servers.len() == 1 || is_writable(&mut connection).await;
-        Ok(is_useful.then_some(connection))
+        let server = self.inspect(&mut connection).await?;
+        Ok((connection, server))
     }
 }
 
@@ -95,31 +125,28 @@ impl Driver for MySql {
         format!("the database at {}", self.name)
     }
 
-    /// Connects to the first server that accepts the connection and, if there are several, is
-    /// writable.
-    async fn connect(&self) -> Result<Conn, Error> {
-        let deadline = Instant::now() + REQUEST_TIMEOUT;
-        let (mut failed, mut has_timed_out) = (None, false);
-        for (left, server) in (1..=self.servers.len()).rev().zip(&self.servers) {
-            // The remaining servers share the remaining time. The caller's timeout limits the last
-            // one.
-            let rest = deadline.saturating_duration_since(Instant::now());
-            let share = match u32::try_from(left) {
-                Ok(1) => Duration::MAX,
-                left => rest / left.unwrap_or(u32::MAX),
-            };
-            match timeout(share, self.connect_if_usable(server)).await {
-                Ok(Ok(Some(connection))) => return Ok(connection),
-                Ok(Ok(None)) => {}
-                Ok(Err(error)) => failed = Some(error),
-                Err(_) => has_timed_out = true,
+    fn primary(&self) -> &Primary {
+        &self.primary
+    }
+
+    async fn connect(&self) -> Result<(Conn, ServerId), Error> {
+        self.primary.connect(&self.server_description(), |index| self.connect_to_host(index)).await
+    }
+
+    async fn inspect(&self, connection: &mut Conn) -> Result<ServerId, Error> {
+        let inspected = self.inspector.inspect(connection).await;
+        let Inspection { mut id, mut role, galera } = inspected.map_err(failure::from_query)?;
+        self.is_galera.store(galera.is_some(), Ordering::Relaxed);
+        match (galera, &self.queue_prefix) {
+            (Some(cluster), Some(prefix)) => {
+                self.primary.check(&self.server_description(), role)?;
+                role = galera::elect(connection, prefix, &id, cluster.nodes).await?;
             }
+            // The cluster certifies each write, so its nodes act as one server.
+            (Some(cluster), None) => id = cluster.id,
+            (None, _) => {}
         }
-        let no_usable_server = || {
-            let why = if has_timed_out { "does not respond" } else { "is read-only" };
-            Error::new(ErrorKind::Unreachable, format!("{} {why}", self.server_description()))
-        };
-        Err(failed.map_or_else(no_usable_server, |error| failure::from_connect(error, &self.name)))
+        self.primary.admit(&self.server_description(), &id, role)
     }
 
     async fn is_open(&self, connection: &mut Conn, idle_time: Duration) -> bool {
@@ -147,17 +174,6 @@ impl Driver for MySql {
     fn is_conflict(error: &Error) -> bool {
         failure::code(error) == Some(failure::DEADLOCK)
     }
-}
-
-/// Returns whether the server's `read_only` setting is off.
-async fn is_writable(connection: &mut Conn) -> bool {
-    let setting = connection.query_first::<String, _>("SELECT @@GLOBAL.read_only").await;
-    matches!(setting, Ok(Some(setting)) if !is_read_only(&setting))
-}
-
-/// Parses the setting `read_only`. MariaDB 12 has the values OFF, ON, NO_LOCK and NO_LOCK_NO_ADMIN.
-pub(super) fn is_read_only(setting: &str) -> bool {
-    !matches!(setting, "0" | "OFF")
 }
 
 fn to_parameter(value: &Value) -> mysql_async::Value {

@@ -25,10 +25,8 @@ pub(super) async fn open(server: &StoredProcedures) -> Result<Arc<dyn MessageQue
         return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
     migrations::run(pool, prefix, &migrations::series(Part::Queues)).await?;
-    Ok(messages::open(
-        Procedures { pool: pool.clone(), prefix: prefix.clone() },
-        LocalWakeups::default(),
-    ))
+    let pool = pool.driver().for_galera_queues(prefix).map_or_else(|| pool.clone(), Pool::new);
+    Ok(messages::open(Procedures { pool, prefix: prefix.clone() }, LocalWakeups::default()))
 }
 
 #[derive(Debug)]

@@ -121,7 +121,7 @@ async fn version(pool: &Arc<Pool<MySql>>, prefix: &str, series: &Series) -> Resu
 /// Opens a session that holds the lock on the migrations of this prefix.
 async fn lock(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<Conn, Error> {
     let connected = timeout(REQUEST_TIMEOUT, pool.driver().connect()).await;
-    let mut session = connected.map_err(|_| pool.unreachable_error())??;
+    let (mut session, _) = connected.map_err(|_| pool.unreachable_error())??;
     let seconds = LOCK_TIMEOUT.as_secs();
     let query = format!("SELECT GET_LOCK(LEFT(CONCAT('{prefix} of ', DATABASE()), 64), {seconds})");
     let locking = pool.driver().query(&mut session, &query, &[]);

@@ -3,8 +3,8 @@
 //! Every operation is one procedure call, such as `CALL althing_enter(...)`: one round trip and one
 //! transaction. Connecting installs the procedures from `schema*.sql` if they are missing. Each
 //! resource name maps to a row of a small table, which serializes changes to the queue and stores
-//! the last token. Only rows decide, so the engine also works on Galera, where a transaction that
-//! loses a conflict is retried.
+//! the last token. Only rows decide, so locks work on every node of Galera, where a transaction
+//! that loses a conflict is retried. Queues use one node, which `galera` elects.
 //!
 //! MySQL has no notifications, so waiters poll. The interval starts at a few milliseconds and
 //! grows. It shrinks again when the queue advances and few members are ahead, and a waiter also
@@ -16,8 +16,10 @@
 mod checks;
 mod driver;
 mod failure;
+mod galera;
 mod messages;
 pub(crate) mod migrations;
+mod role;
 mod tls;
 
 use std::sync::Arc;
@@ -34,6 +36,7 @@ use mysql_async::Conn;
 
 use super::sql::migrations::{Series, Tokens};
 use super::sql::outbox::Statements;
+use super::sql::primary::Purpose;
 use super::sql::{
     Database, Polling, Pool, Request, Row, Server, Subscription, Subscriptions, Topic, take_prefix,
 };
@@ -57,7 +60,7 @@ struct StoredProcedures {
 /// Connects to the database and installs the schema if necessary.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let prefix = take_prefix(url)?;
-    let pool = Pool::new(MySql::new(url)?);
+    let pool = Pool::new(MySql::new(url, Purpose::Engine)?);
     let mut guarantees = checks::check_server(&pool).await?;
     let tokens = migrations::run_for_locks(&pool, &prefix).await?;
     guarantees.weaknesses.extend(tokens.weakness());
@@ -70,22 +73,22 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
 pub fn connector(
     url: &mut EngineUrl,
 ) -> Result<impl Fn() -> BoxFuture<'static, Result<Conn, Error>> + use<>, Error> {
-    let server = Arc::new(MySql::new(url)?.without_session_setup());
+    let server = Arc::new(MySql::new(url, Purpose::Application)?.without_session_setup());
     Ok(move || {
         let server = server.clone();
-        async move { server.connect().await }.boxed()
+        async move { Ok(server.connect().await?.0) }.boxed()
     })
 }
 
 /// Runs the missing migrations of `series` in the database of a URL.
 pub(crate) async fn migrate(url: &mut EngineUrl, series: &Series) -> Result<(), Error> {
     let prefix = take_prefix(url)?;
-    migrations::run(&Pool::new(MySql::new(url)?), &prefix, series).await
+    migrations::run(&Pool::new(MySql::new(url, Purpose::Engine)?), &prefix, series).await
 }
 
 /// Returns a pool for the statements of an outbox. Does not connect.
 pub(crate) fn statements(url: &mut EngineUrl) -> Result<Arc<dyn Statements>, Error> {
-    Ok(Arc::new(Pool::new(MySql::new(url)?)))
+    Ok(Arc::new(Pool::new(MySql::new(url, Purpose::Application)?)))
 }
 
 #[async_trait]

@@ -7,6 +7,7 @@ use mysql_async::{Conn, DriverError, Opts, OptsBuilder, SslOpts};
 use crate::pem;
 
 /// The TLS settings of a URL.
+#[derive(Clone)]
 pub(super) enum Tls {
     Disabled,
     /// TLS if the server offers it.

@@ -15,7 +15,6 @@ const VERSION_MIN: i64 = 120_000;
 const SETTINGS_QUERY: &str = "
   SELECT split_part(current_setting('server_version'), ' ', 1),
          current_setting('server_version_num')::bigint,
-         pg_is_in_recovery() OR current_setting('default_transaction_read_only') = 'on',
          current_setting('fsync') = 'off',
          current_setting('default_transaction_isolation'), pg_encoding_to_char(encoding)::text,
          (SELECT source = 'client' FROM pg_settings WHERE name = 'default_transaction_isolation'),
@@ -35,7 +34,6 @@ const ADVISORY_VERSION_MIN: i64 = 140_000;
 /// Returns the guarantees of the server, or an error if its configuration is unsupported.
 pub(super) async fn check_server(
     pool: &Arc<Pool<Postgres>>,
-    address: &str,
     is_advisory: bool,
 ) -> Result<Guarantees, Error> {
     let rows = pool.run(SETTINGS_QUERY).await?;
@@ -46,21 +44,16 @@ pub(super) async fn check_server(
         ));
     };
     let (version, number) = (row.text(0)?, row.number(1)?);
-    let (is_read_only, is_unsynced) = (row.flag(2)?, row.flag(3)?);
-    let (isolation, encoding) = (row.text(4)?, row.text(5)?);
-    let (is_direct, standbys) = (row.flag(6)?, row.number(7)?);
+    let is_unsynced = row.flag(2)?;
+    let (isolation, encoding) = (row.text(3)?, row.text(4)?);
+    let (is_direct, standbys) = (row.flag(5)?, row.number(6)?);
+    let address = pool.driver().address();
     let name = format!("PostgreSQL {version} at {address}");
     let version_min = if is_advisory { ADVISORY_VERSION_MIN } else { VERSION_MIN };
     if number < version_min {
         let message = format!("{name} is too old");
         let hint = format!("upgrade to PostgreSQL {} or newer", version_min / 10_000);
         return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
-    }
-    if is_read_only {
-        let message = format!(
-            "{name} is read-only: it is a standby, or `default_transaction_read_only` is on"
-        );
-        return Err(Error::new(ErrorKind::Server, message).with_hint("connect to the primary"));
     }
     if !["UTF8", "SQL_ASCII"].contains(&&*encoding) {
         let message = format!("the database at {address} has the encoding {encoding}, not UTF8");
@@ -75,7 +68,7 @@ pub(super) async fn check_server(
         let hint = "ALTER ROLE ... SET default_transaction_isolation TO 'read committed'";
         return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
-    let (allows_torn_pages, allows_one_connection) = (row.flag(8)?, row.flag(9)?);
+    let (allows_torn_pages, allows_one_connection) = (row.flag(7)?, row.flag(8)?);
     if is_advisory && allows_one_connection {
         let message = format!("{name} allows one connection, and `mode=advisory` needs two");
         let hint = "raise the CONNECTION LIMIT of the role or the database, or omit the option";

@@ -6,8 +6,9 @@ use std::time::Duration;
 use althing_engine_api::EngineUrl;
 use althing_engine_api::{Error, ErrorKind};
 use percent_encoding::percent_decode_str;
+use rand::seq::SliceRandom as _;
 use tokio_postgres::Config;
-use tokio_postgres::config::Host;
+use tokio_postgres::config::{Host, LoadBalanceHosts};
 
 use crate::sql::REQUEST_TIMEOUT;
 
@@ -45,8 +46,9 @@ const DEFAULTS: [(&str, &str); 5] = [
 
 type Settings = BTreeMap<&'static str, String>;
 
-/// Removes the connection parameters from a URL, except the TLS options, and parses them.
-pub(super) fn from_url(url: &mut EngineUrl) -> Result<Config, Error> {
+/// Removes the connection parameters from a URL, except the TLS options. Returns the settings of
+/// each host, in the order in which a client tries them.
+pub(super) fn from_url(url: &mut EngineUrl) -> Result<Vec<Config>, Error> {
     let mut settings = Settings::from(DEFAULTS.map(|(name, value)| (name, value.to_owned())));
     settings.extend(url_settings(url));
     settings.extend(url.take("keepalives_count").map(|count| ("keepalives_retries", count)));
@@ -56,16 +58,40 @@ pub(super) fn from_url(url: &mut EngineUrl) -> Result<Config, Error> {
     if hosts > 1 {
         settings.entry("target_session_attrs").or_insert_with(|| "read-write".to_owned());
     }
+    let host = |index| parse(&settings_of_host(&settings, index, hosts)?);
+    let mut configs = (0..hosts).map(host).collect::<Result<Vec<_>, Error>>()?;
+    if configs[0].get_load_balance_hosts() == LoadBalanceHosts::Random {
+        configs.shuffle(&mut rand::rng());
+    }
+    Ok(configs)
+}
+
+/// Keeps one element of each list. As in libpq, a single port is that of all hosts.
+fn settings_of_host(settings: &Settings, index: usize, hosts: usize) -> Result<Settings, Error> {
+    let mut own = settings.clone();
+    for name in ["host", "hostaddr", "port"] {
+        let Some(list) = settings.get(name) else { continue };
+        let values: Vec<&str> = list.split(',').collect();
+        if values.len() == hosts {
+            own.insert(name, values[index].to_owned());
+        } else if name != "port" || values.len() > 1 {
+            let message = format!("the URL needs one `{name}` for each of its {hosts} hosts");
+            return Err(Error::new(ErrorKind::Input, message));
+        }
+    }
+    Ok(own)
+}
+
+fn parse(settings: &Settings) -> Result<Config, Error> {
     let quote = |value: &str| value.replace('\\', "\\\\").replace('\'', "\\'");
     let pairs = settings.iter().map(|(name, value)| format!("{name}='{}' ", quote(value)));
     // The driver's error names the parameter and not its value.
     let mut config: Config = pairs.collect::<String>().parse().map_err(|error| {
         Error::new(ErrorKind::Input, "an option of the URL has an invalid value").with_source(error)
     })?;
-    // Splits the timeout among the hosts, so that an unresponsive one leaves time for the next.
-    let timeout_per_host = REQUEST_TIMEOUT / u32::try_from(hosts).unwrap_or(u32::MAX);
+    // A name can have several addresses, and an unresponsive one must leave time for the next.
     let wanted = config.get_connect_timeout().copied().unwrap_or(Duration::from_secs(3));
-    config.connect_timeout(wanted.min(timeout_per_host));
+    config.connect_timeout(wanted.min(REQUEST_TIMEOUT));
     Ok(config)
 }
 
@@ -88,14 +114,13 @@ fn url_settings(url: &EngineUrl) -> Settings {
 }
 
 /// Formats the configured hosts and ports for error messages.
-pub(super) fn format_hosts(config: &Config) -> String {
-    let mut ports = config.get_ports().iter().copied().cycle();
-    let servers = config.get_hosts().iter().map(|host| {
-        let name = match host {
+pub(super) fn format_hosts(configs: &[Config]) -> String {
+    let servers = configs.iter().map(|config| {
+        let name = match &config.get_hosts()[0] {
             Host::Tcp(name) => name.clone(),
             Host::Unix(folder) => folder.display().to_string(),
         };
-        althing_engine_api::Host { name, port: ports.next() }.to_string()
+        althing_engine_api::Host { name, port: config.get_ports().first().copied() }.to_string()
     });
     servers.collect::<Vec<_>>().join(",")
 }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use althing_engine_api::Error;
+use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use async_trait::async_trait;
 use tokio::task::AbortHandle;
 use tokio_postgres::config::TargetSessionAttrs;
@@ -12,8 +12,9 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Config, Connection, Socket, Statement};
 
-use super::errors;
 use super::tls::{Stream, Tls};
+use super::{config, errors, role};
+use crate::sql::primary::{Primary, Purpose, ServerId};
 use crate::sql::{Driver, Row, Value};
 
 /// Error codes with which connection poolers reject per-session startup options.
@@ -28,11 +29,22 @@ const FOREIGN_SESSION: [SqlState; 2] =
 
 /// Connection factory for one PostgreSQL server or a list of failover hosts.
 pub(super) struct Postgres {
-    config: Config,
+    /// The settings for each host of the URL.
+    hosts: Vec<Config>,
+    primary: Primary,
+    /// The tables to which the client writes.
+    tables: Vec<String>,
     tls: Tls,
     server: String,
     is_behind_pooler: AtomicBool,
     can_prepare: AtomicBool,
+}
+
+/// A new connection to the primary. Its owner must drive the socket.
+pub(super) struct Opened {
+    pub(super) client: Client,
+    pub(super) connection: Connection<Socket, Stream>,
+    pub(super) server: ServerId,
 }
 
 /// A client and the task that drives its socket.
@@ -43,9 +55,30 @@ pub(super) struct PoolConnection {
 }
 
 impl Postgres {
-    pub(super) fn new(config: Config, tls: Tls, address: &str) -> Self {
-        let server = format!("PostgreSQL at {address}");
-        Self { config, tls, server, is_behind_pooler: false.into(), can_prepare: false.into() }
+    /// Parses the URL and consumes its options. Does not connect.
+    pub(super) fn new(
+        url: &mut EngineUrl,
+        purpose: Purpose,
+        tables: Vec<String>,
+    ) -> Result<Self, Error> {
+        let hosts = config::from_url(url)?;
+        let tls = Tls::from_url(url, &hosts)?;
+        let primary = Primary::new(url, hosts.len(), purpose);
+        url.finish()?;
+        Ok(Self {
+            server: format!("PostgreSQL at {}", config::format_hosts(&hosts)),
+            hosts,
+            primary,
+            tables,
+            tls,
+            is_behind_pooler: false.into(),
+            can_prepare: false.into(),
+        })
+    }
+
+    /// Returns the hosts, for messages.
+    pub(super) fn address(&self) -> String {
+        config::format_hosts(&self.hosts)
     }
 
     /// Records that the connections lead straight to the server, so they keep prepared statements.
@@ -59,24 +92,41 @@ impl Postgres {
         self.is_behind_pooler.load(Ordering::Relaxed)
     }
 
-    /// Opens a connection outside the pool. The caller must drive it.
-    pub(super) async fn connect_unpooled(
-        &self,
-    ) -> Result<(Client, Connection<Socket, Stream>), Error> {
-        self.connect_with_options("-c default_transaction_isolation=read\\ committed").await
+    /// Opens a connection outside the pool.
+    pub(super) async fn connect_unpooled(&self) -> Result<Opened, Error> {
+        self.connect_to_primary("-c default_transaction_isolation=read\\ committed").await
+    }
+
+    async fn connect_to_primary(&self, options: &str) -> Result<Opened, Error> {
+        let connect = |index: usize| async move {
+            let (client, mut connection) = self.log_in(&self.hosts[index], options).await?;
+            let server = tokio::select! {
+                admitted = self.admit(&client) => admitted?,
+                _ = &mut connection => {
+                    let message = format!("{} has closed the connection", self.server);
+                    return Err(Error::new(ErrorKind::Unreachable, message));
+                }
+            };
+            Ok(Opened { client, connection, server })
+        };
+        self.primary.connect(&self.server, connect).await
+    }
+
+    async fn admit(&self, client: &Client) -> Result<ServerId, Error> {
+        let (id, role) = role::inspect(client, &self.tables).await?;
+        self.primary.admit(&self.server, &id, role)
     }
 
     /// Opens a connection with these startup options, or without them behind a pooler.
-    async fn connect_with_options(
+    async fn log_in(
         &self,
+        host: &Config,
         options: &str,
     ) -> Result<(Client, Connection<Socket, Stream>), Error> {
         if !self.is_behind_pooler() {
-            let mut config = self.config.clone();
+            let mut config = host.clone();
             // The last value of a setting applies, so these override the URL's.
-            config.options(
-                format!("{} {options}", self.config.get_options().unwrap_or_default()).trim(),
-            );
+            config.options(format!("{} {options}", host.get_options().unwrap_or_default()).trim());
             match self.tls.connect(config).await {
                 // A pooler rejects options that would leak to the next user of the connection.
                 Err(error) if error.code().is_some_and(|code| POOLER_REJECTIONS.contains(code)) => {
@@ -85,19 +135,20 @@ impl Postgres {
                 connected => return connected.map_err(|error| self.connect_error(error)),
             }
         }
-        self.tls.connect(self.config.clone()).await.map_err(|error| self.connect_error(error))
+        self.tls.connect(host.clone()).await.map_err(|error| self.connect_error(error))
     }
 
     /// Opens a dedicated session that is read-only outside explicit transactions. Falls back to an
     /// ordinary session if that is not possible. The setting `althing.session` shows which it is.
     pub(super) async fn connect_for_transactions(&self) -> Result<Client, Error> {
         // Failover finds the writable host by the read-only setting, so it cannot be used then.
-        let is_single_host = self.config.get_target_session_attrs() == TargetSessionAttrs::Any;
+        let is_single_host = self.hosts.len() == 1
+            && self.hosts[0].get_target_session_attrs() == TargetSessionAttrs::Any;
         let options = match is_single_host {
             true => "-c default_transaction_read_only=on -c althing.session=own",
             false => "",
         };
-        let (client, connection) = self.connect_with_options(options).await?;
+        let Opened { client, connection, .. } = self.connect_to_primary(options).await?;
         // The task ends when the client is dropped or the connection times out.
         tokio::spawn(connection);
         Ok(client)
@@ -137,14 +188,22 @@ impl Driver for Postgres {
         self.server.clone()
     }
 
-    async fn connect(&self) -> Result<PoolConnection, Error> {
-        let (client, connection) = self.connect_unpooled().await?;
+    fn primary(&self) -> &Primary {
+        &self.primary
+    }
+
+    async fn connect(&self) -> Result<(PoolConnection, ServerId), Error> {
+        let Opened { client, connection, server } = self.connect_unpooled().await?;
         let task = tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "connection to PostgreSQL closed");
             }
         });
-        Ok(PoolConnection { client, task: task.abort_handle(), prepared: HashMap::new() })
+        Ok((PoolConnection { client, task: task.abort_handle(), prepared: HashMap::new() }, server))
+    }
+
+    async fn inspect(&self, connected: &mut PoolConnection) -> Result<ServerId, Error> {
+        self.admit(&connected.client).await
     }
 
     async fn is_open(&self, connected: &mut PoolConnection, _: Duration) -> bool {

@@ -10,7 +10,7 @@ use althing_engine_api::sync::Mutex;
 use tokio::task::AbortHandle;
 use tokio_postgres::AsyncMessage;
 
-use super::driver::Postgres;
+use super::driver::{Opened, Postgres};
 use super::errors;
 use crate::sql::{Polling, Pool, Subscription, Subscriptions, Topic};
 
@@ -86,7 +86,7 @@ async fn receive_notifications(
     subscriptions: &Subscriptions,
 ) -> Result<(), Error> {
     const IDLE_MAX: Duration = Duration::from_secs(60);
-    let (client, mut connection) = pool.driver().connect_unpooled().await?;
+    let Opened { client, mut connection, .. } = pool.driver().connect_unpooled().await?;
     let listen = format!("LISTEN {channel}");
     let mut listening = pin!(client.batch_execute(&listen));
     let (mut is_listening, mut was_needed) = (false, true);

@@ -24,6 +24,7 @@ mod messages;
 pub(crate) mod migrations;
 mod notifier;
 mod release_batch;
+mod role;
 mod schema;
 mod tls;
 
@@ -40,6 +41,7 @@ use tokio_postgres::Client;
 
 use super::sql::migrations::Series;
 use super::sql::outbox::{CHANNEL, Statements};
+use super::sql::primary::Purpose;
 use super::sql::{Database, Pool, Request, Row, Server, Subscription, Topic, Value, take_prefix};
 use advisory::Advisory;
 use listener::Listener;
@@ -61,9 +63,8 @@ struct StoredFunctions {
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let prefix = take_prefix(url)?;
     let is_advisory = take_advisory_mode(url)?;
-    let (server, address) = driver_from_url(url)?;
-    let pool = Pool::new(server);
-    let mut guarantees = checks::check_server(&pool, &address, is_advisory).await?;
+    let pool = engine_pool(url, &prefix)?;
+    let mut guarantees = checks::check_server(&pool, is_advisory).await?;
     let schema = Arc::new(Schema::open(pool.clone(), prefix).await?);
     guarantees.weaknesses.extend(schema.tokens().weakness());
     let channel = (guarantees.wakes == Wakes::Told).then_some(schema.prefix());
@@ -80,7 +81,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
 pub fn connector(
     url: &mut EngineUrl,
 ) -> Result<impl Fn() -> BoxFuture<'static, Result<Client, Error>> + use<>, Error> {
-    let server = Arc::new(driver_from_url(url)?.0);
+    let server = Arc::new(application_driver(url, "althing_transactions")?);
     Ok(move || {
         let server = server.clone();
         async move { server.connect_for_transactions().await }.boxed()
@@ -90,12 +91,12 @@ pub fn connector(
 /// Runs the missing migrations of `series` in the database of a URL.
 pub(crate) async fn migrate(url: &mut EngineUrl, series: &Series) -> Result<(), Error> {
     let prefix = take_prefix(url)?;
-    Schema::open(Pool::new(driver_from_url(url)?.0), prefix).await?.migrate(series).await
+    Schema::open(engine_pool(url, &prefix)?, prefix).await?.migrate(series).await
 }
 
 /// Returns a pool for the statements of an outbox. Does not connect.
 pub(crate) fn statements(url: &mut EngineUrl) -> Result<Arc<dyn Statements>, Error> {
-    let pool = Pool::new(driver_from_url(url)?.0);
+    let pool = Pool::new(application_driver(url, "althing_outbox")?);
     Ok(Arc::new(OutboxConnections { listener: Listener::new(pool.clone(), Some(CHANNEL)), pool }))
 }
 
@@ -116,13 +117,14 @@ impl Statements for OutboxConnections {
     }
 }
 
-/// Parses a URL into a connection factory and its address for messages. Does not connect.
-fn driver_from_url(url: &mut EngineUrl) -> Result<(driver::Postgres, String), Error> {
-    let config = config::from_url(url)?;
-    let tls = tls::Tls::from_url(url, &config)?;
-    url.finish()?;
-    let address = config::format_hosts(&config);
-    Ok((driver::Postgres::new(config, tls, &address), address))
+fn engine_pool(url: &mut EngineUrl, prefix: &str) -> Result<Arc<Pool<driver::Postgres>>, Error> {
+    let tables = ["leases", "places", "entries", "queue_groups", "queue_messages"];
+    let tables = tables.map(|table| format!("{prefix}_{table}"));
+    driver::Postgres::new(url, Purpose::Engine, tables.into()).map(Pool::new)
+}
+
+fn application_driver(url: &mut EngineUrl, table: &str) -> Result<driver::Postgres, Error> {
+    driver::Postgres::new(url, Purpose::Application, vec![table.to_owned()])
 }
 
 /// Returns whether the URL has `mode=advisory`.

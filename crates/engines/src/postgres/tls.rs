@@ -51,7 +51,7 @@ enum Mode {
 impl Tls {
     /// Removes the TLS options from a URL and parses them. libpq's environment variables supply the
     /// defaults.
-    pub(super) fn from_url(url: &mut EngineUrl, config: &Config) -> Result<Self, Error> {
+    pub(super) fn from_url(url: &mut EngineUrl, configs: &[Config]) -> Result<Self, Error> {
         let mut setting = |option, variable| {
             let value = url.take(option).or_else(|| std::env::var(variable).ok())?;
             Some(value.trim().to_owned()).filter(|value| !value.is_empty())
@@ -66,8 +66,10 @@ impl Tls {
             let hint = "public authorities sign for any host, so the host name must be verified";
             return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
         }
-        let is_socket = |host: &Host| matches!(host, Host::Unix(_));
-        if config.get_hostaddrs().is_empty() && config.get_hosts().iter().all(is_socket) {
+        let is_socket = |config: &Config| {
+            config.get_hostaddrs().is_empty() && matches!(config.get_hosts(), [Host::Unix(_)])
+        };
+        if configs.iter().all(is_socket) {
             mode = Mode::Disable;
         }
         let provider = ring::default_provider();

@@ -9,6 +9,7 @@ use redis::{Cmd, FromRedisValue, RedisResult, Script, ScriptInvocation, Value};
 
 use super::cluster;
 use super::replicas::Acknowledgements;
+use super::role::RoleCheck;
 
 /// One call of a script.
 pub(super) struct Call<'a> {
@@ -18,12 +19,21 @@ pub(super) struct Call<'a> {
     pub(super) root: &'a str,
     /// The number of replicas that must have its writes.
     pub(super) replicas: u32,
+    /// Whether it may run on a writable replica.
+    pub(super) accepts_replica: bool,
 }
 
 #[derive(Clone)]
 pub(super) enum Link {
-    Single(MultiplexedConnection, Arc<Acknowledgements>),
+    Single(MultiplexedConnection, Arc<SingleState>),
     Cluster(ClusterConnection),
+}
+
+/// What the clones of a connection to one process share. A cluster's replicas redirect scripts.
+#[derive(Debug, Default)]
+pub(super) struct SingleState {
+    acknowledgements: Acknowledgements,
+    role: RoleCheck,
 }
 
 impl Link {
@@ -37,9 +47,12 @@ impl Link {
     /// Returns the script's result, and the number of replicas that have its writes.
     pub(super) async fn run(self, call: &Call<'_>) -> RedisResult<(Value, RedisResult<u32>)> {
         match self {
-            Self::Single(mut connection, acknowledgements) => {
+            Self::Single(mut connection, state) => {
+                if !call.accepts_replica {
+                    state.role.require_primary(&mut connection).await?;
+                }
                 let result = call.invocation.invoke_async(&mut connection).await?;
-                Ok((result, acknowledgements.wait(&mut connection, call.replicas).await))
+                Ok((result, state.acknowledgements.wait(&mut connection, call.replicas).await))
             }
             Self::Cluster(mut connection) => cluster::run(&mut connection, call).await,
         }

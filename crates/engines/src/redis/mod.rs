@@ -37,6 +37,7 @@ mod messages;
 mod node;
 mod pubsub;
 mod replicas;
+mod role;
 mod sentinel;
 mod server;
 mod wait_queues;
@@ -67,6 +68,11 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     let server = Arc::new(Server::new(url)?);
     url.finish()?;
     let guarantees = checks::check_server(&server).await?;
+    if let Some(replica) = guarantees.weaknesses.iter().find(|found| found.word == "replica")
+        && !server.accepts_replica()
+    {
+        return Err(replica.refusal(&guarantees.engine));
+    }
     // Detect missing permissions now instead of during the first wait.
     server.subscribe(&server.register_listener(["greeting".to_owned()], "")).await?;
     server.run_script::<u64>("greet", None::<&str>).await?;

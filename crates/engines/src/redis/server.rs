@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use althing_engine_api::engine::Weakness;
 use althing_engine_api::queue::GroupName;
 use althing_engine_api::{EngineUrl, Error, ErrorKind, Host};
 use redis::{FromRedisValue, Script, ToRedisArgs};
@@ -36,6 +37,7 @@ pub(super) struct Server {
     root: String,
     /// The number of replicas that must have a script's writes before its result counts.
     replicas: u32,
+    accepts_replica: bool,
     script: Script,
     /// A script that changes nothing.
     probe: Script,
@@ -67,6 +69,7 @@ impl Server {
             root: format!("{{{prefix}}}"),
             prefix,
             replicas,
+            accepts_replica: Weakness::is_accepted("replica", url.take_accepted()),
             script: build_script(&topology, replicas, include_str!("state.lua")),
             probe: build_script(&topology, replicas, "return respond()"),
             topology,
@@ -81,6 +84,10 @@ impl Server {
 
     pub(super) const fn replicas(&self) -> u32 {
         self.replicas
+    }
+
+    pub(super) const fn accepts_replica(&self) -> bool {
+        self.accepts_replica
     }
 
     pub(super) const fn is_cluster(&self) -> bool {
@@ -138,9 +145,9 @@ impl Server {
         operation: &str,
         arguments: impl ToRedisArgs,
     ) -> Result<T, Error> {
-        let mut invocation = script.key(root);
-        invocation.arg(operation).arg(arguments);
-        let call = &Call { script, invocation, root, replicas: self.replicas };
+        let mut call = self.call(script, root);
+        call.invocation.arg(operation).arg(arguments);
+        let call = &call;
         let run = |node: Arc<Node>| async move {
             if node.lacks_replicas(root) {
                 self.check_replicas(&node, root).await?;
@@ -175,11 +182,20 @@ impl Server {
         self.route(|node| async move { node.subscribe(listener).await }).await
     }
 
+    fn call<'a>(&self, script: &'a Script, root: &'a str) -> Call<'a> {
+        Call {
+            script,
+            invocation: script.key(root),
+            root,
+            replicas: self.replicas,
+            accepts_replica: self.accepts_replica,
+        }
+    }
+
     /// Keeps requests from a node whose replicas are missing. Otherwise each claim would use up an
     /// attempt of messages that no consumer gets, and each repeated send would store a copy.
     async fn check_replicas(&self, node: &Node, root: &str) -> Result<(), Error> {
-        let (script, replicas) = (&self.probe, self.replicas);
-        match node.run(&Call { script, invocation: script.key(root), root, replicas }).await {
+        match node.run(&self.call(&self.probe, root)).await {
             Err(error) if error.kind() == ErrorKind::Unknown => {
                 Err(Error::new(ErrorKind::Unreachable, error.message()).with_hint(REPLICAS_HINT))
             }

@@ -21,6 +21,7 @@ pub(crate) mod outbox_row;
 mod polling;
 mod pool;
 pub(crate) mod prefix;
+pub(crate) mod primary;
 pub(crate) mod requests;
 mod subscriptions;
 mod value;

@@ -15,6 +15,7 @@ use futures_util::future::OptionFuture;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use super::primary::{Primary, ServerId};
 use super::{Row, Value};
 use crate::runtime_probe::RuntimeProbe;
 
@@ -26,7 +27,13 @@ pub(crate) trait Driver: Send + Sync + 'static {
     /// Describes the server for messages, such as `PostgreSQL at localhost`.
     fn server_description(&self) -> String;
 
-    async fn connect(&self) -> Result<Self::Connection, Error>;
+    fn primary(&self) -> &Primary;
+
+    /// Opens a connection to a server that [`Self::inspect`] admits.
+    async fn connect(&self) -> Result<(Self::Connection, ServerId), Error>;
+
+    /// Asks the server for its identity and role, and passes them to [`Primary::admit`].
+    async fn inspect(&self, connection: &mut Self::Connection) -> Result<ServerId, Error>;
 
     /// Returns whether a connection is still usable after this idle time.
     async fn is_open(&self, connection: &mut Self::Connection, idle_time: Duration) -> bool;
@@ -77,6 +84,7 @@ impl Lane {
 /// A connection, with a probe for the runtime that drives it.
 struct PooledConnection<D: Driver> {
     connection: D::Connection,
+    server: ServerId,
     runtime_probe: RuntimeProbe,
 }
 
@@ -150,7 +158,7 @@ impl<D: Driver> Pool<D> {
         let lent = timeout(REQUEST_TIMEOUT, self.get_or_connect()).await;
         let mut open = lent.map_err(|_| self.unreachable_error())??;
         // A connection that times out is dropped, which closes it.
-        let response = self.query_with_timeout(&mut open.connection, query, arguments).await;
+        let response = self.query_with_timeout(&mut open, query, arguments).await;
         // So is a connection whose server has become a standby or is shutting down.
         match &response {
             Err(error) if error.is_transient() => self.count_broken_connection(),
@@ -162,11 +170,11 @@ impl<D: Driver> Pool<D> {
     /// Runs a query with a timeout. Drops all idle connections if the response is slow.
     async fn query_with_timeout(
         &self,
-        connection: &mut D::Connection,
+        open: &mut PooledConnection<D>,
         query: &str,
         arguments: &[Value],
     ) -> Result<Vec<Row>, Error> {
-        let mut pending = pin!(self.retry_conflicts(connection, query, arguments));
+        let mut pending = pin!(self.retry_conflicts(open, query, arguments));
         if let Ok(response) = timeout(STALL_TIMEOUT, &mut pending).await {
             return response;
         }
@@ -178,13 +186,14 @@ impl<D: Driver> Pool<D> {
     /// Runs a query, retrying transaction conflicts with random backoff.
     async fn retry_conflicts(
         &self,
-        connection: &mut D::Connection,
+        open: &mut PooledConnection<D>,
         query: &str,
         arguments: &[Value],
     ) -> Result<Vec<Row>, Error> {
+        self.inspect_if_due(open).await?;
         let mut tried = 1;
         loop {
-            let response = self.driver.query(connection, query, arguments).await;
+            let response = self.driver.query(&mut open.connection, query, arguments).await;
             if tried == Self::ATTEMPTS_MAX || !response.as_ref().is_err_and(D::is_conflict) {
                 return response;
             }
@@ -193,19 +202,42 @@ impl<D: Driver> Pool<D> {
         }
     }
 
+    /// Replaces the connection if its server is no longer the primary.
+    async fn inspect_if_due(&self, open: &mut PooledConnection<D>) -> Result<(), Error> {
+        if !self.driver.primary().is_inspection_due() {
+            return Ok(());
+        }
+        match self.driver.inspect(&mut open.connection).await {
+            Ok(server) => open.server = server,
+            Err(error) => {
+                tracing::debug!(%error, "looking for the primary");
+                self.idle.lock().clear();
+                self.count_broken_connection();
+                *open = self.get_or_connect().await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the most recently used connection, so that surplus ones age out, or opens a new one.
     async fn get_or_connect(&self) -> Result<PooledConnection<D>, Error> {
         loop {
             let idle = {
                 let mut idle = self.idle.lock();
                 idle.retain(|(open, since)| {
-                    since.elapsed() < Self::IDLE_MAX && !open.runtime_probe.is_shut_down()
+                    since.elapsed() < Self::IDLE_MAX
+                        && !open.runtime_probe.is_shut_down()
+                        && self.driver.primary().is_current(&open.server)
                 });
                 idle.pop()
             };
             let Some((mut open, since)) = idle else {
-                let connection = self.driver.connect().await?;
-                return Ok(PooledConnection { connection, runtime_probe: RuntimeProbe::current() });
+                let (connection, server) = self.driver.connect().await?;
+                return Ok(PooledConnection {
+                    connection,
+                    server,
+                    runtime_probe: RuntimeProbe::current(),
+                });
             };
             let is_open = self.driver.is_open(&mut open.connection, since.elapsed());
             match timeout(STALL_TIMEOUT, is_open).await {

@@ -232,6 +232,9 @@ impl WaitQueues for Advisory {
             claims.iter().filter_map(|lock_claim| lock_claim.holding_session()).collect();
         let pings = join_all(held.iter().map(|session| session.ping()));
         let (renewed, _) = join(self.rows.renew(lease), pings).await;
+        for session in held.iter().filter(|session| !self.sessions.is_on_primary(session)) {
+            session.close();
+        }
         if renewed? {
             self.leases.lock().insert(lease.id.clone(), sent + lease.ttl);
             return Ok(true);

@@ -17,12 +17,13 @@ use tokio::time::{sleep, timeout};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Row, Statement};
 
-use super::super::driver::Postgres;
+use super::super::driver::{Opened, Postgres};
 use super::super::errors;
 use super::super::schema::Schema;
 use super::key::Key;
 use crate::sql::migrations::Tokens;
-use crate::sql::{Pool, REQUEST_TIMEOUT};
+use crate::sql::primary::ServerId;
+use crate::sql::{Driver as _, Pool, REQUEST_TIMEOUT};
 
 /// Skips the disk sync (the stored functions turn it on where they need it), and avoids replanning
 /// the lock statement.
@@ -43,6 +44,7 @@ pub(super) struct Session {
     lock_statements: [[OnceCell<Statement>; 2]; 2],
     unlock: Statement,
     backend_pid: i64,
+    server: ServerId,
     /// The runtime that drives the connection.
     runtime_id: runtime::Id,
     /// The server's `idle_session_timeout` for this session.
@@ -77,7 +79,7 @@ impl Drop for ConnectionTask {
 
 impl Session {
     async fn open(pool: &Pool<Postgres>, schema: &Schema, ttl: Duration) -> Result<Self, Error> {
-        let (client, connection) = pool.driver().connect_unpooled().await?;
+        let Opened { client, connection, server } = pool.driver().connect_unpooled().await?;
         let (sender, alive) = watch::channel(());
         let connected = async move {
             let _alive = sender;
@@ -104,6 +106,7 @@ impl Session {
             lock_statements: Default::default(),
             unlock,
             backend_pid,
+            server,
             runtime_id: Handle::current().id(),
             ttl,
             payload: tokio::sync::Mutex::default(),
@@ -371,10 +374,16 @@ impl SessionPool {
         loop {
             let position = idle.iter().rposition(|session| fits(session))?;
             let session = idle.remove(position);
-            if session.is_fresh() {
+            if session.is_fresh() && self.is_on_primary(&session) {
                 return Some(session);
             }
         }
+    }
+
+    /// Returns whether a session is on the server that the client uses now. A lock on any other
+    /// excludes nobody.
+    pub(super) fn is_on_primary(&self, session: &Session) -> bool {
+        self.pool.driver().primary().is_current(&session.server)
     }
 
     /// Drops sessions that the server has closed or will close soon.

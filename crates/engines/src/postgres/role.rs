@@ -1,0 +1,41 @@
+//! Asks PostgreSQL which server it is, and whether it is the primary.
+
+use althing_engine_api::Error;
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use super::errors;
+use crate::sql::primary::Role;
+
+/// A copy of a server keeps its system identifier, so the start time identifies it. A logical
+/// subscriber is a replica only for the tables that it subscribes to.
+const QUERY: &str = "
+  SELECT extract(epoch FROM pg_postmaster_start_time())::text,
+         pg_is_in_recovery() OR current_setting('default_transaction_read_only') = 'on',
+         EXISTS (SELECT FROM pg_subscription_rel
+                  WHERE srrelid IN (SELECT oid FROM pg_class WHERE relname = ANY ($1::name[])))";
+
+/// Older servers let only a superuser read the `oid` of a subscription, so this joins by name.
+const ENABLED_SUBSCRIPTIONS_QUERY: &str = "
+  SELECT FROM pg_subscription_rel
+    JOIN pg_stat_subscription ON subid = srsubid JOIN pg_subscription USING (subname)
+   WHERE subenabled AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
+     AND srrelid IN (SELECT oid FROM pg_class WHERE relname = ANY ($1::name[]))";
+
+/// Returns the identity of the server, and its role for a client that writes to `tables`.
+pub(super) async fn inspect(client: &Client, tables: &[String]) -> Result<(String, Role), Error> {
+    let run = async |query| {
+        client.query_typed(query, &[(&tables, Type::TEXT_ARRAY)]).await.map_err(errors::query_error)
+    };
+    let row = run(QUERY).await?.pop().expect("a SELECT without FROM returns a row");
+    let is_read_only: bool = row.try_get(1).map_err(errors::decode_error)?;
+    let has_subscription: bool = row.try_get(2).map_err(errors::decode_error)?;
+    let role = if is_read_only {
+        Role::ReadOnly { setting: "default_transaction_read_only" }
+    } else if has_subscription && !run(ENABLED_SUBSCRIPTIONS_QUERY).await?.is_empty() {
+        Role::writable_replica()
+    } else {
+        Role::Primary
+    };
+    Ok((row.try_get(0).map_err(errors::decode_error)?, role))
+}

@@ -1,0 +1,34 @@
+//! Keeps scripts from a server that has become a replica. A writable one would run them.
+
+use std::time::{Duration, Instant};
+
+use althing_engine_api::sync::Mutex;
+use redis::aio::MultiplexedConnection;
+use redis::{InfoDict, RedisResult, make_extension_error};
+
+/// How long a client relies on the role. A demotion closes no connection.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// When the server of one connection last said that it is a primary.
+#[derive(Debug, Default)]
+pub(super) struct RoleCheck(Mutex<Option<Instant>>);
+
+impl RoleCheck {
+    /// Fails on any replica as a write fails on a read-only one.
+    pub(super) async fn require_primary(
+        &self,
+        connection: &mut MultiplexedConnection,
+    ) -> RedisResult<()> {
+        if self.0.lock().is_some_and(|checked| checked.elapsed() < CHECK_INTERVAL) {
+            return Ok(());
+        }
+        let sent = Instant::now();
+        let info: InfoDict = redis::cmd("INFO").arg("replication").query_async(connection).await?;
+        if info.get::<String>("role").is_some_and(|role| role == "slave") {
+            let detail = "its role is `slave`".to_owned();
+            return Err(make_extension_error("READONLY".to_owned(), Some(detail)));
+        }
+        *self.0.lock() = Some(sent);
+        Ok(())
+    }
+}
