@@ -112,6 +112,9 @@ impl ActiveClaim {
             self.mark_left();
             return Err(self.own.claim.line.busy());
         };
+        if self.enter_may_arrive {
+            self.await_durability().boxed().await?;
+        }
         self.last_error.record_busy();
         if !position.is_admitted(self.own.claim.access) {
             // Boxing keeps the future of the uncontended path small.
@@ -123,6 +126,19 @@ impl ActiveClaim {
                 self.was_admitted = true;
                 self.own.set_held(true);
                 Ok(position.token)
+            }
+        }
+    }
+
+    /// Confirms a later write. A repeated `enter` only reads the member that an earlier one has
+    /// written, and that write may have stopped waiting for a synchronous standby.
+    async fn await_durability(&self) -> Result<(), Error> {
+        loop {
+            match self.session.engine().renew(self.session.lease()).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => return Err(self.lost_error(Loss::LeaseEnded)),
+                Err(error) if !self.own.claim.waits => return Err(error),
+                Err(error) => self.sleep_before_retry(error).await?,
             }
         }
     }

@@ -61,7 +61,7 @@ impl MySql {
                 .init(vec![
                     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
                     "SET SESSION autocommit = 1, innodb_lock_wait_timeout = 4, \
-                     sql_mode = 'STRICT_ALL_TABLES'",
+                     lock_wait_timeout = 4, sql_mode = 'STRICT_ALL_TABLES'",
                 ]);
             options.into()
         };
@@ -169,6 +169,20 @@ impl Driver for MySql {
             connection.exec(query, arguments).await
         };
         Ok(rows.map_err(failure::from_query)?.into_iter().map(convert_row).collect())
+    }
+
+    fn session(connection: &Conn) -> u64 {
+        connection.id().into()
+    }
+
+    async fn is_running(&self, connection: &mut Conn, session: u64) -> Result<bool, Error> {
+        // After a failover, this connection can have the ID of the other one.
+        let query = format!(
+            "SELECT 1 FROM information_schema.PROCESSLIST
+              WHERE ID = {session} AND ID <> CONNECTION_ID()
+                AND COMMAND IN ('Query', 'Prepare', 'Execute')"
+        );
+        Ok(!self.query(connection, &query, &[]).await?.is_empty())
     }
 
     fn is_conflict(error: &Error) -> bool {

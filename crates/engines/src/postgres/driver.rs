@@ -1,6 +1,7 @@
 //! Opens connections to PostgreSQL and runs queries for the connection pool.
 
 use std::collections::HashMap;
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use tokio::task::AbortHandle;
 use tokio_postgres::config::TargetSessionAttrs;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Config, Connection, Socket, Statement};
+use tokio_postgres::{AsyncMessage, Client, Config, Connection, Socket, Statement};
 
 use super::tls::{Stream, Tls};
 use super::{config, errors, role};
@@ -20,6 +21,16 @@ use crate::sql::{Driver, Row, Value};
 /// Error codes with which connection poolers reject per-session startup options.
 const POOLER_REJECTIONS: [SqlState; 2] =
     [SqlState::PROTOCOL_VIOLATION, SqlState::FEATURE_NOT_SUPPORTED];
+
+/// With the lock timeout, the server ends a blocked request even if its process has exited.
+const SESSION_OPTIONS: &str = "-c default_transaction_isolation=read\\ committed \
+                               -c lock_timeout=4s -c client_min_messages=warning";
+
+/// Finds a running query by its start. Without `track_activities`, any blocked session may be it.
+const RUNNING_QUERY: &str = "
+  SELECT FROM pg_stat_activity WHERE usename = session_user AND CASE state
+    WHEN 'active' THEN starts_with(query, $1) AND wait_event_type IS DISTINCT FROM 'Client'
+    WHEN 'disabled' THEN wait_event_type IN ('Lock', 'IPC', 'IO') END";
 
 /// Starts a query that each connection prepares once. The types of its arguments never change.
 pub(super) const FREQUENT: &str = "/* frequent */ ";
@@ -52,6 +63,8 @@ pub(super) struct PoolConnection {
     client: Client,
     task: AbortHandle,
     prepared: HashMap<String, Statement>,
+    /// A random number that each query carries. Behind a pooler, no process ID names the session.
+    session: u64,
 }
 
 impl Postgres {
@@ -94,7 +107,7 @@ impl Postgres {
 
     /// Opens a connection outside the pool.
     pub(super) async fn connect_unpooled(&self) -> Result<Opened, Error> {
-        self.connect_to_primary("-c default_transaction_isolation=read\\ committed").await
+        self.connect_to_primary(SESSION_OPTIONS).await
     }
 
     async fn connect_to_primary(&self, options: &str) -> Result<Opened, Error> {
@@ -150,7 +163,7 @@ impl Postgres {
         };
         let Opened { client, connection, .. } = self.connect_to_primary(options).await?;
         // The task ends when the client is dropped or the connection times out.
-        tokio::spawn(connection);
+        tokio::spawn(drive(connection));
         Ok(client)
     }
 
@@ -194,12 +207,9 @@ impl Driver for Postgres {
 
     async fn connect(&self) -> Result<(PoolConnection, ServerId), Error> {
         let Opened { client, connection, server } = self.connect_unpooled().await?;
-        let task = tokio::spawn(async move {
-            if let Err(error) = connection.await {
-                tracing::debug!(%error, "connection to PostgreSQL closed");
-            }
-        });
-        Ok((PoolConnection { client, task: task.abort_handle(), prepared: HashMap::new() }, server))
+        let task = tokio::spawn(drive(connection)).abort_handle();
+        let session = rand::random();
+        Ok((PoolConnection { client, task, prepared: HashMap::new(), session }, server))
     }
 
     async fn inspect(&self, connected: &mut PoolConnection) -> Result<ServerId, Error> {
@@ -216,6 +226,8 @@ impl Driver for Postgres {
         query: &str,
         arguments: &[Value],
     ) -> Result<Vec<Row>, Error> {
+        let is_frequent = query.starts_with(FREQUENT);
+        let query = &(label(connected.session) + query);
         // A multi-statement query takes no arguments and returns no rows.
         if arguments.is_empty() && query.contains(';') {
             let done = connected.client.batch_execute(query).await;
@@ -223,7 +235,7 @@ impl Driver for Postgres {
         }
         let arguments: Vec<_> = arguments.iter().map(to_parameter).collect();
         let mut rows = None;
-        if query.starts_with(FREQUENT) && self.can_prepare.load(Ordering::Relaxed) {
+        if is_frequent && self.can_prepare.load(Ordering::Relaxed) {
             match connected.query_prepared(query, &arguments).await {
                 Err(error) if error.code().is_some_and(|code| FOREIGN_SESSION.contains(code)) => {
                     self.can_prepare.store(false, Ordering::Relaxed);
@@ -238,9 +250,44 @@ impl Driver for Postgres {
         rows.map_err(errors::query_error)?.iter().map(convert_row).collect()
     }
 
+    fn session(connected: &PoolConnection) -> u64 {
+        connected.session
+    }
+
+    async fn is_running(
+        &self,
+        connected: &mut PoolConnection,
+        session: u64,
+    ) -> Result<bool, Error> {
+        Ok(!self.query(connected, RUNNING_QUERY, &[label(session).into()]).await?.is_empty())
+    }
+
     fn is_conflict(error: &Error) -> bool {
         matches!(errors::code(error), Some("40001" | "40P01"))
     }
+}
+
+/// Drives a socket until it closes, or until a wait for the synchronous standby is cancelled.
+///
+/// The server reports such a commit as a success, after a warning. Closing the connection at the
+/// warning makes its outcome unknown, as it is.
+async fn drive(mut connection: Connection<Socket, Stream>) {
+    while let Some(message) = poll_fn(|context| connection.poll_message(context)).await {
+        match message {
+            // The text depends on the server's language.
+            Ok(AsyncMessage::Notice(notice)) if notice.routine() == Some("SyncRepWaitForLSN") => {
+                tracing::warn!("a commit may not have reached the standby: {}", notice.message());
+                return;
+            }
+            Ok(_) => {}
+            Err(error) => return tracing::debug!(%error, "connection to PostgreSQL closed"),
+        }
+    }
+}
+
+/// Returns the comment with which the queries of a session start.
+fn label(session: u64) -> String {
+    format!("/* althing {session:016x} */ ")
 }
 
 fn to_parameter(value: &Value) -> (&(dyn ToSql + Sync), Type) {

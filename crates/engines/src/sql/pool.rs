@@ -1,4 +1,9 @@
 //! The connection pool of the SQL engines, with timeouts and conflict retries.
+//!
+//! A blocked server keeps a session whose client has gone. So a request that times out is only
+//! *overdue*: its caller gets an error, and it keeps its connection and its slot until the server
+//! has ended it. It is never cancelled, because PostgreSQL would then show a commit that its
+//! synchronous standby lacks.
 
 use std::fmt;
 use std::pin::pin;
@@ -11,9 +16,8 @@ use althing_engine_api::shutdown::IS_COMPLETING;
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
-use futures_util::future::OptionFuture;
-use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::time::{sleep, timeout};
 
 use super::primary::{Primary, ServerId};
 use super::{Row, Value};
@@ -46,6 +50,16 @@ pub(crate) trait Driver: Send + Sync + 'static {
         arguments: &[Value],
     ) -> Result<Vec<Row>, Error>;
 
+    /// Returns the number by which [`Self::is_running`] finds the requests of a connection.
+    fn session(connection: &Self::Connection) -> u64;
+
+    /// Asks the server whether it is working on a request of another connection.
+    async fn is_running(
+        &self,
+        connection: &mut Self::Connection,
+        session: u64,
+    ) -> Result<bool, Error>;
+
     /// Returns whether a transaction was rolled back because of a conflict with another one.
     fn is_conflict(error: &Error) -> bool;
 }
@@ -56,7 +70,10 @@ pub(crate) struct Pool<D: Driver> {
     /// Idle connections, each with the time of its last use.
     idle: Mutex<Vec<(PooledConnection<D>, Instant)>>,
     slots: Semaphore,
-    renewal_slots: Semaphore,
+    message_renewal_slots: Semaphore,
+    session_renewal_slots: Semaphore,
+    /// The slot in which overdue requests ask the server about themselves.
+    inquiry_slot: Semaphore,
     /// The number of connections that have broken.
     breaks: AtomicU64,
 }
@@ -67,7 +84,7 @@ pub(crate) enum Lane {
     Ordinary,
     /// Renewals of messages must not wait behind claims. Each consumer of a process can have one.
     MessageRenewal,
-    /// Renewals of sessions are rare, and have no limit.
+    /// Renewals of sessions must not wait behind either.
     SessionRenewal,
 }
 
@@ -93,11 +110,20 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum wait for a response before all idle connections are dropped. A NAT may have dropped them
 /// all, and a lease renewal has no time to try each one.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause between two inquiries about an overdue request.
+const INQUIRY_INTERVAL: Duration = Duration::from_secs(2);
+
+const BLOCKED_HINT: &str =
+    "look for a lock on Althing's tables, a synchronous standby that is away, or a network fault";
+
+type Response = Result<Vec<Row>, Error>;
+/// The task that waits for a response, until it has one.
+type Caller = Option<oneshot::Sender<Response>>;
 
 impl<D: Driver> Pool<D> {
     /// Maximum number of concurrent queries, not counting renewals.
     const CONCURRENT_QUERIES_MAX: usize = 4;
-    /// Maximum number of concurrent renewals of messages.
+    /// Maximum number of concurrent renewals of messages, and of sessions.
     const CONCURRENT_RENEWALS_MAX: usize = 3;
     /// Maximum idle time after which a connection is reused.
     const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -105,9 +131,15 @@ impl<D: Driver> Pool<D> {
     const ATTEMPTS_MAX: u32 = 10;
 
     pub(crate) fn new(driver: D) -> Arc<Self> {
-        let (idle, slots) = (Mutex::default(), Semaphore::new(Self::CONCURRENT_QUERIES_MAX));
-        let renewal_slots = Semaphore::new(Self::CONCURRENT_RENEWALS_MAX);
-        Arc::new(Self { driver, idle, slots, renewal_slots, breaks: AtomicU64::new(0) })
+        Arc::new(Self {
+            driver,
+            idle: Mutex::default(),
+            slots: Semaphore::new(Self::CONCURRENT_QUERIES_MAX),
+            message_renewal_slots: Semaphore::new(Self::CONCURRENT_RENEWALS_MAX),
+            session_renewal_slots: Semaphore::new(Self::CONCURRENT_RENEWALS_MAX),
+            inquiry_slot: Semaphore::new(1),
+            breaks: AtomicU64::new(0),
+        })
     }
 
     pub(crate) fn driver(&self) -> &D {
@@ -124,17 +156,11 @@ impl<D: Driver> Pool<D> {
         lane: Lane,
     ) -> Result<Vec<Row>, Error> {
         let pool = self.clone();
-        let response = tokio::spawn(async move {
-            let slots = match lane {
-                // The tasks of a runtime that is shutting down can hold all slots.
-                _ if IS_COMPLETING.get() => None,
-                Lane::Ordinary => Some(&pool.slots),
-                Lane::MessageRenewal => Some(&pool.renewal_slots),
-                Lane::SessionRenewal => None,
-            };
-            let slot = OptionFuture::from(slots.map(|it| timeout(REQUEST_TIMEOUT, it.acquire())));
-            let _slot = slot.await.transpose().map_err(|_| pool.unreachable_error())?;
-            pool.query_on_connection(&query, &arguments).await
+        let (caller, response) = oneshot::channel();
+        tokio::spawn(async move {
+            let mut caller = Some(caller);
+            let response = pool.serve(&query, &arguments, lane, &mut caller).await;
+            respond(&mut caller, response);
         });
         response.await.unwrap_or_else(|error| {
             Err(Error::new(ErrorKind::Unknown, "the async runtime is shutting down")
@@ -150,16 +176,23 @@ impl<D: Driver> Pool<D> {
         self.query(statement.into(), Vec::new(), Lane::Ordinary).await
     }
 
-    async fn query_on_connection(
+    /// Returns once the server has ended the query. The caller may have had its error by then.
+    async fn serve(
         &self,
         query: &str,
         arguments: &[Value],
-    ) -> Result<Vec<Row>, Error> {
-        let lent = timeout(REQUEST_TIMEOUT, self.get_or_connect()).await;
-        let mut open = lent.map_err(|_| self.unreachable_error())??;
-        // A connection that times out is dropped, which closes it.
-        let response = self.query_with_timeout(&mut open, query, arguments).await;
-        // So is a connection whose server has become a standby or is shutting down.
+        lane: Lane,
+        caller: &mut Caller,
+    ) -> Response {
+        let _slot = self.take_slot(lane).await?;
+        let mut open = self.lend().await?;
+        if self.driver.primary().is_inspection_due() {
+            open = self.inspect(open, caller).await?;
+        }
+        let session = D::session(&open.connection);
+        let request = self.retry_conflicts(&mut open.connection, query, arguments);
+        let response = self.await_end(session, request, caller).await;
+        // The server of such a connection may have become a standby, or be shutting down.
         match &response {
             Err(error) if error.is_transient() => self.count_broken_connection(),
             _ => self.idle.lock().push((open, Instant::now())),
@@ -167,56 +200,109 @@ impl<D: Driver> Pool<D> {
         response
     }
 
-    /// Runs a query with a timeout. Drops all idle connections if the response is slow.
-    async fn query_with_timeout(
+    async fn take_slot(&self, lane: Lane) -> Result<Option<SemaphorePermit<'_>>, Error> {
+        let slots = match lane {
+            // The tasks of a runtime that is shutting down can hold all slots.
+            _ if IS_COMPLETING.get() => return Ok(None),
+            Lane::Ordinary => &self.slots,
+            Lane::MessageRenewal => &self.message_renewal_slots,
+            Lane::SessionRenewal => &self.session_renewal_slots,
+        };
+        timeout(REQUEST_TIMEOUT, slots.acquire()).await.map(Result::ok).map_err(|_| {
+            let server = self.driver.server_description();
+            let message = format!("{server} has not answered the earlier requests of this client");
+            Error::new(ErrorKind::Unreachable, message).with_hint(BLOCKED_HINT)
+        })
+    }
+
+    async fn lend(&self) -> Result<PooledConnection<D>, Error> {
+        let lent = timeout(REQUEST_TIMEOUT, self.get_or_connect()).await;
+        lent.map_err(|_| self.unreachable_error())?
+    }
+
+    /// Replaces the connection if its server is no longer the primary.
+    async fn inspect(
         &self,
-        open: &mut PooledConnection<D>,
-        query: &str,
-        arguments: &[Value],
-    ) -> Result<Vec<Row>, Error> {
-        let mut pending = pin!(self.retry_conflicts(open, query, arguments));
-        if let Ok(response) = timeout(STALL_TIMEOUT, &mut pending).await {
+        mut open: PooledConnection<D>,
+        caller: &mut Caller,
+    ) -> Result<PooledConnection<D>, Error> {
+        let session = D::session(&open.connection);
+        let inspection = self.driver.inspect(&mut open.connection);
+        match self.await_end(session, inspection, caller).await {
+            Ok(server) => Ok(PooledConnection { server, ..open }),
+            Err(error) if caller.is_none() => Err(error),
+            Err(error) => {
+                tracing::debug!(%error, "looking for the primary");
+                drop(open);
+                self.idle.lock().clear();
+                self.count_broken_connection();
+                self.lend().await
+            }
+        }
+    }
+
+    /// Waits until the server has ended a request. Drops all idle connections if that is slow, and
+    /// tells the caller if it is overdue.
+    async fn await_end<T>(
+        &self,
+        session: u64,
+        request: impl Future<Output = Result<T, Error>>,
+        caller: &mut Caller,
+    ) -> Result<T, Error> {
+        let mut request = pin!(request);
+        if let Ok(response) = timeout(STALL_TIMEOUT, &mut request).await {
             return response;
         }
         self.idle.lock().clear();
-        let response = timeout(REQUEST_TIMEOUT - STALL_TIMEOUT, pending).await;
-        response.unwrap_or_else(|_| Err(self.timeout_error()))
+        if let Ok(response) = timeout(REQUEST_TIMEOUT - STALL_TIMEOUT, &mut request).await {
+            return response;
+        }
+        respond(caller, Err(self.timeout_error()));
+        tokio::select! {
+            _ = request => {}
+            // Boxing keeps the future of every request small.
+            () = Box::pin(self.wait_until_not_running(session)) => {}
+        }
+        Err(self.timeout_error())
     }
 
-    /// Runs a query, retrying transaction conflicts with random backoff.
+    /// Finds out that no response will come, because the network or a failover has lost it.
+    async fn wait_until_not_running(&self, session: u64) {
+        while self.inquire(session).await.unwrap_or(true) {
+            sleep(INQUIRY_INTERVAL).await;
+        }
+    }
+
+    async fn inquire(&self, session: u64) -> Result<bool, Error> {
+        let _slot = self.inquiry_slot.acquire().await;
+        let mut open = self.lend().await?;
+        let inquiry = self.driver.is_running(&mut open.connection, session);
+        let is_running =
+            timeout(REQUEST_TIMEOUT, inquiry).await.map_err(|_| self.timeout_error())??;
+        self.idle.lock().push((open, Instant::now()));
+        Ok(is_running)
+    }
+
+    /// Runs a query, retrying transaction conflicts with random backoff until it is overdue.
     async fn retry_conflicts(
         &self,
-        open: &mut PooledConnection<D>,
+        connection: &mut D::Connection,
         query: &str,
         arguments: &[Value],
-    ) -> Result<Vec<Row>, Error> {
-        self.inspect_if_due(open).await?;
+    ) -> Response {
+        let start = Instant::now();
         let mut tried = 1;
         loop {
-            let response = self.driver.query(&mut open.connection, query, arguments).await;
+            let response = self.driver.query(connection, query, arguments).await;
             if tried == Self::ATTEMPTS_MAX || !response.as_ref().is_err_and(D::is_conflict) {
                 return response;
             }
             pause_after_conflicts(tried).await;
+            if start.elapsed() >= REQUEST_TIMEOUT {
+                return response;
+            }
             tried += 1;
         }
-    }
-
-    /// Replaces the connection if its server is no longer the primary.
-    async fn inspect_if_due(&self, open: &mut PooledConnection<D>) -> Result<(), Error> {
-        if !self.driver.primary().is_inspection_due() {
-            return Ok(());
-        }
-        match self.driver.inspect(&mut open.connection).await {
-            Ok(server) => open.server = server,
-            Err(error) => {
-                tracing::debug!(%error, "looking for the primary");
-                self.idle.lock().clear();
-                self.count_broken_connection();
-                *open = self.get_or_connect().await?;
-            }
-        }
-        Ok(())
     }
 
     /// Returns the most recently used connection, so that surplus ones age out, or opens a new one.
@@ -268,7 +354,14 @@ impl<D: Driver> Pool<D> {
     pub(crate) fn timeout_error(&self) -> Error {
         let message =
             format!("timed out waiting for a response from {}", self.driver.server_description());
-        Error::new(ErrorKind::Unknown, message)
+        Error::new(ErrorKind::Unknown, message).with_hint(BLOCKED_HINT)
+    }
+}
+
+fn respond(caller: &mut Caller, response: Response) {
+    if let Some(caller) = caller.take() {
+        // The caller may have been cancelled.
+        let _ = caller.send(response);
     }
 }
 
