@@ -7,9 +7,10 @@ use async_trait::async_trait;
 use tokio::time::timeout;
 
 use super::connection::{Connection, StatementError, check_in_sync};
-use super::database::{Database, DatabaseState, REQUEST_TIMEOUT, Resolver};
+use super::database::{Database, DatabaseState, Resolver};
 use super::dialect::SQLSTATE_SESSION_RESET;
 use super::id::{BranchId, TransactionId};
+use super::overdue::REQUEST_TIMEOUT;
 use crate::{Error, ErrorKind};
 
 /// One SQL database's branch of a transaction, with its connection.
@@ -84,6 +85,9 @@ impl<C: Connection> SqlBranch<C> {
         };
         let inner = &database.0;
         let begin = async || {
+            if let Err(blocked) = inner.check_not_blocked().await {
+                return Ok(Err(blocked));
+            }
             let (mut connection, is_alive) = inner.take_connection().await?;
             let can_pipeline = is_alive && !is_read_only && inner.is_dedicated();
             let is_sent = can_pipeline && connection.send(&statements);
@@ -106,8 +110,8 @@ impl<C: Connection> SqlBranch<C> {
     }
 
     async fn run(&mut self, statements: &str) -> Result<(), StatementError> {
-        let response = timeout(REQUEST_TIMEOUT, self.connection_or_error()?.run(statements)).await;
-        let response = response.unwrap_or_else(|_| Err(StatementError::timed_out()));
+        let database = self.inner.clone();
+        let response = database.overdue.limit(self.connection_or_error()?.run(statements)).await;
         let response = response.map_err(|error| C::DIALECT.strip_code_if_outcome_unknown(error));
         if response
             .as_ref()

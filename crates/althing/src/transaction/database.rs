@@ -14,6 +14,7 @@ use super::connection::{
 };
 use super::dialect::{DELETE_BATCH_SIZE, Dialect};
 use super::id::{BranchId, TransactionId};
+use super::overdue::{Overdue, REQUEST_TIMEOUT};
 use crate::{Error, ErrorKind};
 
 /// A SQL database that takes part in transactions. Clones share its connection pool.
@@ -28,6 +29,7 @@ pub(super) struct DatabaseState<C> {
     idle_max: usize,
     capabilities: Capabilities,
     non_durable: Vec<String>,
+    pub(super) overdue: Overdue,
 }
 
 /// Features of a database and its sessions, detected when it is opened.
@@ -44,8 +46,6 @@ struct Capabilities {
 /// Opens a connection or takes one from the application's pool.
 type ConnectionFactory<C> = Box<dyn Fn() -> BoxFuture<'static, Result<C, Error>> + Send + Sync>;
 
-/// Timeout for Althing's own statements. It does not apply to the application's statements.
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection used within this time is assumed to be alive.
 const ASSUME_ALIVE_FOR: Duration = Duration::from_secs(1);
 
@@ -84,7 +84,15 @@ impl<C: Connection> Database<C> {
         let (name, dial) = (check_name(name)?, Box::new(dial));
         let (idle, capabilities) = (Mutex::default(), Capabilities::default());
         let non_durable = Vec::new();
-        let mut inner = DatabaseState { name, dial, idle, idle_max, capabilities, non_durable };
+        let mut inner = DatabaseState {
+            name,
+            dial,
+            idle,
+            idle_max,
+            capabilities,
+            non_durable,
+            overdue: Overdue::default(),
+        };
         (inner.capabilities, inner.non_durable) = inner.create_table_and_probe().await?;
         if !inner.non_durable.is_empty() {
             let (name, settings) = (&inner.name, inner.non_durable.join(", "));
@@ -135,7 +143,7 @@ impl<C: Connection> Database<C> {
                 code: None,
                 message: format!("`{name}` is not a valid name of a prepared transaction"),
             })?;
-        self.0.run(&statement).await.map(|_| ())
+        self.0.run_even_if_blocked(&statement).await.map(|_| ())
     }
 }
 
@@ -271,7 +279,7 @@ impl<C: Connection> DatabaseState<C> {
         let found = self.run(&select_decider).await.unwrap_or_default();
         if let Some(session) = found.first().and_then(|row| row.get(1)) {
             // The kill is asynchronous, so a later attempt resolves the branch.
-            let _ = self.run(&format!("KILL {session}")).await;
+            let _ = self.run_even_if_blocked(&format!("KILL {session}")).await;
         }
     }
 
@@ -291,8 +299,22 @@ impl<C: Connection> DatabaseState<C> {
             .is_empty())
     }
 
-    /// Runs statements on a pooled connection. Closes the connection if it fails.
+    /// Fails while the database is blocked, so that the client does not use up its connections.
+    pub(super) async fn check_not_blocked(&self) -> Result<(), StatementError> {
+        self.overdue.check(C::DIALECT, |query| self.run_even_if_blocked(query)).await
+    }
+
     async fn run(&self, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
+        self.check_not_blocked().await?;
+        self.run_even_if_blocked(statements).await
+    }
+
+    /// Runs statements on a pooled connection. Closes the connection if it fails. A prepared branch
+    /// can be what blocks the database, so listing and ending those must always be possible.
+    async fn run_even_if_blocked(
+        &self,
+        statements: &str,
+    ) -> Result<Vec<Vec<String>>, StatementError> {
         let broken = |message| StatementError { code: None, message };
         // An idle connection may be dead, so a connection error is retried once.
         for attempt in 0.. {
@@ -300,8 +322,7 @@ impl<C: Connection> DatabaseState<C> {
             let (connection, _) = connection.map_err(|error| broken(error.to_string()))?;
             let mut in_flight = DiscardOnDrop::new(connection);
             let response = run_autocommitted(in_flight.connection(), statements);
-            let response = timeout(REQUEST_TIMEOUT, response).await;
-            let response = response.unwrap_or_else(|_| Err(StatementError::timed_out()));
+            let response = self.overdue.limit(response).await;
             let response =
                 response.map_err(|error| C::DIALECT.strip_code_if_outcome_unknown(error));
             match response {
@@ -408,7 +429,7 @@ impl<C: Connection> Resolver for DatabaseState<C> {
     }
 
     async fn prepared(&self) -> Result<Vec<Prepared>, StatementError> {
-        let rows = self.run(C::DIALECT.list_prepared_sql()).await?;
+        let rows = self.run_even_if_blocked(C::DIALECT.list_prepared_sql()).await?;
         let prepared = rows.iter().map(|row| {
             let (branch, age) = C::DIALECT.parse_prepared(row);
             Prepared { branch, age: age.map(Duration::from_millis) }
@@ -430,7 +451,7 @@ impl<C: Connection> Resolver for DatabaseState<C> {
         branch: &BranchId,
         is_commit: bool,
     ) -> Result<bool, StatementError> {
-        match self.run(&C::DIALECT.finish_prepared_sql(branch, is_commit)).await {
+        match self.run_even_if_blocked(&C::DIALECT.finish_prepared_sql(branch, is_commit)).await {
             Ok(_) => Ok(true),
             Err(error) if C::DIALECT.is_not_found(&error) => {
                 // MariaDB also reports "not found" while the branch's original connection is open.

@@ -60,6 +60,7 @@ mod id;
 mod keyspace;
 mod log;
 mod manager;
+mod overdue;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod servers;
 #[cfg(feature = "sqlite")]

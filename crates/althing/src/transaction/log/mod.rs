@@ -14,8 +14,8 @@ use althing_core::codec::{DecodeError, Reader, Writer};
 use async_trait::async_trait;
 use tokio::time::timeout;
 
-use super::database::REQUEST_TIMEOUT;
 use super::id::TransactionId;
+use super::overdue::REQUEST_TIMEOUT;
 use crate::EngineUrl;
 use crate::{Error, ErrorKind};
 
