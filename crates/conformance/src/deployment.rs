@@ -1,9 +1,12 @@
 //! The running servers of one engine, and their URL.
 
 use std::fmt;
+use std::path::Path;
 
 use althing_testbed::{Node, Process};
 use tempfile::TempDir;
+
+use crate::operator::Product;
 
 /// The servers of one engine. They are killed on drop. An in-memory or file engine has none.
 pub struct Deployment {
@@ -14,7 +17,9 @@ pub struct Deployment {
     /// Whether the servers tell their clients each other's ports.
     names_ports: bool,
     /// Holds the servers' data.
-    _folder: Option<TempDir>,
+    folder: Option<TempDir>,
+    /// What the servers are, if the suite may operate them.
+    product: Option<Product>,
 }
 
 /// Builds the engine URL from server addresses, each `host:port`.
@@ -29,7 +34,8 @@ impl Deployment {
             url: Box::new(move |_| url.clone()),
             helpers: Vec::new(),
             names_ports: false,
-            _folder: None,
+            product: None,
+            folder: None,
         }
     }
 
@@ -45,7 +51,8 @@ impl Deployment {
             url: Box::new(url),
             helpers: Vec::new(),
             names_ports: false,
-            _folder: Some(folder),
+            product: None,
+            folder: Some(folder),
         }
     }
 
@@ -68,6 +75,18 @@ impl Deployment {
 
     pub(crate) const fn names_ports(&self) -> bool {
         self.names_ports
+    }
+
+    pub(crate) fn of(self, product: Product) -> Self {
+        Self { product: Some(product), ..self }
+    }
+
+    pub(crate) const fn product(&self) -> Option<Product> {
+        self.product
+    }
+
+    pub(crate) fn folder(&self) -> &Path {
+        self.folder.as_ref().expect("servers have a folder").path()
     }
 
     /// Returns the engine URL.

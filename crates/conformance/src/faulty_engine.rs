@@ -23,6 +23,7 @@ pub(crate) struct FaultyEngine {
     delayed_enter: Mutex<Option<Claim>>,
     /// A claim whose `leave` request is delivered again after the next claim has entered.
     delayed_leave: Mutex<Option<Claim>>,
+    last_entered: Mutex<Option<Claim>>,
 }
 
 /// A fault to inject.
@@ -40,7 +41,16 @@ impl FaultyEngine {
     pub(crate) fn new(engine: Arc<dyn Engine>) -> Arc<Self> {
         let [queries, renewals, leaves] = [0; 3].map(AtomicUsize::new);
         let (fault, delayed_enter, delayed_leave) = Default::default();
-        Arc::new(Self { engine, queries, renewals, leaves, fault, delayed_enter, delayed_leave })
+        Arc::new(Self {
+            engine,
+            queries,
+            renewals,
+            leaves,
+            fault,
+            delayed_enter,
+            delayed_leave,
+            last_entered: Mutex::default(),
+        })
     }
 
     /// Injects this fault at the next matching request.
@@ -58,6 +68,10 @@ impl FaultyEngine {
         let refuses = *times > 0;
         *times = times.saturating_sub(1);
         refuses
+    }
+
+    pub(crate) fn last_entered(&self) -> Claim {
+        self.last_entered.lock().expect("no panic").clone().expect("a claim has entered")
     }
 
     /// Returns the number of lease renewals.
@@ -109,6 +123,7 @@ impl WaitQueues for FaultyEngine {
 
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let position = self.count_queue_read().enter(claim).await?;
+        *self.last_entered.lock().expect("no panic") = Some(claim.clone());
         if self.take_fault(InjectedFault::DelayEnter) {
             *self.delayed_enter.lock().expect("no panic") = Some(claim.clone());
             return Err(Error::new(ErrorKind::Unknown, "the response was lost"));

@@ -20,6 +20,7 @@ mod context;
 mod deployment;
 mod faulty_engine;
 mod holder;
+mod operator;
 pub mod orders;
 mod proxy;
 pub mod queue;

@@ -10,8 +10,9 @@ use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-use crate::cases::{CASES, FAULT_CASES, FaultCase};
+use crate::cases::{CASES, FAULT_CASES, FaultCase, INCIDENTS};
 use crate::context::{CaseContext, connect};
+use crate::operator::Product;
 use crate::queue::Engine;
 use crate::{Deployment, TEST_TIMEOUT, holder, table};
 
@@ -44,8 +45,10 @@ fn run_on(
 ) -> ExitCode {
     let mut arguments = Arguments::from_args();
     arguments.test_threads.get_or_insert(PARALLEL_CASES);
-    let names =
-        CASES.iter().map(|case| case.name).chain(FAULT_CASES.iter().map(|fault| fault.name));
+    let names = CASES
+        .iter()
+        .map(|case| case.name)
+        .chain(FAULT_CASES.iter().chain(INCIDENTS).map(|fault| fault.name));
     let named = |case: &str| format!("{prefix}{case}");
     let names = names.chain([ENGINE_TABLE_TEST_NAME]);
     let listed: Vec<_> = names.map(|name| Trial::test(named(name), || Ok(()))).collect();
@@ -78,15 +81,31 @@ fn run_on(
             Ok(())
         })
     });
+    let incidents = incidents_of(&deployment).iter().map(|incident| {
+        let start = start.clone();
+        Trial::test(named(incident.name), move || {
+            run_fault_case(incident, &mut start().expect("the engine started before"));
+            Ok(())
+        })
+    });
     let (engine, reported) = (engine.to_owned(), guarantees.clone());
     let page = Trial::test(named(ENGINE_TABLE_TEST_NAME), move || {
         table::assert_row_up_to_date(&engine, &reported);
         Ok(())
     });
-    let trials = cases.chain(faults).chain([page]).collect();
+    let trials = cases.chain(incidents).chain(faults).chain([page]).collect();
     let conclusion = libtest_mimic::run(&arguments, trials);
     drop(fault_deployment.lock().take());
     conclusion.exit_code()
+}
+
+fn incidents_of(deployment: &Deployment) -> &'static [FaultCase] {
+    match deployment.product() {
+        None => &[],
+        // They start nine more servers.
+        Some(Product::Quorum) if std::env::var_os("ALTHING_SOAK").is_none() => &[],
+        Some(_) => INCIDENTS,
+    }
 }
 
 fn run_fault_case(fault: &FaultCase, deployment: &mut Deployment) {

@@ -3,11 +3,14 @@
 use std::future::IntoFuture as _;
 use std::time::{Duration, Instant};
 
+use althing::engine::WaitQueues as _;
 use althing::engine::{Kind, Resource};
 use althing::{Althing, ErrorKind, Token};
 use rustix::process::Signal;
 use tokio::runtime::Builder;
 
+use super::incidents::wait_for_loss;
+use crate::faulty_engine::FaultyEngine;
 use crate::runner::runtime;
 use crate::{CaseContext, TEST_TIMEOUT};
 
@@ -253,4 +256,27 @@ pub(super) async fn hold_and_crash(
     // Drop the guard outside any runtime, so that it is not released.
     std::thread::spawn(|| drop(guard)).join().expect("no panic");
     token
+}
+
+/// A failover behind a pooler changes the claims of a lease, and no request of the client fails.
+pub(super) async fn a_renewal_finds_a_missing_and_a_returned_claim(context: CaseContext) {
+    let other = context.connect().await;
+    let engine = FaultyEngine::new(other.engine().clone());
+    let althing = Althing::with_engine(engine.clone());
+    let campaign = async |client: &Althing, name: &str| {
+        let campaign = client.election(&context.name(name)).campaign("");
+        campaign.lease(3 * context.lease()).wait(TEST_TIMEOUT).await.expect(name)
+    };
+    let kept = campaign(&althing, "kept").await;
+    let missing = campaign(&althing, "missing").await;
+    assert!(engine.leave(&engine.last_entered()).await.expect("a response"));
+    campaign(&althing, "returned").await.release().await.expect("the release succeeds");
+    let returned = engine.last_entered();
+    engine.enter(&returned).await.expect("a response");
+
+    wait_for_loss(&missing).await;
+    if engine.claims_of_lease(&returned.lease).await.expect("a response").is_some() {
+        drop(campaign(&other, "returned").await);
+    }
+    kept.release().await.expect("the other claim of the lease stays");
 }

@@ -1,6 +1,7 @@
 //! The conformance cases. Each is a function named after the property that it checks.
 
 mod faults;
+mod incidents;
 mod keys;
 mod leases;
 mod locks;
@@ -11,7 +12,7 @@ pub use faults::outlast_connections_that_hang;
 
 use std::fmt;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 
 use crate::{CaseContext, Deployment};
 
@@ -24,7 +25,7 @@ pub(crate) struct Case {
 /// A case that injects server or network faults.
 pub(crate) struct FaultCase {
     pub(crate) name: &'static str,
-    pub(crate) run: for<'a> fn(CaseContext, &'a mut Deployment) -> BoxFuture<'a, ()>,
+    pub(crate) run: for<'a> fn(CaseContext, &'a mut Deployment) -> LocalBoxFuture<'a, ()>,
 }
 
 macro_rules! cases {
@@ -37,10 +38,10 @@ macro_rules! cases {
 }
 
 macro_rules! faults {
-    ($($fault:ident)*) => {
+    ($module:ident: $($fault:ident)*) => {
         &[$(FaultCase {
-            name: concat!("faults::", stringify!($fault)),
-            run: |context, deployment| Box::pin(faults::$fault(context, deployment)),
+            name: concat!(stringify!($module), "::", stringify!($fault)),
+            run: |context, deployment| Box::pin($module::$fault(context, deployment)),
         },)*]
     };
 }
@@ -65,6 +66,7 @@ pub(crate) const CASES: &[Case] = cases! {
         the_lock_of_a_killed_holder_expires
         a_paused_holder_notices_its_loss_on_resume
         a_lease_is_renewed
+        a_renewal_finds_a_missing_and_a_returned_claim
         a_long_lease_is_clamped_to_the_maximum
         the_lock_delay_applies_only_after_a_crash
         a_crashed_waiter_does_not_block_the_queue
@@ -102,6 +104,7 @@ pub(crate) const CASES: &[Case] = cases! {
 
 /// The cases that inject server or network faults.
 pub(crate) const FAULT_CASES: &[FaultCase] = faults! {
+    faults:
     a_cut_connection_is_survived
     a_retried_enter_finds_its_queue_member
     a_silent_server_is_not_a_busy_lock
@@ -110,6 +113,14 @@ pub(crate) const FAULT_CASES: &[FaultCase] = faults! {
     the_lock_delay_outlasts_a_healed_partition
     tokens_grow_over_a_restart
     the_loss_of_one_server_is_survived
+};
+
+/// The cases that operate a server. Each has a deployment of its own.
+pub(crate) const INCIDENTS: &[FaultCase] = faults! {
+    incidents:
+    a_blocked_server_gets_few_connections
+    a_demoted_server_grants_nothing
+    a_restore_from_an_older_copy_leaves_one_holder
 };
 
 impl fmt::Debug for Case {

@@ -6,6 +6,7 @@ use std::process::Command;
 use althing_testbed::{Member, althing_command};
 
 use crate::Deployment;
+use crate::operator::Product;
 
 /// Starts three Althing nodes. `consensus` is `raft` or `paxos`.
 pub fn althing(consensus: &str) -> Deployment {
@@ -19,6 +20,7 @@ pub fn althing(consensus: &str) -> Deployment {
     });
     let nodes = nodes.collect();
     Deployment::start(folder, nodes, |addresses| format!("etcd://{}", addresses.join(",")))
+        .of(Product::Quorum)
 }
 
 /// Returns the path of the `althing` binary in the target folder. Builds it if it is missing, which

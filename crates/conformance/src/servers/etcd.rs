@@ -6,6 +6,7 @@ use althing_testbed::{Member, test_binary_name};
 
 use super::tool;
 use crate::Deployment;
+use crate::operator::Product;
 
 /// Starts three etcd members. Returns `None` if etcd is not installed.
 pub fn etcd() -> Option<Deployment> {
@@ -27,4 +28,5 @@ fn start(program: &Path) -> Deployment {
     });
     let nodes = nodes.collect();
     Deployment::start(folder, nodes, |addresses| format!("etcd://{}", addresses.join(",")))
+        .of(Product::Quorum)
 }

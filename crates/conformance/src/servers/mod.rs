@@ -3,6 +3,7 @@
 mod cluster;
 
 mod etcd;
+mod galera;
 mod kafka;
 mod mysql;
 mod nats;
@@ -16,6 +17,7 @@ mod zookeeper;
 pub use althing_testbed::SmallDisk;
 pub use cluster::althing;
 pub use etcd::{etcd, etcd_3_7};
+pub use galera::galera;
 pub use kafka::{SecuredKafka, kafka, kafka_cluster};
 #[expect(deprecated, reason = "they are aliases for older tests")]
 pub use kafka::{kafka_mock, kafka_tansu};

@@ -8,6 +8,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use super::{account_ids_if_root, suite_name, tool};
+use crate::operator::Product;
 use crate::{Deployment, Node, free_port};
 
 const LIMITS: [&str; 2] = ["--max-connections=400", "--innodb-buffer-pool-size=32M"];
@@ -88,5 +89,5 @@ fn start(folder: TempDir, name: &str, mut server: Command, statements: &str) -> 
         .args(["--bind-address=127.0.0.1", "--skip-name-resolve"]);
     let node = Node::new(folder.path(), name, format!("127.0.0.1:{port}"), server);
     let url = |addresses: &[String]| format!("mysql://root@{}/app", addresses[0]);
-    Deployment::start(folder, vec![node], url)
+    Deployment::start(folder, vec![node], url).of(Product::MySql)
 }

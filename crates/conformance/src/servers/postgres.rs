@@ -8,6 +8,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use super::{account_ids_if_root, skip, tool};
+use crate::operator::Product;
 use crate::{Deployment, Node, free_port};
 
 /// Starts one server with an empty database. Returns `None` if PostgreSQL is not installed.
@@ -90,7 +91,7 @@ fn start(folder: TempDir, settings: &[&str]) -> Deployment {
         server.args(["-c", setting]);
     }
     let node = Node::new(folder.path(), "postgres", format!("127.0.0.1:{port}"), server);
-    Deployment::start(folder, vec![node], |addresses| url(&addresses[0]))
+    Deployment::start(folder, vec![node], |addresses| url(&addresses[0])).of(Product::Postgres)
 }
 
 /// A shell script that waits for the backends of a killed server, then runs its arguments. The

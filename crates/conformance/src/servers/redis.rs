@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::operator::Product;
 use crate::servers::{certificate, suite_name, tool};
 use crate::{Deployment, Node, free_port};
 
@@ -89,7 +90,8 @@ impl RedisSetup {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let node = self.server(folder.path(), free_port(), &[]);
         let setup = self.clone();
-        Deployment::start(folder, vec![node], move |it| setup.url("", &it[0], &[]))
+        let started = Deployment::start(folder, vec![node], move |it| setup.url("", &it[0], &[]));
+        if self.certificates.is_some() { started } else { started.of(Product::Redis) }
     }
 
     /// Runs the command-line client against `address`. Returns its output, which includes errors.

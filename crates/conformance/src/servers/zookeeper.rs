@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use crate::operator::Product;
 use crate::{Deployment, Node, free_port};
 
 use super::{skip, tool};
@@ -52,5 +53,5 @@ pub fn zookeeper_with(count: usize, settings: &str) -> Option<Deployment> {
     });
     let nodes = nodes.collect();
     let url = |addresses: &[String]| format!("zookeeper://{}", addresses.join(","));
-    Some(Deployment::start(folder, nodes, url))
+    Some(Deployment::start(folder, nodes, url).of(Product::Quorum))
 }

@@ -1,11 +1,14 @@
 //! How clients reach each engine: URLs, TLS, permissions, connection limits and replaced stores.
 
+mod blocked;
 mod migrations;
 mod replaced;
 mod rights;
 mod secrets;
 mod settings;
 mod tls;
+mod tokens;
+mod topologies;
 mod urls;
 
 use std::os::unix::fs::PermissionsExt as _;
@@ -34,6 +37,11 @@ async fn administer(deployment: &Deployment, statements: &str) -> Vec<Vec<String
     let (mut client, connection) = retry(async || tokio_postgres::connect(&url, NoTls).await).await;
     tokio::spawn(connection);
     client.run(statements).await.expect(statements)
+}
+
+/// Waits until a query returns a row.
+async fn wait_for(server: &Deployment, query: &str) {
+    retry(async || administer(server, query).await.pop().ok_or(query)).await;
 }
 
 /// A folder that servers can use under their own accounts.

@@ -3,21 +3,15 @@
 use std::process::Command;
 
 use althing::{Althing, ErrorKind};
-use althing_conformance::bank::retry;
-use althing_conformance::{Deployment, Node, TEST_TIMEOUT, connect, servers};
+use althing_conformance::{Node, TEST_TIMEOUT, connect, servers};
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{administer, lock_once};
+use super::{administer, lock_once, wait_for};
 
 async fn weaknesses(url: &str) -> Vec<&'static str> {
     connect(url).await.guarantees().weaknesses.iter().map(|weakness| weakness.word).collect()
-}
-
-/// Waits until a query returns a row.
-async fn wait_for(server: &Deployment, query: &str) {
-    retry(async || administer(server, query).await.pop().ok_or(query)).await;
 }
 
 #[tokio::test]
@@ -84,20 +78,22 @@ async fn read_only_can_be_a_word_as_in_mariadb_12() {
 
 /// A proxy that makes an older server return `word` for the setting.
 async fn rewrite_read_only(listener: TcpListener, server: String, word: &'static str) {
-    const SETTING: &[u8; 18] = b"@@GLOBAL.read_only";
+    const HEADER_BYTES: usize = 5;
     while let Ok((client, _)) = listener.accept().await {
         let (mut requests, mut client) = client.into_split();
         let server = TcpStream::connect(&server).await.expect("a server");
         let (mut responses, mut server) = server.into_split();
         tokio::spawn(async move { tokio::io::copy(&mut responses, &mut client).await });
         tokio::spawn(async move {
-            let (mut buffer, literal) = (vec![0; 4096], format!("{:18}", format!("'{word}'")));
+            let mut buffer = vec![0; 4096];
+            let query = format!("SELECT 'read_only', '{word}'");
             while let length @ 1.. = requests.read(&mut buffer).await? {
-                let request = match buffer[..length].strip_suffix(SETTING) {
-                    Some(start) => [start, literal.as_bytes()].concat(),
-                    None => buffer[..length].to_vec(),
-                };
-                server.write_all(&request).await?;
+                let request = &mut buffer[..length];
+                if String::from_utf8_lossy(request).contains("'read_only'") {
+                    let padded = format!("{query:0$}", length - HEADER_BYTES);
+                    request[HEADER_BYTES..].copy_from_slice(padded.as_bytes());
+                }
+                server.write_all(request).await?;
             }
             std::io::Result::Ok(())
         });
