@@ -98,6 +98,8 @@ pub(super) async fn a_restore_from_an_older_copy_leaves_one_holder(
         drop(hold(&althing, "newer", LEASE).await);
     }
     let newer = hold(&althing, "newer", LEASE).await;
+    // Each start puts the tokens of advisory locks up to a second ahead of the clock.
+    sleep(Duration::from_secs(3)).await;
     backup.restore(deployment).await;
 
     let other = context.connect().await;

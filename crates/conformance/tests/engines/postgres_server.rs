@@ -197,7 +197,7 @@ async fn tokens_of_advisory_locks_grow_over_a_crash() {
     for _ in 0..3 {
         let guard = connect(&url).await.lock("lock").acquire().await.expect("the lock is free");
         let token = guard.token().number();
-        assert!(token > last + (1 << 30), "{token} after {last}");
+        assert!(token > last + (1 << 20), "{token} after {last}");
         last = token;
         deployment.nodes()[0].kill();
         let lost = timeout(TEST_TIMEOUT, guard.lost()).await.expect("its connection is gone");

@@ -38,7 +38,7 @@ BEGIN
   RETURN nextval('{prefix}_numbers');
 END $$;
 
--- Roles that may call the two functions below keep working, whatever the default privileges are.
+-- Roles that may call the functions below keep working, whatever the default privileges are.
 GRANT EXECUTE ON FUNCTION {prefix}_catch_up, {prefix}_draw TO PUBLIC;
 
 -- These differ from version 5 only in how they draw their number.
@@ -103,6 +103,31 @@ BEGIN
      ORDER BY ends LIMIT 10 FOR UPDATE SKIP LOCKED);
   PERFORM pg_notify('{prefix}', '0 key/' || of_key);
   RETURN NEXT new_revision;
+END $$;
+
+-- The clock covers the numbers that a crash has lost, and the skip only matters if it was set
+-- back. A longer skip would stay ahead of the clock, and a restore would then repeat its numbers.
+CREATE OR REPLACE FUNCTION {prefix}_attend(lasts bigint) RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+  IF NOT EXISTS (SELECT FROM {prefix}_awake) THEN
+    PERFORM {prefix}_begin('awake');
+    IF NOT EXISTS (SELECT FROM {prefix}_awake) THEN
+      PERFORM setval('{prefix}_numbers', greatest(nextval('{prefix}_numbers') + (1 << 20),
+        (date_part('epoch', clock_timestamp()) * 1000000)::bigint));
+      INSERT INTO {prefix}_awake VALUES (clock_timestamp());
+    END IF;
+  END IF;
+  PERFORM set_config('idle_session_timeout', lasts::text, false);
+  -- Lock waits have no time limit. Older servers lack transaction_timeout.
+  PERFORM set_config(name, '0', false) FROM pg_settings
+    WHERE name IN ('statement_timeout', 'lock_timeout', 'transaction_timeout');
+  BEGIN
+    -- Removes disconnected waiters from the queue. Some platforms do not support this.
+    PERFORM set_config('client_connection_check_interval', '1s', false);
+  EXCEPTION WHEN invalid_parameter_value THEN
+    NULL;
+  END;
+  RETURN pg_backend_pid();
 END $$;
 
 CREATE OR REPLACE FUNCTION {prefix}_schema_6() RETURNS void LANGUAGE sql AS $$ SELECT $$;

@@ -22,6 +22,8 @@ async fn tokens_grow_after_a_logical_upgrade_of_postgres() {
 
     let url = format!("{}?mode=advisory", server.url());
     let before = draw(&connect(&url).await).await;
+    // The first advisory lock is up to a second ahead of the clock.
+    tokio::time::sleep(std::time::Duration::from_millis(1200)).await;
     // Logical replication leaves out unlogged tables too.
     administer(&server, "ALTER SEQUENCE althing_numbers RESTART; DELETE FROM althing_awake").await;
     assert!(draw(&connect(&url).await).await > before);

@@ -88,11 +88,7 @@ impl Session {
         };
         let connection = ConnectionTask(tokio::spawn(connected).abort_handle());
         let prefix = schema.prefix();
-        let mut set = format!("{SESSION_SETTINGS}; SET search_path TO {}", schema.search_path());
-        if *schema.tokens() == Tokens::FollowClock {
-            // The lock statement reads the sequence itself, which this advances after a restore.
-            set += &format!("; SELECT {prefix}_draw()");
-        }
+        let set = format!("{SESSION_SETTINGS}; SET search_path TO {}", schema.search_path());
         let init = format!("SELECT {prefix}_attend({})", ttl.as_millis());
         let prepared = async {
             client.batch_execute(&set).await?;
@@ -100,6 +96,10 @@ impl Session {
             Ok((backend_pid, client.prepare("SELECT pg_advisory_unlock_all()").await?))
         };
         let (backend_pid, unlock) = prepared.await.map_err(errors::query_error)?;
+        if *schema.tokens() == Tokens::FollowClock {
+            // The lock statement reads the sequence itself, which this advances after a restore.
+            schema.call("draw", Vec::new()).await?;
+        }
         Ok(Self {
             client,
             prefix: prefix.to_owned(),
