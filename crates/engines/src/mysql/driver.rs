@@ -121,6 +121,8 @@ impl MySql {
 impl Driver for MySql {
     type Connection = Conn;
 
+    const INSPECTION_INTERVAL: Duration = Duration::from_secs(2);
+
     fn server_description(&self) -> String {
         format!("the database at {}", self.name)
     }

@@ -12,12 +12,14 @@ use althing_engine_api::engine::Weakness;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 
+use super::driver::MySql;
 use super::failure;
-use crate::sql::primary::{INSPECTION_INTERVAL, Role};
+use crate::sql::Driver as _;
+use crate::sql::primary::Role;
 
 const KEY: &str = "CONCAT(X'FF', _binary'queue writer')";
-const TERM_SECONDS: u64 = 4 * INSPECTION_INTERVAL.as_secs();
-const RENEW_BELOW_SECONDS: u64 = TERM_SECONDS - INSPECTION_INTERVAL.as_secs();
+const TERM_SECONDS: u64 = 4 * MySql::INSPECTION_INTERVAL.as_secs();
+const RENEW_BELOW_SECONDS: u64 = TERM_SECONDS - MySql::INSPECTION_INTERVAL.as_secs();
 
 /// Makes `node` the writer if there is none, and returns its role.
 pub(super) async fn elect(

@@ -197,6 +197,9 @@ impl Drop for PoolConnection {
 impl Driver for Postgres {
     type Connection = PoolConnection;
 
+    /// A demoted server refuses writes by itself, so this can be long.
+    const INSPECTION_INTERVAL: Duration = Duration::from_secs(10);
+
     fn server_description(&self) -> String {
         self.server.clone()
     }

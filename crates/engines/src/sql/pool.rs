@@ -28,6 +28,9 @@ use crate::runtime_probe::RuntimeProbe;
 pub(crate) trait Driver: Send + Sync + 'static {
     type Connection: Send + 'static;
 
+    /// How long a client relies on [`Self::inspect`].
+    const INSPECTION_INTERVAL: Duration;
+
     /// Describes the server for messages, such as `PostgreSQL at localhost`.
     fn server_description(&self) -> String;
 
@@ -186,7 +189,7 @@ impl<D: Driver> Pool<D> {
     ) -> Response {
         let _slot = self.take_slot(lane).await?;
         let mut open = self.lend().await?;
-        if self.driver.primary().is_inspection_due() {
+        if self.driver.primary().is_inspection_due(D::INSPECTION_INTERVAL) {
             open = self.inspect(open, caller).await?;
         }
         let session = D::session(&open.connection);

@@ -15,9 +15,6 @@ use tokio::time::timeout;
 
 use super::REQUEST_TIMEOUT;
 
-/// How long a client relies on an inspection.
-pub(crate) const INSPECTION_INTERVAL: Duration = Duration::from_secs(2);
-
 /// Tells a server from its replicas, and from other servers behind its address.
 pub(crate) type ServerId = Arc<str>;
 
@@ -142,8 +139,8 @@ impl Primary {
         self.current.lock().as_ref().is_some_and(|(current, _)| current == id)
     }
 
-    pub(crate) fn is_inspection_due(&self) -> bool {
-        self.current.lock().as_ref().is_none_or(|(_, at)| at.elapsed() >= INSPECTION_INTERVAL)
+    pub(crate) fn is_inspection_due(&self, interval: Duration) -> bool {
+        self.current.lock().as_ref().is_none_or(|(_, at)| at.elapsed() >= interval)
     }
 
     fn refusal(&self, server: &str, role: Role) -> Option<Error> {
