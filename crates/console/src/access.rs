@@ -2,7 +2,7 @@
 //!
 //! - The `Host` is `localhost`, an IP address or the public name. A page that points its own DNS
 //!   name at the console (DNS rebinding) therefore reads nothing.
-//! - The token arrives once in the address, and from then on in a cookie.
+//! - The token arrives once, in the sign-in form or the printed address, and then in a cookie.
 //! - A write comes from the console's own pages, which a browser says in `Sec-Fetch-Site` or
 //!   `Origin`.
 

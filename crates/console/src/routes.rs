@@ -14,7 +14,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::actions::{self, Ending};
 use crate::fields::Fields;
-use crate::html::{layout, sign_in};
+use crate::html::layout;
+use crate::html::sign_in::{self, SIGN_IN};
 use crate::language::Language;
 use crate::listener::CLIENT_TIMEOUT;
 use crate::view::View;
@@ -25,6 +26,8 @@ type Response = http::Response<Full<Bytes>>;
 const POLICY: &str =
     "default-src 'self'; frame-ancestors 'none'; form-action 'self'; base-uri 'none'";
 const FORM_BYTES_MAX: usize = 2 << 20;
+/// Anybody can send this form.
+const SIGN_IN_BYTES_MAX: usize = 4 << 10;
 const THEMES: [&str; 3] = ["auto", "light", "dark"];
 
 const ASSETS: [(&str, &str, &str); 4] = [
@@ -41,6 +44,10 @@ pub(crate) async fn respond(
 ) -> Response {
     let (head, body) = request.into_parts();
     let mut response = check_and_respond(view(app, &head), &head, body, peer).await;
+    // A browser would repeat this address in `Referer`, which proxies log too.
+    if Fields::parse(head.uri.query().unwrap_or_default().as_bytes()).find("token").is_some() {
+        response = with(response, header::REFERRER_POLICY, "strict-origin");
+    }
     for (name, value) in [
         (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -73,18 +80,15 @@ async fn check_and_respond(view: View, head: &Parts, body: Incoming, peer: Socke
         return refuse(StatusCode::MISDIRECTED_REQUEST, text);
     }
     if is_read && access.is_token(view.query.get("token")) {
-        // After a redirect, a browser that came from another site would withhold the new cookie.
-        let target = view.link_here(&[("token", "")]);
-        let response = page(StatusCode::OK, sign_in::accepted(&view, &target));
-        let response = with(response, header::SET_COOKIE, &access.set_token_cookie());
-        return with(response, header::REFRESH, &format!("0; url={target}"));
+        return admit(&view);
+    }
+    if head.method == Method::POST && view.route != "act" && view.query.find(SIGN_IN).is_some() {
+        let form = read_form(body, SIGN_IN_BYTES_MAX).await.unwrap_or_default();
+        let is_right = access.is_token(form.get("token"));
+        return if is_right { admit(&view) } else { ask_for_token(&view, true) };
     }
     if !access.has_token(&head.headers) {
-        let nonce = format!("{:032x}", rand::random::<u128>());
-        let response = page(StatusCode::UNAUTHORIZED, sign_in::form(&view, &nonce));
-        let policy = format!("{POLICY}; style-src 'nonce-{nonce}'");
-        let response = with(response, header::CONTENT_SECURITY_POLICY, &policy);
-        return with(response, header::WWW_AUTHENTICATE, "Bearer");
+        return ask_for_token(&view, view.query.find("token").is_some());
     }
     if is_read {
         read(&view).await
@@ -98,6 +102,27 @@ async fn check_and_respond(view: View, head: &Parts, body: Incoming, peer: Socke
     } else {
         write(&view, body, peer).await
     }
+}
+
+fn admit(view: &View) -> Response {
+    // After a redirect, a browser that came from another site would withhold the new cookie.
+    let target = sign_in::target(view);
+    let response = page(StatusCode::OK, sign_in::accepted(view, &target));
+    let response = with(response, header::SET_COOKIE, &view.app.access.set_token_cookie());
+    with(response, header::REFRESH, &format!("0; url={target}"))
+}
+
+fn ask_for_token(view: &View, was_wrong: bool) -> Response {
+    let nonce = format!("{:032x}", rand::random::<u128>());
+    let response = page(StatusCode::UNAUTHORIZED, sign_in::form(view, &nonce, was_wrong));
+    let policy = format!("{POLICY}; style-src 'nonce-{nonce}'");
+    let response = with(response, header::CONTENT_SECURITY_POLICY, &policy);
+    with(response, header::WWW_AUTHENTICATE, "Bearer")
+}
+
+async fn read_form(body: Incoming, bytes_max: usize) -> Option<Fields> {
+    let body = timeout(CLIENT_TIMEOUT, Limited::new(body, bytes_max).collect()).await.ok()?.ok()?;
+    Some(Fields::parse(&body.to_bytes()))
 }
 
 async fn read(view: &View) -> Response {
@@ -126,11 +151,10 @@ async fn read(view: &View) -> Response {
 }
 
 async fn write(view: &View, body: Incoming, peer: SocketAddr) -> Response {
-    let Ok(Ok(body)) = timeout(CLIENT_TIMEOUT, Limited::new(body, FORM_BYTES_MAX).collect()).await
-    else {
+    let Some(form) = read_form(body, FORM_BYTES_MAX).await else {
         return refuse(StatusCode::PAYLOAD_TOO_LARGE, "the form is incomplete, or exceeds 2 MiB");
     };
-    match actions::submit(view, &Fields::parse(&body.to_bytes()), peer).await {
+    match actions::submit(view, &form, peer).await {
         Ending::Invalid => refuse(StatusCode::BAD_REQUEST, "the form names no action"),
         Ending::Done(target) => redirect(&target),
         Ending::Failed(status, content) => page(status, layout::document(view, &content)),

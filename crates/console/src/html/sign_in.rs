@@ -2,8 +2,10 @@
 
 use maud::{DOCTYPE, Markup, html};
 
-use super::parts::hidden;
 use crate::view::View;
+
+/// The field of the address that marks a sent form. The token is in the body, which no proxy logs.
+pub(crate) const SIGN_IN: &str = "sign-in";
 
 const STYLE: &str = "\
     body { max-width: 26rem; margin: 18vh auto; padding: 0 1rem; font: 15px/1.5 system-ui } \
@@ -11,28 +13,35 @@ const STYLE: &str = "\
     input, button { padding: 0.4rem 0.7rem; margin: 0.3rem 0.3rem 0 0; font: inherit }";
 
 /// Asks for the token. `nonce` admits the style.
-pub(crate) fn form(view: &View, nonce: &str) -> Markup {
+pub(crate) fn form(view: &View, nonce: &str, was_wrong: bool) -> Markup {
+    let route = if view.route == "act" { "" } else { &view.route };
+    let mut fields = view.query.without(&["token", SIGN_IN]);
+    fields.push((SIGN_IN, "1"));
     let body = html! {
         style nonce=(nonce) { (STYLE) }
         h1 { "Althing" }
-        @if view.query.find("token").is_some() {
+        @if was_wrong {
             p role="alert" { strong { (t!(view, "This token is wrong.", "令牌不正确。")) } }
         }
         p { (t!(view,
             "Open the address that the console has printed, or enter the token from its file.",
             "请打开控制台启动时打印的地址，或输入令牌文件中的令牌。")) }
-        form action=(view.link(if view.route == "act" { "" } else { &view.route }, &[])) {
-            (hidden(&view.query.without(&["token"])))
+        form method="post" action=(view.link(route, &fields)) {
             label for="token" { (t!(view, "Token", "令牌")) }
             input #token type="password" name="token" required autofocus;
             button { (t!(view, "Sign in", "登录")) }
         }
         // A browser withholds the cookie when it follows a link from another site.
-        p { a href=(view.link_here(&[("token", "")])) {
+        p { a href=(target(view)) {
             (t!(view, "I am signed in already", "我已登录"))
         } }
     };
     document(view, &body)
+}
+
+/// Returns the link to the page that the viewer has asked for.
+pub(crate) fn target(view: &View) -> String {
+    view.link_here(&[("token", ""), (SIGN_IN, "")])
 }
 
 pub(crate) fn accepted(view: &View, target: &str) -> Markup {

@@ -158,3 +158,20 @@ fn it_serves_https() {
     let output = output.expect("curl runs");
     assert!(String::from_utf8_lossy(&output.stdout).contains("; Secure"), "{}", stderr(&output));
 }
+
+#[test]
+fn the_sign_in_form_puts_the_token_into_no_address() {
+    let (_folder, engine) = engine();
+    let console = Console::start(&engine, &[]);
+    let host = ["Host: localhost"];
+    let form = console.send("GET /queue?name=mail", &host, "").body;
+    let (_, rest) = form.split_once(r#"<form method="post" action=""#).expect("it posts");
+    let action = rest.split('"').next().expect("an address").replace("&amp;", "&");
+    let send = |token| console.send(&format!("POST {action}"), &host, &format!("token={token}"));
+    let wrong = send("mistyped");
+    assert!(wrong.status == 401 && wrong.body.contains("This token is wrong"), "{wrong:?}");
+    assert!(!wrong.head.contains("set-cookie") && !wrong.body.contains("mistyped"), "{wrong:?}");
+    let right = send(&console.token);
+    assert!(right.head.contains("set-cookie") && !right.body.contains(&console.token), "{right:?}");
+    assert!(right.head.contains("url=/queue?name=mail\r\n"), "{right:?}");
+}
