@@ -20,6 +20,7 @@ pub mod kv;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub mod outbox;
 pub mod queue;
+pub mod resolver;
 #[cfg(feature = "schedules")]
 pub mod schedule;
 #[cfg(any(feature = "mysql", feature = "postgres"))]

@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
+use althing::resolver::{Need, Store};
 use clap::Args;
 
-use crate::client::{Address, Client};
-use crate::credentials::{Credentials, UserArguments};
+use crate::client::Client;
 use crate::failure::Failure;
-use crate::output::{Format, shell_quote};
-use crate::transport::{TlsArguments, Transport};
+use crate::output::Format;
+use crate::store::StoreArguments;
+use crate::transport::Transport;
 use crate::{duration, input};
 
 /// Options that every command accepts.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct GlobalArguments {
-    /// Servers to try, in order [default: 127.0.0.1:2379]
-    #[arg(long, global = true, value_name = "HOST:PORT,..", help_heading = "Global options")]
-    endpoints: Option<String>,
+    #[command(flatten)]
+    pub(crate) store: StoreArguments,
     /// table, json or raw [default: table on a terminal, else raw]
     #[arg(
         short,
@@ -42,10 +42,6 @@ pub(crate) struct GlobalArguments {
         help_heading = "Global options"
     )]
     timeout: Duration,
-    #[command(flatten)]
-    user: UserArguments,
-    #[command(flatten)]
-    pub(crate) tls: TlsArguments,
 }
 
 impl GlobalArguments {
@@ -60,36 +56,40 @@ impl GlobalArguments {
         self.timeout
     }
 
-    /// Returns whether endpoints are given to Althing. Those of etcdctl do not count.
-    pub(crate) fn has_own_endpoints(&self) -> bool {
-        self.endpoints.is_some() || input::non_blank_env_variable("ALTHING_ENDPOINTS").is_some()
-    }
-
-    /// Returns ` --endpoints LIST` if the command line has that option.
-    pub(crate) fn endpoints_option(&self) -> String {
-        let option = |list: &String| format!(" --endpoints {}", shell_quote(list));
-        self.endpoints.as_ref().map(option).unwrap_or_default()
-    }
-
-    /// Builds a cluster client from the options and the environment. May prompt for a password.
+    /// Builds a client for the cluster of this command. May prompt for a password.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        let sources = [
-            ("--endpoints", self.endpoints.clone()),
-            ("ALTHING_ENDPOINTS", input::non_blank_env_variable("ALTHING_ENDPOINTS")),
-            ("ETCDCTL_ENDPOINTS", input::non_blank_env_variable("ETCDCTL_ENDPOINTS")),
-        ];
-        let given = sources.into_iter().find_map(|(name, value)| Some((name, value?)));
-        let (source, list) = given.unwrap_or_else(|| ("default", "127.0.0.1:2379".to_owned()));
-        self.client_for(source, &list)
+        self.client_of(&self.store.resolve(Need::Cluster)?)
+    }
+
+    /// Like [`Self::client`], for a command that takes keys.
+    pub(crate) fn key_client(&self) -> Result<Client, Failure> {
+        let store = self.store.resolve(Need::Cluster)?;
+        if store.option("prefix").is_some_and(|prefix| !prefix.is_empty()) {
+            let origin = store.origin();
+            return Err(Failure::usage(format!(
+                "this command cannot apply the prefix in {origin}"
+            ))
+            .hint("pass --endpoints HOST:PORT, and write each key with its prefix"));
+        }
+        self.client_of(&store)
     }
 
     /// Like [`Self::client`], for the endpoints in `list`. Errors name `source` as their origin.
-    pub(crate) fn client_for(&self, source: &str, list: &str) -> Result<Client, Failure> {
-        let (endpoints, is_secure) = Address::parse_endpoints(list).map_err(|cause| {
-            Failure::usage(format!("invalid endpoints in {source}")).cause(cause)
+    pub(crate) fn client_for(&self, source: &'static str, list: &str) -> Result<Client, Failure> {
+        self.client_of(&self.store.secure(Store::from_endpoints(list, source)?)?)
+    }
+
+    /// Builds a client for a cluster that is resolved already.
+    pub(crate) fn client_of(&self, store: &Store) -> Result<Client, Failure> {
+        if !store.is_endpoint_list() {
+            // It refuses a misspelled option, and does not connect.
+            althing::cluster::Cluster::open(store.secret_url().parse()?)?;
+        }
+        let endpoints: Result<_, String> =
+            store.endpoints().iter().map(|text| text.parse()).collect();
+        let endpoints = endpoints.map_err(|cause| {
+            Failure::usage(format!("invalid endpoints in {}", store.origin())).cause(cause)
         })?;
-        let credentials = Credentials::read_or_prompt(&self.user)?;
-        let transport = Transport::new(&self.tls, credentials, is_secure)?;
-        Ok(Client::new(endpoints, transport, self.timeout))
+        Ok(Client::new(endpoints, Transport::new(store)?, self.timeout))
     }
 }

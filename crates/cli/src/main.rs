@@ -31,6 +31,7 @@ mod runtime;
 mod server;
 mod settings;
 mod signals;
+mod store;
 mod traces;
 mod transport;
 mod with_lock;
@@ -59,20 +60,29 @@ fn main() -> ExitCode {
     if let Some(code) = with_lock::run_if_wrapper().or_else(process_group::run_if_watchdog) {
         return code;
     }
-    let (format, outcome) = if let Some(flags) = etcd::flags_of_this_process() {
-        (Format::Table, block_on(etcd::run(flags)))
-    } else {
-        match command_line::parse() {
-            Ok(arguments) => (arguments.global.format(), run(arguments)),
-            Err(error) => return usage::report(error),
-        }
+    if let Some(flags) = etcd::flags_of_this_process() {
+        return finish(block_on(etcd::run(flags)), Format::Table, None);
+    }
+    let arguments = match command_line::parse() {
+        Ok(arguments) => arguments,
+        Err(error) => return usage::report(error),
     };
+    let global = arguments.global.clone();
+    let outcome = arguments.refuse_unused_flags().and_then(|()| run(arguments));
+    let store = global.store.name_after(outcome.as_ref().err().map(|failure| failure.kind));
+    finish(outcome, global.format(), store)
+}
+
+fn finish(outcome: Result<Outcome, Failure>, format: Format, store: Option<&str>) -> ExitCode {
+    if let (Ok(_), Some(store)) = (&outcome, store) {
+        output::report_store(format, store);
+    }
     match outcome {
         Ok(Outcome::Done) => ExitCode::SUCCESS,
         Ok(Outcome::Exit(code)) => ExitCode::from(code),
         Ok(Outcome::CompareFailed) => ExitCode::from(Kind::CompareFailed as u8),
         Err(failure) => {
-            failure.report(format);
+            failure.report_with_store(format, store);
             ExitCode::from(failure.kind as u8)
         }
     }

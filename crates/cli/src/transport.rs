@@ -1,57 +1,17 @@
-//! Reads the TLS flags and files of a command, and builds its connector.
+//! Reads the TLS files of a command, and builds its connector.
 
 use std::path::{Path, PathBuf};
 
+use althing::resolver::Store;
 use althing::{EngineUrl, Host};
-use althing_etcd_client::{Connector, Tls};
-use clap::Args;
+use althing_etcd_client::{Connector, Tls, User};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::credentials::Credentials;
 use crate::failure::Failure;
 use crate::input;
 
 pub(crate) use althing_etcd_client::Channel;
-
-/// The global TLS flags.
-#[derive(Args, Clone, Debug, Default)]
-pub(crate) struct TlsArguments {
-    /// Use TLS and trust the CA certificates in this file
-    #[arg(
-        id = "global-cacert",
-        long = "cacert",
-        global = true,
-        value_name = "FILE",
-        help_heading = "Global options"
-    )]
-    authorities: Option<PathBuf>,
-    /// The TLS client certificate
-    #[arg(
-        id = "global-cert",
-        long = "cert",
-        global = true,
-        value_name = "FILE",
-        help_heading = "Global options"
-    )]
-    certificate: Option<PathBuf>,
-    /// The private key of --cert
-    #[arg(
-        id = "global-key",
-        long = "key",
-        global = true,
-        value_name = "FILE",
-        help_heading = "Global options"
-    )]
-    key: Option<PathBuf>,
-}
-
-impl TlsArguments {
-    /// Returns whether `--key` lacks its certificate, so that it cannot mean a private key.
-    pub(crate) fn has_lone_key(&self) -> bool {
-        self.key.is_some() && self.certificate.is_none() && env_path("CERT").is_none()
-    }
-}
 
 /// The TLS settings and the user for all connections of one command.
 #[derive(Clone, Debug)]
@@ -62,16 +22,12 @@ pub(crate) struct Transport {
 }
 
 impl Transport {
-    /// Reads and validates the TLS files. Uses TLS if there are any, or if the endpoints have
-    /// `https://` (`is_secure`).
-    pub(crate) fn new(
-        arguments: &TlsArguments,
-        credentials: Credentials,
-        is_secure: bool,
-    ) -> Result<Self, Failure> {
-        let authorities = arguments.authorities.clone().or_else(|| env_path("CACERT"));
-        let certificate = arguments.certificate.clone().or_else(|| env_path("CERT"));
-        let key = arguments.key.clone().or_else(|| env_path("KEY"));
+    /// Reads and validates the TLS files of a cluster.
+    pub(crate) fn new(store: &Store) -> Result<Self, Failure> {
+        let file = |option| store.option(option).map(PathBuf::from);
+        let authorities = file("cacert");
+        let certificate = file("cert");
+        let key = file("key");
         let files = [("cacert", &authorities), ("cert", &certificate), ("key", &key)];
         let files = files.into_iter().filter_map(|(name, file)| Some((name, file.clone()?)));
         let files = files.collect();
@@ -95,8 +51,11 @@ impl Transport {
         };
         let ca = authorities.map(|path| read_pem_file(&path, "--cacert")).transpose()?;
         require_pem(ca.as_deref().is_none_or(is_certificate), "--cacert", "certificate")?;
-        let uses_tls = is_secure || identity.is_some() || ca.is_some();
-        let connector = Connector::new(uses_tls.then_some(Tls { ca, identity }), credentials.0);
+        let (name, password) = store.login();
+        let password = password.unwrap_or_default().to_owned().into();
+        let user = name.map(|name| User { name: name.to_owned(), password });
+        let uses_tls = store.scheme() == "etcds" || identity.is_some() || ca.is_some();
+        let connector = Connector::new(uses_tls.then_some(Tls { ca, identity }), user);
         Ok(Self { connector, files })
     }
 
@@ -124,15 +83,6 @@ pub(crate) fn private_key_problem(pem: &str) -> &'static str {
     } else {
         "the key is missing, damaged or of an unsupported type; check it with `openssl pkey`"
     }
-}
-
-fn env_path(name: &str) -> Option<PathBuf> {
-    let find = |prefix| {
-        let value = std::env::var_os(format!("{prefix}_{name}"))?;
-        let path = value.to_str().map_or(&*value, |text| input::trim(text).as_ref());
-        (!path.is_empty()).then(|| PathBuf::from(path))
-    };
-    find("ALTHING").or_else(|| find("ETCDCTL"))
 }
 
 fn read_pem_file(path: &Path, flag: &str) -> Result<Vec<u8>, Failure> {

@@ -5,6 +5,7 @@
 use althing::cluster::Cluster;
 use althing::outbox::Outbox;
 use althing::queue::GroupName;
+use althing::resolver::Store;
 use althing::services::Coordinator;
 use althing::transaction::AnyDatabase;
 use althing::{Althing, EngineUrl, Error, ErrorKind};
@@ -19,8 +20,8 @@ pub(crate) struct Servers {
     althing: OnceCell<Althing>,
     coordinator: OnceCell<Coordinator>,
     cluster: Result<Cluster, Error>,
-    /// With its URL, which is printed without a password.
-    pub(crate) outbox: Option<(Outbox, EngineUrl)>,
+    /// With its URL, without secrets.
+    pub(crate) outbox: Option<(Outbox, String)>,
     pub(crate) databases: Vec<Database>,
     pub(crate) queues: Vec<GroupName>,
 }
@@ -28,7 +29,8 @@ pub(crate) struct Servers {
 /// A database that can have prepared transactions.
 pub(crate) struct Database {
     pub(crate) name: String,
-    pub(crate) url: EngineUrl,
+    /// It has no secrets.
+    pub(crate) url: String,
     secret_url: String,
     connection: OnceCell<AnyDatabase>,
 }
@@ -36,12 +38,15 @@ pub(crate) struct Database {
 impl Servers {
     pub(crate) async fn new(settings: &Settings) -> Result<Self, Error> {
         let outbox = match &settings.outbox {
-            Some(url) => Some((Outbox::open(url).await?, url.parse()?)),
+            Some(url) => {
+                Some((Outbox::open(url).await?, Store::from_url(url, "--outbox")?.public_url()))
+            }
             None => None,
         };
         let database = |(name, url): &(String, String)| {
             let (name, secret_url) = (name.clone(), url.clone());
-            Ok(Database { name, url: url.parse()?, secret_url, connection: OnceCell::new() })
+            let url = Store::from_url(url, "--database")?.public_url();
+            Ok(Database { name, url, secret_url, connection: OnceCell::new() })
         };
         Ok(Self {
             url: settings.engine.clone(),

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use althing::engine::Lease;
+use althing::resolver::{Need, Resolver, Store};
 use althing::{Althing, EngineUrl, Error, ErrorKind};
 use pyo3::prelude::*;
 use tokio::sync::OnceCell;
@@ -15,6 +16,22 @@ use crate::claim::Guard;
 use crate::convert::{Seconds, raise};
 use crate::process::{Local, Process, lock};
 use crate::queue::Consumers;
+
+/// Returns the URL that the variables name, with TLS and the login. `engine` is `ALTHING_ENGINE`
+/// in Althing's spelling.
+#[pyfunction]
+pub(crate) fn exported_url(engine: Option<&str>) -> PyResult<String> {
+    let resolver = Resolver::from_environment();
+    let unnamed = || {
+        Error::new(ErrorKind::Input, "no engine is named")
+            .with_hint("pass a URL, or set ALTHING_ENGINE or ALTHING_ENDPOINTS")
+    };
+    let store = match engine {
+        Some(url) => Store::from_url(url, "ALTHING_ENGINE"),
+        None => resolver.choose(Need::Engine).and_then(|store| store.ok_or_else(unnamed)),
+    };
+    Ok(store.and_then(|store| resolver.secure(store)).map_err(raise)?.secret_url())
+}
 
 /// A value that each process creates for itself.
 pub(crate) struct PerProcess<T>(Mutex<Option<Local<Arc<T>>>>);

@@ -31,7 +31,7 @@ mod _althing {
     use crate::{
         call::{Call, Notifier},
         claim::{Guard, Resource},
-        connection::Connection,
+        connection::{Connection, exported_url},
         fork::{after_fork, before_fork},
         gossip::{Gossip, Remote},
         jobs::{Job, Submission, Task},

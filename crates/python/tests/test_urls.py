@@ -69,3 +69,19 @@ def test_the_command_says_what_to_write(url: str, hint: str, name: str, tmp_path
         command = [servers.COMMAND, *words, url.format(name)]
         ran = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
         assert (ran.returncode, hint.format(name) in ran.stderr) == (2, True), ran.stderr
+
+
+def test_the_variables_name_the_store_as_for_the_command(
+    cluster_url: str, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("ALTHING_ENGINE", raising=False)
+    monkeypatch.setenv("ALTHING_ENDPOINTS", cluster_url.removeprefix("etcd://"))
+    with althing.connect() as exported, althing.connect(cluster_url) as named:
+        exported.kv.put(name, "here")
+        assert named.kv.get(name)
+    monkeypatch.setenv("ALTHING_CACERT", "absent.pem")
+    with pytest.raises(althing.InvalidInput, match=r"absent\.pem"):
+        althing.connect()
+    monkeypatch.setenv("ALTHING_ENGINE", f"mem:{name}")
+    with althing.connect() as exported:
+        assert not exported.kv.get(name)

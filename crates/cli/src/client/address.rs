@@ -37,30 +37,6 @@ impl FromStr for Address {
 }
 
 impl Address {
-    /// Parses a list of endpoints, and returns whether they use TLS. The default port is 2379.
-    pub(crate) fn parse_endpoints(list: &str) -> Result<(Vec<Self>, bool), String> {
-        if input::split_list(list).any(|item| without_scheme(item).contains("://")) {
-            return Err("an endpoint is host:port; for another engine use --engine URL".to_owned());
-        }
-        // A password can contain a comma, so the check covers the whole list.
-        reject_credentials(list)?;
-        let parse = |item: &str| {
-            let with_port = format!("{}:2379", without_scheme(item));
-            item.parse().or_else(|error| with_port.parse().map_err(|_| error))
-        };
-        let endpoints =
-            input::split_list(list).map(parse).collect::<Result<Vec<Self>, String>>()?;
-        match input::split_list(list)
-            .filter(|item| input::normalize(item).starts_with(HTTPS))
-            .count()
-        {
-            _ if endpoints.is_empty() => Err("the list is empty; write host:port".to_owned()),
-            0 => Ok((endpoints, false)),
-            secure if secure == endpoints.len() => Ok((endpoints, true)),
-            _ => Err("only some endpoints start with https://; use one scheme for all".to_owned()),
-        }
-    }
-
     /// Parses the address of another node. Rejects port 0.
     pub(crate) fn parse_peer(text: &str) -> Result<Self, String> {
         let address: Self = text.parse()?;
@@ -109,18 +85,6 @@ fn without_scheme(text: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_endpoint_has_a_default_port() {
-        let expected = ["a:2379", "[::1]:2379", "b:1"].map(|text| Address(text.to_owned()));
-        assert_eq!(
-            Address::parse_endpoints("a, HTTP://[::1]/,b:1,"),
-            Ok((expected.to_vec(), false))
-        );
-        for list in [",", "2379", "a:x", "HTTPS://a,b"] {
-            assert!(Address::parse_endpoints(list).is_err(), "{list}");
-        }
-    }
 
     #[test]
     fn addresses_are_host_and_port() {

@@ -18,8 +18,11 @@ pub(crate) const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
 
 /// The environment variables that replace global options.
 pub(crate) const ENVIRONMENT_HELP: &str = "\
-ALTHING_ENDPOINTS, ALTHING_USER, ALTHING_PASSWORD, ALTHING_CACERT, ALTHING_CERT and ALTHING_KEY
-apply if the option is not given; each falls back to the ETCDCTL_ variable of the same name.
+Without --engine and --endpoints, the store is that of ALTHING_ENGINE, else ALTHING_ENDPOINTS.
+Put a URL with a password there: other users can read command lines. The engines are sqlite,
+postgres, mysql, redis and etcd; also zookeeper for locks, and amqp, nats and kafka for queues.
+ALTHING_USER, ALTHING_PASSWORD, ALTHING_CACERT, ALTHING_CERT and ALTHING_KEY apply if the option
+is not given. For endpoints, each variable falls back to the ETCDCTL_ one of the same name.
 ALTHING_OUTPUT and ALTHING_TIMEOUT set --output and --timeout. An https:// endpoint uses TLS, and
 trusts the system's CAs unless --cacert is given.";
 

@@ -4,6 +4,7 @@ mod arguments;
 mod help;
 #[cfg(test)]
 mod page;
+mod unused_flags;
 pub(crate) mod usage;
 
 use std::ffi::OsString;
@@ -21,7 +22,26 @@ pub(crate) fn parse() -> Result<Arguments, clap::Error> {
 }
 
 fn parse_with(grammar: clap::Command, words: &[OsString]) -> Result<Arguments, clap::Error> {
-    Arguments::from_arg_matches(&grammar.try_get_matches_from(words)?)
+    let matches = grammar.try_get_matches_from(words)?;
+    let mut arguments = Arguments::from_arg_matches(&matches)?;
+    if matches.subcommand_name().is_some_and(|command| overrides_endpoints(command, words)) {
+        arguments.global.store.forget_endpoints();
+    }
+    Ok(arguments)
+}
+
+/// An alias or a wrapper puts `--endpoints` before the command, which can still name another store.
+fn overrides_endpoints(command: &str, words: &[OsString]) -> bool {
+    let has = |flag| {
+        let own = words.iter().skip_while(|word| *word != command).take_while(|word| *word != "--");
+        own.filter_map(|word| word.to_str()?.split('=').next()).any(|name| name == flag)
+    };
+    let names_database = match command {
+        "txn" => has("--database"),
+        "outbox" => has(if has("relay") { "--to" } else { "--from" }),
+        _ => false,
+    };
+    (has("--engine") || names_database) && !has("--endpoints")
 }
 
 /// Accepts negative numbers as positional arguments, unless the command has a flag such as `-0`.

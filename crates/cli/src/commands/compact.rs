@@ -43,6 +43,7 @@ pub(crate) async fn run(
     arguments: CompactArguments,
 ) -> Result<Outcome, Failure> {
     let client = global.client()?;
+    global.store.name_at_exit();
     let revision = match (arguments.revision, arguments.keep) {
         (Some(revision), _) => revision,
         (None, keep) => current_revision(&client).await?.saturating_sub(keep.unwrap_or(0)),

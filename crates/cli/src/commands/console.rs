@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 
 use althing::ErrorKind;
 use althing::engine::Reach;
+use althing::resolver::Need;
 use althing_console::{Console, Settings};
 use clap::Args;
 use serde_json::json;
 
-use crate::engine::{EngineArguments, in_process_failure};
+use crate::engine::in_process_failure;
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::logging::init_logging;
@@ -32,8 +33,6 @@ Examples:
   althing console --endpoints a,b,c --write
   althing console --token-file token --public-url https://ops.example.com/althing")]
 pub(crate) struct ConsoleArguments {
-    #[command(flatten)]
-    engine: EngineArguments,
     /// Address to serve at [default: 127.0.0.1:2378, or a free port if that is taken]
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_listen)]
     listen: Option<SocketAddr>,
@@ -115,8 +114,9 @@ fn settings(global: &GlobalArguments, arguments: &ConsoleArguments) -> Result<Se
             |it| Failure::usage(format!("cannot read {option} {}", path.display())).cause(it);
         read(path).map_err(failed)
     };
-    let mut settings = Settings::new(arguments.engine.url(global)?);
-    settings.engine_option = arguments.engine.url_without_passwords();
+    let store = global.store.resolve(Need::Engine)?;
+    let mut settings = Settings::new(global.engine_url(&store)?);
+    settings.engine_option = (!store.is_endpoint_list()).then(|| store.public_url());
     settings.outbox = arguments.outbox.clone().filter(|it| !it.trim().is_empty());
     settings.databases = databases::parse(&arguments.database)?;
     settings.queues.clone_from(&arguments.queue);

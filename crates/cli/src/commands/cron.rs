@@ -5,6 +5,7 @@ use std::num::NonZero;
 use std::time::{Duration, SystemTime};
 
 use althing::queue::Message;
+use althing::resolver::Store;
 use althing::schedule::{Cron, Missed, Schedule, Status, Tick};
 use clap::{ArgGroup, Args, ValueEnum};
 use serde_json::{Value, json};
@@ -13,7 +14,6 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::jobs::needs::find_own_program;
-use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::logging::with_logging;
@@ -77,8 +77,6 @@ pub(crate) struct CronArguments {
     #[arg(long, group = "action")]
     #[arg(conflicts_with_all = ["expression", "list", "next", "send", "command"])]
     delete: bool,
-    #[command(flatten)]
-    engine: EngineArguments,
     /// Command and its arguments
     #[arg(last = true, group = "action")]
     command: Vec<OsString>,
@@ -101,11 +99,13 @@ pub(crate) async fn run(
 ) -> Result<Outcome, Failure> {
     let (name, format) = (arguments.name.as_deref().unwrap_or_default(), global.format());
     if arguments.list {
-        list(&arguments.engine.connect(global).await?.list_schedules().await?, format)?;
+        list(&global.connect().await?.list_schedules().await?, format)?;
         return Ok(Outcome::Done);
     }
     if arguments.delete {
-        arguments.engine.connect(global).await?.delete_schedule(name).await?;
+        global.store.name_at_exit();
+
+        global.connect().await?.delete_schedule(name).await?;
         return Ok(Outcome::Done);
     }
     // `--next` needs no name.
@@ -142,7 +142,7 @@ async fn serve(
         let message = format!("cannot run `{}`: there is no such program", program.display());
         return Err(Failure::new(Kind::Other, message).hint("for a script, write `-- sh -c '...'`"));
     }
-    let althing = arguments.engine.connect(global).await?;
+    let althing = global.connect().await?;
     let missed = match arguments.missed {
         Rule::Latest => Missed::Latest,
         Rule::Skip => Missed::Skip,
@@ -154,7 +154,7 @@ async fn serve(
     note(global.format(), &format!("the next tick is at {next}"));
     let outcome = if let Some(queue) = &arguments.send {
         let destination = match &arguments.to {
-            Some(url) => EngineArguments::from_url(url).connect(global).await?,
+            Some(url) => global.connect_to(&Store::from_url(url, "--to")?).await?,
             None => althing.clone(),
         };
         let message = |tick: Tick| {

@@ -8,7 +8,6 @@ use clap::Args;
 use serde_json::json;
 
 use crate::duration;
-use crate::engine::EngineArguments;
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
@@ -55,8 +54,6 @@ pub(crate) struct LockArguments {
     lease: Duration,
     #[command(flatten)]
     wait: WaitArguments,
-    #[command(flatten)]
-    engine: EngineArguments,
     /// Command to run while holding the lock
     #[arg(last = true, value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
@@ -68,7 +65,7 @@ pub(crate) async fn run(
     arguments: LockArguments,
 ) -> Result<Outcome, Failure> {
     let mut wait = arguments.wait;
-    let althing = wait.connect(global, &arguments.engine).await?;
+    let althing = wait.connect(global).await?;
     // Until here there is nothing to release, so signals keep their default action.
     let mut signals = Signals::listen_to_all()?;
     let request = althing.lock(&arguments.name).acquire().lease(arguments.lease);
@@ -78,7 +75,7 @@ pub(crate) async fn run(
         Ok(AcquireOutcome::Interrupted(code)) => return Ok(Outcome::Exit(code)),
         Err(failure) => return wait.apply_conflict_exit_code(failure, global.format()),
     };
-    let lease = arguments.engine.format_lease_id(held.guard());
+    let lease = global.format_lease_id(held.guard());
     if arguments.command.is_empty() {
         let line = format_holder(held.guard(), &lease, &arguments.name, global.format());
         return held.hold_until_signal(print_line(line), &mut signals).await;

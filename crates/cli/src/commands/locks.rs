@@ -8,7 +8,6 @@ use althing::{Althing, ErrorKind, Member};
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::engine::EngineArguments;
 use crate::failure::{self, Failure};
 use crate::global::GlobalArguments;
 use crate::input;
@@ -35,8 +34,6 @@ pub(crate) struct LocksArguments {
     /// List only this kind: lock, rwlock, semaphore, election, group or barrier
     #[arg(long, value_parser = parse_kind)]
     kind: Option<Kind>,
-    #[command(flatten)]
-    engine: EngineArguments,
 }
 
 /// Prints the wait queues that match the filters.
@@ -44,7 +41,7 @@ pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: LocksArguments,
 ) -> Result<Outcome, Failure> {
-    let althing = arguments.engine.connect(global).await?;
+    let althing = global.connect().await?;
     let listing = match althing.list_resources().await {
         Ok(resources) => {
             let is_wanted = |resource: &Resource| {

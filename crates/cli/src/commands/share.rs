@@ -10,7 +10,6 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::duration;
-use crate::engine::EngineArguments;
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
@@ -37,7 +36,7 @@ pub(crate) struct ShareArguments {
     /// File or folder
     path: PathBuf,
     #[command(flatten)]
-    peer: PeerArguments,
+    address: PeerAddress,
 }
 
 /// Arguments of `althing fetch`.
@@ -67,15 +66,7 @@ pub(crate) struct FetchArguments {
     #[arg(long, conflicts_with = "stay")]
     seed: bool,
     #[command(flatten)]
-    peer: PeerArguments,
-}
-
-#[derive(Args, Debug)]
-struct PeerArguments {
-    #[command(flatten)]
     address: PeerAddress,
-    #[command(flatten)]
-    engine: EngineArguments,
 }
 
 /// Runs `althing share`.
@@ -83,13 +74,13 @@ pub(crate) async fn share(
     global: &GlobalArguments,
     arguments: &ShareArguments,
 ) -> Result<Outcome, Failure> {
-    let (ShareArguments { name, path, peer: options }, format) = (arguments, global.format());
-    let (althing, mut signals) = (options.engine.connect(global).await?, Signals::listen()?);
-    let peer = options.address.share(&althing, name).serve(path);
+    let (ShareArguments { name, path, address }, format) = (arguments, global.format());
+    let (althing, mut signals) = (global.connect().await?, Signals::listen()?);
+    let peer = address.share(&althing, name).serve(path);
     let serve = async {
         let complete = with_progress(&peer, name, format, peer.complete()).await?;
         let address = peer.progress().address.unwrap_or_default();
-        let fetch = format!("althing fetch {}{}", shell_quote(name), options.engine.to_option());
+        let fetch = format!("althing fetch {}{}", shell_quote(name), global.store.to_flags());
         note(format, &format!("sharing {} at {address}; `{fetch}` gets it", contents(&complete)));
         note_if_local(&peer, format);
         if format == Format::Json {
@@ -111,11 +102,15 @@ pub(crate) async fn fetch(
     arguments: &FetchArguments,
 ) -> Result<Outcome, Failure> {
     let (name, format, began) = (&arguments.name, global.format(), Instant::now());
-    let (althing, mut signals) = (arguments.peer.engine.connect(global).await?, Signals::listen()?);
-    let share = arguments.peer.address.share(&althing, name).replace(arguments.replace);
+    let (althing, mut signals) = (global.connect().await?, Signals::listen()?);
+    let share = arguments.address.share(&althing, name).replace(arguments.replace);
     let peer = share.wait(arguments.wait).fetch(&arguments.folder);
     let fetch = async {
-        let complete = with_progress(&peer, name, format, peer.complete()).await?;
+        let complete = with_progress(&peer, name, format, peer.complete()).await;
+        if complete.is_err() && peer.progress().phase == Phase::Waiting {
+            global.store.name_at_exit();
+        }
+        let complete = complete?;
         let (progress, seconds) = (peer.progress(), began.elapsed().as_secs_f64());
         let received = format_size(progress.received);
         note(format, &format!("{}; received {received} in {seconds:.1}s", contents(&complete)));

@@ -18,7 +18,7 @@ pub(crate) use self::escape::{
 };
 pub(crate) use self::progress::{Progress, progress_bar};
 pub(crate) use self::redaction::{redact, redact_argument_and_env_secrets, redact_login};
-pub(crate) use self::report::uses_colour;
+pub(crate) use self::report::{report_store, uses_colour};
 pub(crate) use self::table::{tab_separated_row, table, table_text};
 use crate::failure::{Failure, Kind};
 

@@ -8,24 +8,37 @@ use crate::failure::Failure;
 impl Failure {
     /// Prints the failure to standard error, as text or as one line of JSON, with secrets redacted.
     pub(crate) fn report(&self, format: Format) {
+        self.report_with_store(format, None);
+    }
+
+    /// Like [`Self::report`], with the name of the store on which the command has failed.
+    pub(crate) fn report_with_store(&self, format: Format, store: Option<&str>) {
         let safe = Self {
             kind: self.kind,
             message: redact_argument_and_env_secrets(&self.message),
             cause: self.cause.as_deref().map(redact_argument_and_env_secrets),
             hint: self.hint.as_deref().map(redact_argument_and_env_secrets),
         };
-        let text =
-            if format == Format::Json { safe.as_json() } else { safe.as_text(uses_colour()) };
-        super::eprint_line(text);
+        if format == Format::Json {
+            return super::eprint_line(safe.as_json(store));
+        }
+        super::eprint_line(safe.as_text(uses_colour()));
+        if let Some(store) = store {
+            report_store(format, store);
+        }
     }
 
-    fn as_json(&self) -> String {
-        escaped_json(serde_json::json!({
+    fn as_json(&self, store: Option<&str>) -> String {
+        let mut document = serde_json::json!({
             "code": self.kind as u8,
             "message": self.message,
             "cause": self.cause,
             "hint": self.hint,
-        }))
+        });
+        if let Some(store) = store {
+            document["store"] = store.into();
+        }
+        escaped_json(document)
     }
 
     fn as_text(&self, uses_colour: bool) -> String {
@@ -39,6 +52,14 @@ impl Failure {
         }
         text
     }
+}
+
+/// Names the store of a command on standard error.
+pub(crate) fn report_store(format: Format, store: &str) {
+    super::eprint_line(match format {
+        Format::Json => escaped_json(serde_json::json!({ "store": store })),
+        Format::Table | Format::Raw => format!("store: {}", printable(store.as_bytes())),
+    });
 }
 
 /// Returns whether to use colour: standard error is a terminal and `NO_COLOR` is unset or empty.
@@ -57,7 +78,7 @@ mod tests {
         let failure = Failure::new(Kind::NotFound, "no key `a`").cause("it is gone").hint("look");
         assert_eq!(failure.as_text(false), "error: no key `a`\ncause: it is gone\ntry:   look");
         assert_eq!(
-            failure.as_json(),
+            failure.as_json(None),
             r#"{"cause":"it is gone","code":3,"hint":"look","message":"no key `a`"}"#
         );
     }
@@ -66,6 +87,6 @@ mod tests {
     fn a_missing_cause_or_hint_is_omitted_or_null() {
         let failure = Failure::usage("no");
         assert_eq!(failure.as_text(false), "error: no");
-        assert_eq!(failure.as_json(), r#"{"cause":null,"code":2,"hint":null,"message":"no"}"#);
+        assert_eq!(failure.as_json(None), r#"{"cause":null,"code":2,"hint":null,"message":"no"}"#);
     }
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use althing::{Acquire, Althing};
 use clap::Args;
 
-use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
@@ -28,13 +27,9 @@ pub(crate) struct WaitArguments {
 
 impl WaitArguments {
     /// Connects to the engine. Time spent on failed attempts is subtracted from `--wait`.
-    pub(crate) async fn connect(
-        &mut self,
-        global: &GlobalArguments,
-        engine: &EngineArguments,
-    ) -> Result<Althing, Failure> {
-        let Some(limit) = self.wait else { return engine.connect(global).await };
-        let (althing, rest) = engine.connect_with_retries(global, limit).await?;
+    pub(crate) async fn connect(&mut self, global: &GlobalArguments) -> Result<Althing, Failure> {
+        let Some(limit) = self.wait else { return global.connect().await };
+        let (althing, rest) = global.connect_with_retries(limit).await?;
         self.wait = Some(rest);
         Ok(althing)
     }

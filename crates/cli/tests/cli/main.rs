@@ -45,6 +45,7 @@ mod sagas;
 mod send;
 mod share;
 mod snapshot;
+mod stores;
 mod support;
 mod switch_guide;
 mod text;

@@ -35,11 +35,17 @@ impl Command {
     pub(crate) fn on_cluster(view: &View, words: &str) -> Self {
         let url = &view.servers().url;
         let scheme = if url.scheme() == "etcds" { "https://" } else { "" };
-        let hosts: Vec<_> =
-            url.hosts().iter().map(|it| format!("{scheme}{}", it.with_port(2379))).collect();
-        let mut command = Self::plain(words);
-        if !hosts.is_empty() {
-            command = command.server("--endpoints", &hosts.join(","));
+        let mut hosts = Vec::from_iter(url.hosts().iter().map(|host| host.with_port(2379)));
+        // Without the flag, a variable of the viewer's shell would choose the store.
+        if hosts.is_empty() {
+            hosts.push("localhost:2379".to_owned());
+        }
+        let hosts = Vec::from_iter(hosts.iter().map(|host| format!("{scheme}{host}")));
+        let mut command = Self::plain(words).server("--endpoints", &hosts.join(","));
+        for option in ["cacert", "cert", "key"] {
+            if let Some(file) = url.clone().take(option) {
+                command = command.server(&format!("--{option}"), &file);
+            }
         }
         url.user().into_iter().fold(command, |command, user| command.server("--user", user))
     }
@@ -53,7 +59,7 @@ impl Command {
     }
 
     pub(crate) fn on_outbox(view: &View, verb: &str) -> Self {
-        let url = view.servers().outbox.as_ref().map(|it| it.1.to_string());
+        let url = view.servers().outbox.as_ref().map(|(_, url)| url.clone());
         Self::plain(&format!("outbox {verb}")).server("--from", url.as_deref().unwrap_or("URL"))
     }
 

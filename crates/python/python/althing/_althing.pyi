@@ -42,6 +42,7 @@ __all__ = [
     "Task",
     "after_fork",
     "before_fork",
+    "exported_url",
     "flush",
 ]
 
@@ -50,6 +51,7 @@ _T = TypeVar("_T")
 
 VERSION: Final[str]
 
+def exported_url(engine: str | None) -> str: ...
 def before_fork() -> None: ...
 def after_fork() -> None: ...
 def flush() -> Call[object]: ...

@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 def connect(url: str | DatabaseUrl | None = None) -> "Client":
-    """Connects to the engine that `url` selects. The default is the variable `ALTHING_ENGINE`.
+    """Connects to the engine of `url`, else of `ALTHING_ENGINE`, else of `ALTHING_ENDPOINTS`.
 
     Raises:
         InvalidInput: The URL is invalid.

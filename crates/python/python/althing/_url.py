@@ -4,6 +4,7 @@ import os
 import re
 from typing import Protocol
 
+from . import _althing
 from .errors import InvalidInput
 
 _SCHEMES = {
@@ -42,10 +43,15 @@ class DatabaseUrl(Protocol):
 
 
 def engine_url(url: str | DatabaseUrl | None) -> str:
+    """Returns the URL to connect to. Without one, the variables decide as for the command."""
+    if url:
+        return _translate(url)
+    exported = os.environ.get("ALTHING_ENGINE")
+    return _althing.exported_url(_translate(exported) if exported else None)
+
+
+def _translate(url: str | DatabaseUrl) -> str:
     """Returns Althing's URL for the same database. The engine reports what is left unknown."""
-    url = url or os.environ.get("ALTHING_ENGINE")
-    if not url:
-        raise InvalidInput("no engine is named (pass a URL, or set ALTHING_ENGINE)")
     if not (isinstance(url, str) or hasattr(url, "render_as_string")):
         raise InvalidInput(f"a `{type(url).__name__}` is no URL (pass text, or `engine.url`)")
     text = url if isinstance(url, str) else url.render_as_string(hide_password=False)

@@ -39,7 +39,7 @@ class Tasks:
 
     Args:
         queue: The queue's name.
-        url: The engine. The default is the variable `ALTHING_ENGINE`.
+        url: The engine. The default is that of `althing.connect`.
         attempts: The number of attempts after which a task is dead, unless it has its own.
         time_limit: The time after which an attempt has failed, unless the task has its own.
         backoff: The delay before the second attempt, and the limit up to which it doubles.
@@ -122,10 +122,11 @@ class Tasks:
     def queue(self) -> Queue:
         """The queue, to count, cancel or replay tasks, or to send many with `put_all`."""
         # Tests change the variable.
-        url = self._url or os.environ.get("ALTHING_ENGINE")
+        url = self._url or os.environ.get("ALTHING_ENGINE") or os.environ.get("ALTHING_ENDPOINTS")
         opened = self._opened
         if opened is None or opened[0] != url:
-            opened = self._opened = url, Queue(Session(url), self.name, "default", self._settings)
+            session = Session(self._url)
+            opened = self._opened = url, Queue(session, self.name, "default", self._settings)
         return opened[1]
 
     def _check(self, time_limit: Duration | None) -> None:

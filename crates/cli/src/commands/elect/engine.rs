@@ -3,7 +3,6 @@
 use althing::Member;
 use serde_json::{Value, json};
 
-use crate::engine::EngineArguments;
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
@@ -14,11 +13,10 @@ use super::observe::no_leader_error;
 /// Prints the current leader and, unless `is_once` is set, every later change of leader.
 pub(crate) async fn run(
     global: &GlobalArguments,
-    engine: &EngineArguments,
     name: &str,
     is_once: bool,
 ) -> Result<Outcome, Failure> {
-    let election = engine.connect(global).await?.election(name);
+    let election = global.connect().await?.election(name);
     let mut observer = election.observe()?;
     let mut is_first = true;
     loop {

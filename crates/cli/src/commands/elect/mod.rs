@@ -13,7 +13,6 @@ use clap::Args;
 use serde_json::json;
 
 use crate::duration;
-use crate::engine::EngineArguments;
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
@@ -60,8 +59,6 @@ pub(crate) struct ElectArguments {
     lease: Duration,
     #[command(flatten)]
     wait: WaitArguments,
-    #[command(flatten)]
-    engine: EngineArguments,
     /// Command to run while leading
     #[arg(last = true, value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
@@ -74,15 +71,15 @@ pub(crate) async fn run(
 ) -> Result<Outcome, Failure> {
     let format = global.format();
     let Some(value) = &arguments.value else {
-        let (name, engine) = (&arguments.name, &arguments.engine);
-        return match (engine.has_url(), arguments.leader) {
-            (true, is_once) => engine::run(global, engine, name, is_once).await,
+        let name = &arguments.name;
+        return match (global.store.has_url(), arguments.leader) {
+            (true, is_once) => engine::run(global, name, is_once).await,
             (false, true) => observe::print_leader(&global.client()?, name, format).await,
             (false, false) => observe::observe(&global.client()?, name, format).await,
         };
     };
     let mut wait = arguments.wait;
-    let althing = wait.connect(global, &arguments.engine).await?;
+    let althing = wait.connect(global).await?;
     let mut signals = Signals::listen_to_all()?;
     let request =
         althing.election(&arguments.name).campaign(value.as_bytes()).lease(arguments.lease);
@@ -92,7 +89,7 @@ pub(crate) async fn run(
         Ok(AcquireOutcome::Interrupted(code)) => return Ok(Outcome::Exit(code)),
         Err(failure) => return wait.apply_conflict_exit_code(failure, global.format()),
     };
-    let lease = arguments.engine.format_lease_id(held.guard());
+    let lease = global.format_lease_id(held.guard());
     if arguments.command.is_empty() {
         let line = format_leader(held.guard(), &lease, &arguments.name, value.as_bytes(), format);
         return held.hold_until_signal(print_line(line), &mut signals).await;

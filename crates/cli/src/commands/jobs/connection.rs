@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use althing::Althing;
 use althing::queue::Feature;
+use althing::resolver::{Need, Store};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 
-use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::output::printable;
@@ -20,6 +20,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The engine of `run`, `work` and `jobs`.
 pub(super) struct Connection {
     pub(super) althing: Althing,
+    pub(super) store: Store,
     /// The default file, if it is in use.
     file: Option<PathBuf>,
     /// Whether this call has created that file.
@@ -29,15 +30,13 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(
-        engine: &EngineArguments,
-        global: &GlobalArguments,
-    ) -> Result<Self, Failure> {
-        if !engine.has_url() && !global.has_own_endpoints() {
+    pub(super) async fn open(global: &GlobalArguments) -> Result<Self, Failure> {
+        let Some(store) = global.store.choose(Need::OwnEngine)? else {
             return Self::open_default(global).await;
-        }
-        let althing = engine.connect(global).await.map_err(|failure| match failure.kind {
-            Kind::Unreachable if !engine.has_url() => failure.hint(
+        };
+        let store = global.store.secure(store)?;
+        let althing = global.connect_to(&store).await.map_err(|failure| match failure.kind {
+            Kind::Unreachable if store.is_endpoint_list() => failure.hint(
                 "check the endpoints, or leave them out to use a local file; --engine URL names \
                  a database",
             ),
@@ -53,8 +52,8 @@ impl Connection {
                 "pass `--engine sqlite:jobs.db`, or the URL of PostgreSQL, MySQL, Redis or etcd",
             ));
         }
-        let options = if engine.has_url() { engine.to_option() } else { global.endpoints_option() };
-        Ok(Self { althing, file: None, is_new: false, options })
+        let options = global.store.to_flags();
+        Ok(Self { althing, store, file: None, is_new: false, options })
     }
 
     async fn open_default(global: &GlobalArguments) -> Result<Self, Failure> {
@@ -73,9 +72,10 @@ impl Connection {
         let file = folder.join("jobs.db");
         let (is_new, path) = (!file.exists(), file.as_os_str().as_encoded_bytes());
         let url = format!("sqlite:{}", percent_encode(path, NON_ALPHANUMERIC));
-        let althing = EngineArguments::from_url(&url).connect(global).await;
+        let store = global.store.secure(Store::from_url(&url, "the default")?)?;
+        let althing = global.connect_to(&store).await;
         let althing = althing.map_err(|failure| failure.hint(HINT))?;
-        Ok(Self { althing, file: Some(file), is_new, options: String::new() })
+        Ok(Self { althing, store, file: Some(file), is_new, options: String::new() })
     }
 
     /// Says where the jobs are and how to add machines, if the default file holds them.

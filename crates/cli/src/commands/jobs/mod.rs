@@ -25,7 +25,6 @@ use self::show::{Loaded, Printer, counts_text, status_json};
 use self::stored::{CommandJob, Description, input_text};
 use self::template::Label;
 pub(crate) use self::work::{WorkArguments, work};
-use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
@@ -36,19 +35,16 @@ const EXPIRED_HINT: &str =
 
 /// Arguments of `althing jobs`.
 #[derive(Args, Debug)]
-#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct JobsArguments {
     #[command(subcommand)]
     command: Option<JobsCommand>,
-    #[command(flatten)]
-    engine: EngineArguments,
 }
 
 #[derive(Debug, Subcommand)]
 enum JobsCommand {
     /// List the jobs with their counts; this is the default
     #[command(after_help = "Example:\n  althing jobs list -o json | jq '.jobs[].open'")]
-    List(EngineArguments),
+    List,
     /// List the failed tasks: number, input, machine, attempts and reason
     #[command(after_help = "Example:\n  althing jobs failed thumbs")]
     Failed(Target),
@@ -75,7 +71,7 @@ enum JobsCommand {
     },
     /// List the processes of `run` and `work`, with their jobs and running tasks
     #[command(after_help = "Example:\n  althing jobs workers")]
-    Workers(EngineArguments),
+    Workers,
     /// Tell workers to finish their running tasks and exit
     #[command(after_help = "Example:\n  althing jobs drain node-7 --wait")]
     Drain {
@@ -84,8 +80,6 @@ enum JobsCommand {
         /// Wait until they have stopped
         #[arg(long)]
         wait: bool,
-        #[command(flatten)]
-        engine: EngineArguments,
     },
     /// Stop a job everywhere and delete its open tasks; its results stay
     #[command(after_help = "Example:\n  althing jobs cancel thumbs")]
@@ -99,19 +93,17 @@ enum JobsCommand {
 struct Target {
     /// Name of the job
     name: String,
-    #[command(flatten)]
-    engine: EngineArguments,
 }
 
 impl Target {
     async fn open(&self, global: &GlobalArguments) -> Result<CommandJob, Failure> {
-        let job = Connection::open(&self.engine, global).await?.althing.jobs(&self.name);
+        let job = Connection::open(global).await?.althing.jobs(&self.name);
         require(&job, &self.name).await.map(|_| job)
     }
 
     /// Connects, and checks that this command can read the job's results.
     async fn connect_to_commands(&self, global: &GlobalArguments) -> Result<Althing, Failure> {
-        let althing = Connection::open(&self.engine, global).await?.althing;
+        let althing = Connection::open(global).await?.althing;
         let status = require(&althing.jobs(&self.name), &self.name).await?;
         let other = || Failure::usage(format!("the tasks of `{}` are not commands", self.name));
         Description::of(&status).map(|_| althing).ok_or_else(other)
@@ -124,18 +116,18 @@ pub(crate) async fn manage(
     arguments: JobsArguments,
 ) -> Result<Outcome, Failure> {
     let format = global.format();
-    match arguments.command.unwrap_or(JobsCommand::List(arguments.engine)) {
-        JobsCommand::List(engine) => {
-            let connection = Connection::open(&engine, global).await?;
+    match arguments.command.unwrap_or(JobsCommand::List) {
+        JobsCommand::List => {
+            let connection = Connection::open(global).await?;
             if list(&connection.althing, format).await? == 0 {
                 connection.default_note().inspect(|text| note(format, text));
             }
         }
-        JobsCommand::Workers(engine) => {
-            workers::list(&Connection::open(&engine, global).await?.althing, format).await?;
+        JobsCommand::Workers => {
+            workers::list(&Connection::open(global).await?.althing, format).await?;
         }
-        JobsCommand::Drain { worker, wait, engine } => {
-            let connection = Connection::open(&engine, global).await?;
+        JobsCommand::Drain { worker, wait } => {
+            let connection = Connection::open(global).await?;
             workers::drain(&connection.althing, &worker, wait, format).await?;
         }
         JobsCommand::Failed(target) | JobsCommand::Retry { target, dry_run: true } => {
@@ -154,9 +146,14 @@ pub(crate) async fn manage(
             let althing = target.connect_to_commands(global).await?;
             return print_results(&althing, &target.name, follow, &printer).await;
         }
-        JobsCommand::Cancel(target) => target.open(global).await?.cancel().await?,
-        JobsCommand::Delete(Target { name, engine }) => {
-            let althing = Connection::open(&engine, global).await?.althing;
+        JobsCommand::Cancel(target) => {
+            global.store.name_at_exit();
+            target.open(global).await?.cancel().await?;
+        }
+        JobsCommand::Delete(Target { name }) => {
+            global.store.name_at_exit();
+
+            let althing = Connection::open(global).await?.althing;
             let job: CommandJob = althing.jobs(&name);
             let description = Description::of(&require(&job, &name).await?).unwrap_or_default();
             job.delete().await?;

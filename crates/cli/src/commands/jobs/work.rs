@@ -17,7 +17,6 @@ use super::stored::{CommandJob, Description};
 use super::template::DEFAULT_SHELL;
 use super::worker::{Machine, MachineArguments, Terms, roster};
 use crate::duration;
-use crate::engine::EngineArguments;
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::logging::init_logging;
@@ -56,8 +55,6 @@ pub(crate) struct WorkArguments {
     wait: Option<Duration>,
     #[command(flatten)]
     machine: MachineArguments,
-    #[command(flatten)]
-    engine: EngineArguments,
 }
 
 /// Runs `althing work`.
@@ -69,7 +66,7 @@ pub(crate) async fn work(
         return Err(Failure::usage("a worker needs at least one slot"));
     }
     init_logging("warn");
-    let connection = Connection::open(&arguments.engine, global).await?;
+    let connection = Connection::open(global).await?;
     connection.default_note().inspect(|text| note(global.format(), text));
     let mut signals = Signals::listen()?;
     let worker = Worker {

@@ -40,7 +40,8 @@ pub(crate) async fn run(
         prev_kv: arguments.prev,
     };
     let send = async |channel| kv_stub(channel).delete_range(request.clone()).await;
-    let client = global.client()?;
+    let client = global.key_client()?;
+    global.store.name_at_exit();
     let access = if arguments.prev { "read and delete" } else { "delete" };
     let denied = |failure| {
         client.describe_denial(

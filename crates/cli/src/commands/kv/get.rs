@@ -126,7 +126,7 @@ pub(crate) async fn run(
 ) -> Result<Outcome, Failure> {
     let request = arguments.options.request(&arguments.keys)?;
     let send = async |channel| kv_stub(channel).range(request.clone()).await;
-    let client = global.client()?;
+    let client = global.key_client()?;
     let denied = |failure| {
         client.describe_denial(
             failure,

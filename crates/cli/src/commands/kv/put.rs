@@ -58,7 +58,7 @@ pub(crate) async fn run(
         ..PutRequest::default()
     };
     let send = async |channel| kv_stub(channel).put(request.clone()).await;
-    let client = global.client()?;
+    let client = global.key_client()?;
     let access = if arguments.prev { "read and write" } else { "write" };
     let denied = |failure| client.describe_denial(failure, access, &arguments.key);
     let response = client.call(Effect::Write, send).await.map_err(denied)?;

@@ -101,6 +101,8 @@ pub(crate) async fn run(
             show::granted(&grant(&client, ttl, id).await?, format)
         }
         LeaseCommand::Revoke(arguments) => {
+            global.store.name_at_exit();
+
             let response = revoke(&client, arguments.id).await?;
             show::revoked(arguments.id, response.header.as_ref(), format)
         }

@@ -69,6 +69,8 @@ pub(crate) async fn run(
             return add::run(&client, members, arguments, format).await;
         }
         MemberCommand::Remove(member) => {
+            global.store.name_at_exit();
+
             let id = members.find(&member.name_or_id)?.id;
             let removed = send_change(&client, |mut stub: Stub| async move {
                 stub.member_remove(pb::MemberRemoveRequest { id }).await

@@ -64,14 +64,16 @@ pub(crate) struct Trigger {
 #[derive(Args, Debug)]
 pub(crate) struct Source {
     /// The application's database: postgres://USER@HOST/DB, mysql://USER@HOST/DB or sqlite:FILE.
-    /// Put a URL with a password in the environment: other users can read command lines
-    #[arg(long, value_name = "URL", env = "ALTHING_OUTBOX_FROM", hide_env_values = true)]
-    from: String,
+    /// Without it: --engine, ALTHING_OUTBOX_FROM or ALTHING_ENGINE
+    #[arg(long, value_name = "URL")]
+    from: Option<String>,
 }
 
 impl Source {
-    async fn open(&self) -> Result<Outbox, Failure> {
-        Ok(Outbox::open(&self.from).await?)
+    async fn open(&self, global: &GlobalArguments) -> Result<Outbox, Failure> {
+        let store =
+            global.store.resolve_own("--from", self.from.as_deref(), "ALTHING_OUTBOX_FROM")?;
+        Ok(Outbox::open(&store.secret_url()).await?)
     }
 }
 
@@ -83,7 +85,7 @@ pub(crate) async fn run(
     let format = global.format();
     match command {
         OutboxCommand::Init { source, trigger } => {
-            let outbox = source.open().await?;
+            let outbox = source.open(global).await?;
             outbox.create_tables().await?;
             if trigger.notify {
                 outbox.create_trigger().await?;
@@ -104,9 +106,9 @@ pub(crate) async fn run(
             }
         }
         OutboxCommand::Relay(arguments) => relay::run(global, &arguments).await?,
-        OutboxCommand::Status(source) => status::run(&source.open().await?, format).await?,
+        OutboxCommand::Status(source) => status::run(&source.open(global).await?, format).await?,
         OutboxCommand::Retry(source) => {
-            source.open().await?.retry_refused().await?;
+            source.open(global).await?.retry_refused().await?;
             note(format, "the refused rows are waiting for a relay again");
         }
     }

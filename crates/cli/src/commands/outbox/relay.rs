@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
+use althing::outbox::Outbox;
 use clap::Args;
 
-use super::Source;
 use crate::duration;
-use crate::engine::EngineArguments;
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::logging::with_logging;
 use crate::metrics_server::MetricsArguments;
 use crate::output::note;
 use crate::signals::Signals;
+use crate::store::ACCESS_FLAGS;
 
 /// Maximum time for leaving the group of relays at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,11 +27,13 @@ Examples:
   althing outbox relay --from postgres://shop@db/shop --to amqp://broker
   psql shop -c \"INSERT INTO althing_outbox (queue, body) VALUES ('mail', 'Welcome!')\"")]
 pub(crate) struct RelayArguments {
-    #[command(flatten)]
-    source: Source,
-    /// The engine that has the queues, as for `althing queue --engine`
-    #[arg(long, value_name = "URL", env = "ALTHING_OUTBOX_TO", hide_env_values = true)]
-    to: String,
+    /// The application's database: postgres://USER@HOST/DB, mysql://USER@HOST/DB or sqlite:FILE.
+    /// Put a URL with a password in the environment: other users can read command lines
+    #[arg(long, value_name = "URL", env = "ALTHING_OUTBOX_FROM", hide_env_values = true)]
+    from: String,
+    /// The engine that has the queues. Without it: --engine, ALTHING_OUTBOX_TO or ALTHING_ENGINE
+    #[arg(long, value_name = "URL")]
+    to: Option<String>,
     /// How long the keys of a crashed relay wait for another
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration::parse)]
     lease: Duration,
@@ -53,8 +55,13 @@ pub(super) async fn run(
 }
 
 async fn relay(global: &GlobalArguments, arguments: &RelayArguments) -> Result<(), Failure> {
-    let outbox = arguments.source.open().await?;
-    let destination = EngineArguments::from_url(&arguments.to).connect(global).await?;
+    if !global.store.has_store_flag() {
+        let hint = "a relay has two servers; write TLS and the login into each URL";
+        global.store.refuse(&ACCESS_FLAGS, hint)?;
+    }
+    let store = global.store.resolve_own("--to", arguments.to.as_deref(), "ALTHING_OUTBOX_TO")?;
+    let outbox = Outbox::open(&arguments.from).await?;
+    let destination = global.connect_to(&store).await?;
     let relay = outbox.relay(&destination).await?.lease(arguments.lease);
     let relay = arguments.poll.into_iter().fold(relay, |it, poll| it.poll(poll));
     let mut signals = Signals::listen()?;

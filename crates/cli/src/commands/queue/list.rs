@@ -8,7 +8,6 @@ use clap::Args;
 use serde_json::{Map, Value, json};
 
 use crate::duration;
-use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::output::{self, Format, print, print_json};
@@ -29,15 +28,13 @@ pub(crate) struct ListArguments {
     /// List only this group
     #[arg(long)]
     group: Option<String>,
-    #[command(flatten)]
-    engine: EngineArguments,
 }
 
 pub(super) async fn run(
     global: &GlobalArguments,
     arguments: &ListArguments,
 ) -> Result<(), Failure> {
-    let althing = arguments.engine.connect(global).await?;
+    let althing = global.connect().await?;
     let any = althing.queue(arguments.queue.as_deref().unwrap_or(GroupName::DEFAULT));
     let guarantees = any.guarantees().await?;
     let (queue, group) = (arguments.queue.as_deref(), arguments.group.as_deref());

@@ -12,7 +12,6 @@ use althing::queue::{GroupName, Message};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
@@ -101,14 +100,12 @@ pub(crate) struct Target {
     /// Consumer group; every group gets every message
     #[arg(long, default_value = GroupName::DEFAULT)]
     group: String,
-    #[command(flatten)]
-    engine: EngineArguments,
 }
 
 impl Target {
     async fn open(&self, global: &GlobalArguments) -> Result<Queue, Failure> {
         GroupName::new(&self.queue, &self.group)?;
-        Ok(self.engine.connect(global).await?.queue(&self.queue).group(&self.group))
+        Ok(global.connect().await?.queue(&self.queue).group(&self.group))
     }
 
     /// Like [`Self::open`], but fails if the group does not exist.
@@ -132,6 +129,8 @@ pub(crate) async fn run(
         QueueCommand::Peek(arguments) => peek::peek(global, &arguments).await?,
         QueueCommand::Dead(arguments) => peek::dead(global, &arguments).await?,
         QueueCommand::Cancel { target, ids } => {
+            global.store.name_at_exit();
+
             cancel(&target.open(global).await?, &ids, format).await?
         }
         QueueCommand::Pause(target) => {
@@ -157,6 +156,8 @@ pub(crate) async fn run(
             report("replayed", 1, format)?;
         }
         QueueCommand::Purge { target, dead, if_exists } => {
+            global.store.name_at_exit();
+
             let queue =
                 if if_exists { target.open(global).await? } else { target.find(global).await? };
             let count = if dead { queue.purge_dead().await? } else { queue.purge().await? };
@@ -164,6 +165,8 @@ pub(crate) async fn run(
         }
         QueueCommand::Create(target) => target.open(global).await?.create().await?,
         QueueCommand::Delete { target, if_exists } => {
+            global.store.name_at_exit();
+
             let queue = target.open(global).await?;
             let found = if if_exists { Ok(()) } else { queue.check_exists().await };
             // On a broker, a group that counts as missing can have left parts.

@@ -20,7 +20,6 @@ use tracing::Instrument as _;
 
 use super::policy::{PolicyArguments, describe};
 use super::receive::next;
-use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::logging::with_logging;
@@ -55,8 +54,6 @@ pub(crate) struct RunArguments {
     /// Consumer group; every group gets every message
     #[arg(long, default_value = GroupName::DEFAULT)]
     group: String,
-    #[command(flatten)]
-    engine: EngineArguments,
     /// How long the messages stay held after a crash of this process
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration::parse)]
     lease: Duration,
@@ -101,7 +98,7 @@ async fn consume(global: &GlobalArguments, arguments: &RunArguments) -> Result<O
         }
     }
     arguments.metrics.start().await?;
-    let (althing, mut consumers) = (arguments.engine.connect(global).await?, Vec::new());
+    let (althing, mut consumers) = (global.connect().await?, Vec::new());
     for name in &arguments.queues {
         let queue = althing.queue(name).group(&arguments.group);
         tell_about(&queue, name, own, global.format()).await?;

@@ -10,7 +10,6 @@ use clap::Args;
 use serde_json::json;
 
 use crate::duration;
-use crate::engine::EngineArguments;
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::input::{self, Separator};
@@ -48,12 +47,10 @@ pub(crate) struct SendArguments {
     /// Add a header; can be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_header)]
     header: Vec<(String, String)>,
-    #[command(flatten)]
-    engine: EngineArguments,
 }
 
 pub(super) async fn run(global: &GlobalArguments, arguments: SendArguments) -> Result<(), Failure> {
-    if global.tls.has_lone_key() {
+    if global.store.has_lone_key() {
         return Err(Failure::usage("--key names the private key of --cert, which is missing")
             .hint("write --order-key for the key of the message"));
     }
@@ -67,7 +64,7 @@ pub(super) async fn run(global: &GlobalArguments, arguments: SendArguments) -> R
     }
     let trace = input::non_blank_env_variable("TRACEPARENT").map(|it| ("traceparent".into(), it));
     message.headers.extend(trace.into_iter().chain(arguments.header));
-    let queue = arguments.engine.connect(global).await?.queue(&arguments.queue);
+    let queue = global.connect().await?.queue(&arguments.queue);
     let mut id = message.id.clone().filter(|_| !arguments.lines);
     if message.id.is_some() && !queue.guarantees().await?.supports(Feature::Deduplication) {
         warn("this engine stores duplicates; only the consumers can drop them by their ID");

@@ -18,7 +18,6 @@ use althing::services::{Coordinator, Saga, Status};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
@@ -78,8 +77,6 @@ pub(crate) struct SubmitArguments {
     /// Roll back the saga if it has not finished within this time
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     undo_after: Option<std::time::Duration>,
-    #[command(flatten)]
-    engine: EngineArguments,
 }
 
 /// Arguments of `althing txn list`.
@@ -88,8 +85,6 @@ pub(crate) struct ListArguments {
     /// List only transactions in this state
     #[arg(long, value_parser = input::one_of(&["open", "running", "done", "undone"]))]
     state: Option<String>,
-    #[command(flatten)]
-    engine: EngineArguments,
 }
 
 /// The arguments that select one transaction.
@@ -97,8 +92,6 @@ pub(crate) struct ListArguments {
 pub(crate) struct IdArguments {
     /// Transaction ID
     id: String,
-    #[command(flatten)]
-    engine: EngineArguments,
 }
 
 /// Runs an `althing txn` subcommand.
@@ -106,23 +99,27 @@ pub(crate) async fn run(global: &GlobalArguments, command: TxnCommand) -> Result
     match command {
         TxnCommand::Serve(arguments) => serve::run(global, arguments).await,
         TxnCommand::Submit(arguments) => submit(global, arguments).await,
-        TxnCommand::List(ListArguments { state, engine }) => {
-            let mut found = coordinator(global, &engine).await?.list().await?;
+        TxnCommand::List(ListArguments { state }) => {
+            let mut found = coordinator(global).await?.list().await?;
             found.retain(|status| state.as_ref().is_none_or(|state| state == status.state));
             show::list(global.format(), &found)
         }
-        TxnCommand::Show(IdArguments { id, engine }) => {
-            let found = coordinator(global, &engine).await?.status(&id).await?;
+        TxnCommand::Show(IdArguments { id }) => {
+            let found = coordinator(global).await?.status(&id).await?;
             show::details(global.format(), &found.ok_or_else(|| not_found(&id))?)
         }
-        TxnCommand::Cancel(IdArguments { id, engine }) => {
-            let coordinator = coordinator(global, &engine).await?;
+        TxnCommand::Cancel(IdArguments { id }) => {
+            global.store.name_at_exit();
+
+            let coordinator = coordinator(global).await?;
             coordinator.status(&id).await?.ok_or_else(|| not_found(&id))?;
             coordinator.cancel(&id).await?;
             print_if_json(global, &json!({ "cancelled": id }))
         }
-        TxnCommand::Forget(IdArguments { id, engine }) => {
-            let is_gone = coordinator(global, &engine).await?.forget(&id).await?;
+        TxnCommand::Forget(IdArguments { id }) => {
+            global.store.name_at_exit();
+
+            let is_gone = coordinator(global).await?.forget(&id).await?;
             if is_gone {
                 print_if_json(global, &json!({ "forgotten": id }))
             } else {
@@ -136,11 +133,8 @@ pub(crate) async fn run(global: &GlobalArguments, command: TxnCommand) -> Result
     }
 }
 
-async fn coordinator(
-    global: &GlobalArguments,
-    engine: &EngineArguments,
-) -> Result<Coordinator, Failure> {
-    Ok(Coordinator::new(&engine.connect(global).await?))
+async fn coordinator(global: &GlobalArguments) -> Result<Coordinator, Failure> {
+    Ok(Coordinator::new(&global.connect().await?))
 }
 
 fn not_found(id: &str) -> Failure {
@@ -148,11 +142,11 @@ fn not_found(id: &str) -> Failure {
 }
 
 async fn submit(global: &GlobalArguments, arguments: SubmitArguments) -> Result<Outcome, Failure> {
-    let SubmitArguments { id, file, undo_after, engine } = arguments;
+    let SubmitArguments { id, file, undo_after } = arguments;
     let text = read_saga(&id, &file)?;
     // A mistake in the file is reported before the engine is opened.
     serde_json::from_str::<Saga>(&text).map_err(invalid_saga)?;
-    coordinator(global, &engine).await?.submit_json(&id, &text, undo_after).await?;
+    coordinator(global).await?.submit_json(&id, &text, undo_after).await?;
     print_if_json(global, &json!({ "submitted": id }))
 }
 

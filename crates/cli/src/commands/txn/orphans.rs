@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use althing::resolver::Store;
 use althing::transaction::{
     AnyDatabase, InDoubt, InDoubtReason, Prepared, StatementError, Transactions,
 };
@@ -12,6 +13,7 @@ use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
 use crate::output::{self, Format, print, print_escaped, print_json, print_line, printable};
+use crate::store::{ACCESS_FLAGS, STORE_FLAGS};
 
 /// The `--database` option.
 #[derive(Args, Clone, Debug)]
@@ -85,11 +87,16 @@ pub(crate) struct SweepArguments {
 }
 
 impl Databases {
-    async fn open(&self) -> Result<Vec<AnyDatabase>, Failure> {
+    async fn open(&self, global: &GlobalArguments) -> Result<Vec<AnyDatabase>, Failure> {
+        global.store.refuse(&STORE_FLAGS, "name each database with --database")?;
+        global.store.refuse(&ACCESS_FLAGS, "write TLS and the login into each URL")?;
+        let mut stores = Vec::new();
         let mut databases = Vec::new();
         for (name, url) in crate::databases::parse(&self.databases)? {
             databases.push(AnyDatabase::connect(&name, &url).await?);
+            stores.push(Store::from_url(&url, "--database")?.to_string());
         }
+        global.store.set_name(stores.join(", "));
         Ok(databases)
     }
 }
@@ -110,7 +117,7 @@ pub(super) async fn show(
 ) -> Result<Outcome, Failure> {
     let OrphansArguments { databases, older_than } = arguments;
     let mut found = Vec::new();
-    for database in databases.open().await? {
+    for database in databases.open(global).await? {
         for prepared in list_prepared(&database).await? {
             let is_old = |least| prepared.age.is_none_or(|age| age >= least);
             if older_than.is_none_or(is_old) {
@@ -154,8 +161,9 @@ pub(super) async fn resolve(
     arguments: ResolveArguments,
 ) -> Result<Outcome, Failure> {
     let ResolveArguments { databases, name, commit, .. } = arguments;
+    global.store.name_at_exit();
     let mut found = Vec::new();
-    for database in databases.open().await? {
+    for database in databases.open(global).await? {
         let names: Vec<String> =
             list_prepared(&database).await?.iter().map(Prepared::name).collect();
         // A table shows the name escaped. An exact match has priority.
@@ -188,8 +196,9 @@ pub(super) async fn sweep(
     global: &GlobalArguments,
     arguments: SweepArguments,
 ) -> Result<Outcome, Failure> {
+    global.store.name_at_exit();
     let mut opening = Transactions::with_log(arguments.log);
-    for database in arguments.databases.open().await? {
+    for database in arguments.databases.open(global).await? {
         opening = match database {
             AnyDatabase::Postgres(database) => opening.database(&database),
             AnyDatabase::MySql(database) => opening.database(&database),

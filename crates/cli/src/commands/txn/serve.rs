@@ -9,7 +9,6 @@ use tokio::net::TcpListener;
 
 use super::hosts::HostArguments;
 use super::{api, monitoring};
-use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::logging::with_logging;
@@ -44,8 +43,6 @@ pub(crate) struct ServeArguments {
     listen: SocketAddr,
     #[command(flatten)]
     hosts: HostArguments,
-    #[command(flatten)]
-    engine: EngineArguments,
 }
 
 /// Serves requests until a shutdown signal arrives.
@@ -57,9 +54,9 @@ pub(super) async fn run(
 }
 
 async fn serve(global: &GlobalArguments, arguments: ServeArguments) -> Result<Outcome, Failure> {
-    let ServeArguments { listen, hosts, engine } = arguments;
+    let ServeArguments { listen, hosts } = arguments;
     let metrics = metrics_server::install_recorder()?;
-    let althing = engine.connect(global).await?;
+    let althing = global.connect().await?;
     let coordinator = Coordinator::new(&althing);
     let listener = TcpListener::bind(listen).await.map_err(|error| {
         Failure::new(Kind::Other, format!("cannot listen on {listen}")).cause(error)

@@ -125,6 +125,8 @@ async fn execute(global: &GlobalArguments, command: RoleCommand) -> Result<Outco
             show::names(format, "roles", &response.roles)
         }
         RoleCommand::Delete { name } => {
+            global.store.name_at_exit();
+
             send_write(client, |mut stub| {
                 let request = pb::AuthRoleDeleteRequest { role: name.clone() };
                 async move { stub.role_delete(request).await }
@@ -144,6 +146,8 @@ async fn execute(global: &GlobalArguments, command: RoleCommand) -> Result<Outco
             show::confirmation(format, &text, role, json!({ "role": role, "access": access }))
         }
         RoleCommand::RevokePermission(RevokeArguments { role, range }) => {
+            global.store.name_at_exit();
+
             let (key, range_end) = range.range()?;
             send_write(client, |mut stub| {
                 let (role, key) = (role.clone(), key.clone().into());

@@ -155,6 +155,8 @@ async fn execute(global: &GlobalArguments, command: UserCommand) -> Result<Outco
             show::names(format, "users", &send_read(client, call).await?.users)
         }
         UserCommand::Delete { name } => {
+            global.store.name_at_exit();
+
             send_write(client, |mut stub| {
                 let request = pb::AuthUserDeleteRequest { name: name.clone() };
                 async move { stub.user_delete(request).await }
@@ -178,6 +180,8 @@ async fn execute(global: &GlobalArguments, command: UserCommand) -> Result<Outco
             show::confirmation(format, &text, &role, json!({ "user": name, "role": role }))
         }
         UserCommand::RevokeRole(RoleArguments { name, role }) => {
+            global.store.name_at_exit();
+
             send_write(client, |mut stub| {
                 let (name, role) = (name.clone(), role.clone());
                 let request = pb::AuthUserRevokeRoleRequest { name, role };

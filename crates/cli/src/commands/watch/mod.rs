@@ -93,7 +93,7 @@ pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: WatchArguments,
 ) -> Result<Outcome, Failure> {
-    let client = global.client()?;
+    let client = global.key_client()?;
     let format = global.format();
     let mut watch = ResumingWatch::new(&client, arguments.request()?).log_reconnects();
     let keys = &arguments.keys;

@@ -119,3 +119,13 @@ async fn internal_keys_and_invalid_records_hide_nothing_else() {
     console.wait_for("/keys?q=althing-", "Next page");
     console.wait_for("/sagas", "1 to 50 of 120");
 }
+
+#[test]
+fn an_offered_command_names_the_store_in_any_folder() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let here = std::env::current_dir().expect("it exists");
+    let relative = format!("{}{}", "../".repeat(here.iter().count()), folder.path().display());
+    let console = Console::start(&format!("sqlite:{relative}/a.db"), &[]);
+    let page = console.wait_for("/queues", " --engine ");
+    assert!(page.contains("sqlite:/"), "{page}");
+}

@@ -12,7 +12,6 @@ use clap::builder::NonEmptyStringValueParser;
 use crate::commands::jobs::inputs::InputArguments;
 use crate::commands::jobs::worker::MachineArguments;
 use crate::duration;
-use crate::engine::EngineArguments;
 
 /// Options of GNU parallel, and what does their work.
 const ADVICE: [(&str, &str); 14] = [
@@ -107,8 +106,6 @@ pub(crate) struct RunArguments {
     pub(super) keep: Duration,
     #[command(flatten)]
     pub(super) machine: MachineArguments,
-    #[command(flatten)]
-    pub(super) engine: EngineArguments,
     /// Command and its arguments, then the lists
     #[arg(last = true)]
     pub(super) command: Vec<OsString>,

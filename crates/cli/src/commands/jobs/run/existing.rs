@@ -8,7 +8,7 @@ use crate::commands::jobs::show::{Folder, JobLog, counts_text};
 use crate::commands::jobs::stored::{CommandJob, Description};
 use crate::commands::jobs::{require, sent};
 use crate::failure::Failure;
-use crate::output::{Format, note};
+use crate::output::{Format, note, report_store};
 
 /// Says what happens to an existing job, and returns it if this run continues it. The job keeps its
 /// shell.
@@ -30,7 +30,10 @@ pub(super) async fn prepare(
         let has_results = arguments.output.results.as_deref().is_some_and(Folder::has_files);
         if (has_log || has_results) && (arguments.resume || arguments.resume_failed) {
             return Err(Failure::usage(format!("there is no job `{}` to resume", arguments.name))
-                .cause("Althing resumes from its engine, and not from --joblog or --results")
+                .cause(format!(
+                    "Althing resumes from {}, and not from --joblog or --results",
+                    connection.store
+                ))
                 .hint("pass only the inputs that are left, or remove those files to run all"));
         }
         return Ok(None);
@@ -43,6 +46,7 @@ pub(super) async fn prepare(
     };
     if arguments.replace {
         note(format, &format!("{exists}; deleting it with its results"));
+        report_store(format, &connection.store.to_string());
         job.delete().await?;
         return Ok(forget(&found, description).await.map(|()| None)?);
     }

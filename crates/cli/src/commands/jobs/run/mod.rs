@@ -71,7 +71,7 @@ pub(crate) async fn run(
         return dry_run::dry_run(inputs, &description.template(), slots, &printer).await;
     }
 
-    let connection = Connection::open(&arguments.engine, global).await?;
+    let connection = Connection::open(global).await?;
     let outcome = async {
         let run = Run::new(&connection, arguments, description, format, is_typed).await?;
         run.run_until_signal(inputs, printer, Signals::listen()?).await

@@ -53,8 +53,11 @@ pub(crate) async fn run(
     let input = read(&arguments)?;
     let request = parse(&input)?;
     let effect = if is_read_only(&request) { Effect::Read } else { Effect::Write };
+    if may_delete(&request) {
+        global.store.name_at_exit();
+    }
     let send = async |channel| kv_stub(channel).txn(request.clone()).await;
-    let response = global.client()?.call(effect, send).await?;
+    let response = global.key_client()?.call(effect, send).await?;
     match global.format() {
         Format::Json => print_json(show::txn_json(&response))?,
         format => print(&show::txn_text(&response, format == Format::Table))?,
@@ -85,6 +88,13 @@ fn is_read_only(request: &TxnRequest) -> bool {
         Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) => false,
     };
     request.success.iter().chain(&request.failure).all(is_read_only)
+}
+
+fn may_delete(request: &TxnRequest) -> bool {
+    request.success.iter().chain(&request.failure).any(|operation| match &operation.request {
+        Some(Request::RequestTxn(txn)) => may_delete(txn),
+        other => matches!(other, Some(Request::RequestDeleteRange(_))),
+    })
 }
 
 fn read(arguments: &TxnArguments) -> Result<String, Failure> {

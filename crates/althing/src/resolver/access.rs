@@ -1,0 +1,146 @@
+//! Writes the options for TLS and the login into a URL, in the words of its engine.
+
+use std::ffi::OsStr;
+use std::path::PathBuf;
+
+use super::{ENDPOINTS, Resolver, Store, invalid, trim};
+use crate::Error;
+
+impl Resolver {
+    /// Adds TLS and the login to a store. A flag beats the URL, and the URL beats a variable.
+    ///
+    /// # Errors
+    /// An option cannot take effect on this store.
+    pub fn secure(&self, mut store: Store) -> Result<Store, Error> {
+        let prefixes = self.prefixes_for(&store);
+        self.add_login(&mut store, prefixes)?;
+        self.add_tls(&mut store, prefixes)?;
+        Ok(store)
+    }
+
+    /// Returns the families of variables that are meant for a store.
+    fn prefixes_for(&self, store: &Store) -> &'static [&'static str] {
+        match self.endpoints_in(&[ENDPOINTS]) {
+            _ if store.is_endpoint_list() => &["ALTHING", "ETCDCTL"],
+            Ok(None) if store.has_server() => &["ALTHING"],
+            Ok(Some(listed)) if listed.is_same_cluster(store) => &["ALTHING"],
+            // The password of the listed cluster must not go to another server.
+            _ => &[],
+        }
+    }
+
+    fn add_login(&self, store: &mut Store, prefixes: &[&str]) -> Result<(), Error> {
+        if !store.has_server() && (self.user.is_some() || self.password.is_some()) {
+            let flag = if self.user.is_some() { "--user" } else { "--password-file" };
+            return Err(no_effect(flag, store));
+        }
+        let variable =
+            |name| prefixes.iter().find_map(|prefix| self.variable(&format!("{prefix}_{name}")));
+        // `ETCDCTL_USER` can be `name:password`.
+        let login = self.user.as_deref().or_else(|| variable("USER"));
+        let name = login.and_then(|login| login.split(':').next()).map(trim);
+        let inline = login.and_then(|login| Some(login.split_once(':')?.1));
+        let text = |option| store.option(option)?.into_string().ok();
+        let own_user = text("user").or_else(|| store.user.clone());
+        let own_password = text("password").or_else(|| store.password.clone());
+        let has_own_login =
+            own_user.is_some() || own_password.is_some() || has_any(store, &["creds", "nkey"]);
+        let exported = inline.or_else(|| variable("PASSWORD"));
+        let password = match name {
+            Some(name) if self.user.is_some() || !has_own_login => {
+                let is_same = own_user.is_none_or(|own| own == name);
+                store.remove("user");
+                store.remove("password");
+                store.user = Some(name.to_owned());
+                store.password = None;
+                own_password.as_deref().filter(|_| is_same).or(exported)
+            }
+            Some(name) if own_user.as_deref() != Some(name) => None,
+            _ => exported.filter(|_| own_password.is_none()),
+        };
+        let takes_password =
+            store.user.is_some() || has_any(store, &["user"]) || store.scheme.starts_with("redis");
+        match self.password.as_deref().or(password) {
+            Some(password) if takes_password => store.set_password(password),
+            _ if self.password.is_some() => {
+                return Err(invalid("--password-file has no effect without a user".to_owned())
+                    .with_hint("add --user NAME"));
+            }
+            _ => {}
+        }
+        if store.scheme == "kafka" && store.user.is_some() && !has_own_login {
+            let protocol = store.option("security.protocol").unwrap_or_default();
+            if protocol.eq_ignore_ascii_case("ssl") || protocol.eq_ignore_ascii_case("plaintext") {
+                store.set("security.protocol", format!("sasl_{}", protocol.display()));
+            }
+        }
+        Ok(())
+    }
+
+    fn add_tls(&self, store: &mut Store, prefixes: &[&str]) -> Result<(), Error> {
+        let options = file_options(store);
+        let has_decided = store.is_unix_socket()
+            || has_any(store, &["sslmode", "ssl-mode", "tls", "security.protocol"]);
+        let files = [("cacert", &self.cacert), ("cert", &self.cert), ("key", &self.key)];
+        for (index, (name, flag)) in files.into_iter().enumerate() {
+            let option = options.get(index);
+            let is_open = !has_decided && option.is_none_or(|option| !has_any(store, &[option]));
+            let flag = flag.clone().map(|file| (format!("--{name}"), file));
+            let exported = || self.exported_file(prefixes, name).filter(|_| is_open);
+            if let Some((origin, file)) = flag.or_else(exported) {
+                store.set(option.ok_or_else(|| no_effect(&origin, store))?, file);
+                require_tls(store);
+            }
+        }
+        Ok(())
+    }
+
+    /// Also returns the name of the variable.
+    fn exported_file(&self, prefixes: &[&str], name: &str) -> Option<(String, PathBuf)> {
+        prefixes.iter().find_map(|prefix| {
+            let variable = format!("{prefix}_{}", name.to_uppercase());
+            let value = self.variables.get(&variable)?;
+            let path = value.to_str().map_or(&**value, |text| OsStr::new(trim(text)));
+            (!path.is_empty()).then(|| (variable, path.into()))
+        })
+    }
+}
+
+/// Returns the engine's names for the CA, the client certificate and its key, as far as it has any.
+fn file_options(store: &Store) -> &'static [&'static str] {
+    match store.scheme.split('+').next().unwrap_or_default() {
+        _ if store.is_unix_socket() => &[],
+        "etcd" | "etcds" => &["cacert", "cert", "key"],
+        "redis" | "rediss" | "amqp" | "amqps" | "nats" => &["ca", "cert", "key"],
+        "postgres" | "postgresql" => &["sslrootcert"],
+        "mysql" => &["ssl-ca"],
+        "kafka" => &["ssl.ca.location", "ssl.certificate.location", "ssl.key.location"],
+        _ => &[],
+    }
+}
+
+/// Rules out clear text and an unverified server. On NATS, any of the files does that.
+fn require_tls(store: &mut Store) {
+    let is =
+        |option, value| store.option(option).is_some_and(|own| own.eq_ignore_ascii_case(value));
+    match store.scheme.split('+').next().unwrap_or_default() {
+        plain @ ("etcd" | "redis" | "amqp") => store.scheme.insert(plain.len(), 's'),
+        "postgres" | "postgresql" if !is("sslmode", "verify-ca") => {
+            store.set("sslmode", "verify-full");
+        }
+        "mysql" if !is("ssl-mode", "VERIFY_CA") => store.set("ssl-mode", "VERIFY_IDENTITY"),
+        "kafka" if store.user.is_some() => store.set("security.protocol", "sasl_ssl"),
+        "kafka" => store.set("security.protocol", "ssl"),
+        _ => {}
+    }
+}
+
+fn has_any(store: &Store, options: &[&str]) -> bool {
+    options.iter().any(|option| store.option(option).is_some())
+}
+
+fn no_effect(option: &str, store: &Store) -> Error {
+    let socket = if store.is_unix_socket() { " at a Unix socket" } else { "" };
+    invalid(format!("{option} has no effect on `{}:`{socket} ({})", store.scheme, store.origin))
+        .with_hint("remove it, or name the store that it is meant for")
+}
