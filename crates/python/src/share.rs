@@ -1,5 +1,6 @@
 //! Sharing files.
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -50,11 +51,15 @@ impl Share {
         &self,
         py: Python<'_>,
         folder: PathBuf,
-        replaces: bool,
+        placing: (Option<OsString>, bool, bool),
         wait: Seconds,
         delay: Seconds,
     ) -> PyResult<Call> {
-        self.start(py, delay.0, move |share| share.replace(replaces).wait(wait.0).fetch(folder))
+        let (local_name, replaces, allows_empty) = placing;
+        self.start(py, delay.0, move |share| {
+            let share = local_name.into_iter().fold(share, share::Share::local_name);
+            share.replace(replaces).allow_empty(allows_empty).wait(wait.0).fetch(folder)
+        })
     }
 
     fn delete(&self, py: Python<'_>) -> PyResult<Call> {

@@ -58,8 +58,15 @@ def test_a_failure_is_raised_and_leaves_no_peer(
     (taken / "weights").write_text("old")
     with pytest.raises(althing.Error, match="replace"):
         share.fetch(taken.parent)
+    with pytest.raises(althing.InvalidInput, match="no fetch"):
+        share.fetch(taken.parent, replace=True)
     with pytest.raises(ZeroDivisionError):
-        share.fetch(taken.parent, replace=True, progress=lambda it: 1 / (it.phase != "serving"))
+        share.fetch(
+            taken.parent,
+            local_name=FOLDER,
+            replace=True,
+            progress=lambda it: 1 / (it.phase != "serving"),
+        )
     assert (taken / "weights").read_bytes() == CONTENT
     (model / "weights").write_bytes(CONTENT[::-1])
     with pytest.raises(althing.Unreachable):

@@ -17,12 +17,14 @@
 mod layout;
 mod manifest;
 mod message;
+mod modes;
 mod neighbours;
 mod pieces;
 
 pub use layout::{Entry, InvalidLayout, Kind, Layout, Part};
 pub use manifest::{Digest, Manifest};
 pub use message::Message;
+pub use modes::Modes;
 pub use neighbours::{LANES, Neighbours, Trouble};
 pub use pieces::{PieceSet, Pieces};
 

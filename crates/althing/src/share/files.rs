@@ -9,10 +9,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use althing_swarm::{Digest, Entry, Layout};
+use althing_swarm::{Digest, Entry, Layout, Manifest};
 
 use super::peer::{Phase, Report};
+use super::tracker::hex;
 use crate::{Error, ErrorKind};
+
+pub(super) const HIDDEN_PREFIX: &str = ".althing-";
 
 /// The place of a layout's first entry, whose name can be another.
 #[derive(Clone, Debug)]
@@ -20,10 +23,8 @@ pub(super) struct Root(pub(super) PathBuf);
 
 impl Root {
     pub(super) fn path(&self, entry: &Entry) -> PathBuf {
-        match entry.path.splitn(2, |byte| *byte == b'/').nth(1) {
-            Some(rest) => self.0.join(OsStr::from_bytes(rest)),
-            None => self.0.clone(),
-        }
+        let inner = inner_path(entry);
+        if inner.as_os_str().is_empty() { self.0.clone() } else { self.0.join(inner) }
     }
 
     pub(super) fn read(&self, layout: &Layout, piece: u32) -> Result<Vec<u8>, Error> {
@@ -62,13 +63,28 @@ impl Root {
     /// Returns the digest of each piece.
     pub(super) fn digests(&self, layout: &Layout, work: &Work) -> Result<Vec<Digest>, Error> {
         work.report.begin(Phase::Checking, 0, layout.size());
-        let digest = |piece| {
-            work.check()?;
-            let data = self.read(layout, piece)?;
-            work.report.progress.lock().bytes += data.len() as u64;
-            Ok(digest(&data))
-        };
-        (0..layout.piece_count()).map(digest).collect()
+        (0..layout.piece_count()).map(|piece| self.digest(layout, piece, work)).collect()
+    }
+
+    pub(super) fn first_wrong_piece(
+        &self,
+        manifest: &Manifest,
+        work: &Work,
+    ) -> Result<Option<u32>, Error> {
+        work.report.begin(Phase::Checking, 0, manifest.layout.size());
+        for (piece, wanted) in (0..).zip(&manifest.digests) {
+            if self.digest(&manifest.layout, piece, work)? != *wanted {
+                return Ok(Some(piece));
+            }
+        }
+        Ok(None)
+    }
+
+    fn digest(&self, layout: &Layout, piece: u32, work: &Work) -> Result<Digest, Error> {
+        work.check()?;
+        let data = self.read(layout, piece)?;
+        work.report.progress.lock().bytes += data.len() as u64;
+        Ok(digest(&data))
     }
 
     /// Names the files of a piece that no longer matches its digest.
@@ -80,6 +96,20 @@ impl Root {
             more => changed(&path, &format!(", or one of the {more} files after it,")),
         }
     }
+}
+
+/// Returns the path of an entry within the first one.
+pub(super) fn inner_path(entry: &Entry) -> &Path {
+    let rest = entry.path.splitn(2, |byte| *byte == b'/').nth(1);
+    Path::new(OsStr::from_bytes(rest.unwrap_or_default()))
+}
+
+/// Returns the start of the names of all that a fetch keeps beside `target`.
+pub(super) fn hidden_name(target: &Path) -> String {
+    format!(
+        "{HIDDEN_PREFIX}{}",
+        hex(&digest(target.file_name().unwrap_or_default().as_bytes())[..8])
+    )
 }
 
 /// Long work on a blocking thread.

@@ -20,16 +20,24 @@
 //! ```
 
 mod address;
+mod content;
+mod destination;
+// Shared with the command-line tool; not part of the documented API.
+#[doc(hidden)]
+pub mod disk;
 mod files;
 mod link;
 mod peer;
+mod permissions;
 mod pull;
+mod receipt;
 mod scan;
 mod serve;
 mod staging;
 mod swarm;
 mod tracker;
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -49,16 +57,28 @@ pub struct Share {
     name: String,
     listen: Option<SocketAddr>,
     advertise: Option<String>,
+    local_name: Option<OsString>,
     replaces: bool,
+    allows_empty: bool,
+    has_modes: bool,
     is_versioned: bool,
     wait: Duration,
 }
 
 impl Share {
     pub(crate) fn new(althing: &Althing, name: &str) -> Self {
-        let (althing, name, wait) = (althing.clone(), name.to_owned(), Duration::from_secs(60));
-        let (replaces, is_versioned) = (false, false);
-        Self { althing, name, listen: None, advertise: None, replaces, is_versioned, wait }
+        Self {
+            althing: althing.clone(),
+            name: name.to_owned(),
+            listen: None,
+            advertise: None,
+            local_name: None,
+            replaces: false,
+            allows_empty: false,
+            is_versioned: false,
+            has_modes: true,
+            wait: Duration::from_secs(60),
+        }
     }
 
     /// Sets where this peer listens. The default is a free port on the address by which this
@@ -72,9 +92,27 @@ impl Share {
         Self { advertise: Some(address.into()), ..self }
     }
 
-    /// Lets a fetch replace a file or folder of the same name that has other content.
+    /// Lets a fetch replace an earlier copy of this share, or whatever has the
+    /// [`Self::local_name`].
     pub fn replace(self, replaces: bool) -> Self {
         Self { replaces, ..self }
+    }
+
+    /// Sets the name of the copy in its folder. The default is the source's name for it.
+    pub fn local_name(self, name: impl Into<OsString>) -> Self {
+        Self { local_name: Some(name.into()), ..self }
+    }
+
+    /// Lets a version without data replace a copy that has some.
+    pub fn allow_empty(self, allows_empty: bool) -> Self {
+        Self { allows_empty, ..self }
+    }
+
+    /// Makes [`Self::serve`] tell only whether a file is private or a program. A read-only copy
+    /// then has the digest of its original.
+    #[doc(hidden)]
+    pub fn without_modes(self) -> Self {
+        Self { has_modes: false, ..self }
     }
 
     /// Sets how long a fetch waits while no peer sends anything. The default is a minute.
@@ -93,7 +131,8 @@ impl Share {
     /// # Errors
     /// The engine fails.
     pub async fn delete(self) -> Result<(), Error> {
-        self.althing.kv().write(Write::delete(self.key()?)).await.map(drop)
+        self.althing.kv().write(Write::delete(self.key()?)).await?;
+        self.althing.kv().write(Write::delete(self.former_key())).await.map(drop)
     }
 
     /// Makes `path` the content of this name, and serves it in the background. Fetches that have

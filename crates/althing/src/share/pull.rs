@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing_core::codec::Reader;
 use althing_engine_api::sync::Mutex;
 use althing_swarm::{LANES, Manifest, Message, SILENCE_MAX, Trouble};
 use rand::seq::SliceRandom as _;
@@ -12,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::Share;
+use super::content::Content;
 use super::files::{blocking, digest};
 use super::link::{Link, unexpected};
 use super::serve::Fault;
@@ -29,8 +29,8 @@ const ASKED_MAX: usize = 3;
 /// When something last arrived, and why a peer last failed.
 struct Activity(Mutex<(Duration, Option<String>)>);
 
-/// Waits until the name has a peer. Also returns the manifest's encoding.
-pub(super) async fn manifest(share: &Share) -> Result<(Record, Manifest, Vec<u8>), Error> {
+/// Waits until the name has a peer.
+pub(super) async fn manifest(share: &Share) -> Result<(Record, Content), Error> {
     let (activity, name) = (Activity::new(), &share.name);
     loop {
         // The name can get new content while its old one has no peer.
@@ -40,7 +40,7 @@ pub(super) async fn manifest(share: &Share) -> Result<(Record, Manifest, Vec<u8>
             contacts.shuffle(&mut rand::rng());
             for contact in contacts.iter().take(ASKED_MAX) {
                 match ask_manifest(contact, &record).await {
-                    Ok(encoded) => return Ok((record, decode(&encoded, name)?, encoded)),
+                    Ok(encoded) => return Ok((record, decode(encoded, name)?)),
                     Err(error) => activity.fail(contact, &error),
                 }
             }
@@ -62,8 +62,8 @@ async fn ask_manifest(contact: &Contact, record: &Record) -> io::Result<Vec<u8>>
     if digest(&encoded) == record.digest { Ok(encoded) } else { Err(unexpected()) }
 }
 
-fn decode(encoded: &[u8], name: &str) -> Result<Manifest, Error> {
-    Manifest::decode(&mut Reader::new(encoded)).map_err(|error| {
+fn decode(encoded: Vec<u8>, name: &str) -> Result<Content, Error> {
+    Content::decode(encoded).map_err(|error| {
         Error::new(ErrorKind::Input, format!("the share `{name}` is invalid")).with_source(error)
     })
 }
@@ -86,7 +86,8 @@ pub(super) async fn pieces(swarm: &Arc<Swarm>) -> Result<(), Error> {
         }
         let missing = swarm.state.lock().pieces.first_missing();
         if let Some(piece) = missing.filter(|_| activity.is_over(&swarm.share)) {
-            let part = swarm.manifest.layout.parts(piece).next().expect("a piece is not empty");
+            let part =
+                swarm.content.manifest.layout.parts(piece).next().expect("a piece is not empty");
             let path = String::from_utf8_lossy(&part.entry.path);
             return Err(activity.error(format!("no peer sends the rest of {path:?}")));
         }
@@ -149,7 +150,7 @@ async fn pull_piece(
     if !swarm.state.lock().pieces.accept(piece) {
         return Ok(link.send(&Message::Decline).await.map(|()| None)?);
     }
-    let length = swarm.manifest.layout.piece_length(piece);
+    let length = swarm.content.manifest.layout.piece_length(piece);
     let receive = async {
         link.send(&Message::Accept).await?;
         let data = link.receive_data(length, || activity.advance()).await?;
@@ -168,7 +169,7 @@ async fn pull_piece(
 
 /// Returns `false`, and writes nothing, if `data` is not that piece.
 fn store(swarm: &Swarm, piece: u32, data: &[u8]) -> Result<bool, Error> {
-    let Manifest { layout, digests } = &swarm.manifest;
+    let Manifest { layout, digests } = &swarm.content.manifest;
     if data.len() != layout.piece_length(piece) || digest(data) != digests[piece as usize] {
         return Ok(false);
     }

@@ -5,8 +5,9 @@ use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use althing_swarm::{Entry, Kind, Layout, Manifest};
+use althing_swarm::{Entry, Kind, Layout, Manifest, Modes};
 
+use super::content::Content;
 use super::files::{Root, Work, changed, failed};
 use crate::{Error, ErrorKind};
 
@@ -14,8 +15,8 @@ use crate::{Error, ErrorKind};
 type Stamp = (u64, i64, i64, u64);
 
 /// Fails if a file changes meanwhile, because its pieces would mix two versions.
-pub(super) fn manifest(root: &Root, name: &[u8], work: &Work) -> Result<Manifest, Error> {
-    let (layout, stamps) = list(root, name, work)?;
+pub(super) fn content(root: &Root, name: &[u8], work: &Work) -> Result<Content, Error> {
+    let (layout, stamps, modes) = list(root, name, work)?;
     let digests = root.digests(&layout, work)?;
     for (entry, before) in layout.entries().iter().zip(stamps) {
         let path = root.path(entry);
@@ -24,7 +25,7 @@ pub(super) fn manifest(root: &Root, name: &[u8], work: &Work) -> Result<Manifest
             return Err(changed(&path, ""));
         }
     }
-    Ok(Manifest { layout, digests })
+    Ok(Content::new(Manifest { layout, digests }, modes))
 }
 
 /// Returns the first path at which `root` differs from a manifest.
@@ -51,13 +52,13 @@ pub(super) fn difference(
     if let Some(path) = others.map(|entry| root.path(entry)).min() {
         return Ok(Some(path));
     }
-    let piece =
-        root.digests(&layout, work)?.iter().zip(&manifest.digests).position(|(a, b)| a != b);
-    Ok(piece.and_then(|it| layout.parts(it as u32).next()).map(|part| root.path(part.entry)))
+    let piece = root.first_wrong_piece(manifest, work)?;
+    Ok(piece.and_then(|piece| layout.parts(piece).next()).map(|part| root.path(part.entry)))
 }
 
 /// Follows `root` if it is a link, and no other.
-fn list(root: &Root, name: &[u8], work: &Work) -> Result<(Layout, Vec<Stamp>), Error> {
+fn list(root: &Root, name: &[u8], work: &Work) -> Result<(Layout, Vec<Stamp>, Modes), Error> {
+    let mut modes = Vec::new();
     let (mut entries, mut stamps, mut unread) = (Vec::new(), Vec::new(), vec![name.to_vec()]);
     while let Some(path) = unread.pop().filter(|_| entries.len() <= Layout::ENTRIES_MAX) {
         work.check()?;
@@ -66,7 +67,9 @@ fn list(root: &Root, name: &[u8], work: &Work) -> Result<(Layout, Vec<Stamp>), E
         let unreadable = |error| failed("read", &path, error);
         let read = if entries.is_empty() { fs::metadata } else { fs::symlink_metadata };
         let metadata = read(&path).map_err(unreadable)?;
-        entry.is_private = !metadata.is_symlink() && metadata.mode() & 0o044 == 0;
+        // A peer that knows only this bit must not open what is closed to anyone.
+        entry.is_private = !metadata.is_symlink() && metadata.mode() & 0o044 != 0o044;
+        modes.push(metadata.mode());
         if metadata.is_file() {
             let is_executable = metadata.mode() & 0o100 != 0;
             entry.kind = Kind::File { size: metadata.len(), is_executable };
@@ -93,7 +96,8 @@ fn list(root: &Root, name: &[u8], work: &Work) -> Result<(Layout, Vec<Stamp>), E
             false => error,
         }
     })?;
-    Ok((layout, stamps))
+    let modes = Modes::new(&layout, modes);
+    Ok((layout, stamps, modes))
 }
 
 fn special(path: &Path) -> Error {

@@ -73,7 +73,7 @@ async fn answer_once(
     last_sent: &mut Option<u32>,
 ) -> Result<(), Fault> {
     match (link.receive().await?, last_sent.take()) {
-        (Message::AskManifest, _) => Ok(link.send_data(&swarm.encoded).await?),
+        (Message::AskManifest, _) => Ok(link.send_data(&swarm.content.encoded).await?),
         (Message::Want(known), _) => {
             let Ok(piece) = timeout(OFFER_WAIT, choose(swarm, &known)).await else {
                 return Ok(link.send(&Message::Nothing).await?);
@@ -87,10 +87,11 @@ async fn answer_once(
         }
         // The receiver checks every piece, so this peer need not until then.
         (Message::Damaged, Some(piece)) => {
-            if digest(&read(swarm, piece).await?) == swarm.manifest.digests[piece as usize] {
+            if digest(&read(swarm, piece).await?) == swarm.content.manifest.digests[piece as usize]
+            {
                 return Err(unexpected().into());
             }
-            Err(swarm.with_root(|root| root.changed(&swarm.manifest.layout, piece)).into())
+            Err(swarm.with_root(|root| root.changed(&swarm.content.manifest.layout, piece)).into())
         }
         _ => Err(unexpected().into()),
     }
@@ -129,7 +130,7 @@ async fn offer(
 
 async fn read(swarm: &Arc<Swarm>, piece: u32) -> Result<Vec<u8>, Error> {
     let swarm = swarm.clone();
-    blocking(move || swarm.with_root(|root| root.read(&swarm.manifest.layout, piece))).await
+    blocking(move || swarm.with_root(|root| root.read(&swarm.content.manifest.layout, piece))).await
 }
 
 impl From<io::Error> for Fault {

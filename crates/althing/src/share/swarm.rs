@@ -2,23 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use althing_core::Time;
-use althing_core::codec::Writer;
 use althing_engine_api::sync::Mutex;
 use althing_swarm::{Kind, Manifest, Neighbours, Pieces, refresh_interval};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::files::{Root, Work, blocking, digest, failed};
+use super::content::Content;
+use super::destination::Destination;
+use super::files::{Root, Work, digest, failed};
 use super::link::Identity;
 use super::peer::{Complete, Phase, Report};
-use super::staging::{Staging, is_vacant, occupied};
+use super::staging::Staging;
 use super::tracker::{Contact, Record, Role, hex};
 use super::{Share, address, pull, scan, serve};
 use crate::{Error, ErrorKind, Guard, clock};
@@ -27,8 +27,7 @@ use crate::{Error, ErrorKind, Guard, clock};
 pub(super) struct Swarm {
     pub(super) share: Share,
     pub(super) record: Record,
-    pub(super) manifest: Manifest,
-    pub(super) encoded: Vec<u8>,
+    pub(super) content: Arc<Content>,
     pub(super) identity: Identity,
     /// A read holds it, so that the final rename takes no file from under it.
     root: RwLock<Root>,
@@ -50,8 +49,7 @@ pub(super) struct State {
 /// What a peer has when it starts.
 struct Start {
     record: Record,
-    manifest: Manifest,
-    encoded: Vec<u8>,
+    content: Arc<Content>,
     root: Root,
     stored: Vec<u32>,
     role: Role,
@@ -69,22 +67,21 @@ pub(super) async fn serve(
         let root = Root(path.canonicalize().map_err(|error| failed("read", &path, error))?);
         let nameless = || Error::new(ErrorKind::Input, "the root folder cannot be shared");
         let name = path.file_name().or_else(|| root.0.file_name()).ok_or_else(nameless)?;
-        scan::manifest(&root, name.as_bytes(), work).map(|it| (it, root.clone()))
+        scan::content(&root, name.as_bytes(), work).map(|it| (it, root.clone()))
     };
-    let (manifest, root) = Work::run(&report, scan).await?;
-    let mut encoded = Vec::new();
-    manifest.encode(&mut Writer(&mut encoded));
-    if encoded.len() > Manifest::BYTES_MAX {
+    let (content, root) = Work::run(&report, scan).await?;
+    let content = Arc::new(if share.has_modes { content } else { content.with_implied_modes() });
+    if content.encoded.len() > Manifest::BYTES_MAX {
         return Err(Error::new(ErrorKind::Input, "the list of files exceeds 128 MiB")
             .with_hint("share an archive of the folder"));
     }
-    let digest = digest(&encoded);
+    let digest = digest(&content.encoded);
     if share.is_versioned {
         share.name = format!("{}/{}", share.name, hex(&digest));
     }
     let record = share.publish(digest).await?;
-    let stored = (0..manifest.layout.piece_count()).collect();
-    let start = Start { record, manifest, encoded, root, stored, role: Role::Source };
+    let stored = (0..content.manifest.layout.piece_count()).collect();
+    let start = Start { record, content, root, stored, role: Role::Source };
     Swarm::new(share, start, address, report).run(listener, None).await
 }
 
@@ -93,27 +90,29 @@ pub(super) async fn fetch(
     folder: PathBuf,
     report: Arc<Report>,
 ) -> Result<Infallible, Error> {
+    if let Some(name) =
+        share.local_name.as_deref().filter(|name| Path::new(name).file_name() != Some(name))
+    {
+        return Err(Error::new(ErrorKind::Input, format!("{name:?} is no name for a copy"))
+            .with_hint("write one name without `/`, and pass its folder separately"));
+    }
     let (listener, address) = address::bind(&share).await?;
-    let (record, manifest, encoded) = pull::manifest(&share).await?;
-    let target = folder.join(OsStr::from_bytes(&manifest.layout.entries()[0].path));
-    let replaces = share.replaces;
+    let (record, content) = pull::manifest(&share).await?;
+    let content = Arc::new(content);
+    let former = if share.replaces { share.former_versions().await? } else { Vec::new() };
+    let settings = share.clone();
     let prepare = move |work: &Work| {
-        work.report.begin(Phase::Checking, 0, manifest.layout.size());
-        if !is_vacant(&target) {
-            let root = Root(target.clone());
-            match scan::difference(&root, &manifest, work)? {
-                None => {
-                    let (stored, role) =
-                        ((0..manifest.layout.piece_count()).collect(), Role::Complete);
-                    return Ok((Start { record, manifest, encoded, root, stored, role }, None));
-                }
-                Some(path) if !replaces => return Err(occupied(&target, &path)),
-                Some(_) => {}
-            }
+        work.report.begin(Phase::Checking, 0, content.manifest.layout.size());
+        let destination = Destination::new(settings, &folder, content.clone(), record, former)?;
+        if destination.has_content(work)? {
+            let stored = (0..content.manifest.layout.piece_count()).collect();
+            let root = Root(destination.path);
+            return Ok((Start { record, content, root, stored, role: Role::Complete }, None));
         }
-        let staging = Staging::open(&target)?;
-        let (stored, root) = (staging.prepare((&manifest, &record.digest), work)?, staging.root());
-        Ok((Start { record, manifest, encoded, root, stored, role: Role::Fetching }, Some(staging)))
+        let staging = Staging::open(&destination.target.0)?;
+        let stored = staging.prepare(&content, &record.digest, work)?;
+        let start = Start { record, content, root: staging.root(), stored, role: Role::Fetching };
+        Ok::<_, Error>((start, Some((staging, destination))))
     };
     let (start, staging) = Work::run(&report, prepare).await?;
     Swarm::new(share, start, address, report).run(listener, staging).await
@@ -121,8 +120,8 @@ pub(super) async fn fetch(
 
 impl Swarm {
     fn new(share: Share, start: Start, address: String, report: Arc<Report>) -> Arc<Self> {
-        let Start { record, manifest, encoded, root, stored, role } = start;
-        let (identity, layout) = (Identity::new(), &manifest.layout);
+        let Start { record, content, root, stored, role } = start;
+        let (identity, layout) = (Identity::new(), &content.manifest.layout);
         report.progress.lock().address = Some(address.clone());
         let own = Contact { role, address, fingerprint: identity.fingerprint };
         let mut pieces = Pieces::new(layout.piece_count(), own.id());
@@ -132,33 +131,24 @@ impl Swarm {
         let neighbours = Neighbours::new(own.id(), now());
         let state = Mutex::new(State { own, pieces, neighbours, contacts: BTreeMap::new() });
         let (root, stored, receivers) = (RwLock::new(root), Notify::new(), AtomicUsize::new(0));
-        Arc::new(Self {
-            share,
-            record,
-            manifest,
-            encoded,
-            identity,
-            root,
-            state,
-            stored,
-            receivers,
-            report,
-        })
+        Arc::new(Self { share, record, content, identity, root, state, stored, receivers, report })
     }
 
     /// Serves until its files are damaged. With a `staging` folder, it also fetches.
     async fn run(
         self: Arc<Self>,
         listener: tokio::net::TcpListener,
-        staging: Option<Staging>,
+        staging: Option<(Staging, Destination)>,
     ) -> Result<Infallible, Error> {
         let own = self.state.lock().own.clone();
         let membership = self.share.join(&self.record, &own).await?;
         let complete = async {
-            if let Some(staging) = staging {
+            if let Some((staging, destination)) = staging {
                 pull::pieces(&self).await?;
                 let swarm = self.clone();
-                blocking(move || swarm.finish(staging)).await?;
+                // The last check has a report of its own, so that the progress does not go back.
+                Work::run(&Arc::default(), move |work| swarm.finish(staging, &destination, work))
+                    .await?;
             }
             self.report_complete();
             std::future::pending().await
@@ -170,17 +160,23 @@ impl Swarm {
         }
     }
 
-    fn finish(&self, staging: Staging) -> Result<(), Error> {
-        staging.sync(&self.manifest.layout)?;
-        let mut root = self.root.write().unwrap_or_else(PoisonError::into_inner);
-        *root = staging.publish(self.share.replaces)?;
-        drop(root);
+    fn finish(
+        &self,
+        staging: Staging,
+        destination: &Destination,
+        work: &Work,
+    ) -> Result<(), Error> {
+        staging.verify(&self.content, work)?;
+        let stop_reads = || self.root.write().unwrap_or_else(PoisonError::into_inner);
+        let mut root = None;
+        destination.publish(&staging, work, || _ = root.get_or_insert_with(stop_reads))?;
+        *root.unwrap_or_else(stop_reads) = Root(destination.path.clone());
         self.state.lock().own.role = Role::Complete;
         staging.close()
     }
 
     fn report_complete(&self) {
-        let (layout, digest) = (&self.manifest.layout, hex(&self.record.digest));
+        let (layout, digest) = (&self.content.manifest.layout, hex(&self.record.digest));
         let files = layout.entries().iter().filter(|it| matches!(it.kind, Kind::File { .. }));
         let (files, bytes) = (files.count() as u64, layout.size());
         self.report.begin(Phase::Serving, bytes, bytes);

@@ -1,4 +1,4 @@
-//! What the engine holds for a share: one key, and a group for each content.
+//! What the engine holds for a share: its record, its former digests, and a group for each content.
 
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
@@ -11,6 +11,9 @@ use crate::{Althing, Error, ErrorKind, Group, Guard, Page};
 
 /// The start of the name of each share's key and groups.
 const PREFIX: &str = "althing/shares/";
+/// The start of the key with a share's former digests, by which a receiver knows an old copy.
+const FORMER_PREFIX: &str = "althing/shared/";
+const FORMER_MAX: usize = 32;
 /// It covers the key, the members' payloads, the manifest and the messages.
 const VERSION: &str = "1";
 /// How long a dead peer stays listed.
@@ -52,7 +55,7 @@ pub(super) struct Record {
     pub(super) digest: Digest,
     pub(super) secret: [u8; 32],
     /// Unix time in milliseconds, or more if the record before it says so.
-    time: u64,
+    pub(super) time: u64,
 }
 
 /// How to reach a peer. Its payload has `ROLE ADDRESS FINGERPRINT`.
@@ -95,6 +98,11 @@ impl Share {
             if let Some(record) = former.filter(|it| it.digest == digest) {
                 return Ok(record);
             }
+            if let Some(former) = former {
+                let digests = [former.digest].into_iter().chain(self.former_versions().await?);
+                let words = Vec::from_iter(digests.take(FORMER_MAX).map(|digest| hex(&digest)));
+                kv.write(Write::put(self.former_key(), words.join(" "))).await?;
+            }
             let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
             let time = former.map_or(now, |it| now.max(it.time.saturating_add(1)));
             let record = Record { digest, secret: rand::random(), time };
@@ -102,6 +110,25 @@ impl Share {
                 return Ok(record);
             }
         }
+    }
+
+    /// Returns the digests that the name has stood for, the latest first.
+    pub(super) async fn former_versions(&self) -> Result<Vec<Digest>, Error> {
+        let value = self.althing.kv().get(&self.former_key()).await?.map(|entry| entry.value);
+        Ok(String::from_utf8_lossy(&value.unwrap_or_default())
+            .split(' ')
+            .filter_map(from_hex)
+            .collect())
+    }
+
+    pub(super) fn former_key(&self) -> String {
+        format!("{FORMER_PREFIX}{}", self.name)
+    }
+
+    /// Returns `NAME` for `NAME/DIGEST`.
+    pub(super) fn unversioned_name(&self) -> &str {
+        let versioned = self.name.rsplit_once('/').filter(|(_, digest)| from_hex(digest).is_some());
+        versioned.map_or(&self.name, |(name, _)| name)
     }
 
     /// Writes a source's record again if the engine has lost it. Returns `false` if the name has a

@@ -1,10 +1,11 @@
 //! `althing share` and `althing fetch`: a file or folder to many machines.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use althing::Althing;
-use althing::share::{Complete, Peer, Phase, Progress};
+use althing::share::{Complete, Peer, Phase, Progress, Share};
 use clap::Args;
 use serde_json::json;
 use tokio::time::timeout;
@@ -42,8 +43,8 @@ pub(crate) struct ShareArguments {
 /// Arguments of `althing fetch`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The file or folder appears in FOLDER under its own name, whole or not at all, and its path is
-printed. After a stop or a failure, the same command continues. It stays while others pull from it.
+The file or folder appears in FOLDER whole or not at all, and its path is printed.
+After a stop or a failure, the same command continues. It stays while others pull from it.
 
 Example:
   althing fetch model /srv/models --engine redis://db")]
@@ -53,9 +54,15 @@ pub(crate) struct FetchArguments {
     /// Folder to put it in
     #[arg(default_value = ".")]
     folder: PathBuf,
-    /// Replace a file or folder of that name that has other content
+    /// Name of the copy in FOLDER [default: the source's name for it]
+    #[arg(long = "as", value_name = "NAME")]
+    local_name: Option<OsString>,
+    /// Replace an earlier copy of this share; with --as, whatever has that name
     #[arg(long)]
     replace: bool,
+    /// Replace a copy even if the new version has no data
+    #[arg(long, requires = "replace")]
+    allow_empty: bool,
     /// Fail if no peer sends anything for this time
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = duration::parse)]
     wait: Duration,
@@ -104,7 +111,9 @@ pub(crate) async fn fetch(
     let (name, format, began) = (&arguments.name, global.format(), Instant::now());
     let (althing, mut signals) = (global.connect().await?, Signals::listen()?);
     let share = arguments.address.share(&althing, name).replace(arguments.replace);
-    let peer = share.wait(arguments.wait).fetch(&arguments.folder);
+    let share = arguments.local_name.iter().fold(share, Share::local_name);
+    let peer =
+        share.allow_empty(arguments.allow_empty).wait(arguments.wait).fetch(&arguments.folder);
     let fetch = async {
         let complete = with_progress(&peer, name, format, peer.complete()).await;
         if complete.is_err() && peer.progress().phase == Phase::Waiting {

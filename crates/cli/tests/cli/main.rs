@@ -44,6 +44,7 @@ mod ring_plan;
 mod sagas;
 mod send;
 mod share;
+mod share_disks;
 mod snapshot;
 mod stores;
 mod support;

@@ -13,7 +13,7 @@ use crate::support::{Background, Site, code, stderr, tool, wait_until};
 /// Several pieces, of which the last is short.
 const BYTES: usize = 6_000_000;
 
-fn random_file(site: &Site, name: &str) -> Vec<u8> {
+pub(super) fn random_file(site: &Site, name: &str) -> Vec<u8> {
     let mut bytes = vec![0; BYTES];
     rand::rng().fill(&mut bytes[..]);
     fs::write(site.path(name), &bytes).expect("writable");
@@ -21,13 +21,13 @@ fn random_file(site: &Site, name: &str) -> Vec<u8> {
 }
 
 /// Returns when the peer has a whole copy.
-fn serving(site: &Site, line: &str) -> Background {
+pub(super) fn serving(site: &Site, line: &str) -> Background {
     let peer = Background::of(site.command(&format!("{line} -o json"), ""));
     assert!(peer.json()["digest"].is_string());
     peer
 }
 
-fn damage(site: &Site, name: &str) {
+pub(super) fn damage(site: &Site, name: &str) {
     let file = fs::File::options().write(true).open(site.path(name)).expect("it exists");
     file.write_all_at(b"damaged!", 3_000_000).expect("writable");
 }
@@ -45,7 +45,7 @@ fn a_folder_arrives_whole_and_replaces_another_only_on_request() {
     site.bash("mkdir -p to/app");
     assert_eq!(site.prints("fetch app to"), "to/app\n");
     assert_eq!(list("to"), list("."));
-    assert_eq!(site.bash("diff -r app to/app; ls -A to"), "app\n");
+    assert_eq!(site.bash("diff -r app to/app; ls -A -I '.*.receipt' to"), "app\n");
     assert_eq!(site.json("fetch app to")["received"], 0);
 
     site.bash("touch to/app/own");
@@ -53,8 +53,8 @@ fn a_folder_arrives_whole_and_replaces_another_only_on_request() {
     assert!(stderr(&refused).contains("at \"to/app/own\""), "{refused:?}");
     assert!(code(&refused) == Some(2) && site.path("to/app/own").exists());
     site.bash("chmod a-w to/app/lib");
-    site.prints("fetch app to --replace");
-    assert_eq!(site.bash("diff -r app to/app; ls -A to"), "app\n");
+    site.prints("fetch app to --replace --as app");
+    assert_eq!(site.bash("diff -r app to/app; ls -A -I '.*.receipt' to"), "app\n");
     source.signal(Signal::TERM);
     assert_eq!((source.ended().0, site.prints("locks")), (Some(0), String::new()));
 }
@@ -92,7 +92,7 @@ fn a_source_that_changes_fails_by_name_and_the_fetch_continues_later() {
     assert!(!site.path("to/model").exists());
 
     // All pieces are stored now, but the damaged one.
-    site.bash("cp model to/.althing-*/content; cp -a to cut; cp -a to grown");
+    site.bash("cp model to/.althing-*/content*; cp -a to cut; cp -a to grown");
     fs::write(site.path("model"), &bytes).expect("writable");
     let _source = serving(&site, "share model model");
     assert_eq!(site.json("fetch model to")["received"], 256 << 10);
@@ -100,7 +100,7 @@ fn a_source_that_changes_fails_by_name_and_the_fetch_continues_later() {
 
     // Another process has cut or extended the files of a fetch that has stopped.
     for (folder, size) in [("cut", "-9"), ("grown", "+9")] {
-        site.bash(&format!("truncate -s {size} {folder}/.althing-*/content"));
+        site.bash(&format!("truncate -s {size} {folder}/.althing-*/content*"));
         site.prints(&format!("fetch model {folder}"));
         assert!(fs::read(site.path(folder).join("model")).is_ok_and(|it| it == bytes));
     }

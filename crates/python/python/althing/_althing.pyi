@@ -5,6 +5,7 @@ from typing import Any, Final, Generic, Self, TypeVar, final
 
 from ._base import Claim, Consuming
 from ._gossip import Joining
+from ._share import Placing
 from .records import (
     Change,
     Counts,
@@ -191,6 +192,7 @@ class Task:
     @property
     def is_wanted(self) -> bool: ...
     def finish(self, output: str, failure: str | None) -> None: ...
+    def hand_back(self) -> None: ...
 
 @final
 class Ring:
@@ -205,7 +207,7 @@ class Share:
     ) -> Self: ...
     def serve(self, path: Path, is_versioned: bool) -> Call[Peer]: ...
     def fetch(
-        self, folder: Path, replaces: bool, wait: Duration, delay: Duration
+        self, folder: Path, placing: Placing, wait: Duration, delay: Duration
     ) -> Call[Peer]: ...
     def delete(self) -> Call[object]: ...
 

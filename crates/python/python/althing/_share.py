@@ -5,7 +5,7 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Self, TypeAlias
+from typing import NamedTuple, Self, TypeAlias
 
 from . import _althing
 from ._base import Session, log
@@ -17,6 +17,14 @@ OnProgress: TypeAlias = Callable[[Progress], object] | None
 Location: TypeAlias = str | os.PathLike[str]
 
 PROGRESS_INTERVAL = 0.2
+
+
+class Placing(NamedTuple):
+    """The name of a copy, and what it may replace."""
+
+    local_name: str | None
+    replace: bool
+    allow_empty: bool
 
 
 class ShareBase:
@@ -35,14 +43,14 @@ class ShareBase:
         return self._native.serve(_absolute(path), versioned)
 
     def _start_fetches(
-        self, folder: Location, replace: bool, wait: Duration
+        self, folder: Location, placing: Placing, wait: Duration
     ) -> Iterator[_althing.Call[_althing.Peer]]:
         """Starts a fetch, and another one whenever somebody else was filling the copy."""
         folder = _absolute(folder)
         for attempt in itertools.count():
             if attempt == 5:
                 log.warning("another fetch of `%s` into %s is running; waiting", self.name, folder)
-            yield self._native.fetch(folder, replace, wait, min(attempt / 10, 2))
+            yield self._native.fetch(folder, placing, wait, min(attempt / 10, 2))
 
     def __repr__(self) -> str:
         return f"<Share {self.name!r}>"
@@ -105,7 +113,9 @@ class Share(ShareBase):
         self,
         folder: Location,
         *,
+        local_name: str | None = None,
         replace: bool = False,
+        allow_empty: bool = False,
         wait: Duration = 60,
         progress: OnProgress = None,
     ) -> "Peer":
@@ -115,12 +125,14 @@ class Share(ShareBase):
         runs for the same folder is waited for.
 
         Args:
-            folder: The copy is in it, under the source's name for the file or folder.
-            replace: Other content under that name is replaced, and is no error.
+            folder: The copy is in it.
+            local_name: The name of the copy, as `--as`. The default is the source's name for it.
+            replace: An earlier copy of this share is replaced, or whatever has `local_name`.
+            allow_empty: A version without data replaces a copy too.
             wait: The time without a new piece after which the fetch raises `Unreachable`.
             progress: A plain function. It is called five times a second, and at the end.
         """
-        fetches = self._start_fetches(folder, replace, wait)
+        fetches = self._start_fetches(folder, Placing(local_name, replace, allow_empty), wait)
         while True:
             with suppress(Busy):
                 return self._complete(next(fetches), progress)

@@ -4,7 +4,7 @@ from contextlib import suppress
 from typing import Self
 
 from .. import _althing
-from .._share import PROGRESS_INTERVAL, Location, OnProgress, PeerBase, ShareBase
+from .._share import PROGRESS_INTERVAL, Location, OnProgress, PeerBase, Placing, ShareBase
 from ..errors import Busy
 from ..records import Duration
 from . import _loop
@@ -23,12 +23,14 @@ class Share(ShareBase):
         self,
         folder: Location,
         *,
+        local_name: str | None = None,
         replace: bool = False,
+        allow_empty: bool = False,
         wait: Duration = 60,
         progress: OnProgress = None,
     ) -> "Peer":
         """Returns when the content is in `folder`. It appears there whole, or not at all."""
-        fetches = self._start_fetches(folder, replace, wait)
+        fetches = self._start_fetches(folder, Placing(local_name, replace, allow_empty), wait)
         while True:
             with suppress(Busy):
                 return await self._complete(next(fetches), progress)

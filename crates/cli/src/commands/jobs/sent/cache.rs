@@ -5,21 +5,30 @@
 //!     DIGESTS.BYTES.NUMBER/    locked by the one process that uses it; its time is the last use
 //!         files/               what was sent
 //! ```
+//!
+//! On a network disk, machines do not see these locks of each other, so each has its own folder
+//! `althing/sent/machine-SCOPE`.
 
 use std::fs::{self, DirBuilder, File, Metadata};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
+
+use althing::share::disk::{Heartbeat, discard, lock_scope};
 
 use crate::commands::jobs::stored::Sent;
 use crate::failure::{Failure, Kind};
 use crate::output::format_size;
 
+/// The folder of another machine is removed after this time without use.
+const UNUSED_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+
 /// The folder for one copy. No other process uses or removes it until this is dropped.
 pub(super) struct Place {
     pub(super) folder: PathBuf,
     _lock: File,
+    _heartbeat: Option<Heartbeat>,
 }
 
 /// A place that exists.
@@ -43,7 +52,7 @@ impl Place {
         }
         let digits = sent.iter().flat_map(|it| it.digest.chars().take(20));
         let key = format!("{}.{bytes}.", String::from_iter(digits.filter(char::is_ascii_hexdigit)));
-        take(&root(), &key, bytes, limit).map_err(|error| unusable(&root(), error))
+        take(&key, bytes, limit).map_err(|error| unusable(&root(), error))
     }
 
     /// Removes all but `paths`, and makes them read-only. Results do not travel back, so a task
@@ -73,11 +82,28 @@ pub(super) fn root() -> PathBuf {
         .join("althing/sent")
 }
 
-fn take(root: &Path, key: &str, bytes: u64, limit: u64) -> io::Result<Option<Place>> {
-    DirBuilder::new().recursive(true).mode(0o700).create(root)?;
-    let choosing = File::open(root)?;
+/// Creates this machine's folder.
+fn own_root() -> io::Result<(PathBuf, Option<Heartbeat>)> {
+    let create = |folder: &Path| DirBuilder::new().recursive(true).mode(0o700).create(folder);
+    let root = root();
+    create(&root)?;
+    let scope = lock_scope(&root)?;
+    if scope.is_empty() {
+        return Ok((root, None));
+    }
+    let own = root.join(format!("machine{scope}"));
+    create(&own)?;
+    let heartbeat = Heartbeat::start(&own)?;
+    heartbeat.abandoned(&root, "machine-", UNUSED_MAX).iter().for_each(|folder| discard(folder));
+    Ok((own, Some(heartbeat)))
+}
+
+fn take(key: &str, bytes: u64, limit: u64) -> io::Result<Option<Place>> {
+    let (root, heartbeat) = own_root()?;
+    let choosing = File::open(&root)?;
     choosing.lock()?;
-    let mut kept = Vec::from_iter(fs::read_dir(root)?.filter_map(|it| Kept::open(it.ok()?.path())));
+    let mut kept =
+        Vec::from_iter(fs::read_dir(&root)?.filter_map(|it| Kept::open(it.ok()?.path())));
     kept.sort_by_key(|it| it.used);
     let has_key =
         |it: &Kept| it.path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(key));
@@ -115,7 +141,7 @@ fn take(root: &Path, key: &str, bytes: u64, limit: u64) -> io::Result<Option<Pla
     let (lock, folder) = (own.lock.ok_or(io::ErrorKind::WouldBlock)?, own.path.join("files"));
     fs::create_dir_all(&folder).and_then(|()| unseal(&folder))?;
     lock.set_modified(SystemTime::now())?;
-    Ok(Some(Place { folder, _lock: lock }))
+    Ok(Some(Place { folder, _lock: lock, _heartbeat: heartbeat }))
 }
 
 impl Kept {

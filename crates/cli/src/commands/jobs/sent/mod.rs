@@ -104,10 +104,16 @@ async fn get_one(
     sent: &Sent,
     folder: &Path,
 ) -> Result<(Peer, PathBuf), Failure> {
-    // As a source, a kept copy needs no other peer.
-    let name = Path::new(OsStr::from_bytes(&sent.name.0)).file_name();
-    if let Some(path) = name.map(|it| folder.join(it)).filter(|it| it.exists()) {
-        let serve = |at: &PeerAddress| at.share(althing, &prefix(job)).versioned().serve(&path);
+    let local_name = Path::new(OsStr::from_bytes(&sent.name.0)).file_name().unwrap_or_default();
+    let path = folder.join(local_name);
+    if path.is_symlink() {
+        // A task has left it, and a fetch would follow it.
+        let _ = std::fs::remove_file(&path);
+    } else if path.exists() {
+        // As a source, a kept copy needs no other peer.
+        let serve = |at: &PeerAddress| {
+            at.share(althing, &prefix(job)).versioned().without_modes().serve(&path)
+        };
         match complete(address, serve).await {
             Ok((peer, found)) if found.digest == sent.digest => return Ok((peer, path)),
             Ok((peer, found)) => {
@@ -118,7 +124,14 @@ async fn get_one(
         }
     }
     let name = share_name(job, &sent.digest);
-    match complete(address, |at| at.share(althing, &name).replace(true).fetch(folder)).await {
+    let fetch = |at: &PeerAddress| {
+        at.share(althing, &name)
+            .local_name(local_name)
+            .replace(true)
+            .allow_empty(true)
+            .fetch(folder)
+    };
+    match complete(address, fetch).await {
         Ok((peer, copy)) => Ok((peer, copy.path)),
         Err(error) if error.kind() == ErrorKind::Unreachable => Err(Failure::from(error)
             .hint("repeat `althing run`, with a --listen address that this machine reaches")),

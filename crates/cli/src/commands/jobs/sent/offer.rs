@@ -41,7 +41,12 @@ impl Offer {
         }
         let mut peers = Vec::new();
         for path in paths {
-            let peer = arguments.address.share(althing, &prefix(job)).versioned().serve(path);
+            let peer = arguments
+                .address
+                .share(althing, &prefix(job))
+                .versioned()
+                .without_modes()
+                .serve(path);
             let found = with_progress(&peer, job, format, peer.complete()).await?;
             let name = path.file_name().or_else(|| found.path.file_name()).unwrap_or_default();
             if description.sent.iter().any(|it| it.name.0 == name.as_bytes()) {

@@ -1,0 +1,80 @@
+//! The hidden file beside a copy that records what a fetch has written. Its calls block.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use althing_core::codec::{DecodeError, Reader, Writer};
+use althing_swarm::{Digest, Layout, Manifest};
+
+use super::disk::is_planted;
+use super::files::hidden_name;
+
+const FORMAT: u8 = 1;
+
+pub(super) struct Receipt {
+    /// The name of the share, without a version.
+    pub(super) share: String,
+    /// When the version was published, as in its record.
+    pub(super) time: u64,
+    /// Set if a fetch has found this version in place, and written nothing. It can be the original.
+    pub(super) found: Option<Digest>,
+    /// The source's mode of each path within the copy.
+    pub(super) modes: BTreeMap<PathBuf, u32>,
+}
+
+impl Receipt {
+    /// A damaged receipt counts as none, which permits less.
+    pub(super) fn read(target: &Path) -> Option<Self> {
+        let path = path_for(target);
+        let found = path.symlink_metadata().ok()?;
+        if !found.is_file() || found.len() > 4 * Manifest::BYTES_MAX as u64 || is_planted(&path) {
+            return None;
+        }
+        let bytes = fs::read(path).ok()?;
+        Self::decode(&mut Reader::new(bytes.strip_prefix(&[FORMAT])?)).ok()
+    }
+
+    pub(super) fn write(&self, target: &Path) -> io::Result<()> {
+        let mut bytes = vec![FORMAT];
+        self.encode(&mut Writer(&mut bytes));
+        let path = path_for(target);
+        let partial = path.with_extension(format!("new-{:08x}", rand::random::<u32>()));
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&partial)?;
+        let written = file.write_all(&bytes).and_then(|()| file.sync_all());
+        drop(file);
+        written
+            .and_then(|()| fs::rename(&partial, path))
+            .inspect_err(|_| _ = fs::remove_file(&partial))
+    }
+
+    fn encode(&self, writer: &mut Writer<'_>) {
+        writer.bytes(self.share.as_bytes());
+        writer.u64(self.time);
+        writer.bytes(self.found.as_slice().as_flattened());
+        for (path, mode) in &self.modes {
+            writer.bytes(path.as_os_str().as_bytes());
+            writer.u32(*mode);
+        }
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let share = reader.string(Layout::PATH_BYTES_MAX)?;
+        let time = reader.u64()?;
+        let found = reader.bytes(size_of::<Digest>())?.try_into().ok();
+        let mut modes = BTreeMap::new();
+        while reader.remaining() > 0 {
+            let path = OsStr::from_bytes(reader.bytes(Layout::PATH_BYTES_MAX)?);
+            modes.insert(path.into(), reader.u32()?);
+        }
+        Ok(Self { share, time, found, modes })
+    }
+}
+
+fn path_for(target: &Path) -> PathBuf {
+    target.with_file_name(format!("{}.receipt", hidden_name(target)))
+}
