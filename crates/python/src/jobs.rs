@@ -23,6 +23,8 @@ type Json = Box<RawValue>;
 const INPUTS_MAX: usize = 1000;
 /// The digits of a task's index, which is the ID of its message.
 const INDEX_BYTES_MAX: usize = 20;
+/// Why a worker leaves a job to others, and waits for its successor.
+const HANDED_BACK: &str = "the worker has another version of the function";
 /// How often a worker looks for the successor of a job that has stopped.
 const SUCCESSOR_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -130,16 +132,20 @@ async fn work(
             }
         }
     };
+    let mut left = None;
     while !tasks.is_closed() {
         let status = tokio::select! {
             status = job.status() => status?,
             () = tasks.closed() => None,
         };
-        match status.filter(|status| !status.phase.has_stopped()) {
+        match status.filter(|status| !status.phase.has_stopped() && left != Some(status.id)) {
             Some(status) if status.description != description() => return Err(foreign(&status)),
             Some(status) => {
                 let worker = job.worker().slots(slots).only(status.id);
-                worker.run_until(tasks.closed(), handler.clone()).await?;
+                match worker.run_until(tasks.closed(), handler.clone()).await {
+                    Err(error) if error.message() == HANDED_BACK => left = Some(status.id),
+                    ended => ended?,
+                }
             }
             None => drop(tokio::time::timeout(SUCCESSOR_INTERVAL, tasks.closed()).await),
         }
@@ -188,6 +194,17 @@ impl Task {
             (output, None) => Ok(output),
             (output, Some(reason)) => Err(Failed::with_output(reason, output)),
         };
+        self.settle(outcome)
+    }
+
+    /// Leaves this task and the rest of its job to other workers.
+    fn hand_back(&self) -> PyResult<()> {
+        self.settle(Err(Failed::hand_back(HANDED_BACK)))
+    }
+}
+
+impl Task {
+    fn settle(&self, outcome: Outcome) -> PyResult<()> {
         if let Some(result) = lock(self.result.get().map_err(raise)?).take() {
             let _ = result.send(outcome);
         }

@@ -1,14 +1,18 @@
 """The functions that a job's calls name, and the format of those calls."""
 
-import json
 from collections.abc import Callable
 from typing import Any
 
+from . import _codec
 from ._callables import finished, require_plain
 from ._origin import Origin, identify
 from .errors import InvalidInput
 
 Function = Callable[..., Any]
+
+
+class LeftToOthers(Exception):
+    """This worker must not run the call, and another one can."""
 
 
 class Functions:
@@ -29,24 +33,31 @@ class Functions:
             raise InvalidInput(f"two functions have the name `{name}` (rename one)")
         return name
 
-    def encode(self, function: Function, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-        """Returns a call as the input of a task."""
+    def encode(
+        self, function: Function, args: tuple[Any, ...], kwargs: dict[str, Any], has_slots: bool
+    ) -> str:
+        """Returns a call as the input of a task. With `has_slots`, this process runs calls too."""
         name = self.add(function)
         origin = {key: it for key, it in self._by_name[name][1]._asdict().items() if it}
         call = {"function": name, "origin": origin, "args": args, "kwargs": kwargs}
-        return json.dumps(call, allow_nan=False)
+        return _codec.encode({**call, "has_slots": has_slots})
 
     def run(self, encoded: str) -> Any:
         """Runs a call, and returns its result."""
-        call = json.loads(encoded)
+        call = _codec.decode(encoded)
         name = call["function"]
         if name not in self._by_name:
             raise InvalidInput(f"the worker lacks the function `{name}` (pass it to `work`)")
         function, own = self._by_name[name]
         # The calls of earlier releases have no origin.
         if "origin" in call:
-            wanted = Origin(*(call["origin"].get(key, "") for key in Origin._fields))
+            wanted = Origin.of(call["origin"])
             if not own.matches(wanted):
                 hint = "import it from one module in both programs"
                 raise InvalidInput(f"the worker has `{name}` of {own}, not of {wanted} ({hint})")
+            if not own.has_version_of(wanted):
+                hint = "restart the worker and the submitter with the same code"
+                reason = f"the worker has another version of `{name}` of {own} ({hint})"
+                # Without the submitter's slots, a call that is handed back could wait forever.
+                raise LeftToOthers(reason) if call.get("has_slots") else InvalidInput(reason)
         return finished(function(*call["args"], **call["kwargs"]))

@@ -3,7 +3,6 @@
 import asyncio
 import atexit
 import concurrent.futures
-import json
 import os
 import sys
 import threading
@@ -13,7 +12,7 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Any, ParamSpec, Self, TypeVar
 
-from . import _althing
+from . import _althing, _codec
 from ._base import Claim, Session, iterate, log
 from ._functions import Function, Functions
 from ._locks import Lock
@@ -53,8 +52,9 @@ class Jobs(Executor):
         Raises:
             Busy: Another executor submits under this name.
             InvalidInput: The arguments exceed the engine's size of a message.
+            TypeError: They are not JSON, or have a key that is not text.
         """
-        call = self._functions.encode(fn, args, kwargs)
+        call = self._functions.encode(fn, args, kwargs, has_slots=self._slots > 0)
         with self._submitting:
             if self._is_shut_down:
                 raise RuntimeError("cannot submit after shutdown")
@@ -207,7 +207,7 @@ class _Run:
             for index, output, reason in iterate(self._results, self._session):
                 if future := self._futures.pop(index, None):
                     if reason is None:
-                        future.set_result(json.loads(output or "null"))
+                        future.set_result(_codec.decode(output or "null"))
                     else:
                         future.set_exception(failure(reason, output))
         except Error as error:

@@ -9,6 +9,7 @@ from types import BuiltinFunctionType, MethodDescriptorType, ModuleType, Wrapper
 from typing import Any, NamedTuple
 
 from ._source import digest_of
+from ._version import version_of
 from .errors import InvalidInput
 
 # The second name is that of the script in a child that `multiprocessing` has spawned.
@@ -35,11 +36,12 @@ def identify(function: Callable[..., object]) -> tuple[str, "Origin"]:
     if not _is_at(function, variables, path):
         module, variables, name = _find_variable(function, module, variables)
         path, owner = name, ""
+    version = version_of(function, variables, path.partition(".")[0])
     if module not in _SCRIPTS:
-        return name, Origin(module, owner, "", "")
+        return name, Origin(module, owner, "", "", version)
     script = variables.get("__file__", "")
     digest = digest_of(function, script, path.partition(".")[0])
-    return name, Origin("__main__", owner, script and os.path.abspath(script), digest)
+    return name, Origin("__main__", owner, script and os.path.abspath(script), digest, version)
 
 
 class Origin(NamedTuple):
@@ -52,9 +54,24 @@ class Origin(NamedTuple):
     """The path of `__main__`, which another process can import under its own name."""
     digest: str
     """The hash of the function and its helpers in `__main__`, which another script can copy."""
+    version: dict[str, str]
+    """The hash of what the function uses of each module."""
+
+    @classmethod
+    def of(cls, fields: dict[str, Any]) -> "Origin":
+        """Returns the origin in a call, which leaves out the empty fields."""
+        empty = cls("", "", "", "", {})
+        return empty._replace(**{key: fields[key] for key in cls._fields if key in fields})
+
+    def has_version_of(self, other: "Origin") -> bool:
+        """Returns whether the code is the same, as far as both processes can tell."""
+        if not other.version:
+            # The call is of an earlier release.
+            return not (self.digest and other.digest) or self.digest == other.digest
+        return all(other.version.get(part, own) == own for part, own in self.version.items())
 
     def matches(self, other: "Origin") -> bool:
-        """Returns whether both describe the same function."""
+        """Returns whether both describe the same function, in any version."""
         if self.owner != other.owner:
             return False
         if self.module != other.module:

@@ -26,7 +26,7 @@ def digest_of(function: Callable[..., object], script: str, name: str) -> str:
         if texts := definitions.pop(name := wanted.pop(), None):
             used[name] = texts
             for text in texts:
-                wanted += _globals_read(symtable.symtable(text, script, "exec"))
+                wanted += globals_read(symtable.symtable(text, script, "exec"))
     return hashlib.sha256(ascii(sorted(used.items())).encode()).hexdigest()[:16] if used else ""
 
 
@@ -55,8 +55,9 @@ def _definitions(parent: ast.AST, source: str) -> Iterator[tuple[str, str]]:
             yield from _definitions(node, source)
 
 
-def _globals_read(scope: symtable.SymbolTable) -> Iterator[str]:
+def globals_read(scope: symtable.SymbolTable) -> Iterator[str]:
+    """Yields the global names that a scope or one within it reads."""
     symbols = scope.get_symbols()
     yield from (it.get_name() for it in symbols if it.is_global() and it.is_referenced())
     for child in scope.get_children():
-        yield from _globals_read(child)
+        yield from globals_read(child)

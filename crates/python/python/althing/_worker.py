@@ -1,15 +1,14 @@
 """The threads that run a job's calls."""
 
-import json
 import os
 import threading
 import traceback
 import weakref
 from collections.abc import Callable
 
-from . import _althing
-from ._base import describe
-from ._functions import Functions
+from . import _althing, _codec
+from ._base import describe, log
+from ._functions import Functions, LeftToOthers
 from .errors import Error, TaskFailed
 
 
@@ -17,7 +16,7 @@ def failure(reason: str, output: str | None) -> TaskFailed:
     """Returns the exception for a failed task, with the worker's traceback as a note."""
     error = TaskFailed(reason)
     if output is not None:
-        error.add_note(str(json.loads(output)))
+        error.add_note(str(_codec.decode(output)))
     return error
 
 
@@ -56,9 +55,12 @@ class Worker:
     def _run_task(self, task: _althing.Task) -> None:
         """Runs the call of a task. A failure has its traceback as the output."""
         try:
-            task.finish(json.dumps(self._functions.run(task.input), allow_nan=False), None)
+            task.finish(_codec.encode(self._functions.run(task.input)), None)
+        except LeftToOthers as reason:
+            log.warning("%s; it leaves this job to others", reason)
+            task.hand_back()
         except BaseException as error:
-            task.finish(json.dumps(traceback.format_exc()), describe(error))
+            task.finish(_codec.encode(traceback.format_exc()), describe(error))
 
 
 _workers: weakref.WeakSet[Worker] = weakref.WeakSet()

@@ -4,7 +4,6 @@ A task is a message of a queue, with the function's name and its arguments as JS
 """
 
 import inspect
-import json
 import os
 import sys
 from collections.abc import Callable
@@ -16,7 +15,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Generic, ParamSpec, TypeVar, overload
 
-from . import _althing
+from . import _althing, _codec
 from ._base import Consuming, DeliveryBase, Session
 from ._callables import refuse_generator
 from ._database import execute, execute_async
@@ -177,9 +176,7 @@ class Sender(Generic[P]):
     def _encode(self, args: tuple[object, ...], kwargs: dict[str, object]) -> Message:
         self._task._signature.bind(*args, **kwargs)
         call = {"task": self._task.name, "args": args, "kwargs": kwargs}
-        body = json.dumps(call, allow_nan=False, separators=(",", ":"))
-        _require_text_keys([args, kwargs])
-        return replace(self._template, body=body.encode())
+        return replace(self._template, body=_codec.encode(call).encode())
 
 
 class Task(Sender[P], Generic[P, T]):
@@ -259,12 +256,3 @@ def _script_name(script: ModuleType) -> str:
 def _place(function: Callable[..., object]) -> object:
     code = getattr(inspect.unwrap(function), "__code__", None)
     return (os.path.abspath(code.co_filename), code.co_firstlineno) if code else function
-
-
-def _require_text_keys(value: object) -> None:
-    if isinstance(value, dict):
-        if others := [key for key in value if not isinstance(key, str)]:
-            raise TypeError(f"JSON would turn the key {others[0]!r} into text (use text keys)")
-        value = list(value.values())
-    for item in value if isinstance(value, list | tuple) else ():
-        _require_text_keys(item)

@@ -3,7 +3,6 @@
 import asyncio
 import faulthandler
 import inspect
-import json
 import os
 import select
 import signal
@@ -23,6 +22,7 @@ from .. import _althing
 from .._alarm import REASON, alarm
 from .._base import describe, log, printable
 from .._callables import finished
+from .._codec import decode
 from .._queue import Delivery, Queue
 from ..errors import Aborted, Error, TimeLimitExceeded
 from ..tasks import Task, Tasks, _current
@@ -109,7 +109,7 @@ class Runner:
     def _start(self, delivery: Delivery) -> bool:
         """Runs a task, or returns true if it goes on in the event loop."""
         try:
-            call = json.loads(delivery.body)
+            call = decode(delivery.body)
             task, args, kwargs = (
                 self._tasks._by_name.get(call["task"]),
                 call["args"],

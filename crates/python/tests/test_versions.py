@@ -1,0 +1,91 @@
+"""A job gives the results of its submitter's code and data, or an error."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import althing
+from support import TIMEOUT, line, running
+
+FILES = {
+    "main.py": """
+import althing, logging, pathlib, sys, time, shop
+def total(item): return shop.price(item) + 1000
+def slow(item):
+    while not pathlib.Path("log").read_text(): time.sleep(0.01)
+    return total(item)
+role, name, slots = sys.argv[1:]
+pool = althing.connect("sqlite:jobs.db").jobs("prices", slots=int(slots))
+if role != "submit":
+    logging.basicConfig(filename="log")
+    print("loaded", flush=True)
+    while role == "late" and not pathlib.Path("edited").exists(): time.sleep(0.01)
+    pool.work(eval(name))
+with pool:
+    print(set(pool.map(eval(name), range(20))))
+""",
+    "shop.py": """
+from rates import TAX, FEES
+def price(item, extra=4000): return 2000 + TAX + extra + sum(FEES)
+def unrelated(): return 9000
+""",
+    "rates.py": "TAX = 3000\nFEES = []\nFEES.append(5000)\n",
+}
+MAIN = [sys.executable, "-B", "main.py"]
+
+
+def write(folder: Path, raised: int = -1) -> None:
+    for name, text in FILES.items():
+        (folder / name).write_text(text.replace(str(raised), str(raised + 1)))
+
+
+def submit(folder: Path, function: str, slots: int = 0) -> str:
+    command = [*MAIN, "submit", function, str(slots)]
+    ran = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=TIMEOUT)
+    return ran.stdout or ran.stderr
+
+
+@pytest.mark.parametrize(("function", "result"), [("total", 15000), ("shop.price", 14000)])
+def test_a_worker_runs_no_other_version(function: str, result: int, tmp_path: Path) -> None:
+    write(tmp_path)
+    with running([*MAIN, "work", function, "1"], cwd=tmp_path):
+        assert submit(tmp_path, function) == f"{{{result}}}\n"
+        for raised in (1000 if function == "total" else 2000, 3000, 5000):
+            write(tmp_path, raised)
+            assert "another version" in submit(tmp_path, function)
+        write(tmp_path, 9000)
+        assert submit(tmp_path, function) == f"{{{result}}}\n"
+
+
+@pytest.mark.parametrize("raised", [1000, 3000, 4000])
+def test_the_loaded_code_counts_and_not_its_file(raised: int, tmp_path: Path) -> None:
+    write(tmp_path)
+    with running([*MAIN, "late", "total", "1"], cwd=tmp_path, stdout=subprocess.PIPE) as worker:
+        line(worker)
+        write(tmp_path, raised)
+        (tmp_path / "edited").touch()
+        assert "another version" in submit(tmp_path, "total")
+
+
+def test_a_stale_worker_leaves_the_job_to_the_submitter(tmp_path: Path) -> None:
+    write(tmp_path)
+    log = tmp_path / "log"
+    log.write_text("The calls wait until this file has a line.")
+    with running([*MAIN, "work", "slow", "1"], cwd=tmp_path):
+        assert submit(tmp_path, "slow") == "{15000}\n"
+        log.write_text("")
+        write(tmp_path, 2000)
+        assert submit(tmp_path, "slow", slots=1) == "{15001}\n"
+        assert "another version" in log.read_text()
+        write(tmp_path)
+        assert submit(tmp_path, "slow") == "{15000}\n"
+
+
+def test_no_key_turns_into_text(althing_client: althing.Client) -> None:
+    with althing_client.jobs("keys") as pool:
+        with pytest.raises(TypeError, match="the key 7"):
+            pool.submit(len, [{"table": {7: 30}}])
+        with pytest.raises(althing.TaskFailed, match="the key 2024"):
+            pool.submit(dict, [(2024, 5)]).result(TIMEOUT)
