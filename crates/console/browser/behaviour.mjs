@@ -310,6 +310,20 @@ test("every page keeps markup as text, hides secrets, and has valid commands", a
   assert.deepEqual([...withMarkup].sort(), routes.split(" "));
 });
 
+test("the sign-in form puts the token into no address", async () => {
+  const token = new URL(site.url).searchParams.get("token");
+  const visitor = await site.browser.newPage();
+  const logged = [];
+  visitor.on("request", (request) => logged.push(request.url(), request.headers().referer));
+  await visitor.goto(site.link("queues", { q: "odd" }));
+  await visitor.fill("#token", token);
+  await visitor.press("#token", "Enter");
+  await visitor.waitForSelector("#notices", { state: "attached" });
+  assert.equal(visitor.url(), site.link("queues", { q: "odd" }));
+  assert.ok(!logged.join().includes(token));
+  await visitor.close();
+});
+
 if (Object.keys(NODES).length > 0) {
   test("a killed leader shows, and so does a cluster without one", async (context) => {
     await go("cluster");
