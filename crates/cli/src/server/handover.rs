@@ -1,5 +1,5 @@
 //! Records how far etcd's `member` folder had come when Althing's data was put beside it, and
-//! refuses to serve that data if etcd has gone on since.
+//! refuses to serve that data if etcd has gone on since, or `member` was replaced.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -13,6 +13,8 @@ use crate::failure::{Failure, Kind};
 use crate::output::{printable, warn};
 
 const FILE: &str = "etcd-position.json";
+/// The file that every import and restore of every version writes.
+const ORIGIN_FILE: &str = "origin";
 
 /// What to do with a folder in which both programs have data.
 const CHOICE_HINT: &str = "stop all members. To continue with etcd's data, move every file beside \
@@ -135,7 +137,19 @@ pub(crate) fn holds_etcd_data(data: &Path) -> bool {
 /// Fails if etcd has changed its data in a folder that also holds Althing's.
 pub(super) fn reject_outdated_import(data: &Path) -> Result<(), Failure> {
     let folder = data.display();
-    let Some(position) = recorded_position(data).map_err(|it| unreadable(data, &it.into()))? else {
+    let failed = |error: io::Error| unreadable(data, &error.into());
+    let recorded = recorded_position(data).map_err(failed)?;
+    if has_unknown_member(data, recorded).map_err(failed)? {
+        let message = format!("{folder} has a `member` folder of etcd that was not imported");
+        return Err(Failure::new(Kind::Removed, message)
+            .cause("this node would serve its own data, and ignore a restored backup")
+            .hint(
+                "stop all members. To continue with the backup, move every file beside `member` \
+                 out of the folder on each, and run `althing import` with the backup. To continue \
+                 with Althing's data, move `member` out of the folder",
+            ));
+    }
+    let Some(position) = recorded else {
         warn(&format!(
             "cannot tell whether etcd has run on {folder} after the import; if it has, this node \
              lacks etcd's later writes, and otherwise you can move `member` out of the folder"
@@ -151,6 +165,31 @@ pub(super) fn reject_outdated_import(data: &Path) -> Result<(), Failure> {
         .hint(CHOICE_HINT));
     }
     Ok(())
+}
+
+/// Whether Althing's data does not come from an import, or `etcdutl` has restored `member` since.
+fn has_unknown_member(data: &Path, recorded: Option<Position>) -> io::Result<bool> {
+    let imported_at = match data.join(ORIGIN_FILE).metadata() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(recorded.is_none()),
+        origin => origin?.modified()?,
+    };
+    let Some((index, file)) = snapshot_of_restore(data) else { return Ok(false) };
+    Ok(match recorded {
+        Some(position) if position == Position::default() => true,
+        // The comparison of the logs decides.
+        Some(position) if position.index > index => false,
+        // Each restore writes the same log, whatever the backup holds.
+        _ => file.metadata()?.modified()? > imported_at,
+    })
+}
+
+/// Returns the index and path of the Raft snapshot that a restore writes. Only that has term 1.
+fn snapshot_of_restore(data: &Path) -> Option<(u64, PathBuf)> {
+    data.join("member/snap").read_dir().ok()?.flatten().find_map(|file| {
+        let name = file.file_name();
+        let index = name.to_str()?.strip_prefix("0000000000000001-")?.strip_suffix(".snap")?;
+        Some((u64::from_str_radix(index, 16).ok()?, file.path()))
+    })
 }
 
 /// Returns `None` for an import by a version that kept no record.

@@ -419,6 +419,35 @@ fn a_second_switch_serves_etcds_later_writes_or_stops() {
 }
 
 #[test]
+fn a_node_does_not_start_beside_a_restored_member_folder() {
+    for tools in Tools::of_each_version("a_node_does_not_start_beside_a_restored") {
+        let mut native = Cluster::start(1, &[]);
+        let file = native.servers[0].data.with_extension("db").display().to_string();
+        tools.script(&native.endpoints(), &["put key 1", &format!("snapshot save {file}")]);
+        let restore_member = |data: &Path| {
+            let restored = data.with_extension("restored");
+            let _ = fs::remove_dir_all(data.join("member"));
+            let mut restore = etcd_tool(&tools.etcdutl);
+            succeeds(restore.args(["snapshot", "restore", &file, "--data-dir"]).arg(&restored));
+            fs::create_dir_all(data).expect("the test owns it");
+            fs::rename(restored.join("member"), data.join("member")).expect("the test owns it");
+            fs::remove_dir_all(restored).expect("the test owns it");
+        };
+        let mut in_place = Cluster::plan(1, &[]);
+        restore_member(&in_place.servers[0].data);
+        succeeds(&mut import(&file, &in_place, 0));
+        in_place.start_all();
+        for cluster in [&mut native, &mut import_and_start(&file, 1), &mut in_place] {
+            cluster.servers[0].kill();
+            let server = &cluster.servers[0];
+            restore_member(&server.data);
+            let command = althing_as_etcd(server, &cluster.servers);
+            refuses_to_start(server, command, 11, "was not imported");
+        }
+    }
+}
+
+#[test]
 fn members_that_are_imported_one_by_one_do_not_become_separate_clusters() {
     let Some(tools) = Tools::of_3_5("members_that_are_imported_one_by_one") else { return };
     let cluster = Cluster::plan(3, &[]);
