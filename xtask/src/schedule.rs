@@ -53,13 +53,14 @@ const PLANTED_BUG_CARGO_ARGS: [&str; 13] = [
 
 /// Server tests whose result may depend on the consensus protocol. They run on Raft, then again
 /// with `ALTHING_CONSENSUS=paxos`.
-const TESTS_REPEATED_ON_PAXOS: [&str; 16] = [
+const TESTS_REPEATED_ON_PAXOS: [&str; 17] = [
     "crates/cli/tests/cli/bootstrap",
     "crates/cli/tests/cli/catch_up",
     "crates/cli/tests/cli/coordination",
     "crates/cli/tests/cli/corruption",
     "crates/cli/tests/cli/elect",
     "crates/cli/tests/cli/etcdctl",
+    "crates/cli/tests/cli/identity",
     "crates/cli/tests/cli/kill",
     "crates/cli/tests/cli/lease",
     "crates/cli/tests/cli/lock",

@@ -41,7 +41,7 @@ mod time;
 
 pub use acceptance::{Acceptance, Acceptances};
 pub use ballot::{Ballot, Index, LogId};
-pub use configuration::{Change, Configuration, InvalidChange};
+pub use configuration::{Change, ClusterIdentity, Configuration, InvalidChange};
 pub use disk::{Disk, DiskError, DiskErrorKind, DiskFile};
 pub use identity::{ClusterId, NodeId};
 pub use outbox::{GatedMessage, Op, Outbox};

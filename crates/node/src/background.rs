@@ -7,6 +7,7 @@ use althing_keyspace::{Command, Member, Principal};
 use tokio::task::JoinSet;
 
 use crate::clock::Clock;
+use crate::cluster_identity::IdentityTracker;
 use crate::handle::Handle;
 use crate::initial_auth::enable_auth;
 use crate::known_commands;
@@ -25,9 +26,11 @@ pub(crate) fn spawn_tasks(
     handle: &Handle,
     stale_promise: Option<StaleLeasePromise>,
     peer_positions: Arc<PeerPositionTracker>,
+    cluster_identity: Arc<IdentityTracker>,
 ) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     tasks.spawn(peer_positions.save_periodically(handle.clone()));
+    tasks.spawn(cluster_identity.keep_saved(handle.clone()));
     tasks.spawn(async {
         if let Some(lease_promise) = stale_promise {
             lease_promise.shorten_after_expiry().await;

@@ -278,6 +278,8 @@ impl<R: Replica> Driver<R> {
                     self.shared.metrics.round_trips.observe(from, time);
                 }
             }
+            // The connection has recorded it.
+            PeerEvent::Message(PeerMessage::IdentityStored(_)) => {}
             PeerEvent::Connected { addresses, has_newer_addresses } => {
                 self.peers.merge_addresses_and_dial(from, addresses, has_newer_addresses);
             }
@@ -485,6 +487,7 @@ impl<R: Replica> Driver<R> {
         self.reads.expire_and_retry(now, self.timeout_extension());
         self.leases.expire_forwarded(now);
         self.member_requests.expire(now);
+        self.propose_identity(now);
         self.auto_promote_learner(now);
         self.resign_if_installing_snapshot(now);
         self.send_probes_if_due(now);

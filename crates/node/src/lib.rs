@@ -19,6 +19,7 @@ mod background;
 pub mod backup;
 mod client_server;
 mod clock;
+mod cluster_identity;
 mod connection_limit;
 mod consensus;
 mod corruption_check;

@@ -22,6 +22,7 @@ use crate::background::spawn_tasks;
 use crate::client::serve_monitoring_on;
 use crate::client_server::ClientServer;
 use crate::clock::Clock;
+use crate::cluster_identity::IdentityTracker;
 use crate::consensus::Consensus;
 use crate::driver::{Driver, DriverConfig, Event, Inboxes, SnapshotPolicy, StopReason};
 use crate::handle::{Handle, Request, Shared};
@@ -227,6 +228,7 @@ impl Node {
             replica_state: recovered.replica_state,
             stale_promise: recovered.stale_promise,
             peer_positions: Arc::new(recovered.peer_positions),
+            cluster_identity: Arc::new(recovered.cluster_identity),
             request_receiver,
             stopped,
         };
@@ -356,6 +358,7 @@ struct ConsensusThread {
     replica_state: RecoveredState,
     stale_promise: Option<StaleLeasePromise>,
     peer_positions: Arc<PeerPositionTracker>,
+    cluster_identity: Arc<IdentityTracker>,
     request_receiver: mpsc::Receiver<Request>,
     stopped: watch::Receiver<bool>,
 }
@@ -389,6 +392,7 @@ impl ConsensusThread {
             own_addresses: settings.own_addresses(),
             handle: handle.clone(),
             peer_positions: Arc::clone(&peer_positions),
+            cluster_identity: Arc::clone(&self.cluster_identity),
             events: report.clone(),
         };
         let peers = Peers::start(context, ListenerSet::new(listeners.peer)?, deliver);
@@ -419,7 +423,14 @@ impl ConsensusThread {
             stopped.clone(),
         )?;
         let no_leader_timeout = settings.election_timeout;
-        let tasks = spawn_tasks(settings, clock, &handle, stale_promise, peer_positions);
+        let tasks = spawn_tasks(
+            settings,
+            clock,
+            &handle,
+            stale_promise,
+            peer_positions,
+            self.cluster_identity,
+        );
         let inboxes = Inboxes { events, received, requests: request_receiver };
         let outcome = tokio::select! {
             ended = driver.run(inboxes) => ended.map(|never| match never {}),
@@ -433,9 +444,8 @@ impl ConsensusThread {
         }
         drop(serving);
         // The driver and its senders are dropped, so both threads finish their work and exit.
-        for thread in [log_thread, snapshot_thread] {
-            join_thread(thread).await?;
-        }
+        join_thread(log_thread).await?;
+        join_thread(snapshot_thread).await?;
         outcome.map_err(NodeError::from)
     }
 }

@@ -7,6 +7,7 @@ use althing_core::{Configuration, LogId, Payload};
 use althing_keyspace::Keyspace;
 use althing_storage::{Identity, OpenError, OpenedStore, Options, RealDisk, SnapshotError, Store};
 
+use crate::cluster_identity::IdentityTracker;
 use crate::node::{NodeError, random};
 use crate::peer_positions::PeerPositionTracker;
 use crate::peers::NodeIdentity;
@@ -22,6 +23,7 @@ pub(crate) struct RecoveredNode {
     pub(crate) stale_promise: Option<StaleLeasePromise>,
     /// The stored log positions of the peers.
     pub(crate) peer_positions: PeerPositionTracker,
+    pub(crate) cluster_identity: IdentityTracker,
 }
 
 /// A lease promise from an earlier run that is longer than the current one. It must stay on disk
@@ -87,8 +89,21 @@ impl RecoveredNode {
         if settings.expects_peers && is_restored_alone(settings, &disk, &replica_state)? {
             return Err(NodeError::RestoredAlone);
         }
+        // A restore leaves a snapshot without members.
+        let has_log = !replica_state.entries.is_empty() || !keyspace.members().is_empty();
+        let cluster_identity = match opened.is_new {
+            true => IdentityTracker::create(disk.clone(), has_log),
+            false => IdentityTracker::load_or_create(disk.clone(), has_log),
+        };
         let peer_positions = PeerPositionTracker::load(disk);
-        Ok(Self { opened, replica_state, keyspace, stale_promise, peer_positions })
+        Ok(Self {
+            opened,
+            replica_state,
+            keyspace,
+            stale_promise,
+            peer_positions,
+            cluster_identity,
+        })
     }
 }
 

@@ -30,6 +30,7 @@ pub mod planted;
 mod preallocated;
 #[cfg(feature = "real-disk")]
 mod real_disk;
+pub mod recognition;
 mod recovery;
 mod replay;
 mod restored_from;

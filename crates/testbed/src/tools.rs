@@ -126,7 +126,7 @@ pub fn jetcd(test: &str) -> Option<PathBuf> {
     jar.parent().map(Path::to_owned)
 }
 
-/// Finds another build of `althing` for a soak test: `e89c7d97` or `planted`. Returns `None` unless
+/// Finds another build of `althing` for a soak test: a commit or `planted`. Returns `None` unless
 /// `cargo xtask test --soak` runs, which builds them.
 pub fn other_althing(test: &str, name: &str) -> Option<PathBuf> {
     std::env::var_os("ALTHING_SOAK")?;

@@ -19,6 +19,7 @@ mod etcdctl;
 mod existing;
 mod go_client;
 mod gossip;
+mod identity;
 mod import;
 mod jobs;
 mod kill;

@@ -1,14 +1,18 @@
-//! A rolling upgrade from the latest release. It is a soak test, because it builds that release.
+//! Rolling upgrades from released versions. They are soak tests, because they build those.
 
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use althing_etcd_api::etcdserverpb as pb;
 use althing_testbed::{althing_command, other_althing};
 use futures_util::future::try_join_all;
 use pb::maintenance_client::MaintenanceClient;
 
+use crate::identity::common_identity;
 use crate::limits::{contents, puts};
-use crate::support::{Cluster, Server, althing, retry, wait_until};
+use crate::support::{Cluster, Server, althing, prints, retry, wait_until};
 
 /// The writes of one round exceed the log that a node keeps for its followers, and make the store
 /// large enough for snapshot turns.
@@ -55,6 +59,90 @@ async fn released_and_new_nodes_share_writes_snapshots_and_leadership() {
     }
     retry(async || cluster.servers[0].kv().txn(puts(200)).await).await;
     assert_eq!(assert_equal(&cluster).await, 8 * WRITES + 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_gets_its_identity_in_a_rolling_upgrade_under_load() {
+    let Some(release) = other_althing("a_cluster_gets_its_identity", "595b72c4") else { return };
+    let mut cluster = Cluster::plan(3, &["--snapshot-entries", "50"]);
+    cluster.servers.iter_mut().for_each(|server| server.start_with(althing_command(&release)));
+    let load = Arc::new(Load::default());
+    let writer =
+        tokio::spawn(Arc::clone(&load).run(cluster.servers.iter().map(Server::kv).collect()));
+    load.wait_for_progress();
+    // The first node leads, and then goes back once.
+    let steps = [
+        (0, althing()),
+        (0, althing_command(&release)),
+        (0, althing()),
+        (1, althing()),
+        (2, althing()),
+    ];
+    for (node, program) in steps {
+        assert!(!cluster.servers.iter().any(|server| server.log().contains("cluster identity")));
+        cluster.servers[node].kill();
+        load.wait_for_progress();
+        cluster.servers[node].start_with(program);
+        cluster.servers[node].wait_until_ready();
+        move_leader(&cluster, node).await;
+        load.wait_for_progress();
+    }
+    let identity = common_identity(&cluster);
+    cluster.servers.iter_mut().for_each(Server::kill);
+    cluster.start_all();
+    load.wait_for_progress();
+    load.is_stopped.store(true, Ordering::Relaxed);
+    writer.await.expect("every write succeeds in the end");
+    assert_eq!(assert_equal(&cluster).await, load.acknowledged.load(Ordering::Relaxed));
+    assert_eq!(common_identity(&cluster), identity);
+}
+
+#[tokio::test]
+async fn released_nodes_enter_a_cluster_that_has_an_identity() {
+    let Some(release) = other_althing("released_nodes_enter", "595b72c4") else { return };
+    let mut cluster = Cluster::plan(3, &[]);
+    cluster.servers[..2].iter_mut().for_each(Server::start);
+    crate::identity::identity(&cluster.servers[0]);
+    cluster.servers[2].start_with(althing_command(&release));
+    cluster.servers[2].wait_until_started().await;
+    let added = cluster.plan_joining_node("n4", &[]);
+    let peer = cluster.servers[added].peer_address();
+    prints(&cluster.endpoints(), &["member", "add", "n4", "--peer", &peer]);
+    cluster.servers[added].start_with(althing_command(&release));
+    cluster.servers[added].wait_until_ready();
+    cluster.servers[2..].iter_mut().for_each(upgrade);
+    common_identity(&cluster);
+}
+
+/// Writes one new key after the other, through all nodes in turn.
+#[derive(Default)]
+struct Load {
+    acknowledged: AtomicUsize,
+    is_stopped: AtomicBool,
+}
+
+impl Load {
+    async fn run(
+        self: Arc<Self>,
+        clients: Vec<pb::kv_client::KvClient<tonic::transport::Channel>>,
+    ) {
+        for mut client in clients.into_iter().cycle() {
+            let key = self.acknowledged.load(Ordering::Relaxed).to_string().into();
+            if client.put(pb::PutRequest { key, ..Default::default() }).await.is_err() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+                continue;
+            }
+            self.acknowledged.fetch_add(1, Ordering::Relaxed);
+            if self.is_stopped.load(Ordering::Relaxed) {
+                return;
+            }
+        }
+    }
+
+    fn wait_for_progress(&self) {
+        let before = self.acknowledged.load(Ordering::Relaxed);
+        wait_until("writes go on", || self.acknowledged.load(Ordering::Relaxed) > before + 100);
+    }
 }
 
 fn upgrade(server: &mut Server) {

@@ -47,6 +47,7 @@ fn survives_any_single_failure(protocol: &str) {
     let mut cluster = Cluster::start(2, &["--consensus", protocol]);
     assert!(works(&cluster, &["kv", "put", "before", "it"]));
     let witness = add_witness(&mut cluster, protocol);
+    crate::identity::common_identity(&cluster);
     for (round, gone) in [0, 1, witness, 0, 1].into_iter().enumerate() {
         wait_until_whole(&cluster);
         cluster.servers[gone].kill();

@@ -2,6 +2,7 @@
 
 mod change;
 mod codec;
+mod identity;
 mod quorum;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ use core::num::NonZero;
 
 use crate::{NodeId, Quorum as _, Voters};
 pub use change::{Change, InvalidChange};
+pub use identity::ClusterIdentity;
 
 /// The members of a group and their quorums.
 ///
@@ -160,7 +162,11 @@ impl Configuration {
 
     /// Returns the removed nodes, in ascending id order.
     pub fn removed(&self) -> impl Iterator<Item = NodeId> {
-        self.removed.iter().copied()
+        let markers = self.identity().map(ClusterIdentity::markers);
+        self.removed
+            .iter()
+            .copied()
+            .filter(move |node| markers.is_none_or(|ids| !ids.contains(node)))
     }
 
     /// Returns the approximate size in the log and in memory, in bytes.
@@ -189,7 +195,7 @@ impl fmt::Display for Configuration {
         for node in self.members.keys().filter(|node| self.is_learner(**node)) {
             write!(f, " +{node}")?;
         }
-        for node in &self.removed {
+        for node in self.removed() {
             write!(f, " -{node}")?;
         }
         if let Some(count) = self.voters.requested_write_quorum() {

@@ -4,15 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_consensus::{ReconfigureError, Replica, Status, TransferError, TransferOutcome};
-use althing_core::{Change, Configuration, NodeId, Quorum as _, Time};
+use althing_core::{Change, ClusterIdentity, Configuration, NodeId, Quorum as _, Time};
 use tokio::sync::oneshot;
 
 use super::Driver;
 use crate::handle::RequestError;
+use crate::known_commands::has_member_without_identities;
 use crate::members::{
     ChangeDecision, ChangeOrTransferError, MemberChange, MemberChangeMessage,
     MemberChangeRejection, MemberChangeResponse,
 };
+use crate::node::random;
 
 /// A client that waits for a leadership transfer.
 #[derive(Debug)]
@@ -161,6 +163,23 @@ impl<R: Replica> Driver<R> {
                 // Only one membership change can be in progress.
                 return;
             }
+        }
+    }
+
+    /// Gives the cluster its identity if this node leads. It waits until an upgrade is complete,
+    /// because a member that has stored the identity cannot go back to an older version.
+    pub(super) fn propose_identity(&mut self, now: Time) {
+        if self.leader != Some(self.shared.node) {
+            return;
+        }
+        let status = self.replica.status();
+        // Before its own first entry, a leader has not applied what the members have published.
+        if status.configuration.identity().is_none()
+            && self.applied.ballot == status.promise
+            && !has_member_without_identities(&self.shared)
+        {
+            // The periodic tasks try again.
+            let _ = self.replica.reconfigure(now, &ClusterIdentity::new(random()).changes());
         }
     }
 

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::*;
 use crate::Consensus;
 use crate::clock::Clock;
+use crate::cluster_identity::IdentityTracker;
 use crate::driver::{DriverConfig, Event};
 use crate::handle::{Handle, NodeInfo, Shared, TimeLimits};
 use crate::peer_positions::PeerPositionTracker;
@@ -130,6 +131,7 @@ async fn driver(
         membership: shared.subscribe_membership(),
         own_addresses: Arc::new([]),
         handle: Handle::new(shared.clone(), mpsc::channel(1).0),
+        cluster_identity: Arc::new(IdentityTracker::create(disk.clone(), false)),
         peer_positions: Arc::new(PeerPositionTracker::load(disk)),
         events,
     };

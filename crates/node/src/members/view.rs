@@ -68,6 +68,18 @@ impl MembershipView {
         !self.current.is_joint() && self.current.voters().nodes() == [node]
     }
 
+    /// Whether `node` is the only voter and does not know `peer`, which thus cannot be a member.
+    pub(crate) fn is_alone_without(&self, node: NodeId, peer: NodeId) -> bool {
+        self.is_only_voter(node) && !self.contains(peer)
+    }
+
+    /// Whether `node` is a member but no initial one. Its ID is then in no other cluster.
+    pub(crate) fn was_added(&self, node: NodeId) -> bool {
+        let metadata = self.current.members().find(|(member, _)| *member == node);
+        let info = metadata.and_then(|(_, bytes)| MemberInfo::decode(bytes).ok().flatten());
+        info.is_some_and(|info| info.name.is_empty())
+    }
+
     /// Whether the removal of `node` is committed.
     pub(crate) fn was_removed(&self, node: NodeId) -> bool {
         self.committed.was_removed(node)

@@ -4,14 +4,19 @@ use std::fmt;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{ClusterId, Index, NodeId};
+use althing_storage::recognition::Introduction;
 
 use crate::members::{MemberInfo, decode_strings, encode_strings};
 
 /// The first bytes of every connection between peers.
 const MAGIC: &[u8; 8] = b"althing\n";
-/// The version of the handshake, the framing and all non-consensus messages. Nodes of different
-/// versions reject each other.
-const VERSION: u32 = 5;
+/// The version of the handshake, the framing and all non-consensus messages.
+const VERSION: u32 = 6;
+/// The version without cluster identities. Every handshake without an [`Introduction`] has it, so
+/// that older nodes understand it. Nodes reject all other versions.
+const OLDER_VERSION: u32 = 5;
+/// The tag of the introduction that precedes the response to a hello with an introduction.
+const INTRODUCTION_TAG: u8 = 7;
 /// The tag of a protocol mismatch response. It is the same in every version and response type.
 const PROTOCOL_MISMATCH_TAG: u8 = 4;
 /// Maximum size of a protocol name in bytes.
@@ -45,6 +50,8 @@ pub(super) struct Hello {
     pub(super) last: Index,
     /// The sender's peer addresses, as `host:port`.
     pub(super) addresses: Vec<String>,
+    /// `None` from or to a node of the older version.
+    pub(super) introduction: Option<Introduction>,
 }
 
 /// The request of a joining node for its cluster and member ID.
@@ -174,7 +181,8 @@ impl Handshake {
     pub(super) fn encode(&self, buffer: &mut Vec<u8>) {
         buffer.extend_from_slice(MAGIC);
         let mut writer = Writer(buffer);
-        writer.u32(VERSION);
+        let is_introduced = matches!(self, Self::Hello(Hello { introduction: Some(_), .. }));
+        writer.u32(if is_introduced { VERSION } else { OLDER_VERSION });
         match self {
             Self::Hello(hello) => {
                 writer.u8(1);
@@ -185,6 +193,9 @@ impl Handshake {
                 writer.index(hello.committed_index);
                 writer.index(hello.last);
                 encode_strings(&hello.addresses, &mut writer);
+                if let Some(introduction) = hello.introduction {
+                    introduction.encode(&mut writer);
+                }
             }
             Self::Bootstrap(BootstrapRequest { cluster, node, protocol }) => {
                 writer.u8(3);
@@ -206,7 +217,8 @@ impl Handshake {
         if reader.take(MAGIC.len())? != MAGIC {
             return Err(DecodeError::Invalid { what: "not a peer handshake" });
         }
-        if reader.u32()? != VERSION {
+        let version = reader.u32()?;
+        if ![OLDER_VERSION, VERSION].contains(&version) {
             return Ok(Self::OtherVersion);
         }
         let handshake = match reader.u8()? {
@@ -218,6 +230,9 @@ impl Handshake {
                 committed_index: reader.index()?,
                 last: reader.index()?,
                 addresses: decode_strings(&mut reader)?,
+                introduction: (version == VERSION)
+                    .then(|| Introduction::decode(&mut reader))
+                    .transpose()?,
             }),
             2 => Self::Join(JoinRequest {
                 protocol: reader.string(PROTOCOL_SIZE_MAX)?,
@@ -236,6 +251,30 @@ impl Handshake {
 }
 
 impl HelloResponse {
+    /// Encodes the response behind the responder's introduction, if the caller understands one.
+    pub(super) fn encode_introduced(
+        &self,
+        introduction: Option<Introduction>,
+        buffer: &mut Vec<u8>,
+    ) {
+        if let Some(introduction) = introduction {
+            buffer.push(INTRODUCTION_TAG);
+            introduction.encode(&mut Writer(buffer));
+        }
+        self.encode(buffer);
+    }
+
+    pub(super) fn decode_introduced(
+        payload: &[u8],
+    ) -> Result<(Option<Introduction>, Self), DecodeError> {
+        let [INTRODUCTION_TAG, rest @ ..] = payload else {
+            return Ok((None, Self::decode(payload)?));
+        };
+        let mut reader = Reader::new(rest);
+        let introduction = Introduction::decode(&mut reader)?;
+        Ok((Some(introduction), Self::decode(reader.take(reader.remaining())?)?))
+    }
+
     pub(super) fn encode(&self, buffer: &mut Vec<u8>) {
         let mut writer = Writer(buffer);
         match self {
@@ -374,13 +413,18 @@ mod tests {
             committed_index: Index(9),
             last: Index(12),
             addresses: vec!["a:1".to_owned()],
+            introduction: Some(Introduction::of_older_version(true)),
         };
+        let older = Handshake::Hello(Hello { introduction: None, ..hello.clone() });
         let request = JoinRequest { protocol: "raft/1".to_owned(), address: "a:1".to_owned() };
         let (cluster, protocol) = (ClusterId(7), "raft/1".to_owned());
         let bootstrap = BootstrapRequest { cluster, node: node(1), protocol };
-        for handshake in
-            [Handshake::Hello(hello), Handshake::Join(request), Handshake::Bootstrap(bootstrap)]
-        {
+        for handshake in [
+            older,
+            Handshake::Hello(hello),
+            Handshake::Join(request),
+            Handshake::Bootstrap(bootstrap),
+        ] {
             let mut bytes = Vec::new();
             handshake.encode(&mut bytes);
             for cut in 0..bytes.len() {
@@ -395,7 +439,7 @@ mod tests {
         let mut handshake = Vec::new();
         let request = JoinRequest { protocol: "raft/1".to_owned(), address: "a:1".to_owned() };
         Handshake::Join(request).encode(&mut handshake);
-        handshake[MAGIC.len()] += 1;
+        handshake[MAGIC.len()] += 2;
         assert_eq!(Handshake::decode(&handshake), Ok(Handshake::OtherVersion));
         handshake.truncate(MAGIC.len() + 4);
         assert_eq!(Handshake::decode(&handshake), Ok(Handshake::OtherVersion), "whatever follows");
@@ -420,9 +464,14 @@ mod tests {
             HelloResponse::Removed,
             HelloResponse::RolledBack { held: Index(7) },
         ] {
-            let mut bytes = Vec::new();
-            response.encode(&mut bytes);
-            assert_eq!(HelloResponse::decode(&bytes), Ok(response));
+            for introduction in [None, Some(Introduction::of_older_version(true))] {
+                let mut bytes = Vec::new();
+                response.encode_introduced(introduction, &mut bytes);
+                assert_eq!(
+                    HelloResponse::decode_introduced(&bytes),
+                    Ok((introduction, response.clone()))
+                );
+            }
         }
         for response in [
             JoinResponse::Member { cluster: ClusterId(3), node: node(4) },

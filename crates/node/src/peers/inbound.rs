@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_consensus::Message;
-use althing_core::{ClusterId, NodeId};
+use althing_core::{ClusterId, ClusterIdentity, Index, NodeId};
+use althing_storage::recognition::{Introduction, Relation};
 use parking_lot::Mutex;
 use tokio::io::{AsyncWriteExt, WriteHalf, split};
 use tokio::net::TcpStream;
@@ -22,6 +23,7 @@ use super::handshake::{
 use super::message::PeerMessage;
 use super::outbound::configure_socket;
 use super::{NodeIdentity, Tls};
+use crate::cluster_identity::{IdentityTracker, mismatch};
 use crate::connection_limit::{ConnectionLimiter, Slot};
 use crate::handle::Handle;
 use crate::listener_set::{Accepted, ListenerSet};
@@ -67,6 +69,7 @@ pub(super) struct Acceptor<M> {
     pub(super) received: mpsc::Sender<InboundEvent<M>>,
     /// The log positions that the peers have reported.
     pub(super) peer_positions: Arc<PeerPositionTracker>,
+    pub(super) cluster_identity: Arc<IdentityTracker>,
     /// The members that have connected since this node started.
     pub(super) connected_once: Mutex<BTreeSet<NodeId>>,
 }
@@ -128,43 +131,28 @@ impl<M: Message> Acceptor<M> {
                 return reply(&mut writer, |payload| refusal.encode(payload)).await;
             }
         };
-        let (response, has_newer_addresses) = self.handle_hello(&hello);
-        reply(&mut writer, |payload| response.encode(payload)).await?;
         let from = hello.from;
-        match response {
-            HelloResponse::Accepted => {
-                if self.membership.borrow().contains(from) {
-                    self.connected_once.lock().insert(from);
-                }
-            }
-            // The removed peer shuts down after this response, so there is nothing to log.
-            HelloResponse::Removed => return Ok(()),
-            // Reject the peer's messages, but dial it back. If it knows a longer log of this node,
-            // its handshake response reveals that this node was rolled back.
-            HelloResponse::NotAMember => {
+        let ours = self.cluster_identity.introduce(from, &self.handle.shared);
+        let older = Introduction::of_older_version(hello.last > Index::ZERO);
+        let theirs = hello.introduction.unwrap_or(older);
+        let (response, has_newer_addresses) = self.handle_hello(&hello, ours.relation(theirs));
+        let introduction = hello.introduction.and(Some(ours));
+        reply(&mut writer, |payload| response.encode_introduced(introduction, payload)).await?;
+        if response != HelloResponse::Accepted {
+            log_rejection(&hello, &response, ours, theirs);
+            // Dial an unknown peer back. If it knows a longer log of this node, its handshake
+            // response reveals that this node was rolled back.
+            let is_unknown = self.membership.borrow().is_alone_without(self.identity.node, from);
+            if is_unknown && response == HelloResponse::NotAMember {
                 let event =
                     PeerEvent::Connected { addresses: hello.addresses, has_newer_addresses };
                 let _ = self.received.send(InboundEvent { from, event }).await;
-                return Ok(());
             }
-            HelloResponse::OtherCluster(ours) => {
-                tracing::warn!(
-                    "rejected peer {from} of cluster {}, because this is cluster {ours}; all \
-                     members need the same initial cluster and token, and the same snapshot if \
-                     they were imported or restored",
-                    hello.cluster
-                );
-                return Ok(());
-            }
-            HelloResponse::OtherNode(_)
-            | HelloResponse::OtherProtocol(_)
-            | HelloResponse::RolledBack { .. } => {
-                let Hello { cluster, protocol, .. } = hello;
-                tracing::warn!(
-                    "rejected peer {from} (cluster {cluster}, protocol {protocol}): {response:?}"
-                );
-                return Ok(());
-            }
+            return Ok(());
+        }
+        self.cluster_identity.meet(from, theirs.stored());
+        if self.membership.borrow().contains(from) {
+            self.connected_once.lock().insert(from);
         }
         slot.mark_request_received();
         let event = PeerEvent::Connected { addresses: hello.addresses, has_newer_addresses };
@@ -174,14 +162,14 @@ impl<M: Message> Acceptor<M> {
         let mut membership = self.membership.clone();
         let removed = membership.wait_for(|membership| membership.was_removed(from));
         tokio::select! {
-            ended = self.forward_messages(from, &mut reader, slot) => ended,
+            ended = self.forward_messages(from, theirs.stored(), &mut reader, slot) => ended,
             // The removed peer reconnects and learns of its removal in the handshake.
             _ = removed => Ok(()),
         }
     }
 
     /// Returns the response to a hello, and whether the hello has newer addresses of the peer.
-    fn handle_hello(&self, hello: &Hello) -> (HelloResponse, bool) {
+    fn handle_hello(&self, hello: &Hello, relation: Relation) -> (HelloResponse, bool) {
         let (response, has_newer_addresses) =
             check_hello(self.identity, &self.membership.borrow(), hello);
         let response = match self.peer_positions.position_beyond(hello.from, hello.last) {
@@ -191,12 +179,35 @@ impl<M: Message> Acceptor<M> {
             Some(held) if response == HelloResponse::Accepted => HelloResponse::RolledBack { held },
             _ => response,
         };
-        (response, has_newer_addresses)
+        let is_withheld = match response {
+            HelloResponse::Accepted => relation == Relation::Strangers,
+            HelloResponse::Removed | HelloResponse::RolledBack { .. } => {
+                !self.may_judge(hello, relation)
+            }
+            _ => false,
+        };
+        (if is_withheld { HelloResponse::NotAMember } else { response }, has_newer_addresses)
+    }
+
+    /// Whether the caller may hear that it was removed or rolled back.
+    fn may_judge(&self, hello: &Hello, relation: Relation) -> bool {
+        match relation {
+            Relation::Trusted => true,
+            // An older version believes every verdict.
+            _ if hello.introduction.is_none() => false,
+            Relation::Unproven => true,
+            // A stranger that advertises a member's address may be that member without its data.
+            _ => {
+                let known = self.membership.borrow().addresses().remove(&hello.from);
+                known.iter().flatten().any(|address| hello.addresses.contains(address))
+            }
+        }
     }
 
     async fn forward_messages(
         &self,
         from: NodeId,
+        mut stored: Option<ClusterIdentity>,
         reader: &mut FrameReader<tokio::io::ReadHalf<Stream>>,
         slot: &Slot,
     ) -> Result<(), FrameError> {
@@ -206,6 +217,13 @@ impl<M: Message> Acceptor<M> {
             traffic.received_bytes.add((HEADER_SIZE + payload.len()) as u64);
             let message = PeerMessage::decode(payload)?;
             slot.mark_active();
+            if let PeerMessage::IdentityStored(identity) = message {
+                stored = Some(identity);
+                self.cluster_identity.meet(from, stored);
+            }
+            if self.cluster_identity.contradicts(stored) {
+                return Ok(());
+            }
             if let PeerMessage::Probe(Probe::Request { held, last, .. }) = message {
                 if self.peer_positions.position_beyond(from, last).is_some() {
                     // The probe may only be delayed. Close the connection, and let the next
@@ -313,6 +331,30 @@ pub(super) async fn reply(
     Ok(writer.flush().await?)
 }
 
+fn log_rejection(
+    hello: &Hello,
+    response: &HelloResponse,
+    ours: Introduction,
+    theirs: Introduction,
+) {
+    let Hello { from, cluster, protocol, addresses, .. } = hello;
+    match response {
+        HelloResponse::OtherCluster(own) => tracing::warn!(
+            "rejected peer {from} of cluster {cluster}, because this is cluster {own}; all members \
+             need the same initial cluster and token, and the same snapshot if they were imported \
+             or restored"
+        ),
+        _ if ours.relation(theirs) == Relation::Strangers => {
+            tracing::warn!("rejected peer {from} at {addresses:?}: {}", mismatch(ours, theirs));
+        }
+        // These concern only the peer, which logs them.
+        HelloResponse::Removed | HelloResponse::NotAMember => {}
+        _ => tracing::warn!(
+            "rejected peer {from} (cluster {cluster}, protocol {protocol}): {response:?}"
+        ),
+    }
+}
+
 /// Decides whether to accept a peer. Also returns whether its addresses may be newer than the local
 /// ones.
 ///
@@ -333,7 +375,7 @@ fn check_hello(
         HelloResponse::OtherNode(identity.node)
     } else if membership.was_removed(hello.from) {
         HelloResponse::Removed
-    } else if !membership.contains(hello.from) && membership.is_only_voter(identity.node) {
+    } else if membership.is_alone_without(identity.node, hello.from) {
         HelloResponse::NotAMember
     } else {
         HelloResponse::Accepted
@@ -357,6 +399,7 @@ mod tests {
             committed_index: Index(committed_index),
             last: Index::ZERO,
             addresses: Vec::new(),
+            introduction: None,
         }
     }
 

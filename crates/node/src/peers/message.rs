@@ -1,6 +1,7 @@
 //! The messages that peers exchange after the handshake.
 
 use althing_consensus::Message;
+use althing_core::ClusterIdentity;
 use althing_core::codec::{DecodeError, Reader, Writer};
 
 use crate::corruption_check::StateHashMessage;
@@ -23,6 +24,8 @@ pub(crate) enum PeerMessage<M> {
     Probe(Probe),
     /// A state hash request or response of the corruption check.
     StateHash(StateHashMessage),
+    /// The sender has stored this identity. Version 5 of the peer protocol lacks this message.
+    IdentityStored(ClusterIdentity),
 }
 
 const CONSENSUS_TAG: u8 = 1;
@@ -30,6 +33,7 @@ const LEASE_TAG: u8 = 2;
 const MEMBER_CHANGE_TAG: u8 = 3;
 const PROBE_TAG: u8 = 4;
 const STATE_HASH_TAG: u8 = 5;
+const IDENTITY_TAG: u8 = 6;
 
 impl<M: Message> PeerMessage<M> {
     pub(super) fn encode_consensus(message: &M, writer: &mut Writer<'_>) {
@@ -45,6 +49,7 @@ impl<M: Message> PeerMessage<M> {
             MEMBER_CHANGE_TAG => Self::Members(MemberChangeMessage::decode(&mut reader)?),
             PROBE_TAG => Self::Probe(Probe::decode(&mut reader)?),
             STATE_HASH_TAG => Self::StateHash(StateHashMessage::decode(&mut reader)?),
+            IDENTITY_TAG => Self::IdentityStored(ClusterIdentity::new(reader.u64()?)),
             tag => return Err(DecodeError::UnknownTag { what: "parcel", tag }),
         };
         reader.finish()?;
@@ -70,4 +75,9 @@ pub(super) fn encode_probe(probe: Probe, writer: &mut Writer<'_>) {
 pub(super) fn encode_hash_message(message: StateHashMessage, writer: &mut Writer<'_>) {
     writer.u8(STATE_HASH_TAG);
     message.encode(writer);
+}
+
+pub(super) fn encode_identity(identity: ClusterIdentity, writer: &mut Writer<'_>) {
+    writer.u8(IDENTITY_TAG);
+    writer.u64(identity.number());
 }

@@ -1,8 +1,8 @@
 //! The peer transport: framed TCP, with one connection per direction between each pair of members.
 //!
 //! Every member dials every other member and sends only on the connections that it dialed. A
-//! handshake verifies the cluster ID and the protocol. Messages that cannot be sent are dropped,
-//! because consensus retransmits.
+//! handshake verifies the cluster ID, the cluster identity and the protocol. Messages that cannot
+//! be sent are dropped, because consensus retransmits.
 //!
 //! The active configuration determines which peers are dialed. A node also dials **guests**, which
 //! are not in that configuration. A recently removed member is a guest, because it may need to
@@ -37,6 +37,7 @@ pub(crate) use joining::{JoinError, Joiner};
 pub(crate) use message::PeerMessage;
 use outbound::{DialTarget, PeerSender, SendQueue};
 
+use crate::cluster_identity::IdentityTracker;
 use crate::corruption_check::StateHashMessage;
 use crate::driver::Event;
 use crate::handle::Handle;
@@ -70,6 +71,7 @@ pub(crate) struct PeerContext {
     pub(crate) own_addresses: Arc<[String]>,
     pub(crate) handle: Handle,
     pub(crate) peer_positions: Arc<PeerPositionTracker>,
+    pub(crate) cluster_identity: Arc<IdentityTracker>,
     /// Notifies the driver if a peer reports that this node was removed or rolled back.
     pub(crate) events: mpsc::UnboundedSender<Event>,
 }
@@ -116,6 +118,7 @@ impl Peers {
             membership: context.membership.clone(),
             handle: context.handle.clone(),
             peer_positions: Arc::clone(&context.peer_positions),
+            cluster_identity: Arc::clone(&context.cluster_identity),
             received,
             connected_once: Mutex::default(),
         };
@@ -133,6 +136,11 @@ impl Peers {
             }
         }
         for (peer, addresses) in members {
+            // A new member replays configurations without addresses, and needs the reported ones.
+            let addresses = match self.connections.get(&peer) {
+                Some(known) if addresses.is_empty() => known.dial_target.borrow().addresses.clone(),
+                _ => addresses,
+            };
             if peer != self.context.identity.node {
                 self.dial(peer, DialTarget { addresses, is_member: true });
             }
@@ -203,6 +211,7 @@ impl Peers {
             membership: self.context.membership.clone(),
             handle: self.context.handle.clone(),
             own_addresses: Arc::clone(&self.context.own_addresses),
+            cluster_identity: Arc::clone(&self.context.cluster_identity),
             events: self.context.events.clone(),
         };
         let task = self.tasks.spawn(sender.run());

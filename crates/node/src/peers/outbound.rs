@@ -1,12 +1,14 @@
 //! Dials peers, reconnects with backoff and sends queued frames.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use althing_core::NodeId;
-use althing_core::codec::DecodeError;
+use althing_core::codec::{DecodeError, Writer};
+use althing_core::{Index, NodeId};
+use althing_storage::recognition::{Introduction, Relation};
 use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
@@ -20,7 +22,9 @@ use super::handshake::{
     BootstrapRequest, BootstrapResponse, Handshake, Hello, HelloResponse, JoinRequest,
     JoinResponse, OtherProtocol,
 };
+use super::message::encode_identity;
 use super::{Arc, NodeIdentity, Tls};
+use crate::cluster_identity::{IdentityTracker, mismatch};
 use crate::driver::Event;
 use crate::handle::Handle;
 use crate::members::MembershipView;
@@ -118,10 +122,20 @@ pub(super) struct PeerSender {
     pub(super) dial_target: watch::Receiver<DialTarget>,
     pub(super) membership: watch::Receiver<MembershipView>,
     pub(super) handle: Handle,
+    pub(super) cluster_identity: Arc<IdentityTracker>,
     /// The peer addresses of this node.
     pub(super) own_addresses: Arc<[String]>,
     /// Notifies the driver if the peer reports that this node was removed or rolled back.
     pub(super) events: mpsc::UnboundedSender<Event>,
+}
+
+/// A connection on which the peer has responded to a hello.
+struct Greeted {
+    reader: FrameReader<ReadHalf<Stream>>,
+    writer: WriteHalf<Stream>,
+    /// That of the peer, or `None` if it has another version.
+    introduction: Option<Introduction>,
+    response: HelloResponse,
 }
 
 impl PeerSender {
@@ -147,12 +161,15 @@ impl PeerSender {
             };
             match addresses.get(turn % addresses.len().max(1)) {
                 Some(address) => match self.connect(address).await {
-                    Ok((reader, writer)) => {
+                    Ok(Greeted { reader, writer, introduction, .. }) => {
                         tracing::debug!("connected to {} at {address}", self.peer);
                         logged.clear();
                         backoff = BACKOFF_MIN;
                         self.queue.open();
-                        let end = send_frames(reader, writer, &self.queue).await;
+                        let end = tokio::select! {
+                            end = send_frames(reader, writer, &self.queue) => end,
+                            never = self.announce(), if introduction.is_some() => match never {},
+                        };
                         self.queue.close();
                         tracing::debug!("lost connection to {} at {address}: {end}", self.peer);
                         failures = 0;
@@ -181,11 +198,47 @@ impl PeerSender {
         }
     }
 
-    async fn connect(
+    /// Returns a connection that both sides have accepted.
+    async fn connect(&self, address: &str) -> Result<Greeted, String> {
+        let last = self.handle.last_index();
+        let ours = self.cluster_identity.introduce(self.peer, &self.handle.shared);
+        let mut greeted = self.greet(address, last, Some(ours)).await?;
+        let theirs = greeted.introduction.unwrap_or(const { Introduction::of_older_version(true) });
+        let relation = ours.relation(theirs);
+        // A sole initial member that has lost its data founds a new cluster. Only the members that
+        // were added to the old one can tell it so.
+        let is_alone = self.membership.borrow().is_alone_without(self.identity.node, self.peer);
+        if greeted.introduction.is_none() && (relation != Relation::Strangers || is_alone) {
+            greeted = self.greet(address, last, None).await?;
+        }
+        // The ID of a member that has joined is in no other cluster.
+        let has_joined = self.membership.borrow().initial_members.is_empty();
+        let is_believed =
+            relation == Relation::Trusted || (relation == Relation::Unproven && has_joined);
+        let verdict = match greeted.response {
+            HelloResponse::Removed if is_believed => Some(Event::ReportedRemoved { by: self.peer }),
+            HelloResponse::RolledBack { held } if is_believed || is_alone => {
+                Some(Event::ReportedRollback { held, last })
+            }
+            HelloResponse::OtherCluster(_) => None,
+            _ if relation == Relation::Strangers => return Err(mismatch(ours, theirs)),
+            HelloResponse::Accepted => {
+                self.cluster_identity.meet(self.peer, theirs.stored());
+                return Ok(greeted);
+            }
+            _ => None,
+        };
+        // The driver may have stopped already.
+        let _ = verdict.map(|event| self.events.send(event));
+        Err(self.refusal_message(greeted.response))
+    }
+
+    async fn greet(
         &self,
         address: &str,
-    ) -> Result<(FrameReader<ReadHalf<Stream>>, WriteHalf<Stream>), String> {
-        let last = self.handle.last_index();
+        last: Index,
+        introduction: Option<Introduction>,
+    ) -> Result<Greeted, String> {
         let hello = Handshake::Hello(Hello {
             cluster: self.identity.cluster,
             from: self.identity.node,
@@ -194,30 +247,28 @@ impl PeerSender {
             committed_index: self.membership.borrow().committed_index,
             last,
             addresses: self.own_addresses.to_vec(),
+            introduction,
         });
         let connection = async {
             let (mut reader, writer) = open_connection(&self.tls, address, &hello).await?;
-            let response = reader.next().await.map_err(|error| error.to_string())?;
-            match HelloResponse::decode(response) {
-                Ok(HelloResponse::Accepted) => Ok((reader, writer)),
-                Ok(refusal) => {
-                    let logged = match refusal {
-                        HelloResponse::Removed => Some(Event::ReportedRemoved { by: self.peer }),
-                        HelloResponse::RolledBack { held } => {
-                            Some(Event::ReportedRollback { held, last })
-                        }
-                        _ => None,
-                    };
-                    // The driver may have stopped already.
-                    let _ = logged.map(|event| self.events.send(event));
-                    Err(self.refusal_message(refusal))
-                }
-                Err(error) => Err(not_a_peer_error(&error)),
-            }
+            let payload = reader.next().await.map_err(|error| error.to_string())?;
+            let decoded = HelloResponse::decode_introduced(payload);
+            let (introduction, response) = decoded.map_err(|error| not_a_peer_error(&error))?;
+            Ok(Greeted { reader, writer, introduction, response })
         };
         timeout(HANDSHAKE_TIMEOUT, connection)
             .await
             .unwrap_or_else(|_| Err("timed out waiting for a response".to_owned()))
+    }
+
+    /// Tells the peer when this node has stored the identity, which may be after the handshake.
+    async fn announce(&self) -> Infallible {
+        let identity = self.cluster_identity.stored().await;
+        self.queue.push(|buffer| {
+            FrameWriter::write(buffer, |payload| encode_identity(identity, &mut Writer(payload)));
+        });
+        self.queue.wake_sender();
+        std::future::pending().await
     }
 
     fn refusal_message(&self, refusal: HelloResponse) -> String {
