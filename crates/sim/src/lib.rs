@@ -41,6 +41,8 @@ mod hash;
 mod invariants;
 mod lease_checker;
 mod minimise;
+#[cfg(test)]
+mod namesakes;
 mod network;
 mod options;
 mod outcome;
