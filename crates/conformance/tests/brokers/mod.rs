@@ -2,6 +2,8 @@
 //!
 //! The cases call the engines directly, so that no retry of the library hides an answer.
 
+mod delivery_limits;
+mod durables;
 mod existing;
 mod kafka;
 mod nats;
@@ -46,11 +48,17 @@ pub(crate) fn run() -> bool {
             a_ready_message_waits_for_no_copy_of_a_delayed_one
             waiting_keys_hold_up_no_other;
         "nats", servers::nats, existing: options_of_a_stream;
+        "nats", servers::nats, delivery_limits: max_deliver_drops_no_message;
+        "nats", servers::nats, durables: groups_share_no_durable;
         "rabbitmq", RabbitMqCluster::start_one, rabbitmq: one_node;
         "kafka", SecuredKafka::start, kafka: one_broker;
     };
     if std::env::var_os("ALTHING_SOAK").is_some() {
         trials.extend(trials! {
+            "nats_current_cluster", servers::nats_current_cluster, delivery_limits:
+                max_deliver_drops_no_message;
+            "nats_current_cluster", servers::nats_current_cluster, durables:
+                groups_share_no_durable;
             "nats_2_10_cluster", servers::nats_cluster, nats:
                 replicated_deliveries_arrive_on_their_first_attempt
                 senders_that_race_to_create_a_queue_lose_nothing

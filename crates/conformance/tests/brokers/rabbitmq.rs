@@ -26,6 +26,8 @@ pub(super) async fn one_node(node: RabbitMqCluster) {
     tokio::join!(
         an_interrupted_takeover_leaves_one_message(server),
         an_idle_group_outlives_the_exchange_of_its_queue(server),
+        super::delivery_limits::the_delivery_limit_drops_no_message(server),
+        super::delivery_limits::retries_outlast_the_consumer_timeout(server),
         super::existing::options_of_a_queue(server),
         super::existing::a_dead_message_takes_no_other_to_the_delivery_limit(server),
         rabbitmq_site::all_consumers_count_and_an_idle_one_gets_the_keys(server),

@@ -28,7 +28,8 @@ pub(super) struct Pulled {
 pub(super) struct Delivered {
     pub(super) reply: String,
     pub(super) origin: String,
-    pub(super) is_redelivered: bool,
+    /// Counts from 1.
+    pub(super) delivery: u64,
     pub(super) message: Message,
 }
 
@@ -149,16 +150,17 @@ impl Delivered {
         let fields: Vec<&str> = reply.split('.').collect();
         let fields = fields.get(if fields.len() > 9 { 4 } else { 2 }..)?;
         let [stream, _, deliveries, sequence, _, time, ..] = fields else { return None };
-        let (origin, is_redelivered) = (format!("{stream}/{sequence}/{time}"), *deliveries != "1");
-        Some(Self { reply, origin, is_redelivered, message })
+        let origin = format!("{stream}/{sequence}/{time}");
+        let delivery = deliveries.parse().ok()?;
+        Some(Self { reply, origin, delivery, message })
     }
 }
 
 impl Pulled {
-    fn new(Delivered { reply, origin, is_redelivered, message }: Delivered) -> Self {
+    fn new(Delivered { reply, origin, delivery, message }: Delivered) -> Self {
         let headers = message.headers.iter().flat_map(HeaderMap::iter);
         let headers = headers.filter_map(|(name, it)| Some((name.as_ref(), it.last()?.as_str())));
         let envelope = Envelope::parse(message.payload.into(), headers);
-        Self { reply, origin, is_redelivered, envelope }
+        Self { reply, origin, is_redelivered: delivery > 1, envelope }
     }
 }

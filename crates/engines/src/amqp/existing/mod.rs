@@ -19,7 +19,7 @@ use super::Pool;
 use super::link::failed;
 use super::topology::{self, Confirms};
 use crate::broker::Waves;
-use crate::broker::existing::{self, Broker, Existing, Fields, Holdings, Options, Template};
+use crate::broker::existing::{self, Broker, Dead, Existing, Fields, Holdings, Options, Template};
 
 #[derive(Debug)]
 pub(super) struct Settings {
@@ -156,6 +156,14 @@ impl Broker for Queues {
     }
 
     async fn read(&self, group: &GroupName, holdings: Arc<Holdings<Tag>>) -> Result<Reader, Error> {
+        let Settings { delivery_limit, options, .. } = &self.0.settings;
+        if *delivery_limit == Some(0) && !matches!(options.dead, Dead::Reject) {
+            let message =
+                "with a delivery limit of 0, RabbitMQ drops the messages of a consumer that ends";
+            return Err(Error::new(ErrorKind::Unsupported, message).with_hint(
+                "raise it, write `delivery-limit=-1` for none, or accept that with `dead=reject`",
+            ));
+        }
         Ok(Reader::start(self.0.clone(), group, self.0.settings.queue_of(group)?, holdings))
     }
 }

@@ -18,12 +18,21 @@ pub(super) struct Prefetch {
     unacknowledged: usize,
     /// The delivery tags of the unacknowledged messages that keep returning.
     returning: HashSet<u64>,
+    has_had_returning: bool,
 }
 
 impl Prefetch {
     pub(super) fn new(count_max: usize, is_ordered: bool, delivery_limit: Option<u32>) -> Self {
         let returning = HashSet::new();
-        Self { count: 1, count_max, is_ordered, delivery_limit, unacknowledged: 0, returning }
+        Self {
+            count: 1,
+            count_max,
+            is_ordered,
+            delivery_limit,
+            unacknowledged: 0,
+            returning,
+            has_had_returning: false,
+        }
     }
 
     pub(super) fn receive(&mut self, tag: u64, redeliveries: u32) {
@@ -32,11 +41,18 @@ impl Prefetch {
         if self.delivery_limit.is_some_and(|limit| redeliveries >= (limit / 2).max(2)) {
             self.returning.insert(tag);
         }
+        self.has_had_returning |=
+            self.delivery_limit.is_some_and(|limit| redeliveries >= (limit / 2).max(1));
     }
 
     pub(super) fn finish(&mut self, tag: u64) {
         self.unacknowledged = self.unacknowledged.saturating_sub(1);
         self.returning.remove(&tag);
+    }
+
+    /// Returns whether the next message may be on its last delivery.
+    pub(super) const fn is_near_limit(&self) -> bool {
+        self.has_had_returning
     }
 
     /// Returns whether the broker sends no more, and a larger prefetch is allowed.

@@ -22,6 +22,10 @@ const PROPERTIES: [(&str, Getter, Setter); 6] = [
 ];
 /// RabbitMQ takes these headers for more routing keys.
 const ROUTING: [&str; 2] = ["CC", "BCC"];
+/// The earlier deliveries that count against the limit of a quorum queue.
+pub(super) const DELIVERY_COUNT: &str = "x-delivery-count";
+/// A copy starts without the counters of the original.
+const COUNTERS: [&str; 2] = [DELIVERY_COUNT, "x-acquired-count"];
 
 pub(super) fn write(fields: &Fields, message: &Message) -> Result<BasicProperties, Error> {
     let (mut properties, mut table) = (BasicProperties::default(), FieldTable::default());
@@ -49,10 +53,12 @@ pub(super) fn copy(
     more: &[(&str, &str)],
 ) -> Result<BasicProperties, Error> {
     let properties = write(fields, message)?;
-    let mut table = properties.headers().clone().unwrap_or_default();
+    let mut table = FieldTable::default();
     let kept = original.headers().iter().flatten().filter(|it| !ROUTING.contains(&it.0.as_str()));
-    for (name, value) in kept {
-        table.insert(name.clone(), value.clone());
+    for (name, value) in properties.headers().iter().flatten().chain(kept) {
+        if !COUNTERS.contains(&name.as_str()) {
+            table.insert(name.clone(), value.clone());
+        }
     }
     for (name, value) in more {
         table.insert((*name).into(), AMQPValue::LongString((*value).into()));

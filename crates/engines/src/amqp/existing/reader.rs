@@ -17,14 +17,15 @@ use lapin::message::Delivery;
 use lapin::options::BasicRejectOptions;
 use lapin::types::ShortString;
 use lapin::{BasicProperties, Channel};
-use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
 
 use super::prefetch::Prefetch;
 use super::{Shared, look, properties, rejected, short, unroutable};
 use crate::amqp::link::Link;
 use crate::amqp::topology::{redeliveries, require_routed, write_in_order};
-use crate::broker::existing::{Finish, Holdings, Received, Source, text};
+use crate::broker::TIMEOUT;
+use crate::broker::existing::{Dead, Finish, Holdings, Received, Source, must_move, text};
 
 const PAUSE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 /// The time in which a consumer that has found the queue unused at the same moment shows itself.
@@ -66,6 +67,8 @@ struct Session {
     /// Keeps acknowledgements from giving credit to a consumer that is about to be cancelled. A
     /// quorum queue would put the messages on their way behind later ones.
     turn: tokio::sync::Mutex<()>,
+    /// Tells that no message is on its way to a consumer that closes.
+    drained: Notify,
 }
 
 impl Reader {
@@ -80,7 +83,7 @@ impl Reader {
         let ((alive, running), own) = (watch::channel(()), task.clone());
         tokio::spawn(async move {
             tokio::select! {
-                () = own.holdings.closed() => {}
+                () = own.closed_and_drained() => {}
                 never = own.run() => match never {},
             }
             let session = own.session.lock().take();
@@ -95,6 +98,15 @@ impl Reader {
 }
 
 impl Task {
+    /// The broker would drop a message that arrives for the last time while the connection closes.
+    async fn closed_and_drained(&self) {
+        self.holdings.closed().await;
+        let session = self.session.lock().clone();
+        if let Some(session) = session.filter(|session| session.prefetch.lock().is_near_limit()) {
+            let _ = timeout(TIMEOUT / 2, session.drained.notified()).await;
+        }
+    }
+
     async fn run(&self) -> Infallible {
         let (mut backoff, mut number) = (PAUSE, 0);
         loop {
@@ -104,6 +116,9 @@ impl Task {
             self.holdings.clear();
             self.holdings.report(Err(error));
             backoff.pause().await;
+            if self.holdings.is_closed() {
+                return std::future::pending().await;
+            }
         }
     }
 
@@ -116,7 +131,14 @@ impl Task {
         let (is_ordered, limit) = (self.holdings.is_ordered, self.shared.settings.delivery_limit);
         let prefetch = Prefetch::new(self.holdings.settings.prefetch_max, is_ordered, limit);
         let prefetch = Mutex::new(prefetch);
-        let session = Arc::new(Session { number, link, channel, prefetch, turn: ().into() });
+        let session = Arc::new(Session {
+            number,
+            link,
+            channel,
+            prefetch,
+            turn: ().into(),
+            drained: Notify::new(),
+        });
         *self.session.lock() = Some(session.clone());
         while is_ordered && self.has_rival(&session).await? {
             self.holdings.report(Err(self.occupied()));
@@ -148,11 +170,12 @@ impl Task {
             if session.prefetch.lock().is_held_up() && !std::mem::replace(&mut has_warned, true) {
                 tracing::warn!(
                     queue = self.names.1.as_str(),
-                    hint = "add `dead-to=NAME` for dead messages, or the queue's `delivery-limit`",
+                    hint = "check `dead-to` and `delivery-limit`, and the queue's consumer timeout",
                     "a message nears the delivery limit, so the consumer takes one at a time; \
                      keys can lose their order when it ends"
                 );
             }
+            let is_near_limit = session.prefetch.lock().is_near_limit();
             let must_grow = async {
                 if !(self.holdings.is_ordered && session.prefetch.lock().can_grow()) {
                     self.holdings.demand(|_| session.prefetch.lock().can_grow()).await;
@@ -160,35 +183,109 @@ impl Task {
             };
             tokio::select! {
                 biased;
+                () = self.holdings.closed(), if is_near_limit => {
+                    self.cancel(session, deliveries).await?;
+                    // The channel handles the acknowledgements before this request.
+                    self.consumers(session).await?;
+                    session.drained.notify_one();
+                    return std::future::pending().await;
+                }
                 first = deliveries.next() => {
                     let more = std::iter::from_fn(|| deliveries.next().now_or_never()?);
                     let first = first.ok_or_else(|| self.cancelled())?;
-                    self.add(session, [first].into_iter().chain(more).collect())?;
+                    let batch = [first].into_iter().chain(more).collect();
+                    self.add(session, batch).await?;
                 }
                 () = must_grow => {
                     let _turn = session.turn.lock().await;
                     let Some(prefetch) = session.prefetch.lock().grow() else { continue };
                     // The limit of a consumer is fixed. One with the same tag keeps its messages.
-                    let rest = session.link.limit(async {
-                        let (tag, options) = (CONSUMER_TAG.into(), Default::default());
-                        session.channel.basic_cancel(tag, options).await.map_err(rejected)?;
-                        Ok(deliveries.collect().await)
-                    });
-                    self.add(session, rest.await?)?;
+                    self.cancel(session, deliveries).await?;
                     deliveries = self.consume(session, prefetch).await?;
                 }
             }
         }
     }
 
-    fn add(&self, session: &Session, batch: Vec<lapin::Result<Delivery>>) -> Result<(), Error> {
-        let open = |delivery: lapin::Result<Delivery>| {
+    /// Ends the consumer, and takes the messages that were on their way.
+    async fn cancel(&self, session: &Session, deliveries: lapin::Consumer) -> Result<(), Error> {
+        let rest = session.link.limit(async {
+            let cancelled = session.channel.basic_cancel(CONSUMER_TAG.into(), Default::default());
+            cancelled.await.map_err(rejected)?;
+            Ok(deliveries.collect().await)
+        });
+        self.add(session, rest.await?).await
+    }
+
+    async fn add(
+        &self,
+        session: &Session,
+        batch: Vec<lapin::Result<Delivery>>,
+    ) -> Result<(), Error> {
+        let mut kept = Vec::with_capacity(batch.len());
+        for delivery in batch {
             let delivery = delivery.map_err(rejected)?;
-            session.prefetch.lock().receive(delivery.delivery_tag, redeliveries(&delivery));
-            Ok(self.open(session.number, delivery))
-        };
-        self.holdings.add(batch.into_iter().map(open).collect::<Result<Vec<_>, Error>>()?);
+            let tag = delivery.delivery_tag;
+            session.prefetch.lock().receive(tag, redeliveries(&delivery));
+            let received = self.open(session.number, delivery);
+            if self.is_at_limit(&received) && self.rescue(&received).await {
+                session.prefetch.lock().finish(tag);
+                let acknowledged = session.channel.basic_ack(tag, Default::default());
+                session.link.limit(async { acknowledged.await.map_err(rejected) }).await?;
+            } else {
+                kept.push(received);
+            }
+        }
+        self.holdings.add(kept);
         Ok(())
+    }
+
+    /// A limit of N allows N + 1 deliveries.
+    fn is_at_limit(&self, received: &Received<Tag>) -> bool {
+        let earlier = received.message.headers.get(properties::DELIVERY_COUNT);
+        let earlier =
+            earlier.filter(|_| received.is_redelivered).and_then(|count| count.parse::<u32>().ok());
+        let counts = earlier.zip(self.shared.settings.delivery_limit);
+        counts
+            .is_some_and(|(earlier, limit)| must_move(u64::from(earlier) + 1, u64::from(limit) + 1))
+    }
+
+    /// Copies a message to `dead-to`, or else to the end of its queue. Returns whether it did.
+    async fn rescue(&self, Received { handle, message, .. }: &Received<Tag>) -> bool {
+        match &self.shared.settings.options.dead {
+            Dead::Reject => return false,
+            Dead::Keep => {}
+            Dead::Copy(to) => {
+                let to = to.name(&self.names.0);
+                let headers = self.holdings.limit_headers(message);
+                let headers = headers.each_ref().map(|(name, value)| (*name, value.as_str()));
+                if self
+                    .holdings
+                    .rescue(message, &to, || self.copy(handle, message, &to, &headers))
+                    .await
+                {
+                    return true;
+                }
+            }
+        }
+        let queue = self.names.1.as_str();
+        self.holdings.rescue(message, queue, || self.copy(handle, message, queue, &[])).await
+    }
+
+    async fn copy(
+        &self,
+        tag: &Tag,
+        message: &Message,
+        queue: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<(), Error> {
+        let shared = &self.shared;
+        let exchange = ShortString::default();
+        let copy = properties::copy(&shared.settings.fields, (&tag.properties, message), headers)?;
+        let batch = [(short(queue.into())?, &*message.body, copy)];
+        let confirms = shared.publish(&exchange, &batch).await?;
+        let answers = require_routed(confirms, || unroutable(&exchange, queue));
+        answers.into_iter().try_for_each(|answer| answer.map(drop))
     }
 
     async fn keep_confirming(&self, session: &Session) -> Result<Infallible, Error> {
@@ -241,7 +338,11 @@ impl Task {
         let key = key.filter(|it| !it.is_empty()).map(|it| text(it.as_bytes()));
         message.key = message.key.take().or(key);
         let (number, properties) = (delivery.delivery_tag, Arc::new(delivery.properties));
-        Received { handle: Tag { session, number, properties }, message }
+        Received {
+            handle: Tag { session, number, properties },
+            message,
+            is_redelivered: delivery.redelivered,
+        }
     }
 
     fn occupied(&self) -> Error {
@@ -290,12 +391,7 @@ impl Source for Reader {
         queue: &str,
         headers: &[(&str, &str)],
     ) -> Result<(), Error> {
-        let (shared, exchange) = (&self.task.shared, ShortString::default());
-        let copy = properties::copy(&shared.settings.fields, (&tag.properties, message), headers)?;
-        let batch = [(short(queue.into())?, &*message.body, copy)];
-        let confirms = shared.publish(&exchange, &batch).await?;
-        let answers = require_routed(confirms, || unroutable(&exchange, queue));
-        answers.into_iter().try_for_each(|answer| answer.map(drop))
+        self.task.copy(tag, message, queue, headers).await
     }
 
     async fn stopped(&self) {

@@ -1,11 +1,15 @@
 //! The messages that one consumer has received and not acknowledged, with their attempts and order.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::hash::BuildHasher as _;
 use std::ops::Range;
 use std::time::Duration;
 
 use althing_engine_api::engine::Token;
 use althing_engine_api::queue::{Claimed, Message, Receipt};
+
+/// Beyond this number, the retries of messages that never came back are forgotten.
+const INTERRUPTED_MAX: usize = 10_000;
 
 /// `H` identifies a message to its broker. Times are those of the monotonic clock.
 #[derive(Debug)]
@@ -21,6 +25,15 @@ pub(super) struct Backlog<H> {
     lanes: HashMap<u64, VecDeque<u64>>,
     /// The running deliveries, each with the end of its lease.
     leases: HashMap<u64, (Token, Duration)>,
+    /// The retries of the messages that the broker has taken back, by their fingerprints.
+    interrupted: HashMap<u64, Vec<Retry>>,
+}
+
+/// How far the retries of a message have come.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Retry {
+    pub(super) attempts: u32,
+    due: Duration,
 }
 
 #[derive(Debug)]
@@ -35,23 +48,78 @@ pub(super) struct Entry<H> {
 impl<H> Backlog<H> {
     pub(super) fn new() -> Self {
         let (entries, ready, waiting, lanes, leases) = Default::default();
-        Self { entries, last_number: 0, last_token: 0, ready, waiting, lanes, leases }
+        Self {
+            entries,
+            last_number: 0,
+            last_token: 0,
+            ready,
+            waiting,
+            lanes,
+            leases,
+            interrupted: HashMap::new(),
+        }
     }
 
-    /// Forgets all messages. No receipt matches a later one.
+    /// Forgets all messages but for their retries. No receipt matches a later one.
     pub(super) fn clear(&mut self) {
-        *self = Self { last_number: self.last_number, last_token: self.last_token, ..Self::new() };
+        if self.interrupted.values().map(Vec::len).sum::<usize>() > INTERRUPTED_MAX {
+            self.interrupted.clear();
+        }
+        let due_times: HashMap<_, _> =
+            self.waiting.iter().map(|(due, number)| (*number, *due)).collect();
+        for (number, entry) in &self.entries {
+            let attempts = entry.attempts - u32::from(self.leases.contains_key(number));
+            let due = due_times.get(number).copied().unwrap_or_default();
+            // A dead message starts again, as it would on another consumer.
+            if attempts > 0 && due < Duration::MAX {
+                let fingerprint = self.fingerprint(&entry.message);
+                self.interrupted.entry(fingerprint).or_default().push(Retry { attempts, due });
+            }
+        }
+        let interrupted = std::mem::take(&mut self.interrupted);
+        *self = Self {
+            last_number: self.last_number,
+            last_token: self.last_token,
+            interrupted,
+            ..Self::new()
+        };
     }
 
-    pub(super) fn add(&mut self, handle: H, message: Message, lane: Option<u64>) {
+    /// Takes the retries that a message had when the broker took it back.
+    pub(super) fn recall(&mut self, message: &Message) -> Option<Retry> {
+        let fingerprint = self.fingerprint(message);
+        let mut retries = self.interrupted.remove(&fingerprint)?;
+        let retry = retries.pop();
+        if !retries.is_empty() {
+            self.interrupted.insert(fingerprint, retries);
+        }
+        retry
+    }
+
+    /// A message may lack an ID, and the broker changes its headers.
+    fn fingerprint(&self, message: &Message) -> u64 {
+        self.interrupted.hasher().hash_one((&message.id, &message.key, &message.body))
+    }
+
+    pub(super) fn add(
+        &mut self,
+        handle: H,
+        message: Message,
+        lane: Option<u64>,
+        retry: Option<Retry>,
+    ) {
         self.last_number += 1;
         let number = self.last_number;
-        self.entries.insert(number, Entry { handle, message, attempts: 0, lane });
+        let attempts = retry.map_or(0, |retry| retry.attempts);
+        self.entries.insert(number, Entry { handle, message, attempts, lane });
         if let Some(behind) = lane.and_then(|lane| self.lanes.get_mut(&lane)) {
             return behind.push_back(number);
         }
         self.lanes.extend(lane.map(|lane| (lane, VecDeque::new())));
-        self.ready.insert(number);
+        match retry {
+            Some(retry) => self.waiting.insert((retry.due, number)),
+            None => self.ready.insert(number),
+        };
     }
 
     /// Leases the oldest ready messages for `term`, with tokens from `token_min` on.
@@ -144,7 +212,7 @@ mod tests {
     fn a_lane_waits_for_the_back_off_of_its_oldest_message_and_no_other_does() {
         let (mut backlog, at) = (Backlog::new(), Duration::from_secs);
         for (body, lane) in [("a1", Some(1)), ("a2", Some(1)), ("b", Some(2)), ("c", None)] {
-            backlog.add((), Message::new(body), lane);
+            backlog.add((), Message::new(body), lane, None);
         }
         let bodies = |claimed: &[Claimed]| -> Vec<u8> {
             claimed.iter().flat_map(|it| it.message.body.clone()).collect()

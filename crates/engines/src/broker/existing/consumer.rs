@@ -9,7 +9,7 @@ use althing_engine_api::{Error, clock};
 use async_trait::async_trait;
 use tokio::time::timeout;
 
-use super::{Dead, Holdings, text};
+use super::{ATTEMPTS_HEADER, Dead, Holdings, REASON_HEADER, text};
 use crate::broker::TIMEOUT;
 
 /// The broker's side of one consumer.
@@ -74,7 +74,7 @@ impl<S: Source> Consumer<S> {
             }
             Dead::Copy(to) => {
                 let (to, reason) = (to.name(self.name.queue()), text(reason.trim().as_bytes()));
-                let headers = [("althing-reason", &*reason), ("althing-attempts", &attempts)];
+                let headers = [(REASON_HEADER, &*reason), (ATTEMPTS_HEADER, &attempts)];
                 match self.source.copy(&handle, &message, &to, &headers).await {
                     Ok(()) => return Ok(Some(Finish::Acknowledge)),
                     Err(error) if error.is_transient() => return Err(error),

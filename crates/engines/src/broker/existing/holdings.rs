@@ -25,6 +25,8 @@ const UNCONFIRMED_MAX: Duration = Duration::from_millis(500);
 pub(crate) struct Received<H> {
     pub(crate) handle: H,
     pub(crate) message: Message,
+    /// Whether the broker says that it has delivered the message before.
+    pub(crate) is_redelivered: bool,
 }
 
 #[derive(Debug)]
@@ -163,10 +165,11 @@ impl<H> Holdings<H> {
 
     pub(crate) fn add(&self, messages: impl IntoIterator<Item = Received<H>>) {
         self.update(|state| {
-            for Received { handle, message } in messages {
+            for Received { handle, message, is_redelivered } in messages {
                 let key = message.key.as_deref().filter(|_| self.is_ordered);
                 let lane = key.map(crate::broker::hash);
-                state.backlog.add(handle, message, lane);
+                let retry = is_redelivered.then(|| state.backlog.recall(&message)).flatten();
+                state.backlog.add(handle, message, lane, retry);
             }
         });
     }
@@ -275,7 +278,7 @@ mod tests {
         let settings = ConsumerSettings { lease, attempts_max: 1, prefetch_max: 9, retention };
         let holdings = Holdings::new(&settings, true);
         holdings.report(Ok(()));
-        holdings.add([Received { handle: (), message: Message::new("a") }]);
+        holdings.add([Received { handle: (), message: Message::new("a"), is_redelivered: false }]);
         let error = holdings.claim(1, 2 * UNCONFIRMED_MAX).await.expect_err("it is not empty");
         assert!(error.is_transient());
         holdings.confirm(clock::now());

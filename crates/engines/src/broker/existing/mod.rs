@@ -5,11 +5,15 @@
 
 mod backlog;
 mod consumer;
+#[cfg(any(feature = "amqp", feature = "nats"))]
+mod delivery_limit;
 mod holdings;
 mod plain;
 mod template;
 
 pub(crate) use consumer::{Finish, Source};
+#[cfg(any(feature = "amqp", feature = "nats"))]
+pub(crate) use delivery_limit::must_move;
 pub(crate) use holdings::{Holdings, Received};
 pub(crate) use plain::{Fields, text};
 pub(crate) use template::Template;
@@ -30,6 +34,8 @@ use self::consumer::Consumer;
 
 /// With a shorter lease, a consumer would have to reach its broker several times a second.
 const LEASE_MIN: Duration = Duration::from_secs(4);
+const REASON_HEADER: &str = "althing-reason";
+const ATTEMPTS_HEADER: &str = "althing-attempts";
 
 /// What one kind of broker does with the objects that the URL names.
 #[async_trait]

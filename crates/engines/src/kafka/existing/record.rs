@@ -99,5 +99,9 @@ pub(super) fn read(
         let time = record.timestamp().to_millis().unwrap_or(0);
         format!("{}{partition}-{offset}-{time}", Message::GENERATED_ID_PREFIX)
     });
-    Received { handle: Position { assignment, partition, offset, original }, message }
+    Received {
+        handle: Position { assignment, partition, offset, original },
+        message,
+        is_redelivered: false,
+    }
 }

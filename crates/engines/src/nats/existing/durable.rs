@@ -6,11 +6,14 @@
 use std::time::Duration;
 
 use althing_engine_api::queue::GroupName;
+use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind};
 use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
 
-use super::{Settings, check_subject};
-use crate::broker::existing::{lease_within, name_on_broker};
+use super::naming::{Names, reads_other_queue, shared_until};
+use super::{OPTIONAL_WAIT, Settings, check_subject};
+use crate::broker::existing::{Dead, lease_within, must_move};
 use crate::nats::link::Link;
 use crate::nats::response::{no_response, number};
 
@@ -18,14 +21,24 @@ use crate::nats::response::{no_response, number};
 const DESCRIPTION: &str = "created by Althing";
 /// The `ack_wait` until the first reader raises it.
 const ACK_WAIT_FIRST: Duration = Duration::from_secs(4);
+/// The time in which a group that claims a consumer at the same moment shows itself. An update of a
+/// consumer has no condition.
+const RIVAL_TIME: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct Durable {
     stream: String,
+    names: Names,
+    /// The one of them that the group uses.
     name: String,
     filter: Option<String>,
     is_ordered: bool,
     starts_at_end: bool,
+    /// The position that a new consumer inherits from a shared one.
+    start_sequence: Option<u64>,
+    dead: Dead,
+    /// Its `max_deliver` at the last look.
+    deliveries_max: Mutex<Option<u64>>,
 }
 
 impl Durable {
@@ -41,9 +54,18 @@ impl Durable {
             Some(stream) => check_stream(link, stream).await?,
             None => stream_of(link, filter.as_deref().unwrap_or_default()).await?,
         };
-        let (is_ordered, starts_at_end) = (settings.options.is_ordered, settings.starts_at_end);
-        let name = name_on_broker(group).replace('.', "_");
-        Ok(Self { stream, name, filter, is_ordered, starts_at_end })
+        let names = Names::new(group);
+        Ok(Self {
+            stream,
+            name: names.short.clone(),
+            names,
+            filter,
+            is_ordered: settings.options.is_ordered,
+            starts_at_end: settings.starts_at_end,
+            start_sequence: None,
+            dead: settings.options.dead.clone(),
+            deliveries_max: Mutex::default(),
+        })
     }
 
     /// Returns the end of the subjects of its requests.
@@ -51,7 +73,33 @@ impl Durable {
         format!("{}.{}", self.stream, self.name)
     }
 
-    pub(super) async fn info(&self, link: &Link) -> Result<Option<Value>, Error> {
+    /// Whether the server may never deliver a message again after this delivery.
+    pub(super) fn is_at_limit(&self, delivery: u64) -> bool {
+        self.deliveries_max.lock().is_some_and(|limit| must_move(delivery, limit))
+    }
+
+    /// Chooses the name of the consumer, and returns its state if it exists. It changes nothing.
+    pub(super) async fn locate(&mut self, link: &Link) -> Result<Option<Value>, Error> {
+        self.name.clone_from(&self.names.short);
+        let Some(info) = self.info(link).await? else {
+            // A user may have rights only for the short name.
+            let long =
+                link.api(format!("CONSUMER.INFO.{}.{}", self.stream, self.names.long), Value::Null);
+            let long = timeout(3 * OPTIONAL_WAIT, long).await.unwrap_or(Ok(None))?;
+            return Ok(long.inspect(|_| self.name.clone_from(&self.names.long)));
+        };
+        let filter = self.filter.as_deref();
+        if !self.names.has_other_owner(&info["config"])
+            && !reads_other_queue(&info["config"], filter)
+        {
+            return Ok(Some(info));
+        }
+        self.start_sequence = shared_until(&info["config"], filter);
+        self.name.clone_from(&self.names.long);
+        self.info(link).await
+    }
+
+    async fn info(&self, link: &Link) -> Result<Option<Value>, Error> {
         link.api(format!("CONSUMER.INFO.{}", self.path()), Value::Null).await
     }
 
@@ -70,11 +118,33 @@ impl Durable {
 
     /// Creates the consumer if it is missing. Fails unless it fits the URL and `ack_wait`.
     pub(super) async fn prepare(
-        &self,
+        &mut self,
         link: &Link,
         ack_wait: Option<Duration>,
     ) -> Result<(), Error> {
-        self.adopt(link, self.info(link).await?, ack_wait).await
+        let mut info = self.locate(link).await?;
+        match &info {
+            None => {
+                // Another group may take the name first. Any other failure repeats below.
+                let _ = self.create(link, ack_wait).await;
+                info = self.locate(link).await?;
+            }
+            Some(found) if !self.names.is_ambiguous(&found["config"]) => {}
+            Some(found) if found["config"]["description"] == DESCRIPTION => {
+                self.check(&found["config"])?;
+                self.store(link, "update", self.names.claim(found)).await?;
+                sleep(RIVAL_TIME).await;
+                info = self.locate(link).await?;
+            }
+            Some(_) if self.name != self.names.owner => tracing::warn!(
+                group = self.names.owner,
+                consumer = self.path(),
+                "the group reads a consumer that Althing has not created, and shares it with every \
+                 group of that consumer's name"
+            ),
+            Some(_) => {}
+        }
+        self.adopt(link, info, ack_wait).await
     }
 
     async fn adopt(
@@ -84,21 +154,15 @@ impl Durable {
         ack_wait: Option<Duration>,
     ) -> Result<(), Error> {
         if info.is_none() {
-            let config = json!({
-                "durable_name": self.name,
-                "description": DESCRIPTION,
-                "filter_subject": self.filter.as_deref().unwrap_or_default(),
-                "deliver_policy": if self.starts_at_end { "new" } else { "all" },
-                "ack_policy": "explicit",
-                "ack_wait": ack_wait.unwrap_or(ACK_WAIT_FIRST).as_nanos() as u64,
-                // Zero means the limit of the server or the account.
-                "max_ack_pending": u8::from(self.is_ordered),
-            });
-            self.store(link, "create", config).await?;
+            self.create(link, ack_wait).await?;
             info = self.info(link).await?;
         }
         let mut config = info.ok_or_else(no_response)?["config"].take();
         self.check(&config)?;
+        // Only a reader uses up deliveries.
+        if ack_wait.is_some() {
+            self.check_limit(&config)?;
+        }
         let found = Duration::from_nanos(number(&config["ack_wait"]));
         let Some(needed) = ack_wait.filter(|needed| *needed > found) else { return Ok(()) };
         if config["description"] != DESCRIPTION {
@@ -111,6 +175,25 @@ impl Durable {
         self.store(link, "update", config).await
     }
 
+    async fn create(&self, link: &Link, ack_wait: Option<Duration>) -> Result<(), Error> {
+        let mut config = json!({
+            "durable_name": self.name,
+            "description": DESCRIPTION,
+            "metadata": self.names.metadata(),
+            "filter_subject": self.filter.as_deref().unwrap_or_default(),
+            "deliver_policy": if self.starts_at_end { "new" } else { "all" },
+            "ack_policy": "explicit",
+            "ack_wait": ack_wait.unwrap_or(ACK_WAIT_FIRST).as_nanos() as u64,
+            // Zero means the limit of the server or the account.
+            "max_ack_pending": u8::from(self.is_ordered),
+        });
+        if let Some(sequence) = self.start_sequence {
+            config["deliver_policy"] = "by_start_sequence".into();
+            config["opt_start_seq"] = sequence.into();
+        }
+        self.store(link, "create", config).await
+    }
+
     async fn store(&self, link: &Link, action: &str, config: Value) -> Result<(), Error> {
         let body = json!({ "stream_name": self.stream, "action": action, "config": config });
         link.api(format!("CONSUMER.CREATE.{}", self.path()), body).await.map(drop)
@@ -118,6 +201,9 @@ impl Durable {
 
     fn check(&self, config: &Value) -> Result<(), Error> {
         const OTHER: &str = "choose another group";
+        if self.names.has_other_owner(config) {
+            return Err(self.refuse("belongs to another group now", "start this consumer again"));
+        }
         if !config["deliver_subject"].is_null() || config["ack_policy"] != "explicit" {
             return Err(self.refuse("is no pull consumer with explicit acknowledgements", OTHER));
         }
@@ -137,6 +223,19 @@ impl Durable {
             return Err(self.refuse("does not keep the order of keys", hint));
         }
         Ok(())
+    }
+
+    /// A copy on the same subject would reach all groups, so only `dead-to` can save a message.
+    fn check_limit(&self, config: &Value) -> Result<(), Error> {
+        let limit = config["max_deliver"].as_u64().filter(|limit| *limit > 0);
+        *self.deliveries_max.lock() = limit;
+        let remedy = match (limit, &self.dead) {
+            (Some(1), Dead::Keep | Dead::Copy(_)) => "set `max_deliver` to -1",
+            (Some(_), Dead::Keep) => "add `dead-to=SUBJECT` to the URL, set `max_deliver` to -1",
+            _ => return Ok(()),
+        };
+        let hint = format!("{remedy}, or accept that with `dead=reject`");
+        Err(self.refuse("drops unfinished messages at its `max_deliver`", &hint))
     }
 
     fn refuse(&self, what: &str, hint: &str) -> Error {

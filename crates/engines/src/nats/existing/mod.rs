@@ -1,6 +1,7 @@
 //! Queues on streams that exist: `nats://host?subject=NAME` and `?stream=NAME`.
 
 mod durable;
+mod naming;
 mod reader;
 
 use std::sync::Arc;
@@ -207,7 +208,7 @@ impl Broker for Streams {
 
     async fn counts(&self, group: &GroupName) -> Result<Counts, Error> {
         let (link, settings) = (self.0.connector.link().await?, &self.0.settings);
-        let info = async { Durable::find(&link, settings, group).await?.info(&link).await };
+        let info = async { Durable::find(&link, settings, group).await?.locate(&link).await };
         let info = limit(&link, info).await?.ok_or_else(|| {
             Error::new(ErrorKind::NotFound, format!("the stream has no consumer for {group}"))
                 .with_hint("`althing queue create` or the first consumer creates it")
@@ -222,7 +223,7 @@ impl Broker for Streams {
         holdings: Arc<Holdings<Reply>>,
     ) -> Result<Reader, Error> {
         let link = self.0.connector.link().await?;
-        let durable = limit(&link, Durable::find(&link, &self.0.settings, group)).await?;
+        let mut durable = limit(&link, Durable::find(&link, &self.0.settings, group)).await?;
         limit(&link, durable.prepare(&link, Some(holdings.session_timeout()))).await?;
         Ok(Reader::start(self.0.clone(), group, durable, holdings))
     }

@@ -14,14 +14,14 @@ use tokio::time::sleep;
 
 use super::durable::Durable;
 use super::{ID, OWN_ID, Shared, check_subject, is_reserved, limit, store};
-use crate::broker::existing::{Finish, Holdings, Received, Source, text};
+use crate::broker::existing::{Dead, Finish, Holdings, Received, Source, text};
 use crate::nats::pull::{Delivered, pull_plain};
 
 /// The longest wait of a pull, which is never cancelled: its messages would wait for `ack_wait`.
 const PULL_WAIT: Duration = Duration::from_millis(300);
 /// The shortest interval of pulls that find nothing. The server can refuse to let one wait.
 const PULL_INTERVAL: Duration = Duration::from_millis(100);
-/// A pull finds nothing in a deleted consumer either, so an idle reader looks at this interval.
+/// A pull does not show a deleted or changed consumer, so a reader looks at this interval.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A received message.
@@ -84,7 +84,7 @@ impl Task {
             let must_check = checked_at.is_none_or(|time| clock::since(time) > CHECK_INTERVAL);
             let found = self.pull(wanted, must_check).await;
             match found {
-                Ok(count) if count > 0 || must_check => checked_at = Some(start),
+                Ok(_) if must_check => checked_at = Some(start),
                 Ok(_) => {}
                 Err(_) => checked_at = None,
             }
@@ -104,21 +104,58 @@ impl Task {
             limit(&link, self.durable.restore(&link, session)).await?;
         }
         let (start, path) = (clock::now(), self.durable.path());
-        let mut pulled = limit(&link, pull_plain(&link, &path, wanted, PULL_WAIT)).await?;
+        let mut pulled = Vec::new();
+        for delivered in limit(&link, pull_plain(&link, &path, wanted, PULL_WAIT)).await? {
+            let is_at_limit = self.durable.is_at_limit(delivered.delivery);
+            let received = self.open(delivered);
+            if !is_at_limit || !self.rescue(&received).await {
+                pulled.push(received);
+            }
+        }
         // After a pause of this process, they may be another consumer's.
         if clock::since(start) > self.holdings.settings.lease {
             return Ok(0);
         }
         if pulled.iter().any(|it| it.is_redelivered) {
             let held = self.holdings.handles();
-            pulled.retain(|it| held.iter().all(|reply| reply.origin != it.origin));
+            pulled.retain(|it| held.iter().all(|reply| reply.origin != it.handle.origin));
         }
         if self.holdings.count() == 0 {
             self.holdings.confirm(start);
         }
         let count = pulled.len();
-        self.holdings.add(pulled.into_iter().map(|it| self.open(it)).collect::<Vec<_>>());
+        self.holdings.add(pulled);
         Ok(count)
+    }
+
+    /// Moves a message to `dead-to`. Returns whether it did.
+    async fn rescue(&self, Received { handle, message, .. }: &Received<Reply>) -> bool {
+        let Dead::Copy(to) = &self.shared.settings.options.dead else { return false };
+        let to = to.name(&self.queue);
+        let headers = self.holdings.limit_headers(message);
+        let headers = headers.each_ref().map(|(name, value)| (*name, value.as_str()));
+        let is_copied =
+            self.holdings.rescue(message, &to, || self.copy(message, &to, &headers)).await;
+        if is_copied {
+            // Otherwise the limit ends the original, and the rest of the batch must not wait.
+            let _ = self.tell(vec![(handle.subject.clone(), "+ACK".to_owned())]).await;
+        }
+        is_copied
+    }
+
+    async fn copy(
+        &self,
+        message: &Message,
+        subject: &str,
+        more: &[(&str, &str)],
+    ) -> Result<(), Error> {
+        check_subject(subject, false)?;
+        let link = self.shared.connector.link().await?;
+        let mut headers = self.shared.headers(message)?;
+        // The stream that has the original would drop a copy with its ID.
+        headers.extend(message.id.clone().map(|id| (OWN_ID.to_owned(), id)));
+        headers.extend(more.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
+        limit(&link, store(&link, subject, &headers, message)).await.map(drop)
     }
 
     async fn keep_confirming(&self) -> Infallible {
@@ -148,8 +185,8 @@ impl Task {
     }
 
     fn open(&self, delivered: Delivered) -> Received<Reply> {
-        let (Delivered { reply, origin, message: raw, .. }, settings) =
-            (delivered, &self.shared.settings);
+        let Delivered { reply, origin, delivery, message: raw } = delivered;
+        let settings = &self.shared.settings;
         let (mut message, mut ids) = (Message::new(raw.payload), [None, None]);
         let headers = raw.headers.iter().flat_map(HeaderMap::iter);
         for (name, value) in headers.filter_map(|(name, it)| Some((name.as_ref(), it.last()?))) {
@@ -170,7 +207,7 @@ impl Task {
         let key =
             token.filter(|it| !it.is_empty()).map(|it| percent_decode_str(it).collect::<Vec<_>>());
         message.key = message.key.take().or_else(|| key.as_deref().map(text));
-        Received { handle: Reply { subject: reply, origin }, message }
+        Received { handle: Reply { subject: reply, origin }, message, is_redelivered: delivery > 1 }
     }
 }
 
@@ -192,13 +229,7 @@ impl Source for Reader {
         subject: &str,
         more: &[(&str, &str)],
     ) -> Result<(), Error> {
-        check_subject(subject, false)?;
-        let (link, mut headers) =
-            (self.task.shared.connector.link().await?, self.task.shared.headers(message)?);
-        // The stream that has the original would drop a copy with its ID.
-        headers.extend(message.id.clone().map(|id| (OWN_ID.to_owned(), id)));
-        headers.extend(more.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
-        limit(&link, store(&link, subject, &headers, message)).await.map(drop)
+        self.task.copy(message, subject, more).await
     }
 
     async fn stopped(&self) {
