@@ -356,9 +356,13 @@ impl<R: Replica> Driver<R> {
             self.replica.tick(now);
         }
         loop {
+            let ballot = self.applied.ballot;
             // Apply first, because a new leader's no-op entry can show that proposals must be
             // resubmitted.
             self.apply_committed_batch(now).map_err(StopReason::UnknownCommand)?;
+            if self.applied.ballot != ballot {
+                self.propose_identity(now);
+            }
             let replica = &mut self.replica;
             self.proposals.submit_parked(|id, payload| replica.propose(now, id, payload));
             self.propose_lease_commands(now);

@@ -374,7 +374,7 @@ impl ConsensusThread {
 
     async fn run_with<P: Protocol>(self) -> Result<(), NodeError> {
         let Self { settings, listeners, tls, shared, handle, opened, replica_state, .. } = self;
-        let Self { stale_promise, peer_positions, request_receiver, stopped, .. } = self;
+        let Self { stale_promise, peer_positions, cluster_identity, stopped, .. } = self;
         let clock = Clock::start();
         let (report, events) = mpsc::unbounded_channel::<Event>();
         let (deliver, received) = mpsc::channel::<InboundEvent<Message<P>>>(PEER_QUEUE_CAPACITY);
@@ -392,7 +392,7 @@ impl ConsensusThread {
             own_addresses: settings.own_addresses(),
             handle: handle.clone(),
             peer_positions: Arc::clone(&peer_positions),
-            cluster_identity: Arc::clone(&self.cluster_identity),
+            cluster_identity: Arc::clone(&cluster_identity),
             events: report.clone(),
         };
         let peers = Peers::start(context, ListenerSet::new(listeners.peer)?, deliver);
@@ -423,15 +423,9 @@ impl ConsensusThread {
             stopped.clone(),
         )?;
         let no_leader_timeout = settings.election_timeout;
-        let tasks = spawn_tasks(
-            settings,
-            clock,
-            &handle,
-            stale_promise,
-            peer_positions,
-            self.cluster_identity,
-        );
-        let inboxes = Inboxes { events, received, requests: request_receiver };
+        let tasks =
+            spawn_tasks(settings, clock, &handle, stale_promise, peer_positions, cluster_identity);
+        let inboxes = Inboxes { events, received, requests: self.request_receiver };
         let outcome = tokio::select! {
             ended = driver.run(inboxes) => ended.map(|never| match never {}),
             () = graceful_shutdown(stopped, &mut serving, &shared, no_leader_timeout) => Ok(()),

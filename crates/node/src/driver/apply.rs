@@ -98,9 +98,6 @@ impl<R: Replica> Driver<R> {
         if let Some((request, snapshot)) = to_hash {
             self.start_hash(request, snapshot);
         }
-        if leader_ballot.is_some() {
-            self.propose_identity(now);
-        }
         self.publish_ballot_and_release_reads();
         Ok(())
     }
