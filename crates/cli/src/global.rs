@@ -63,7 +63,7 @@ impl GlobalArguments {
 
     /// Like [`Self::client`], for a command that takes keys.
     pub(crate) fn key_client(&self) -> Result<Client, Failure> {
-        let store = self.store.resolve(Need::Cluster)?;
+        let store = self.store.resolve(Need::ClusterKeys)?;
         if store.option("prefix").is_some_and(|prefix| !prefix.is_empty()) {
             let origin = store.origin();
             return Err(Failure::usage(format!(

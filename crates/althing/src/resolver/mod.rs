@@ -61,8 +61,11 @@ pub enum Need {
     Engine,
     /// Any engine that is named for Althing. The variable of etcdctl does not count.
     OwnEngine,
-    /// An Althing or etcd cluster.
+    /// An Althing or etcd cluster, for what only a cluster has, such as members. A database in
+    /// `ALTHING_ENGINE` cannot be meant, so it does not count.
     Cluster,
+    /// A cluster, for its keys. A database has keys too, so the default never replaces it.
+    ClusterKeys,
 }
 
 impl Resolver {
@@ -81,7 +84,8 @@ impl Resolver {
     pub fn choose(&self, need: Need) -> Result<Option<Store>, Error> {
         let store = match self.store_of_flags()? {
             Some(store) => Some(store),
-            None if need == Need::Cluster => self.cluster_of_variables()?,
+            None if need == Need::Cluster => self.cluster_of_variables()?.filter(Store::is_cluster),
+            None if need == Need::ClusterKeys => self.cluster_of_variables()?,
             // A blank value is an error: the script that has set it did not mean the default.
             None => match self.variables.get(ENGINE) {
                 Some(url) => Some(Store::from_url(url.to_str().unwrap_or_default(), ENGINE)?),
@@ -89,8 +93,9 @@ impl Resolver {
                 None => self.endpoints_in(&[ENDPOINTS, ETCDCTL_ENDPOINTS])?,
             },
         };
+        let needs_cluster = matches!(need, Need::Cluster | Need::ClusterKeys);
         match store {
-            Some(store) if need == Need::Cluster && !store.is_cluster() => Err(invalid(format!(
+            Some(store) if needs_cluster && !store.is_cluster() => Err(invalid(format!(
                 "this command needs an Althing or etcd cluster, and {} names `{}:`",
                 store.origin, store.scheme
             ))

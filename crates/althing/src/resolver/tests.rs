@@ -40,12 +40,19 @@ fn a_flag_beats_a_variable_and_two_meanings_are_refused() {
     check(Need::Cluster, both);
     check(Need::Engine, "ALTHING_ENGINE=redis://a ALTHING_ENDPOINTS=b => redis://a");
     check(
-        Need::Cluster,
+        Need::ClusterKeys,
         "ALTHING_ENGINE=redis://a ALTHING_ENDPOINTS=b => etcd://b
         ALTHING_ENGINE=redis://a => !needs an Althing or etcd cluster
         ALTHING_ENGINE=etcd://a,b ALTHING_ENDPOINTS=b:2379 => etcd://b:2379
         ALTHING_ENGINE=etcd://a ALTHING_ENDPOINTS=b => !different stores",
     );
+}
+
+#[test]
+fn a_database_leaves_the_members_to_the_default_cluster() {
+    let mut resolver = Resolver::default();
+    resolver.variables.insert("ALTHING_ENGINE".into(), "redis://a".into());
+    assert!(resolver.choose(Need::Cluster).expect("no conflict").is_none());
 }
 
 #[test]

@@ -104,7 +104,6 @@ pub(crate) async fn run(
     }
     if arguments.delete {
         global.store.name_at_exit();
-
         global.connect().await?.delete_schedule(name).await?;
         return Ok(Outcome::Done);
     }

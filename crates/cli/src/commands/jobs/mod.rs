@@ -152,7 +152,6 @@ pub(crate) async fn manage(
         }
         JobsCommand::Delete(Target { name }) => {
             global.store.name_at_exit();
-
             let althing = Connection::open(global).await?.althing;
             let job: CommandJob = althing.jobs(&name);
             let description = Description::of(&require(&job, &name).await?).unwrap_or_default();

@@ -102,7 +102,6 @@ pub(crate) async fn run(
         }
         LeaseCommand::Revoke(arguments) => {
             global.store.name_at_exit();
-
             let response = revoke(&client, arguments.id).await?;
             show::revoked(arguments.id, response.header.as_ref(), format)
         }

@@ -70,7 +70,6 @@ pub(crate) async fn run(
         }
         MemberCommand::Remove(member) => {
             global.store.name_at_exit();
-
             let id = members.find(&member.name_or_id)?.id;
             let removed = send_change(&client, |mut stub: Stub| async move {
                 stub.member_remove(pb::MemberRemoveRequest { id }).await

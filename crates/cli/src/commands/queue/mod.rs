@@ -130,7 +130,6 @@ pub(crate) async fn run(
         QueueCommand::Dead(arguments) => peek::dead(global, &arguments).await?,
         QueueCommand::Cancel { target, ids } => {
             global.store.name_at_exit();
-
             cancel(&target.open(global).await?, &ids, format).await?
         }
         QueueCommand::Pause(target) => {
@@ -157,7 +156,6 @@ pub(crate) async fn run(
         }
         QueueCommand::Purge { target, dead, if_exists } => {
             global.store.name_at_exit();
-
             let queue =
                 if if_exists { target.open(global).await? } else { target.find(global).await? };
             let count = if dead { queue.purge_dead().await? } else { queue.purge().await? };
@@ -166,7 +164,6 @@ pub(crate) async fn run(
         QueueCommand::Create(target) => target.open(global).await?.create().await?,
         QueueCommand::Delete { target, if_exists } => {
             global.store.name_at_exit();
-
             let queue = target.open(global).await?;
             let found = if if_exists { Ok(()) } else { queue.check_exists().await };
             // On a broker, a group that counts as missing can have left parts.

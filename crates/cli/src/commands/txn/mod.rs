@@ -110,7 +110,6 @@ pub(crate) async fn run(global: &GlobalArguments, command: TxnCommand) -> Result
         }
         TxnCommand::Cancel(IdArguments { id }) => {
             global.store.name_at_exit();
-
             let coordinator = coordinator(global).await?;
             coordinator.status(&id).await?.ok_or_else(|| not_found(&id))?;
             coordinator.cancel(&id).await?;
@@ -118,7 +117,6 @@ pub(crate) async fn run(global: &GlobalArguments, command: TxnCommand) -> Result
         }
         TxnCommand::Forget(IdArguments { id }) => {
             global.store.name_at_exit();
-
             let is_gone = coordinator(global).await?.forget(&id).await?;
             if is_gone {
                 print_if_json(global, &json!({ "forgotten": id }))

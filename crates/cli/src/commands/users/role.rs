@@ -126,7 +126,6 @@ async fn execute(global: &GlobalArguments, command: RoleCommand) -> Result<Outco
         }
         RoleCommand::Delete { name } => {
             global.store.name_at_exit();
-
             send_write(client, |mut stub| {
                 let request = pb::AuthRoleDeleteRequest { role: name.clone() };
                 async move { stub.role_delete(request).await }
@@ -147,7 +146,6 @@ async fn execute(global: &GlobalArguments, command: RoleCommand) -> Result<Outco
         }
         RoleCommand::RevokePermission(RevokeArguments { role, range }) => {
             global.store.name_at_exit();
-
             let (key, range_end) = range.range()?;
             send_write(client, |mut stub| {
                 let (role, key) = (role.clone(), key.clone().into());

@@ -156,7 +156,6 @@ async fn execute(global: &GlobalArguments, command: UserCommand) -> Result<Outco
         }
         UserCommand::Delete { name } => {
             global.store.name_at_exit();
-
             send_write(client, |mut stub| {
                 let request = pb::AuthUserDeleteRequest { name: name.clone() };
                 async move { stub.user_delete(request).await }
@@ -181,7 +180,6 @@ async fn execute(global: &GlobalArguments, command: UserCommand) -> Result<Outco
         }
         UserCommand::RevokeRole(RoleArguments { name, role }) => {
             global.store.name_at_exit();
-
             send_write(client, |mut stub| {
                 let (name, role) = (name.clone(), role.clone());
                 let request = pb::AuthUserRevokeRoleRequest { name, role };
