@@ -30,7 +30,7 @@ async fn holds(protocol: &str) {
 async fn porcupine_rejects_serializable_reads() {
     let Some(client) = build_client() else { return };
     let flags = ["-only-history", "-serializable"];
-    assert_is_rejected(run_under_faults(client, &flags, "raft", &althing).await);
+    assert_is_rejected(async || run_under_faults(client, &flags, "raft", &althing).await).await;
 }
 
 #[tokio::test]
@@ -42,13 +42,19 @@ async fn porcupine_rejects_a_build_with_a_planted_stale_read() {
         command.env("ALTHING_PLANTED_BUG", "stale-reads");
         command
     };
-    assert_is_rejected(run_under_faults(client, &["-only-history"], "raft", &server).await);
+    let flags = ["-only-history"];
+    assert_is_rejected(async || run_under_faults(client, &flags, "raft", &server).await).await;
 }
 
-fn assert_is_rejected(report: Result<String, String>) {
-    let report = report.expect_err("the reads are stale");
-    println!("{report}");
-    assert!(report.contains("Porcupine says Illegal"));
+/// A read that may be stale need not be, so one history can lack a stale read.
+async fn assert_is_rejected(run: impl AsyncFn() -> Result<String, String>) {
+    for _ in 0..5 {
+        if let Err(report) = run().await {
+            assert!(report.contains("Porcupine says Illegal"), "{report}");
+            return;
+        }
+    }
+    panic!("Porcupine has accepted every history");
 }
 
 fn build_client() -> Option<&'static Path> {
