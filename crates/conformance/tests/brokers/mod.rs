@@ -55,9 +55,9 @@ pub(crate) fn run() -> bool {
     };
     if std::env::var_os("ALTHING_SOAK").is_some() {
         trials.extend(trials! {
-            "nats_current_cluster", servers::nats_current_cluster, delivery_limits:
+            "nats_current", || servers::nats_current_with(""), delivery_limits:
                 max_deliver_drops_no_message;
-            "nats_current_cluster", servers::nats_current_cluster, durables:
+            "nats_current", || servers::nats_current_with(""), durables:
                 groups_share_no_durable;
             "nats_2_10_cluster", servers::nats_cluster, nats:
                 replicated_deliveries_arrive_on_their_first_attempt
