@@ -78,11 +78,15 @@ fn check_database(server: &Deployment, client: &dyn Fn() -> Command, name: &str,
     let migrate = |line: &str| {
         let refused = site.feed(line, "");
         let error = String::from_utf8_lossy(&refused.stderr);
-        let command = error.split('`').find_map(|it| it.strip_prefix("althing "));
         assert_eq!(code(&refused), Some(8), "{error}");
-        // It can be repeated, as after an interruption.
-        administer(site.prints(command.expect("a command")).repeat(2).as_bytes());
-        site.prints(line);
+        // The warning about the routines of locks names another one.
+        for command in error.split('`').filter_map(|quoted| quoted.strip_prefix("althing ")) {
+            // It can be repeated, as after an interruption.
+            administer(site.prints(command).repeat(2).as_bytes());
+        }
+        let migrated = site.feed(line, "");
+        let log = String::from_utf8_lossy(&migrated.stderr);
+        assert!(migrated.status.success() && !log.contains("althing schema"), "{log}");
     };
     migrate(&format!("queue list --engine {url}"));
     finish_work(&site, &url, &url);
