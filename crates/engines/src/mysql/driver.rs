@@ -123,6 +123,12 @@ impl Driver for MySql {
 
     const INSPECTION_INTERVAL: Duration = Duration::from_secs(2);
 
+    /// Only the first of a group of commits names the replica in its state.
+    const OVERDUE_COMMITS_QUERY: &str = "
+      SELECT 1 FROM information_schema.PROCESSLIST
+       WHERE USER = SUBSTRING_INDEX(USER(), '@', 1) AND TIME >= 5
+         AND (STATE LIKE '%semi-sync ACK%' OR STATE IN ('Commit', 'waiting for handler commit'))";
+
     fn server_description(&self) -> String {
         format!("the database at {}", self.name)
     }

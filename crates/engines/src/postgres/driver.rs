@@ -200,6 +200,11 @@ impl Driver for Postgres {
     /// A demoted server refuses writes by itself, so this can be long.
     const INSPECTION_INTERVAL: Duration = Duration::from_secs(10);
 
+    const OVERDUE_COMMITS_QUERY: &str = "
+      SELECT FROM pg_stat_activity
+       WHERE usename = session_user AND wait_event = 'SyncRep' AND starts_with(query, '/* althing ')
+         AND query_start < now() - interval '5 seconds'";
+
     fn server_description(&self) -> String {
         self.server.clone()
     }

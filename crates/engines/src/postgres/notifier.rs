@@ -20,7 +20,7 @@ use super::driver::{FREQUENT, Postgres};
 use super::listener::Listener;
 use crate::idle::{SAFETY_POLL, SECOND_LOOK};
 use crate::sql::messages::Wakeups;
-use crate::sql::{Lane, Pool, Subscription, Topic, Value};
+use crate::sql::{Effect, Lane, Pool, Subscription, Topic, Value};
 
 /// The pause after a notification. It doubles while each one stands for several changes.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(16));
@@ -108,7 +108,9 @@ impl Shared {
             let query = format!("{FREQUENT}SELECT count(pg_notify($1, it)) FROM unnest($2) it");
             let payloads = Value::Texts(payloads.into_iter().map(Some).collect());
             let arguments = vec![self.channel.as_str().into(), payloads];
-            if let Err(error) = self.pool.query(query, arguments, Lane::Ordinary).await {
+            if let Err(error) =
+                self.pool.query(query, arguments, Lane::Messages(Effect::Change)).await
+            {
                 tracing::debug!(%error, "cannot notify the consumers");
             }
             drop(sent);

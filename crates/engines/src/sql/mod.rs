@@ -23,6 +23,7 @@ mod pool;
 pub(crate) mod prefix;
 pub(crate) mod primary;
 pub(crate) mod requests;
+mod slots;
 mod subscriptions;
 mod value;
 
@@ -45,9 +46,10 @@ use futures_util::future::BoxFuture;
 use crate::stored_claim::stored_claim;
 pub(super) use polling::Polling;
 pub(super) use pool::REQUEST_TIMEOUT;
-pub(crate) use pool::{Driver, Lane, Pool};
+pub(crate) use pool::{Driver, Pool};
 pub(super) use prefix::take_prefix;
 pub(super) use requests::Request;
+pub(crate) use slots::{Effect, Lane};
 pub(super) use subscriptions::{Subscription, Subscriptions};
 pub(super) use value::{Row, Value};
 

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 
 use super::migrations::if_busy;
 use super::outbox_row::read_content;
-use super::{Driver, Lane, Pool, Row, Subscription, Value};
+use super::{Driver, Effect, Lane, Pool, Row, Subscription, Value};
 
 /// The channel of PostgreSQL on which a notification wakes the relays.
 pub const CHANNEL: &str = "althing_outbox";
@@ -114,7 +114,9 @@ pub(crate) trait Statements: fmt::Debug + Send + Sync + 'static {
 #[async_trait]
 impl<D: Driver> Statements for Arc<Pool<D>> {
     async fn run(&self, statement: String, arguments: Vec<Value>) -> Result<Vec<Row>, Error> {
-        self.query(statement, arguments, Lane::Ordinary).await
+        let is_look = statement.trim_start().starts_with("SELECT");
+        let effect = if is_look { Effect::Look } else { Effect::Change };
+        self.query(statement, arguments, Lane::Ordinary(effect)).await
     }
 }
 

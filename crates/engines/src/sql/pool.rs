@@ -8,7 +8,7 @@
 use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use althing_engine_api::backoff::pause_after_conflicts;
@@ -16,10 +16,11 @@ use althing_engine_api::shutdown::IS_COMPLETING;
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
-use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 
 use super::primary::{Primary, ServerId};
+use super::slots::{Effect, Lane, Slot, Slots};
 use super::{Row, Value};
 use crate::runtime_probe::RuntimeProbe;
 
@@ -30,6 +31,9 @@ pub(crate) trait Driver: Send + Sync + 'static {
 
     /// How long a client relies on [`Self::inspect`].
     const INSPECTION_INTERVAL: Duration;
+
+    /// Lists the commits of this user that have waited for a standby for [`REQUEST_TIMEOUT`].
+    const OVERDUE_COMMITS_QUERY: &str;
 
     /// Describes the server for messages, such as `PostgreSQL at localhost`.
     fn server_description(&self) -> String;
@@ -72,33 +76,13 @@ pub(crate) struct Pool<D: Driver> {
     driver: D,
     /// Idle connections, each with the time of its last use.
     idle: Mutex<Vec<(PooledConnection<D>, Instant)>>,
-    slots: Semaphore,
-    message_renewal_slots: Semaphore,
-    session_renewal_slots: Semaphore,
+    slots: Slots,
     /// The slot in which overdue requests ask the server about themselves.
     inquiry_slot: Semaphore,
+    /// Whether [`Self::require_commits_to_end`] has passed.
+    may_commit: AtomicBool,
     /// The number of connections that have broken.
     breaks: AtomicU64,
-}
-
-/// The queries with which a query shares a limited number of connections.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Lane {
-    Ordinary,
-    /// Renewals of messages must not wait behind claims. Each consumer of a process can have one.
-    MessageRenewal,
-    /// Renewals of sessions must not wait behind either.
-    SessionRenewal,
-}
-
-impl Lane {
-    pub(crate) fn of(routine: &str) -> Self {
-        match routine {
-            "queue_renew" => Self::MessageRenewal,
-            "renew" | "claims" => Self::SessionRenewal,
-            _ => Self::Ordinary,
-        }
-    }
 }
 
 /// A connection, with a probe for the runtime that drives it.
@@ -124,10 +108,8 @@ type Response = Result<Vec<Row>, Error>;
 type Caller = Option<oneshot::Sender<Response>>;
 
 impl<D: Driver> Pool<D> {
-    /// Maximum number of concurrent queries, not counting renewals.
-    const CONCURRENT_QUERIES_MAX: usize = 4;
-    /// Maximum number of concurrent renewals of messages, and of sessions.
-    const CONCURRENT_RENEWALS_MAX: usize = 3;
+    /// The number of overdue commits on the server at which a new client adds none.
+    const OVERDUE_COMMITS_MAX: usize = 3;
     /// Maximum idle time after which a connection is reused.
     const IDLE_MAX: Duration = Duration::from_secs(60);
     /// Maximum number of attempts for a transaction that conflicts with others.
@@ -137,10 +119,9 @@ impl<D: Driver> Pool<D> {
         Arc::new(Self {
             driver,
             idle: Mutex::default(),
-            slots: Semaphore::new(Self::CONCURRENT_QUERIES_MAX),
-            message_renewal_slots: Semaphore::new(Self::CONCURRENT_RENEWALS_MAX),
-            session_renewal_slots: Semaphore::new(Self::CONCURRENT_RENEWALS_MAX),
+            slots: Slots::new(),
             inquiry_slot: Semaphore::new(1),
+            may_commit: AtomicBool::new(false),
             breaks: AtomicU64::new(0),
         })
     }
@@ -176,7 +157,7 @@ impl<D: Driver> Pool<D> {
         self: &Arc<Self>,
         statement: impl Into<String>,
     ) -> Result<Vec<Row>, Error> {
-        self.query(statement.into(), Vec::new(), Lane::Ordinary).await
+        self.query(statement.into(), Vec::new(), Lane::Ordinary(Effect::Look)).await
     }
 
     /// Returns once the server has ended the query. The caller may have had its error by then.
@@ -188,6 +169,13 @@ impl<D: Driver> Pool<D> {
         caller: &mut Caller,
     ) -> Response {
         let _slot = self.take_slot(lane).await?;
+        if lane.is_change() && !self.may_commit.load(Ordering::Relaxed) {
+            Box::pin(self.require_commits_to_end(caller)).await?;
+        }
+        self.execute(query, arguments, caller).await
+    }
+
+    async fn execute(&self, query: &str, arguments: &[Value], caller: &mut Caller) -> Response {
         let mut open = self.lend().await?;
         if self.driver.primary().is_inspection_due(D::INSPECTION_INTERVAL) {
             open = self.inspect(open, caller).await?;
@@ -203,15 +191,33 @@ impl<D: Driver> Pool<D> {
         response
     }
 
-    async fn take_slot(&self, lane: Lane) -> Result<Option<SemaphorePermit<'_>>, Error> {
-        let slots = match lane {
-            // The tasks of a runtime that is shutting down can hold all slots.
-            _ if IS_COMPLETING.get() => return Ok(None),
-            Lane::Ordinary => &self.slots,
-            Lane::MessageRenewal => &self.message_renewal_slots,
-            Lane::SessionRenewal => &self.session_renewal_slots,
+    /// The session of a commit outlives its process. Processes that start again and again, as from
+    /// a crontab, would each leave one behind, so a client looks before its first change.
+    async fn require_commits_to_end(&self, caller: &mut Caller) -> Result<(), Error> {
+        let overdue = match self.execute(D::OVERDUE_COMMITS_QUERY, &[], caller).await {
+            Ok(rows) => rows.len(),
+            Err(error) if error.is_transient() => {
+                return Err(error.with_kind(ErrorKind::Unreachable));
+            }
+            // The user may not list sessions.
+            Err(_) => 0,
         };
-        timeout(REQUEST_TIMEOUT, slots.acquire()).await.map(Result::ok).map_err(|_| {
+        if overdue < Self::OVERDUE_COMMITS_MAX {
+            self.may_commit.store(true, Ordering::Relaxed);
+            return Ok(());
+        }
+        let server = self.driver.server_description();
+        let message = format!("{server} has {overdue} commits that wait for a standby");
+        Err(Error::new(ErrorKind::Unreachable, message)
+            .with_hint("start the synchronous standby, or stop requiring it"))
+    }
+
+    async fn take_slot(&self, lane: Lane) -> Result<Option<Slot<'_>>, Error> {
+        // The tasks of a runtime that is shutting down can hold all slots.
+        if IS_COMPLETING.get() {
+            return Ok(None);
+        }
+        timeout(REQUEST_TIMEOUT, self.slots.take(lane)).await.map(Some).map_err(|_| {
             let server = self.driver.server_description();
             let message = format!("{server} has not answered the earlier requests of this client");
             Error::new(ErrorKind::Unreachable, message).with_hint(BLOCKED_HINT)

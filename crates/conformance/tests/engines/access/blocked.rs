@@ -57,19 +57,60 @@ async fn a_table_lock_behind_a_pooler_takes_few_sessions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_locked_table_of_queues_holds_up_no_other_request() {
+    let Some(server) = servers::postgres() else { return };
+    connect(&server.url()).await;
+    // Behind the pooler, no lock timeout frees a connection.
+    let Some(pooler) = servers::pgbouncer(&server, "") else { return };
+    let althing = connect(&pooler.url()).await;
+    althing.queue("mail").send("").await.expect("it is stored");
+    let (migration, socket) = tokio_postgres::connect(&server.url(), NoTls).await.expect("a login");
+    tokio::spawn(socket);
+    migration.batch_execute("BEGIN; LOCK althing_queue_messages").await.expect("the lock");
+    for _ in 0..2 * SLOTS {
+        let queue = althing.queue("mail");
+        tokio::spawn(async move { queue.send("").await });
+    }
+    let blocked = format!("SELECT FROM pg_locks WHERE NOT granted HAVING count(*) >= {SLOTS}");
+    wait_for(&server, &blocked).await;
+    althing.engine().grant(TEST_TIMEOUT).await.expect("its table is free");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_missing_semi_synchronous_replica_takes_few_sessions() {
     let Some(server) = servers::mysql_with(&["--log-bin", "--sync-binlog=1"]) else { return };
     let althing = connect(&server.url()).await;
     let wait = "SET GLOBAL rpl_semi_sync_master_timeout = 600000, rpl_semi_sync_master_enabled = 1";
     administer(&server, wait).await;
-    let grant = async || althing.engine().grant(TEST_TIMEOUT).await;
-    for _ in 0..2 {
-        assert!(join_all((0..SLOTS).map(|_| grant())).await.iter().all(Result::is_err));
-    }
     let waiting = "SELECT 1 FROM information_schema.PROCESSLIST WHERE INFO LIKE 'INSERT%'";
-    assert_eq!(administer(&server, waiting).await.len(), SLOTS);
-    administer(&server, "SET GLOBAL rpl_semi_sync_master_enabled = 0").await;
-    retry(grant).await;
+    let end = administer(&server, "SET GLOBAL rpl_semi_sync_master_enabled = 0");
+    takes_few_sessions(&server, althing, waiting, end).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_synchronous_standby_takes_few_sessions() {
+    let Some(server) = servers::postgres() else { return };
+    let althing = connect(&server.url()).await;
+    require_standby(&server, "away").await;
+    let waiting = format!("SELECT pid {AWAITING_STANDBY}");
+    takes_few_sessions(&server, althing, &waiting, require_standby(&server, "")).await;
+}
+
+/// Neither a running client nor a new one, as from a crontab, adds to the `waiting` commits.
+async fn takes_few_sessions(server: &Deployment, first: Althing, waiting: &str, end: impl Future) {
+    let grant = async |client: &Althing| client.engine().grant(TEST_TIMEOUT).await;
+    for _ in 0..2 {
+        assert!(join_all((0..SLOTS).map(|_| grant(&first))).await.iter().all(Result::is_err));
+    }
+    let later = connect(&server.url()).await;
+    let refused = grant(&later).await.expect_err("it would wait too");
+    assert_eq!(administer(server, waiting).await.len(), SLOTS);
+    assert_eq!(refused.kind(), ErrorKind::Unreachable, "{refused}");
+    later.list_resources().await.expect("an operator can still look");
+    end.await;
+    for client in [first, later] {
+        retry(async || grant(&client).await).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

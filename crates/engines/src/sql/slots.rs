@@ -1,0 +1,81 @@
+//! Shares the connections of a client, so that one blocked kind of request holds up no other.
+
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// Maximum number of concurrent requests for messages, and for everything else. Both together have
+/// one more, so either leaves a slot to the other.
+const REQUESTS_MAX: usize = 4;
+/// Maximum number of concurrent renewals of messages, and of sessions.
+const RENEWALS_MAX: usize = 3;
+
+/// The queries with which a query shares a limited number of connections.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Lane {
+    Ordinary(Effect),
+    Messages(Effect),
+    /// Renewals of messages must not wait behind claims. Each consumer of a process can have one.
+    MessageRenewal,
+    /// Renewals of sessions must not wait behind either.
+    SessionRenewal,
+}
+
+/// What a query is for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Effect {
+    /// It reads, or sets up the client. An operator needs it while no commit ends.
+    Look,
+    Change,
+}
+
+#[derive(Debug)]
+pub(super) struct Slots {
+    ordinary: Semaphore,
+    messages: Semaphore,
+    requests: Semaphore,
+    message_renewals: Semaphore,
+    session_renewals: Semaphore,
+}
+
+/// The right to use one connection, until it is dropped.
+pub(super) type Slot<'a> = [Option<SemaphorePermit<'a>>; 2];
+
+impl Lane {
+    pub(crate) fn of(routine: &str) -> Self {
+        match routine {
+            "queue_renew" => Self::MessageRenewal,
+            "renew" | "claims" => Self::SessionRenewal,
+            "line" | "lines" | "counts" | "keys" | "list" => Self::Ordinary(Effect::Look),
+            "queue_names" | "queue_counts" | "queue_list" | "queue_peek" | "queue_control" => {
+                Self::Messages(Effect::Look)
+            }
+            _ if routine.starts_with("queue_") => Self::Messages(Effect::Change),
+            _ => Self::Ordinary(Effect::Change),
+        }
+    }
+
+    pub(super) const fn is_change(self) -> bool {
+        matches!(self, Self::Ordinary(Effect::Change) | Self::Messages(Effect::Change))
+    }
+}
+
+impl Slots {
+    pub(super) fn new() -> Self {
+        Self {
+            ordinary: Semaphore::new(REQUESTS_MAX),
+            messages: Semaphore::new(REQUESTS_MAX),
+            requests: Semaphore::new(REQUESTS_MAX + 1),
+            message_renewals: Semaphore::new(RENEWALS_MAX),
+            session_renewals: Semaphore::new(RENEWALS_MAX),
+        }
+    }
+
+    pub(super) async fn take(&self, lane: Lane) -> Slot<'_> {
+        let own = match lane {
+            Lane::Ordinary(_) => &self.ordinary,
+            Lane::Messages(_) => &self.messages,
+            Lane::MessageRenewal => return [self.message_renewals.acquire().await.ok(), None],
+            Lane::SessionRenewal => return [self.session_renewals.acquire().await.ok(), None],
+        };
+        [own.acquire().await.ok(), self.requests.acquire().await.ok()]
+    }
+}
