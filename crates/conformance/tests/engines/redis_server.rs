@@ -232,6 +232,17 @@ fn held_locks_survive_maxmemory() {
 }
 
 #[test]
+fn a_new_consumer_drains_a_queue_above_maxmemory() {
+    on_redis(&[], async |deployment| {
+        open(deployment).await.queue("mail").send("a").await.expect("it is stored");
+        command(deployment, &["CONFIG", "SET", "maxmemory", "1"]);
+        let queue = open(deployment).await.queue("mail");
+        let consumer = queue.consumer().start().await.expect("the group exists");
+        consumer.receive().await.expect("a message").done().await.expect("it is finished");
+    });
+}
+
+#[test]
 fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
     on_redis(&[], async |deployment| {
         let url = deployment.url();

@@ -285,8 +285,11 @@ end
 
 local operations = {}
 
+-- It does not write to an existing group, so a consumer can start while the memory is full.
 function operations.create()
-  create()
+  if not call('ZSCORE', root .. 'queues', name) or call('HEXISTS', group, 'sent') == 0 then
+    create()
+  end
 end
 
 function operations.delete()
