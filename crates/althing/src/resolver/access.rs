@@ -79,12 +79,11 @@ impl Resolver {
 
     fn add_tls(&self, store: &mut Store, prefixes: &[&str]) -> Result<(), Error> {
         let options = file_options(store);
-        let has_decided = store.is_unix_socket()
-            || has_any(store, &["sslmode", "ssl-mode", "tls", "security.protocol"]);
+        let is_plain = asks_for_clear_text(store);
         let files = [("cacert", &self.cacert), ("cert", &self.cert), ("key", &self.key)];
         for (index, (name, flag)) in files.into_iter().enumerate() {
             let option = options.get(index);
-            let is_open = !has_decided && option.is_none_or(|option| !has_any(store, &[option]));
+            let is_open = !is_plain && option.is_none_or(|option| !has_any(store, &[option]));
             let flag = flag.clone().map(|file| (format!("--{name}"), file));
             let exported = || self.exported_file(prefixes, name).filter(|_| is_open);
             if let Some((origin, file)) = flag.or_else(exported) {
@@ -119,20 +118,36 @@ fn file_options(store: &Store) -> &'static [&'static str] {
     }
 }
 
+fn asks_for_clear_text(store: &Store) -> bool {
+    const SETTINGS: [(&str, &str); 5] = [
+        ("sslmode", "disable"),
+        ("ssl-mode", "disabled"),
+        ("tls", "false"),
+        ("security.protocol", "plaintext"),
+        ("security.protocol", "sasl_plaintext"),
+    ];
+    store.is_unix_socket() || SETTINGS.iter().any(|(option, value)| has_value(store, option, value))
+}
+
 /// Rules out clear text and an unverified server. On NATS, any of the files does that.
 fn require_tls(store: &mut Store) {
-    let is =
-        |option, value| store.option(option).is_some_and(|own| own.eq_ignore_ascii_case(value));
+    let is = |option, value| has_value(store, option, value);
     match store.scheme.split('+').next().unwrap_or_default() {
         plain @ ("etcd" | "redis" | "amqp") => store.scheme.insert(plain.len(), 's'),
         "postgres" | "postgresql" if !is("sslmode", "verify-ca") => {
             store.set("sslmode", "verify-full");
         }
         "mysql" if !is("ssl-mode", "VERIFY_CA") => store.set("ssl-mode", "VERIFY_IDENTITY"),
-        "kafka" if store.user.is_some() => store.set("security.protocol", "sasl_ssl"),
+        "kafka" if store.user.is_some() || is("security.protocol", "sasl_ssl") => {
+            store.set("security.protocol", "sasl_ssl")
+        }
         "kafka" => store.set("security.protocol", "ssl"),
         _ => {}
     }
+}
+
+fn has_value(store: &Store, option: &str, value: &str) -> bool {
+    store.option(option).is_some_and(|own| own.eq_ignore_ascii_case(value))
 }
 
 fn has_any(store: &Store, options: &[&str]) -> bool {

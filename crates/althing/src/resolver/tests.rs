@@ -63,6 +63,12 @@ fn tls_takes_effect_or_is_refused() {
         --engine=postgres:?sslmode=allow --cacert=c => postgres:?sslrootcert=c&sslmode=verify-full
         --engine=mysql://a --cacert=c => mysql://a?ssl-ca=c&ssl-mode=VERIFY_IDENTITY
         --engine=kafka://a --cacert=c => kafka://a?ssl.ca.location=c&security.protocol=ssl
+        --engine=mysql:?ssl-mode=REQUIRED ALTHING_CACERT=c => \
+            mysql:?ssl-ca=c&ssl-mode=VERIFY_IDENTITY
+        --engine=postgres:?sslmode=verify-ca ALTHING_CACERT=c => \
+            postgres:?sslmode=verify-ca&sslrootcert=c
+        --engine=nats://a?tls=true ALTHING_CACERT=c => nats://a?tls=true&ca=c
+        --engine=postgres://a?sslmode=disable ALTHING_CACERT=c => postgres://a?sslmode=disable
         --engine=amqp://a ALTHING_CACERT=c => amqps://a?ca=c
         --engine=etcds://a?cacert=x ALTHING_CACERT=c => etcds://a?cacert=x
         --engine=redis://a ALTHING_CACERT=c ALTHING_ENDPOINTS=b => redis://a

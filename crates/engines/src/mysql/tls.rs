@@ -1,4 +1,4 @@
-//! The URL options `ssl-mode` and `ssl-ca`, with the same meaning as in MySQL's client programs.
+//! The URL options `ssl-mode` and `ssl-ca`. Unlike in MySQL's programs, a CA counts in each mode.
 
 use althing_engine_api::EngineUrl;
 use althing_engine_api::{Error, ErrorKind};
@@ -21,13 +21,16 @@ impl Tls {
         let file = url.take("ssl-ca");
         let default = if file.is_some() { "VERIFY_CA" } else { "PREFERRED" };
         let mode = url.take("ssl-mode").unwrap_or_else(|| default.to_owned());
-        let unverified = SslOpts::default().with_danger_accept_invalid_certs(true);
         let verified =
             || file.as_deref().map_or_else(|| Ok(SslOpts::default()), ssl_options_with_root_ca);
+        let verified_if_named = || match file {
+            Some(_) => verified().map(|tls| tls.with_danger_skip_domain_validation(true)),
+            None => Ok(SslOpts::default().with_danger_accept_invalid_certs(true)),
+        };
         Ok(match &*mode.trim().to_ascii_uppercase() {
             "DISABLED" => Self::Disabled,
-            "PREFERRED" => Self::Preferred(unverified),
-            "REQUIRED" => Self::Required(unverified),
+            "PREFERRED" => Self::Preferred(verified_if_named()?),
+            "REQUIRED" => Self::Required(verified_if_named()?),
             // Public authorities sign for any host, so without a file the name is verified too.
             "VERIFY_CA" => {
                 Self::Required(verified()?.with_danger_skip_domain_validation(file.is_some()))

@@ -101,7 +101,9 @@ async fn mysql_verifies_against_ssl_ca() {
         ("localhost", "other.pem", Err(Denied)),
         ("localhost", "ca.pem", Ok(())),
         ("127.0.0.1", "windows.pem", Ok(())),
-        ("127.0.0.1", "other.pem&ssl-mode=required", Ok(())),
+        ("127.0.0.1", "other.pem&ssl-mode=required", Err(Denied)),
+        ("127.0.0.1", "other.pem&ssl-mode=preferred", Err(Denied)),
+        ("localhost", "ca.pem&ssl-mode=required", Ok(())),
         ("127.0.0.1", "ca.pem&ssl-mode=VERIFY_IDENTITY", Ok(())),
         ("localhost", "ca.pem&ssl-mode=VERIFY_IDENTITY", Err(Denied)),
     ] {
