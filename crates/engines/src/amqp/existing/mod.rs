@@ -4,7 +4,7 @@ mod prefetch;
 mod properties;
 mod reader;
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use althing_engine_api::queue::{Counts, Feature, GroupName, Message};
@@ -33,6 +33,8 @@ pub(super) struct Settings {
     options: Options,
     /// That of the queue, which AMQP does not show.
     delivery_limit: Option<u32>,
+    /// Warns that the limit is the default, and not from the URL.
+    assumed_limit: Option<Once>,
 }
 
 impl Settings {
@@ -56,7 +58,8 @@ impl Settings {
         let [id, key] = [("id-header", ""), ("key-header", "key")]
             .map(|(option, default)| Fields::take(url, option, default));
         let is_mandatory = url.take_parsed("mandatory")?.unwrap_or(true);
-        let delivery_limit = url.take_parsed("delivery-limit")?.unwrap_or(20_i32).try_into().ok();
+        let stated_limit: Option<i32> = url.take_parsed("delivery-limit")?;
+        let delivery_limit = stated_limit.unwrap_or(20).try_into().ok();
         let (fields, options) = (Fields { id, key }, Options::take(url)?);
         Ok(Some(Self {
             exchange,
@@ -66,6 +69,7 @@ impl Settings {
             fields,
             options,
             delivery_limit,
+            assumed_limit: stated_limit.is_none().then(Once::new),
         }))
     }
 

@@ -245,6 +245,15 @@ impl Task {
         let earlier = received.message.headers.get(properties::DELIVERY_COUNT);
         let earlier =
             earlier.filter(|_| received.is_redelivered).and_then(|count| count.parse::<u32>().ok());
+        if let Some(warning) = earlier.and(self.shared.settings.assumed_limit.as_ref()) {
+            warning.call_once(|| {
+                tracing::warn!(
+                    queue = self.names.1.as_str(),
+                    hint = "write the queue's `delivery-limit` into the URL",
+                    "a message has returned, and a delivery limit below 20 would drop it unnoticed"
+                );
+            });
+        }
         let counts = earlier.zip(self.shared.settings.delivery_limit);
         counts
             .is_some_and(|(earlier, limit)| must_move(u64::from(earlier) + 1, u64::from(limit) + 1))

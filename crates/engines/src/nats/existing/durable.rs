@@ -133,6 +133,12 @@ impl Durable {
             Some(found) if found["config"]["description"] == DESCRIPTION => {
                 self.check(&found["config"])?;
                 self.store(link, "update", self.names.claim(found)).await?;
+                tracing::warn!(
+                    group = self.names.owner,
+                    consumer = self.path(),
+                    "the group continues a consumer of an older version; stop the older clients of \
+                     any other group whose name differs only in `.` and `_`"
+                );
                 sleep(RIVAL_TIME).await;
                 info = self.locate(link).await?;
             }
