@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use althing::ErrorKind;
 use althing::queue::Message;
 use althing::queue::engine::{ConsumerSettings, MessageQueues, Outcome};
-use althing_conformance::{Deployment, TEST_TIMEOUT};
+use althing_conformance::{Deployment, TEST_TIMEOUT, connect};
 use lapin::options::QueueDeclareOptions;
 use lapin::types::{AMQPValue, FieldTable};
 use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 
 use super::nats::api;
 use super::rabbitmq::operate;
@@ -62,6 +65,37 @@ pub(super) async fn retries_outlast_the_consumer_timeout(server: &Deployment) {
         let _ = consumer.settle(&[(claimed[0].receipt, retry.clone())]).await;
     }
     panic!("the attempts start again after each timeout");
+}
+
+/// A proxy changes the version in the broker's greeting.
+pub(super) async fn own_queues_are_refused_on_version_3(server: &Deployment) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let url = server.url_through(&[listener.local_addr().expect("it is bound").to_string()]);
+    let broker = server.addresses().remove(0);
+    let proxy = tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(forward_as_version_3(client, broker.clone()));
+        }
+    });
+    let send = async |options| connect(&format!("{url}{options}")).await.queue("v3").send("").await;
+    let refused = send("").await.expect_err("a crash would drop the message");
+    assert_eq!(refused.kind(), ErrorKind::Unsafe, "{refused}");
+    send("?accept=rabbitmq-3").await.expect("it is stored");
+    proxy.abort();
+}
+
+async fn forward_as_version_3(mut client: TcpStream, broker: String) -> std::io::Result<()> {
+    let mut broker = TcpStream::connect(broker).await?;
+    broker.write_u64(client.read_u64().await?).await?;
+    let mut greeting = Vec::new();
+    while !greeting.ends_with(b"en_US") {
+        greeting.push(broker.read_u8().await?);
+    }
+    // The field has its name, its type, and four bytes for the length of its text.
+    let field = greeting.windows(8).position(|bytes| bytes == b"versionS").expect("a version");
+    greeting[field + 12] = b'3';
+    client.write_all(&greeting).await?;
+    tokio::io::copy_bidirectional(&mut client, &mut broker).await.map(drop)
 }
 
 async fn declare(server: &Deployment, name: &str, limit: i64, timeout_ms: i64) {

@@ -22,6 +22,7 @@ pub(super) async fn one_node(node: RabbitMqCluster) {
         a_broken_connection_gives_no_message_two_holders(server),
         a_group_that_lost_a_part_is_gone_until_it_is_used_again(server),
         a_consumer_that_stops_costs_no_other_message_an_attempt(server),
+        super::delivery_limits::own_queues_are_refused_on_version_3(server),
     );
     tokio::join!(
         an_interrupted_takeover_leaves_one_message(server),

@@ -7,12 +7,14 @@ use std::sync::{Arc, OnceLock};
 
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use lapin::options::ConfirmSelectOptions;
 use lapin::tcp::{OwnedIdentity, OwnedTLSConfig};
-use lapin::uri::{AMQPScheme, AMQPUri};
+use lapin::uri::{AMQPAuthority, AMQPScheme, AMQPUri};
 use lapin::{AsyncTcpStream, Channel, Connection, ConnectionProperties};
 use tokio::time::timeout;
 
+use super::version;
 use crate::broker::TIMEOUT;
 use crate::pem;
 use crate::runtime_probe::RuntimeProbe;
@@ -60,6 +62,23 @@ impl Endpoints {
     pub(super) async fn connect_beside(&self, other: &Link) -> Result<Link, Error> {
         let heartbeat = other.connection.configuration().heartbeat();
         self.connect_to(other.node..other.node + 1, heartbeat).await
+    }
+
+    /// Returns the version of the node of `link`, if it is RabbitMQ. The client library keeps the
+    /// broker's greeting to itself, so this asks for another.
+    pub(super) async fn version(&self, link: &Link) -> Result<Option<String>, Error> {
+        let greeting = async {
+            let AMQPAuthority { host, port, .. } = &self.nodes[link.node].authority;
+            let runtime = lapin::runtime::default_runtime()?;
+            let address = runtime.to_socket_addrs((host.clone(), *port));
+            let mut stream = AsyncTcpStream::connect(&runtime, address).await?;
+            if let Some(tls) = &self.tls {
+                stream = stream.into_tls(host, OwnedTLSConfig::as_ref(tls)).await?;
+            }
+            Ok(version::read(stream).await?)
+        };
+        let version = link.limit(greeting.map_err(failed).boxed()).await;
+        version.map_err(|error| error.with_kind(ErrorKind::Unreachable))
     }
 
     async fn connect_to(&self, nodes: Range<usize>, heartbeat: u16) -> Result<Link, Error> {

@@ -13,6 +13,7 @@ mod survey;
 mod takeover;
 mod topology;
 mod unkeyed;
+mod version;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -57,7 +58,9 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     if let Some(settings) = plain {
         return Ok(broker::engine(description, existing::open(pool, lease_max, settings)));
     }
+    let version = pool.endpoints.version(&pool.shared().await?.link).await?;
     let guarantees = QueueGuarantees {
+        weaknesses: Vec::from_iter(version.as_deref().and_then(version::weakness)),
         lease: (LEASE_MIN.min(lease_max), lease_max),
         refused: [
             (Feature::Deduplication, NO_DEDUPLICATION),
@@ -138,11 +141,10 @@ impl Shared {
         if self.cache.lock().known_queues.remove(queue) {
             answers =
                 self.publish(&channel, queue, copies).await.unwrap_or_else(|it| vec![Err(it)]);
-            // The broker closes the channel if the exchange was deleted.
-            let is_rejected = |it: &Result<_, Error>| {
-                it.as_ref().is_err_and(|error| error.kind() == ErrorKind::Server)
-            };
-            if answers.iter().any(is_rejected) && !channel.status().connected() {
+            // The broker closes the channel if the exchange was deleted. A message that is written
+            // after that fails without the reason.
+            let is_closed = !channel.status().connected() && self.link.is_open();
+            if is_closed && answers.iter().any(Result::is_err) {
                 (channel, answers) = (self.channel().await?, Answers::new());
             }
         }
