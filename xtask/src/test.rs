@@ -18,7 +18,7 @@ use crate::tally::Tally;
 use crate::{clients, lab, other_builds, python, schedule, servers};
 
 /// External tools that the tests need: program, Debian package and purpose.
-const TOOLS: [(&str, &str, &str); 22] = [
+const TOOLS: [(&str, &str, &str); 23] = [
     ("etcdctl", "etcd-client", "the tests that speak to Althing with etcd's own client"),
     ("etcd", "etcd-server", "the tests that compare Althing with etcd"),
     ("ip", "iproute2", "the tests that start Althing in a private network namespace"),
@@ -33,6 +33,7 @@ const TOOLS: [(&str, &str, &str); 22] = [
     ("redis-server", "redis-server", "the suite of all engines on Redis"),
     ("mariadbd", "mariadb-server", "the suite of all engines on MariaDB"),
     ("/usr/lib/galera/libgalera_smm.so", "galera-4", "the test of queues on Galera"),
+    ("setfacl", "acl", "the tests of the permissions of fetched files"),
     ("bindfs", "bindfs", "the tests of fetches on a shared disk"),
     ("mvn", "maven", "the suite of queues on Kafka"),
     ("javac", "default-jdk-headless", "the test that speaks to Althing from Java"),

@@ -19,6 +19,7 @@
 //! # }
 //! ```
 
+mod acl;
 mod address;
 mod content;
 mod destination;

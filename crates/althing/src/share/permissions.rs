@@ -1,11 +1,13 @@
 //! Gives a copy no access that its source, the umask or its receiver has closed. Its calls block.
 
 use std::fs::Metadata;
+use std::io;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::Path;
 
 use althing_swarm::{Entry, Kind};
 
+use super::acl::Acls;
 use super::content::Content;
 use super::disk::{is_planted, set_mode};
 use super::files::{Root, failed, inner_path};
@@ -13,6 +15,8 @@ use super::receipt::Receipt;
 use crate::Error;
 
 const GROUP_AND_OTHERS: u32 = 0o077;
+const SET_GROUP: u32 = 0o2000;
+const STICKY: u32 = 0o1000;
 
 /// Closes in the `staged` copy what the receiver has closed in the one at `target`.
 pub(super) fn inherit(
@@ -21,20 +25,26 @@ pub(super) fn inherit(
     content: &Content,
     receipt: Option<&Receipt>,
 ) -> Result<(), Error> {
+    let has_former = target.0.exists();
     for (entry, mut allowed) in content.files_and_folders() {
         let path = staged.path(entry);
-        if let Some(former) =
-            target.path(entry).symlink_metadata().ok().filter(|old| !old.is_symlink())
-        {
-            // A file that becomes a program may be run by those who could read it.
-            let runnable =
-                if former.mode() & 0o100 == 0 { (former.mode() & 0o044) >> 2 } else { 0 };
-            allowed &=
-                !(former_mode(receipt, entry) & !(former.mode() | runnable) & GROUP_AND_OTHERS);
-            if path == staged.0 && !is_planted(&target.0) && !keep_owner(&path, &former) {
-                // The members of another group count as others.
-                allowed &= 0o707 | ((allowed & 0o007) << 3);
+        let former_path = target.path(entry);
+        let unkept = |error| failed("keep the permissions of", &former_path, error);
+        match former_path.symlink_metadata().ok().filter(|former| !former.is_symlink()) {
+            Some(former) => {
+                // A file that becomes a program may be run by those who could read it.
+                let runnable =
+                    if former.mode() & 0o100 == 0 { (former.mode() & 0o044) >> 2 } else { 0 };
+                allowed &=
+                    !(former_mode(receipt, entry) & !(former.mode() | runnable) & GROUP_AND_OTHERS);
+                if !is_planted(&target.0) && !is_planted(&former_path) {
+                    allowed &= take_from_former(&path, &former_path, &former).map_err(unkept)?;
+                }
             }
+            None if has_former && path != staged.0 => {
+                allowed &= take_from_folder(&path).map_err(unkept)?;
+            }
+            None => {}
         }
         restrict(&path, entry, allowed)?;
     }
@@ -63,12 +73,44 @@ fn former_mode(receipt: Option<&Receipt>, entry: &Entry) -> u32 {
     receipt.and_then(|receipt| receipt.modes.get(inner_path(entry)).copied()).unwrap_or(0o777)
 }
 
-/// Only root can keep another user. Returns whether the group is kept.
-fn keep_owner(path: &Path, former: &Metadata) -> bool {
-    if chown(path, Some(former.uid()), Some(former.gid())).is_err() {
-        let _ = chown(path, None, Some(former.gid()));
+/// Gives `path` the owner, group and ACLs of what it replaces. Returns the bits that it may have.
+fn take_from_former(path: &Path, former_path: &Path, former: &Metadata) -> io::Result<u32> {
+    let created = path.metadata()?;
+    Acls::of(former_path)?.apply(path)?;
+    // Only root can keep another user.
+    if created.uid() != former.uid() {
+        let _ = chown(path, Some(former.uid()), None);
     }
-    path.metadata().is_ok_and(|found| found.gid() == former.gid())
+    take_group(path, former, created.mode())
+}
+
+/// Gives a new `path` what its folder passes on. Returns the bits that it may have.
+fn take_from_folder(path: &Path) -> io::Result<u32> {
+    let folder_path = path.parent().expect("it is within the copy");
+    let folder = folder_path.metadata()?;
+    let created = path.metadata()?;
+    Acls::of_child(folder_path)?.apply(path)?;
+    let mode = created.mode() & path.metadata()?.mode();
+    if folder.mode() & SET_GROUP == 0 { Ok(mode) } else { take_group(path, &folder, mode) }
+}
+
+/// Gives `path` this `mode`, with the group of `model`. Returns the bits that it may have.
+fn take_group(path: &Path, model: &Metadata, mode: u32) -> io::Result<u32> {
+    let found = path.metadata()?;
+    let has_group = found.gid() == model.gid() || chown(path, None, Some(model.gid())).is_ok();
+    let special = match found.is_dir() && model.is_dir() {
+        true if has_group => model.mode() & (STICKY | SET_GROUP),
+        true => model.mode() & STICKY,
+        false => 0,
+    };
+    let mode = (mode & 0o777) | special;
+    if found.mode() & 0o7777 != mode {
+        // `restrict` fails if this leaves it open.
+        let _ = set_mode(path, mode);
+    }
+    // With another group, members and others change places. Both get only what both had.
+    let common = mode & (mode >> 3) & model.mode() & (model.mode() >> 3) & 0o007;
+    Ok(if has_group { mode } else { (mode & 0o700) | (common << 3) | common })
 }
 
 /// The owner can always read a file, to serve it, and change a folder, to replace it.

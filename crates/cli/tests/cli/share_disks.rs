@@ -106,6 +106,34 @@ fn access_never_widens() {
     assert_eq!(modes_after(last), "710 644 400 775 ");
 }
 
+#[test]
+fn the_groups_and_acls_of_the_receiver_outlast_a_new_version() {
+    let test = "the_groups_and_acls_of_the_receiver_outlast_a_new_version";
+    let Some(_) = tool(test, "setfacl", "acl") else { return };
+    let site = Site::new();
+    site.bash("mkdir -p web/{inner,plain}; echo 1 | tee web/{a,inner/b,plain/c}");
+    let _first = serving(&site, "share web web");
+    site.prints("fetch web to");
+    // Only root can choose a group of which it is no member.
+    site.bash(
+        "cd to; chgrp 54321 web/{a,inner} || chgrp $(id -G | grep -o '[0-9]*$') web/{a,inner}
+        chmod 640 web/a web/plain/c; chmod 2750 web/inner; setfacl -m u:1234:rx,g::- web
+        setfacl -m u:1235:- web/inner/b; setfacl -dm u:1236:- web/inner; setfacl -dm u:1237:r .",
+    );
+    let list = "cd to; getfacl -n web web/{a,inner,inner/b,plain,plain/c}";
+    let before = site.bash(list);
+    site.bash("mkdir 2; cp -r web 2; echo 2 | tee 2/web/{inner,plain}/new");
+    let _second = serving(&site, "share web 2/web");
+    site.prints("fetch web to --replace");
+    assert_eq!(site.bash(list), before);
+    // A new file gets what it would get if it were copied into its folder.
+    for folder in ["to/web/inner", "to/web/plain"] {
+        site.bash(&format!("cp 2/web/inner/new {folder}/copied"));
+        let access = |name| site.bash(&format!("getfacl -n {folder}/{name} | tail +2"));
+        assert_eq!(access("new"), access("copied"));
+    }
+}
+
 /// As on NFS, each mount has its own locks, and cannot exchange two folders.
 const MACHINES: &str = "mkdir disk a b c
     for machine in a b c; do bindfs -o attr_timeout=0,entry_timeout=0 disk $machine; done";
