@@ -69,6 +69,40 @@ def test_the_loaded_code_counts_and_not_its_file(raised: int, tmp_path: Path) ->
         assert "another version" in submit(tmp_path, "total")
 
 
+# Each `total` returns the 1000 of its own text or of `helper.py`, without naming what has it.
+INDIRECT = {
+    "branch": "N = 1000\nif N % 2:\n def h(): return 0\nelse:\n def h(): return 999 + 1\n"
+    "def total(x): return h()",
+    "loop": "N = 0\nfor _ in range(1000): N += 1\ndef total(x): return N",
+    "dispatch": "import functools\n@functools.singledispatch\ndef h(x): ...\n"
+    "@h.register\ndef _(x: int): return 1000\ndef total(x): return h(x)",
+    "registry": "R = {}\ndef add(f): R['h'] = f\n@add\ndef h(): return 1000\n"
+    "def total(x): return R['h']()",
+    "getattr": "import helper\ndef total(x): return getattr(helper, 'h')()",
+    "late": "def total(x):\n import helper\n return helper.h()",
+    "package": "def total(x):\n from parts import outer\n return outer.h()",
+}
+
+
+@pytest.mark.parametrize("way", INDIRECT)
+def test_code_that_a_function_reaches_indirectly_counts(way: str, tmp_path: Path) -> None:
+    write(tmp_path)
+    (tmp_path / "parts").mkdir()
+    files = {
+        "shop.py": INDIRECT[way],
+        "helper.py": "def h(): return 1000",
+        "parts/outer.py": "from .inner import h",
+        "parts/inner.py": "from helper import h",
+    }
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    with running([*MAIN, "work", "shop.total", "1"], cwd=tmp_path):
+        assert submit(tmp_path, "shop.total") == "{1000}\n"
+        for name, text in files.items():
+            (tmp_path / name).write_text(text.replace("1000", "1001"))
+        assert "another version" in submit(tmp_path, "shop.total")
+
+
 def test_a_stale_worker_leaves_the_job_to_the_submitter(tmp_path: Path) -> None:
     write(tmp_path)
     log = tmp_path / "log"

@@ -16,16 +16,21 @@ import warnings
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from importlib.util import resolve_name
+from itertools import islice
 from pathlib import Path
-from types import CodeType, FunctionType, ModuleType
+from types import CodeType, FunctionType, MappingProxyType, ModuleType
 from typing import Any, TypeAlias
 
+from ._imports import imported_by, sources_of
 from ._source import globals_read
 
 Variables: TypeAlias = dict[str, Any]
 
 # Each call carries a hash for each module. The nearest ones count.
 _MODULES_MAX = 32
+_REGISTRY_ITEMS_MAX = 1000
+# Stands for all names of a module that is used as a value, as in `getattr(module, name)`.
+_EVERYTHING = "__dict__"
 _MUTATORS = {"add", "append", "extend", "insert", "pop", "remove", "setdefault", "update"}
 
 
@@ -47,6 +52,9 @@ def version_of(function: Callable[..., object], variables: Variables, name: str)
         for key, module in modules.items()
         if module.used
     }
+    late = [name for module in modules.values() for name in module.late_imports]
+    sources = sources_of(sorted(late), lambda found: _is_of_program(found, home))
+    version |= {f"import {key}": _hash(text) for key, text in islice(sources, _MODULES_MAX)}
     # At the prompt and in a notebook, only the compiled code is left.
     return version or {f"<{sys.implementation.cache_tag}>": _hash([*map(_shape, _codes(function))])}
 
@@ -56,6 +64,7 @@ class _Module:
 
     def __init__(self, variables: Variables) -> None:
         self.used: dict[str, list[str]] = {}
+        self.late_imports: set[str] = set()
         self._variables = variables
         self._file = str(variables.get("__file__"))
         self._statements: dict[str, list[ast.stmt]] = {}
@@ -90,6 +99,9 @@ class _Module:
         if name in self._seen:
             return
         self._seen.add(name)
+        if name == _EVERYTHING:
+            yield from ((self._variables, each) for each in self._statements)
+            return
         texts = self._loaded_instead(name)
         for node in self._statements.get(name) or self._statements.get("*", []):
             if isinstance(node, ast.Import | ast.ImportFrom):
@@ -100,6 +112,10 @@ class _Module:
             else:
                 texts.append(self._text(node))
                 yield from self._read_by(node)
+                self.late_imports.update(imported_by(node, self._variables.get("__package__")))
+        for part in _registered(self._variables.get(name)):
+            if module := sys.modules.get(part.__module__):
+                yield vars(module), part.__qualname__.partition(".")[0]
         if texts:
             self.used[name] = texts
 
@@ -124,6 +140,9 @@ class _Module:
         for part in ast.walk(node):
             if isinstance(part, ast.Attribute) and (owner := self._module_at(part.value)):
                 yield owner, part.attr
+            elif isinstance(part, ast.Call):
+                owners = filter(None, map(self._module_at, part.args))
+                yield from ((passed, _EVERYTHING) for passed in owners)
 
     def _module_at(self, node: ast.expr) -> Variables:
         found = None
@@ -176,8 +195,34 @@ def _bindings(node: ast.AST) -> Iterator[tuple[str, ast.stmt]]:
         case ast.Expr(ast.Call(ast.Attribute(ast.Name(name), method))) if method in _MUTATORS:
             yield name, node
         case ast.stmt() | ast.excepthandler() | ast.match_case():
-            for child in ast.iter_child_nodes(node):
-                yield from _bindings(child)
+            inner = [pair for child in ast.iter_child_nodes(node) for pair in _bindings(child)]
+            yield from inner
+            if condition := _condition(node):
+                yield from ((name, condition) for name in dict(inner))
+
+
+def _condition(node: ast.AST) -> ast.stmt | None:
+    """Returns what decides whether, or how often, the statements in `node` run."""
+    match node:
+        # A copy of a script's function can stand outside of this condition.
+        case ast.If(ast.Compare(ast.Name("__name__"))):
+            pass
+        case ast.If(value) | ast.While(value) | ast.For(iter=value) | ast.Match(value):
+            return ast.copy_location(ast.Expr(value), value)
+    return None
+
+
+def _registered(value: Any) -> Iterator[Any]:
+    """Yields the functions and classes in a table that decorators fill."""
+    if type(value) is FunctionType:
+        value = vars(value).get("registry")  # As in `functools.singledispatch`.
+    if issubclass(type(value), dict):
+        value = list(islice(dict.values(value), _REGISTRY_ITEMS_MAX))
+    elif type(value) is MappingProxyType:
+        value = list(value.values())
+    for item in value[:_REGISTRY_ITEMS_MAX] if type(value) in (list, tuple) else ():
+        if issubclass(type(item), FunctionType | type):
+            yield item
 
 
 def _bound_name(alias: ast.alias) -> str:
