@@ -127,6 +127,13 @@ impl ClusterStatus {
         let up = self.nodes.iter().filter(|node| node.status.is_ok()).count();
         let failure = Failure::new(Kind::NoLeader, "the cluster has no leader")
             .cause(format!("{up} of {} nodes are reachable", self.nodes.len()));
+        let is_voter = |node: &&NodeStatus| !node.member.is_learner;
+        if self.nodes.iter().filter(is_voter).all(|node| node.status.is_ok()) {
+            return Err(failure.hint(
+                "check that they reach each other's peer addresses, and search their logs for \
+                 `cluster identity mismatch`",
+            ));
+        }
         let enough = self.quorum_sizes().map_or_else(
             || "more than half".to_owned(),
             |(write, elect)| write.max(elect).to_string(),
