@@ -287,7 +287,7 @@ local operations = {}
 
 -- It does not write to an existing group, so a consumer can start while the memory is full.
 function operations.create()
-  if not call('ZSCORE', root .. 'queues', name) or call('HEXISTS', group, 'sent') == 0 then
+  if not call('ZSCORE', root .. 'queues', name) or not call('HGET', group, 'sent') then
     create()
   end
 end
