@@ -103,6 +103,27 @@ def test_code_that_a_function_reaches_indirectly_counts(way: str, tmp_path: Path
         assert "another version" in submit(tmp_path, "shop.total")
 
 
+def test_a_late_import_counts_as_it_is_loaded(tmp_path: Path) -> None:
+    write(tmp_path)
+    (tmp_path / "shop.py").write_text("__import__('helper')\n" + INDIRECT["late"])
+    helper = tmp_path / "helper.py"
+    helper.write_text("def h(): return 1000")
+    command = [*MAIN, "late", "shop.total", "1"]
+    with running(command, cwd=tmp_path, stdout=subprocess.PIPE) as worker:
+        line(worker)
+        helper.write_text("def h(): return 1001")
+        (tmp_path / "edited").touch()
+        assert "another version" in submit(tmp_path, "shop.total")
+
+
+def test_an_edit_before_the_first_import_gives_no_result(tmp_path: Path) -> None:
+    write(tmp_path)
+    (tmp_path / "helper.py").write_text("def h(): return 1000")
+    edit = "open('helper.py', 'a').write(' + 1')"
+    (tmp_path / "shop.py").write_text(INDIRECT["late"].replace("import", f"{edit}; import"))
+    assert "another version of `helper`" in submit(tmp_path, "shop.total", slots=1)
+
+
 def test_a_stale_worker_leaves_the_job_to_the_submitter(tmp_path: Path) -> None:
     write(tmp_path)
     log = tmp_path / "log"

@@ -6,6 +6,7 @@ from typing import Any
 from . import _codec
 from ._callables import finished, require_plain
 from ._origin import Origin, identify
+from ._version import LateImports
 from .errors import InvalidInput
 
 Function = Callable[..., Any]
@@ -19,16 +20,16 @@ class Functions:
     """The functions that a process runs. A call names its function, so no code travels."""
 
     def __init__(self) -> None:
-        self._by_name: dict[str, tuple[Function, Origin]] = {}
+        self._by_name: dict[str, tuple[Function, Origin, LateImports]] = {}
 
     def add(self, function: Function) -> str:
         """Registers a function, and returns its name."""
-        for name, (known, _) in self._by_name.copy().items():
+        for name, (known, _, _) in self._by_name.copy().items():
             if known == function:
                 return name
         require_plain(function)
         name, origin = identify(function)
-        self._by_name.setdefault(name, (function, origin))
+        self._by_name.setdefault(name, (function, origin, LateImports(origin.version)))
         if self._by_name[name][0] != function:
             raise InvalidInput(f"two functions have the name `{name}` (rename one)")
         return name
@@ -48,7 +49,7 @@ class Functions:
         name = call["function"]
         if name not in self._by_name:
             raise InvalidInput(f"the worker lacks the function `{name}` (pass it to `work`)")
-        function, own = self._by_name[name]
+        function, own, late_imports = self._by_name[name]
         # The calls of earlier releases have no origin.
         if "origin" in call:
             wanted = Origin.of(call["origin"])
@@ -60,4 +61,13 @@ class Functions:
                 reason = f"the worker has another version of `{name}` of {own} ({hint})"
                 # Without the submitter's slots, a call that is handed back could wait forever.
                 raise LeftToOthers(reason) if call.get("has_slots") else InvalidInput(reason)
-        return finished(function(*call["args"], **call["kwargs"]))
+        _require_unchanged(late_imports)
+        result = finished(function(*call["args"], **call["kwargs"]))
+        _require_unchanged(late_imports)
+        return result
+
+
+def _require_unchanged(late_imports: LateImports) -> None:
+    if module := late_imports.changed():
+        reason = f"the worker imported another version of `{module}` than it started with"
+        raise InvalidInput(f"{reason} (restart the worker and the submitter with the same code)")

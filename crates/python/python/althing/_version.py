@@ -31,6 +31,8 @@ _MODULES_MAX = 32
 _REGISTRY_ITEMS_MAX = 1000
 # Stands for all names of a module that is used as a value, as in `getattr(module, name)`.
 _EVERYTHING = "__dict__"
+# Starts the key of a module that a function imports when it runs.
+_LATE = "import "
 _MUTATORS = {"add", "append", "extend", "insert", "pop", "remove", "setdefault", "update"}
 
 
@@ -54,9 +56,30 @@ def version_of(function: Callable[..., object], variables: Variables, name: str)
     }
     late = [name for module in modules.values() for name in module.late_imports]
     sources = sources_of(sorted(late), lambda found: _is_of_program(found, home))
-    version |= {f"import {key}": _hash(text) for key, text in islice(sources, _MODULES_MAX)}
+    for key, text in islice(sources, _MODULES_MAX):
+        loaded = _Module(_loaded_variables(key))
+        version[_LATE + key] = _hash([text, *loaded.differences()])
     # At the prompt and in a notebook, only the compiled code is left.
     return version or {f"<{sys.implementation.cache_tag}>": _hash([*map(_shape, _codes(function))])}
+
+
+class LateImports:
+    """The modules of a version that are not loaded yet. Their files can change until they are."""
+
+    def __init__(self, version: dict[str, str]) -> None:
+        names = [key.removeprefix(_LATE) for key in version if key.startswith(_LATE)]
+        self._awaited = {name: version[_LATE + name] for name in names if name not in sys.modules}
+        self._changed: str | None = None
+
+    def changed(self) -> str | None:
+        """Returns a module that was loaded from another text than the version has."""
+        for name, expected in self._awaited.copy().items():
+            if name in sys.modules:
+                _, text = next(sources_of([name], lambda _: True), (name, None))
+                if _hash([text]) != expected:
+                    self._changed = name
+                self._awaited.pop(name, None)
+        return self._changed
 
 
 class _Module:
@@ -119,6 +142,10 @@ class _Module:
         if texts:
             self.used[name] = texts
 
+    def differences(self) -> list[str]:
+        """Describes all loaded code and constants that the file no longer has."""
+        return [text for name in sorted(self._variables) for text in self._loaded_instead(name)]
+
     def _text(self, node: ast.stmt | ast.expr) -> str:
         lines = self._lines[node.lineno - 1 : node.end_lineno]
         lines[-1] = lines[-1][: node.end_col_offset]
@@ -171,6 +198,11 @@ class _Module:
             ):
                 pairs = list(zip(arguments.defaults, value.__defaults__ or (), strict=False))
         return stale + [ascii(loaded) for node, loaded in pairs if _differs(node, loaded)]
+
+
+def _loaded_variables(name: str) -> Variables:
+    module = sys.modules.get(name)
+    return vars(module) if type(module) is ModuleType else {}
 
 
 def _differs(written: ast.expr, loaded: Any) -> bool:
