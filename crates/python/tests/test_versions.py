@@ -79,6 +79,9 @@ INDIRECT = {
     "registry": "R = {}\ndef add(f): R['h'] = f\n@add\ndef h(): return 1000\n"
     "def total(x): return R['h']()",
     "getattr": "import helper\ndef total(x): return getattr(helper, 'h')()",
+    "dynamic": "def total(x): return __import__('helper').h()",
+    "global": "def init():\n global N\n N = 1000\ninit()\ndef total(x): return N",
+    "subclass": "class B: ...\nclass D(B): n = 1000\ndef total(x): return B.__subclasses__()[0].n",
     "late": "def total(x):\n import helper\n return helper.h()",
     "package": "def total(x):\n from parts import outer\n return outer.h()",
 }

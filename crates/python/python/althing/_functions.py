@@ -1,15 +1,20 @@
 """The functions that a job's calls name, and the format of those calls."""
 
+import time
 from collections.abc import Callable
 from typing import Any
 
 from . import _codec
 from ._callables import finished, require_plain
+from ._edits import Edits
 from ._origin import Origin, identify
 from ._version import LateImports
 from .errors import InvalidInput
 
 Function = Callable[..., Any]
+
+# The time at which this process loads its code, near enough.
+_LOADED = time.time()
 
 
 class LeftToOthers(Exception):
@@ -21,6 +26,7 @@ class Functions:
 
     def __init__(self) -> None:
         self._by_name: dict[str, tuple[Function, Origin, LateImports]] = {}
+        self._edits = Edits()
 
     def add(self, function: Function) -> str:
         """Registers a function, and returns its name."""
@@ -28,6 +34,7 @@ class Functions:
             if known == function:
                 return name
         require_plain(function)
+        self._edits.watch_loaded()
         name, origin = identify(function)
         self._by_name.setdefault(name, (function, origin, LateImports(origin.version)))
         if self._by_name[name][0] != function:
@@ -41,7 +48,7 @@ class Functions:
         name = self.add(function)
         origin = {key: it for key, it in self._by_name[name][1]._asdict().items() if it}
         call = {"function": name, "origin": origin, "args": args, "kwargs": kwargs}
-        return _codec.encode({**call, "has_slots": has_slots})
+        return _codec.encode({**call, "has_slots": has_slots, "loaded": _LOADED})
 
     def run(self, encoded: str) -> Any:
         """Runs a call, and returns its result."""
@@ -56,13 +63,16 @@ class Functions:
             if not own.matches(wanted):
                 hint = "import it from one module in both programs"
                 raise InvalidInput(f"the worker has `{name}` of {own}, not of {wanted} ({hint})")
-            if not own.has_version_of(wanted):
+            edited = self._edits.before(call.get("loaded", 0))
+            if edited or not own.has_version_of(wanted):
                 hint = "restart the worker and the submitter with the same code"
-                reason = f"the worker has another version of `{name}` of {own} ({hint})"
+                code = edited or f"`{name}` of {own}"
+                reason = f"the worker has another version of {code} ({hint})"
                 # Without the submitter's slots, a call that is handed back could wait forever.
                 raise LeftToOthers(reason) if call.get("has_slots") else InvalidInput(reason)
         _require_unchanged(late_imports)
         result = finished(function(*call["args"], **call["kwargs"]))
+        self._edits.watch_loaded()
         _require_unchanged(late_imports)
         return result
 

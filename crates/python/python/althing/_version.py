@@ -45,7 +45,7 @@ def version_of(function: Callable[..., object], variables: Variables, name: str)
     wanted = [(variables, name)]
     for owner, used in wanted:
         key = str(owner.get("__name__"))
-        if key not in modules and len(modules) < _MODULES_MAX and _is_of_program(owner, home):
+        if key not in modules and len(modules) < _MODULES_MAX and is_of_program(owner, home):
             modules[key] = _Module(owner)
         if key in modules:
             wanted += modules[key].use(used)
@@ -55,9 +55,9 @@ def version_of(function: Callable[..., object], variables: Variables, name: str)
         if module.used
     }
     late = [name for module in modules.values() for name in module.late_imports]
-    sources = sources_of(sorted(late), lambda found: _is_of_program(found, home))
+    sources = sources_of(sorted(late), lambda found: is_of_program(found, home))
     for key, text in islice(sources, _MODULES_MAX):
-        loaded = _Module(_loaded_variables(key))
+        loaded = _Module(loaded_variables(key))
         version[_LATE + key] = _hash([text, *loaded.differences()])
     # At the prompt and in a notebook, only the compiled code is left.
     return version or {f"<{sys.implementation.cache_tag}>": _hash([*map(_shape, _codes(function))])}
@@ -200,7 +200,8 @@ class _Module:
         return stale + [ascii(loaded) for node, loaded in pairs if _differs(node, loaded)]
 
 
-def _loaded_variables(name: str) -> Variables:
+def loaded_variables(name: str) -> Variables:
+    """Returns the variables of a module, or none if it is not loaded."""
     module = sys.modules.get(name)
     return vars(module) if type(module) is ModuleType else {}
 
@@ -294,7 +295,7 @@ def _is_standard(variables: Variables) -> bool:
     return package in sys.stdlib_module_names and file.is_relative_to(Path(os.__file__).parent)
 
 
-def _is_of_program(variables: Variables, home: str) -> bool:
+def is_of_program(variables: Variables, home: str) -> bool:
     """Returns whether a module is in the function's own package, or is not installed."""
     package = str(variables.get("__name__")).partition(".")[0]
     folders = Path(variables.get("__file__") or "").parts
