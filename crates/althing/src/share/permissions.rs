@@ -26,7 +26,8 @@ pub(super) fn inherit(
     receipt: Option<&Receipt>,
 ) -> Result<(), Error> {
     let has_former = target.0.exists();
-    for (entry, mut allowed) in content.files_and_folders() {
+    for (entry, source_mode) in content.files_and_folders() {
+        let mut allowed = source_mode;
         let path = staged.path(entry);
         let former_path = target.path(entry);
         let unkept = |error| failed("keep the permissions of", &former_path, error);
@@ -38,7 +39,12 @@ pub(super) fn inherit(
                 allowed &=
                     !(former_mode(receipt, entry) & !(former.mode() | runnable) & GROUP_AND_OTHERS);
                 if !is_planted(&target.0) && !is_planted(&former_path) {
-                    allowed &= take_from_former(&path, &former_path, &former).map_err(unkept)?;
+                    // While the source keeps its mode, the receiver's choice of one stands.
+                    let is_kept = received_mode(receipt, entry) == Some(source_mode)
+                        && former.is_dir() == (entry.kind == Kind::Folder);
+                    let kept_mode = is_kept.then(|| former.mode() | needed_bits(entry));
+                    let taken = take_from_former(&path, &former_path, &former, kept_mode);
+                    allowed = kept_mode.unwrap_or(allowed) & taken.map_err(unkept)?;
                 }
             }
             None if has_former && path != staged.0 => {
@@ -70,18 +76,27 @@ pub(super) fn is_wider(copy: &Root, content: &Content) -> bool {
 }
 
 fn former_mode(receipt: Option<&Receipt>, entry: &Entry) -> u32 {
-    receipt.and_then(|receipt| receipt.modes.get(inner_path(entry)).copied()).unwrap_or(0o777)
+    received_mode(receipt, entry).unwrap_or(0o777)
+}
+
+fn received_mode(receipt: Option<&Receipt>, entry: &Entry) -> Option<u32> {
+    receipt.and_then(|receipt| receipt.modes.get(inner_path(entry)).copied())
 }
 
 /// Gives `path` the owner, group and ACLs of what it replaces. Returns the bits that it may have.
-fn take_from_former(path: &Path, former_path: &Path, former: &Metadata) -> io::Result<u32> {
+fn take_from_former(
+    path: &Path,
+    former_path: &Path,
+    former: &Metadata,
+    kept_mode: Option<u32>,
+) -> io::Result<u32> {
     let created = path.metadata()?;
     Acls::of(former_path)?.apply(path)?;
     // Only root can keep another user.
     if created.uid() != former.uid() {
         let _ = chown(path, Some(former.uid()), None);
     }
-    take_group(path, former, created.mode())
+    take_group(path, former, kept_mode.unwrap_or_else(|| created.mode()))
 }
 
 /// Gives a new `path` what its folder passes on. Returns the bits that it may have.
@@ -114,10 +129,13 @@ fn take_group(path: &Path, model: &Metadata, mode: u32) -> io::Result<u32> {
 }
 
 /// The owner can always read a file, to serve it, and change a folder, to replace it.
+fn needed_bits(entry: &Entry) -> u32 {
+    if entry.kind == Kind::Folder { 0o700 } else { 0o400 }
+}
+
 fn restrict(path: &Path, entry: &Entry, allowed: u32) -> Result<(), Error> {
-    let needed = if entry.kind == Kind::Folder { 0o700 } else { 0o400 };
     let mode = path.metadata().map_err(|error| failed("read", path, error))?.mode();
-    let surplus = mode & 0o777 & !(allowed | needed);
+    let surplus = mode & 0o777 & !(allowed | needed_bits(entry));
     if surplus == 0 {
         return Ok(());
     }

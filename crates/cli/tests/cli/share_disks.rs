@@ -117,7 +117,8 @@ fn the_groups_and_acls_of_the_receiver_outlast_a_new_version() {
     // Only root can choose a group of which it is no member.
     site.bash(
         "cd to; chgrp 54321 web/{a,inner} || chgrp $(id -G | grep -o '[0-9]*$') web/{a,inner}
-        chmod 640 web/a web/plain/c; chmod 2750 web/inner; setfacl -m u:1234:rx,g::- web
+        chmod 440 web/a; setfacl -m u:1238:rw web/plain/c
+        chmod 2770 web/inner; setfacl -m u:1234:rx,g::- web
         setfacl -m u:1235:- web/inner/b; setfacl -dm u:1236:- web/inner; setfacl -dm u:1237:r .",
     );
     let list = "cd to; getfacl -n web web/{a,inner,inner/b,plain,plain/c}";
