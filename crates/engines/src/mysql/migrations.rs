@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use althing_engine_api::{Error, ErrorKind};
 use mysql_async::Conn;
@@ -122,21 +122,37 @@ async fn version(pool: &Arc<Pool<MySql>>, prefix: &str, series: &Series) -> Resu
 async fn lock(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<Conn, Error> {
     let connected = timeout(REQUEST_TIMEOUT, pool.driver().connect()).await;
     let (mut session, _) = connected.map_err(|_| pool.unreachable_error())??;
-    let seconds = LOCK_TIMEOUT.as_secs();
-    let query = format!("SELECT GET_LOCK(LEFT(CONCAT('{prefix} of ', DATABASE()), 64), {seconds})");
-    let locking = pool.driver().query(&mut session, &query, &[]);
-    let response = timeout(LOCK_TIMEOUT + REQUEST_TIMEOUT, locking).await;
-    match response.map_err(|_| pool.timeout_error())? {
-        Ok(rows) if rows.first().is_some_and(|row| row.text(0).is_ok_and(|it| it == "1")) => {}
-        Ok(_) => {
+    let name = format!("LEFT(CONCAT('{prefix} of ', DATABASE()), 64)");
+    let take = format!("SELECT GET_LOCK({name}, 1)");
+    // Behind a holder that hangs, each new process would keep its sessions for the whole wait.
+    let find_overdue = format!(
+        "SELECT 1 FROM information_schema.PROCESSLIST
+          WHERE ID = IS_USED_LOCK({name}) AND COMMAND <> 'Sleep' AND TIME > {}",
+        REQUEST_TIMEOUT.as_secs()
+    );
+    let start = Instant::now();
+    loop {
+        let response =
+            timeout(REQUEST_TIMEOUT, pool.driver().query(&mut session, &take, &[])).await;
+        match response.map_err(|_| pool.timeout_error())? {
+            Ok(rows) if rows.first().is_some_and(|row| row.text(0).is_ok_and(|it| it == "1")) => {
+                return Ok(session);
+            }
+            Ok(_) => {}
+            Err(error) if has_code(&error, &[NOT_SUPPORTED_CODE]) => return Ok(session),
+            Err(error) => return Err(error),
+        }
+        if !pool.run(&find_overdue).await?.is_empty() {
+            let message = "another client's migration of Althing's tables hangs";
+            return Err(Error::new(ErrorKind::Server, message)
+                .with_hint("SHOW PROCESSLIST says if it waits for a replica or for a table"));
+        }
+        if start.elapsed() > LOCK_TIMEOUT {
             let message = "another client has not finished migrating Althing's tables";
             return Err(Error::new(ErrorKind::Busy, message)
                 .with_hint("find its session with SHOW PROCESSLIST, and end it if it hangs"));
         }
-        Err(error) if has_code(&error, &[NOT_SUPPORTED_CODE]) => {}
-        Err(error) => return Err(error),
     }
-    Ok(session)
 }
 
 /// Splits the migrations into statements. A procedure replaces that of an earlier version. Only

@@ -157,6 +157,6 @@ pub(crate) fn if_busy(error: Error) -> Error {
         return error;
     }
     Error::new(ErrorKind::Server, "cannot upgrade a table while a transaction or a backup uses it")
-        .with_hint("try again; the upgrade needs the table for a moment")
+        .with_hint("try again; if it lasts, look for a synchronous standby that is away")
         .with_source(error)
 }

@@ -88,6 +88,20 @@ async fn a_missing_semi_synchronous_replica_takes_few_sessions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_client_waits_behind_a_hung_migration() {
+    let Some(server) = servers::mysql_with(&["--log-bin", "--sync-binlog=1"]) else { return };
+    let first = connect(&server.url()).await;
+    let wait = "SET GLOBAL rpl_semi_sync_master_timeout = 600000, rpl_semi_sync_master_enabled = 1";
+    administer(&server, wait).await;
+    first.engine().queues().await.expect_err("no replica confirms the first table");
+    let later = connect(&server.url()).await;
+    let refused = later.engine().queues().await.expect_err("the first still waits");
+    assert!(refused.message().contains("hangs"), "{refused}");
+    administer(&server, "SET GLOBAL rpl_semi_sync_master_enabled = 0").await;
+    retry(async || later.queue("mail").send("").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_missing_synchronous_standby_takes_few_sessions() {
     let Some(server) = servers::postgres() else { return };
     let althing = connect(&server.url()).await;
