@@ -76,3 +76,20 @@ fn a_flag_without_an_effect_stops_the_command() {
         assert!(is_refused, "{line}: {output:?}");
     }
 }
+
+#[tokio::test]
+async fn a_variable_of_libpq_takes_effect_or_stops_the_command() {
+    let Some(server) = althing_conformance::servers::postgres() else { return };
+    althing_conformance::connect(&server.url()).await;
+    for (variable, value, succeeds) in [
+        ("PGCHANNELBINDING", "prefer", true),
+        ("PGCHANNELBINDING", "require", false),
+        ("PGGSSENCMODE", "disable", true),
+        ("PGSSLCRL", "revoked.pem", false),
+    ] {
+        let mut command = crate::support::althing();
+        command.args(["lock", "a", "--engine", &server.url(), "--", "true"]).env(variable, value);
+        let output = command.output().expect("it starts");
+        assert_eq!(output.status.success(), succeeds, "{variable}={value}: {output:?}");
+    }
+}

@@ -106,6 +106,7 @@ fn url_settings(url: &EngineUrl) -> Settings {
         ("host", names.collect::<Vec<_>>().join(",")),
         ("port", ports.collect::<Vec<_>>().join(",")),
         ("user", url.user().unwrap_or_default().to_owned()),
+        ("channel_binding", std::env::var("PGCHANNELBINDING").unwrap_or_default()),
         ("dbname", url.path().trim_start_matches('/').to_owned()),
     ]);
     settings.retain(|_, value| !value.is_empty());

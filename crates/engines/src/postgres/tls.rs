@@ -29,6 +29,16 @@ use crate::pem;
 const SYSTEM_CA_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
+/// libpq's variables for checks that the driver lacks, each with the values that ask for nothing.
+const UNSUPPORTED_VARIABLES: [(&str, &[&str]); 6] = [
+    ("PGGSSENCMODE", &["disable", "prefer"]),
+    ("PGREQUIREAUTH", &[]),
+    ("PGREQUIRESSL", &["0"]),
+    ("PGSSLCRL", &[]),
+    ("PGSSLCRLDIR", &[]),
+    ("PGSSLMINPROTOCOLVERSION", &["TLSv1", "TLSv1.1", "TLSv1.2"]),
+];
+
 pub(super) type Stream = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
 
 /// The TLS settings of a URL.
@@ -52,6 +62,7 @@ impl Tls {
     /// Removes the TLS options from a URL and parses them. libpq's environment variables supply the
     /// defaults.
     pub(super) fn from_url(url: &mut EngineUrl, configs: &[Config]) -> Result<Self, Error> {
+        refuse_unsupported_variables()?;
         let mut setting = |option, variable| {
             let value = url.take(option).or_else(|| std::env::var(variable).ok())?;
             Some(value.trim().to_owned()).filter(|value| !value.is_empty())
@@ -119,6 +130,18 @@ impl Tls {
             if last.code().is_none() || is_rejected_by_hba(&last) { error } else { last }
         })
     }
+}
+
+fn refuse_unsupported_variables() -> Result<(), Error> {
+    for (variable, harmless) in UNSUPPORTED_VARIABLES {
+        let value = std::env::var(variable).unwrap_or_default();
+        if !value.is_empty() && !harmless.iter().any(|known| known.eq_ignore_ascii_case(&value)) {
+            let message = format!("{variable} asks for a check that Althing cannot make");
+            let hint = "unset it for this program, and use `sslmode=verify-full`";
+            return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether `pg_hba.conf` rejected the connection.
