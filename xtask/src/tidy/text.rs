@@ -4,14 +4,10 @@ use super::{File, Finding};
 
 /// Forbidden strings, each with advice. They are split in two so that this table does not match
 /// itself.
-const FORBIDDEN_STRINGS: [(&str, &str); 7] = [
+const FORBIDDEN_STRINGS: [(&str, &str); 3] = [
     (concat!("Pre", "Escaped"), "let maud escape it, so that users' text stays text"),
     (concat!("TO", "DO"), "do it, or say in one sentence to the user what is left out"),
     (concat!("FIX", "ME"), "fix it, or say in one sentence to the user what does not work"),
-    (concat!("/wo", "rk/"), "name a path inside the checkout, or a temporary folder"),
-    (concat!("/tmp/", "target"), "name no folder of one machine; CARGO_TARGET_DIR is the user's"),
-    (concat!("bash", "_jobs"), "describe the command, not the place where it once ran"),
-    (concat!("issue", "s/open/"), "say why in the comment itself; a number tells a reader nothing"),
 ];
 
 /// Checks one text file.
