@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::Result;
 
 use crate::command::{cargo, succeeds, target_dir};
-use crate::servers;
+use crate::install::Installer;
 
 /// Passes `arguments` to `althing-bench server`. Without any, it rewrites the report page.
 pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<bool> {
@@ -14,7 +14,9 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<bool> {
     let mut bench = Command::new(target_dir(root).join("release/althing-bench"));
     bench.arg("server").args(arguments);
     if !arguments.iter().any(|argument| argument.starts_with("--etcd")) {
-        bench.arg("--etcd").arg(servers::install_current_etcd(root)?.join("etcd"));
+        let etcd = althing_testbed::need("etcd-3.7");
+        Installer::new(root).provide(etcd).map_err(anyhow::Error::msg)?;
+        bench.arg("--etcd").arg(etcd.path("etcd"));
     }
     if arguments.is_empty() {
         bench.arg("--page").arg(root.join("docs/benchmarks"));

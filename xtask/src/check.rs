@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use anyhow::Result;
 
-use crate::command::{cargo, find_in_path, is_env_flag_set, succeeds, target_dir};
-use crate::servers::{install_from_conda, install_once};
+use crate::command::{cargo, find_in_path, may_skip, succeeds, target_dir};
+use crate::install::from_conda;
 use crate::{console, lab, layering, python, tidy};
 
 /// Runs every check, cheapest first, and continues after a failure. Returns whether all passed.
@@ -62,8 +62,7 @@ fn check_format(root: &Path) -> Result<bool> {
 
 fn check_go(root: &Path) -> Result<bool> {
     if find_in_path("go").is_none() {
-        println!("skipped: go is not in PATH");
-        return Ok(true);
+        return Ok(may_skip(&anyhow::anyhow!("go is not in PATH")));
     }
     let folder = root.join("crates/cli/tests/clients/go");
     let unformatted =
@@ -109,11 +108,9 @@ fn check_documentation(root: &Path) -> Result<bool> {
 }
 
 fn check_dependency_policy(root: &Path) -> Result<bool> {
-    let Some(program) =
-        find_in_path("cargo-deny").map_or_else(|| install_deny(root), |it| Ok(Some(it)))?
-    else {
-        println!("skipped: cargo-deny is not installed (cargo install --locked cargo-deny)");
-        return Ok(!is_env_flag_set("CI"));
+    let program = match find_in_path("cargo-deny").map_or_else(|| install_deny(root), Ok) {
+        Ok(program) => program,
+        Err(error) => return Ok(may_skip(&error)),
     };
     let deny = |arguments: &[&str]| {
         succeeds(
@@ -131,8 +128,8 @@ fn check_dependency_policy(root: &Path) -> Result<bool> {
     Ok(deny(&["check", "--disable-fetch", "advisories"])? && keeps_rules)
 }
 
-fn install_deny(root: &Path) -> Result<Option<PathBuf>> {
-    let (folder, packages) = (target_dir(root).join("tools/deny"), ["cargo-deny=0.19"]);
-    let is_installed = install_once(&folder, &packages, |it| install_from_conda(it, &packages))?;
-    Ok(is_installed.then(|| folder.join("bin/cargo-deny")))
+fn install_deny(root: &Path) -> Result<PathBuf> {
+    let folder = target_dir(root).join("tools/deny");
+    from_conda(&folder, &["cargo-deny=0.19"])?;
+    Ok(folder.join("bin/cargo-deny"))
 }

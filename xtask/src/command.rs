@@ -4,25 +4,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use anyhow::{Context as _, Result};
+pub(crate) use althing_testbed::without_package_variables;
+use anyhow::{Context as _, Result, ensure};
 
 /// Returns a command that runs, in `root`, the cargo that started this program.
 pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root).args(arguments);
     without_package_variables(command)
-}
-
-/// Removes the variables that cargo sets for xtask itself. Some build scripts track them, so
-/// passing them on would cause needless rebuilds.
-pub(crate) fn without_package_variables(mut command: Command) -> Command {
-    for (name, _) in std::env::vars_os() {
-        let name = name.to_string_lossy();
-        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
-            command.env_remove(&*name);
-        }
-    }
-    command
 }
 
 /// Returns `command` with the lowest CPU priority.
@@ -48,9 +37,11 @@ pub(crate) fn succeeds(command: &mut Command) -> Result<bool> {
     Ok(status.success())
 }
 
-/// Runs `command` with only its errors shown. Returns whether it started and succeeded.
-pub(crate) fn succeeds_quietly(command: &mut Command) -> bool {
-    succeeds(command.stdin(Stdio::null()).stdout(Stdio::null())).unwrap_or(false)
+/// Runs `command` with only its errors shown.
+pub(crate) fn run_quietly(command: &mut Command) -> Result<()> {
+    let has_succeeded = succeeds(command.stdin(Stdio::null()).stdout(Stdio::null()))?;
+    ensure!(has_succeeded, "{} failed", command.get_program().display());
+    Ok(())
 }
 
 /// Calls `work`, and prints how long that part of the run takes.
@@ -74,4 +65,10 @@ pub(crate) fn target_dir(root: &Path) -> PathBuf {
 
 pub(crate) fn is_env_flag_set(variable: &str) -> bool {
     std::env::var(variable).is_ok_and(|value| !matches!(&*value, "" | "0" | "false"))
+}
+
+/// Reports a check whose tool is missing. Returns whether that is allowed, which it is not in CI.
+pub(crate) fn may_skip(error: &anyhow::Error) -> bool {
+    println!("SKIPPED: {error:#}");
+    !is_env_flag_set("CI")
 }

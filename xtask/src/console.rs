@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use crate::command::{cargo, succeeds, target_dir};
+use crate::command::{cargo, may_skip, succeeds, target_dir};
 use crate::lab;
 
 /// Each file that the console includes unchanged, with its origin among the tools from npm.
@@ -19,9 +19,9 @@ const SHOWN: [&str; 4] = ["overview.light", "overview.dark", "queue.light", "job
 
 /// Lints and type-checks the assets, and compares the vendored files with their package.
 pub(crate) fn check(root: &Path) -> Result<bool> {
-    let Some(tools) = lab::install_tools(root)? else {
-        println!("skipped: the tools from npm are not installed");
-        return Ok(true);
+    let tools = match lab::install_tools(root) {
+        Ok(tools) => tools,
+        Err(error) => return Ok(may_skip(&error)),
     };
     let mut passed = lab::lint(&tools, &root.join("crates/console"))?;
     for (file, origin) in VENDORED {
@@ -39,7 +39,7 @@ pub(crate) fn screenshots(root: &Path) -> Result<bool> {
     lab::build(root)?;
     let folder = target_dir(root).join("console");
     fs::create_dir_all(&folder)?;
-    let mut test = cargo(root, &["test", "--locked", "--workspace", "--test", "cli", "--"]);
+    let mut test = cargo(root, &["test", "--locked", "--test", "cli", "--", "--ignored"]);
     if !succeeds(
         test.arg("console::browser::it_is_accessible").env("ALTHING_SCREENSHOTS", &folder),
     )? {

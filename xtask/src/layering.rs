@@ -36,7 +36,7 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
         ],
         &["althing-sim", "althing-node"],
     ),
-    (&["althing-testbed"], &["althing-sim"]),
+    (&["althing-testbed"], &["althing-ring", "althing-sim"]),
     (&["althing-sim"], &["althing-lab"]),
     (&["althing-etcd-api"], &["althing-node", "althing-etcd-client"]),
     (&["althing-etcd-api", "althing-keyspace"], &["althing-etcd-file"]),
@@ -53,7 +53,7 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
 ];
 
 /// Tool crates. They may depend on any other crate, and no crate may depend on them.
-const TOOL_CRATES: &[&str] = &["althing-bench", "althing-fuzz", "xtask"];
+const TOOL_CRATES: &[&str] = &["althing-bench", "althing-fuzz", "xtask", "xtask-features"];
 
 /// Prints the dependencies that violate the layering. Returns whether there are none.
 pub(crate) fn check(root: &Path) -> Result<bool> {

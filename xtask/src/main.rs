@@ -6,21 +6,16 @@
 
 mod bench;
 mod check;
-mod clients;
 mod command;
 mod console;
 mod dist;
+mod install;
 mod lab;
 mod layering;
 mod mutants;
 mod notices;
-mod other_builds;
 mod picture;
-mod program;
 mod python;
-mod schedule;
-mod servers;
-mod tally;
 mod test;
 mod tidy;
 
@@ -32,12 +27,14 @@ usage: cargo xtask <task>
 
   check                          format, lints, docs, layering, tidiness, dependency policy
   tidy                           only the layering and the tidiness, in a second
-  test [--check] [--no-skip] [--soak] [--python] [-- ARGS]
-                                 find or install what the tests need, run all of them, and say
-                                 what was skipped; ARGS go to `cargo test`
+  test [OPTIONS] [FILTER...] [-- ARGS]
+                                 install what the chosen tests need, run them, and list what did
+                                 not run; a FILTER is a part of a test's name, and ARGS choose
+                                 the crates as for `cargo test`
                                  --check    also run `check`, while tests wait for servers
                                  --no-skip  a skipped test is a failure (the default under CI)
-                                 --soak     also the long runs (sets ALTHING_SOAK=1)
+                                 --soak     also the long tests, and other versions of the engines
+                                 --part K/N only the Kth of N parts
                                  --python   only the tests of the Python package
   mutants                        plant every bug of the catalogue; each must be found
   bench [ARGS]                   compare the server with etcd, and write docs/benchmarks/server.md
@@ -49,7 +46,8 @@ usage: cargo xtask <task>
   dist                           build the release archive and the Debian package
   wheel                          build the Python package, with the command in it
 
-example: cargo xtask test -- --package althing-core
+examples: cargo xtask test redis::
+          cargo xtask test -- --package althing-core
 ";
 
 fn main() -> ExitCode {

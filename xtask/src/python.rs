@@ -1,17 +1,15 @@
-//! Checks, builds and tests the Python package. Its tools come from PyPI, into the target folder.
+//! Checks and builds the Python package. Its tools come from PyPI, into the target folder.
 
 use std::env::consts::ARCH;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::clients::create_environment;
-use crate::command::{nice, succeeds, target_dir, without_package_variables};
+use crate::command::{may_skip, nice, succeeds, target_dir, without_package_variables};
+use crate::install::from_pypi;
 use crate::notices;
-use crate::servers::install_once;
-use crate::tally::Tally;
 
 /// The packages that check, build and test the wheel.
 const TOOLS: [&str; 16] = [
@@ -42,9 +40,9 @@ pub(crate) const COMMAND_FEATURES: &str = "althing-cli/kafka-tls-vendored";
 
 /// Runs ruff and mypy. Returns whether they pass.
 pub(crate) fn check(root: &Path) -> Result<bool> {
-    let Some(tools) = install_tools(root)? else {
-        println!("skipped: the Python tools are not installed");
-        return Ok(true);
+    let tools = match install_tools(root) {
+        Ok(tools) => tools,
+        Err(error) => return Ok(may_skip(&error)),
     };
     let cache = target_dir(root).join("python/mypy");
     let run = |program: &str, arguments: &[&str]| {
@@ -57,65 +55,20 @@ pub(crate) fn check(root: &Path) -> Result<bool> {
 
 /// Builds the release wheel, and prints its path.
 pub(crate) fn release(root: &Path) -> Result<bool> {
-    let tools = install_tools(root)?.context("cannot install the Python tools")?;
+    let tools = install_tools(root).context("cannot install the Python tools")?;
     println!("{}", build_release(root, &tools)?.display());
     Ok(true)
 }
 
-/// A wheel, and the environment with the tools that test it.
-pub(crate) struct Wheel {
-    file: PathBuf,
-    tools: PathBuf,
-}
-
-/// Builds the wheel for the tests. Returns `None` if the tools cannot be installed. A debug wheel
-/// has the layout of the release, and builds much sooner.
-pub(crate) fn build(root: &Path, is_release: bool) -> Result<Option<Wheel>> {
-    let Some(tools) = install_tools(root)? else { return Ok(None) };
-    let file = if is_release { build_release(root, &tools)? } else { build_debug(root, &tools)? };
-    Ok(Some(Wheel { file, tools }))
-}
-
 /// Installs the tools that check, build and test the package, unless they are there.
-pub(crate) fn install_tools(root: &Path) -> Result<Option<PathBuf>> {
+pub(crate) fn install_tools(root: &Path) -> Result<PathBuf> {
     install(root, "tools", &TOOLS)
 }
 
-/// Installs a wheel into a new environment and runs pytest there.
-pub(crate) fn test(root: &Path, Wheel { file: wheel, tools }: Wheel) -> Result<(bool, Tally)> {
-    let folder = tempfile::tempdir().context("cannot create a temporary folder")?;
-    let (environment, python) = (folder.path(), folder.path().join("bin/python"));
-    run(Command::new(tools.join("bin/python")).args(["-m", "venv"]).arg(environment))?;
-    run(Command::new(&python).args(["-m", "pip", "install", "--quiet", "--no-index"]).arg(wheel))?;
-    // The package itself needs nothing else. The tests find pytest and celery among the tools.
-    let packages = |environment: &Path| only_entry(&environment.join("lib"));
-    let link = packages(&tools)?.join("site-packages").into_os_string().into_encoded_bytes();
-    fs::write(packages(environment)?.join("site-packages/tools.pth"), link)?;
-
-    let mut pytest = Command::new(python);
-    pytest.args(["-m", "pytest", "--quiet", "-p", "no:cacheprovider"]);
-    pytest.current_dir(root).env("PYTHONDONTWRITEBYTECODE", "1");
-    // This leaves out Rust's tools.
-    pytest.env("PATH", "/usr/local/bin:/usr/bin:/bin").stderr(Stdio::inherit());
-    let output = pytest.output().context("cannot start pytest")?;
-    let printed = String::from_utf8_lossy(&output.stdout);
-    println!("crates/python/tests:\n{printed}");
-    Ok((output.status.success(), tally(printed.lines().last().unwrap_or_default())))
-}
-
-/// Reads the summary line of pytest, such as `1 failed, 20 passed in 3.1s`.
-fn tally(summary: &str) -> Tally {
-    let words: Vec<&str> = summary.split([' ', ',']).collect();
-    let count = |word: &str| -> Option<_> {
-        words.windows(2).find(|pair| pair[1].starts_with(word))?[0].parse().ok()
-    };
-    let (passed, failed) = (count("passed").unwrap_or(0), count("failed").unwrap_or(0));
-    Tally { passed, failed: failed + count("error").unwrap_or(0), ..Tally::default() }
-}
-
-fn build_debug(root: &Path, tools: &Path) -> Result<PathBuf> {
+/// Builds a wheel for the tests. It has the layout of the release, and builds much sooner.
+pub(crate) fn build_debug(root: &Path, tools: &Path, features: &str) -> Result<PathBuf> {
     // These arguments reuse the crates that the Rust tests have built.
-    let build = format!("{} build --quiet --workspace --lib --test cli", env!("CARGO"));
+    let build = format!("{} build --quiet --lib --bin althing {features}", env!("CARGO"));
     let mut python = tool(root, tools, "python");
     build_wheel(root, python.env("ALTHING_WHEEL_BUILD", build), "python/debug")
 }
@@ -130,7 +83,7 @@ struct Portable {
 
 impl Portable {
     fn new(root: &Path) -> Result<Self> {
-        let zig = install(root, "zig", &RELEASE_TOOLS)?.context("cannot install Zig's linker")?;
+        let zig = install(root, "zig", &RELEASE_TOOLS).context("cannot install Zig's linker")?;
         let target = format!("{ARCH}-unknown-linux-gnu");
         Ok(Self { zig, target, lab_page: crate::lab::build(root)? })
     }
@@ -159,7 +112,7 @@ pub(crate) fn build_portable_command(root: &Path) -> Result<PathBuf> {
     Ok(target_dir(root).join(portable.target).join("dist/althing"))
 }
 
-fn build_release(root: &Path, tools: &Path) -> Result<PathBuf> {
+pub(crate) fn build_release(root: &Path, tools: &Path) -> Result<PathBuf> {
     let (portable, licenses) = (Portable::new(root)?, target_dir(root).join(notices::FILE));
     fs::write(&licenses, notices::text(root)?)?;
     let mut python = portable.command(root, tools.join("bin/python"));
@@ -181,13 +134,11 @@ fn build_wheel(root: &Path, python: &mut Command, folder: &str) -> Result<PathBu
     only_entry(&folder)
 }
 
-/// Returns the virtual environment `name` with these packages, unless their installation fails.
-fn install(root: &Path, name: &str, packages: &[&str]) -> Result<Option<PathBuf>> {
+/// Returns the virtual environment `name` with these packages.
+fn install(root: &Path, name: &str, packages: &[&str]) -> Result<PathBuf> {
     let folder = target_dir(root).join("python").join(name);
-    let is_installed = install_once(&folder, packages, |folder| {
-        create_environment(folder, packages).then_some(()).ok_or_else(|| "pip failed".to_owned())
-    })?;
-    Ok(is_installed.then_some(folder))
+    from_pypi(&folder, packages)?;
+    Ok(folder)
 }
 
 /// Returns a command for `program` of a virtual environment, which it finds first in `PATH`.
@@ -204,19 +155,7 @@ fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-fn only_entry(folder: &Path) -> Result<PathBuf> {
+pub(crate) fn only_entry(folder: &Path) -> Result<PathBuf> {
     let entry = folder.read_dir()?.next();
     Ok(entry.with_context(|| format!("{} is empty", folder.display()))??.path())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn errors_of_fixtures_count_as_failures() {
-        let counts = |summary| (tally(summary).passed, tally(summary).failed);
-        assert_eq!(counts("1 failed, 20 passed, 2 errors in 3.10s"), (20, 3));
-        assert_eq!(counts("7 passed in 61.02s (0:01:01)"), (7, 0));
-    }
 }

@@ -26,6 +26,7 @@ mod proxy;
 pub mod queue;
 mod runner;
 pub mod servers;
+pub mod suite;
 mod table;
 mod wait;
 
@@ -34,7 +35,7 @@ pub use cases::outlast_connections_that_hang;
 pub use context::{CaseContext, connect};
 pub use deployment::Deployment;
 pub use proxy::Proxy;
-pub use runner::{run, run_on_each};
+pub use runner::{run, run_on_each, run_on_setups};
 pub use wait::{eventually, output_lines, retry};
 
 use std::time::Duration;

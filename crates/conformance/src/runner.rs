@@ -1,19 +1,16 @@
-//! The test harness of the suite.
+//! Runs the suite of locks and keys.
 
 use std::panic::resume_unwind;
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use althing_testbed::test_binary_name;
-use libtest_mimic::{Arguments, Trial};
-use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
 use crate::cases::{CASES, FAULT_CASES, FaultCase, INCIDENTS};
 use crate::context::{CaseContext, connect};
-use crate::operator::Product;
 use crate::queue::Engine;
+use crate::suite::{self, Setup, SharedServers, does_not_apply};
 use crate::{Deployment, TEST_TIMEOUT, holder, table};
 
 /// The name of the test that checks `docs/engines.md`.
@@ -23,100 +20,74 @@ const ENGINE_TABLE_TEST_NAME: &str = "docs::the_engine_table_is_up_to_date";
 const PARALLEL_CASES: usize = 16;
 
 /// Runs the suite on the engine that `start` starts. Call it from the `main` of a test without a
-/// harness. If `start` returns `None`, the suite is skipped, and `start` must report why.
+/// harness. If `start` returns `None`, the cases are ignored.
 ///
 /// Most cases share one deployment. Fault cases run one at a time on a second deployment.
 pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> ExitCode {
-    holder::run_if_child().unwrap_or_else(|| run_on(&test_binary_name(), "", start))
+    let mut setup = Setup::new(&test_binary_name(), "", start);
+    setup.prefix.clear();
+    run_on_setups(&[setup])
 }
 
 /// Like [`run`], on each engine in turn. A test is named `ENGINE::CASE`.
 pub fn run_on_each(engines: &[Engine]) -> ExitCode {
-    holder::run_if_child().unwrap_or_else(|| {
-        let codes = engines.iter().map(|(name, start)| run_on(name, &format!("{name}::"), *start));
-        codes.fold(ExitCode::SUCCESS, |all, one| if all == ExitCode::SUCCESS { one } else { all })
-    })
+    run_on_setups(&Vec::from_iter(engines.iter().map(Setup::of_engine)))
 }
 
-fn run_on(
-    engine: &str,
-    prefix: &str,
-    start: impl Fn() -> Option<Deployment> + Send + Sync + 'static,
-) -> ExitCode {
-    let mut arguments = Arguments::from_args();
-    arguments.test_threads.get_or_insert(PARALLEL_CASES);
-    let names = CASES
-        .iter()
-        .map(|case| case.name)
-        .chain(FAULT_CASES.iter().chain(INCIDENTS).map(|fault| fault.name));
-    let named = |case: &str| format!("{prefix}{case}");
-    let names = names.chain([ENGINE_TABLE_TEST_NAME]);
-    let listed: Vec<_> = names.map(|name| Trial::test(named(name), || Ok(()))).collect();
-    if listed.iter().all(|trial| arguments.is_filtered_out(trial)) {
-        return ExitCode::SUCCESS;
-    } else if arguments.list {
-        return libtest_mimic::run(&arguments, listed).exit_code();
-    }
-    let Some(deployment) = start() else { return ExitCode::SUCCESS };
-    let url = deployment.url();
-    let guarantees = runtime().block_on(async { connect(&url).await.guarantees().clone() });
+/// Like [`run_on_each`], with the needs of each engine.
+pub fn run_on_setups(setups: &[Setup]) -> ExitCode {
+    holder::run_if_child().unwrap_or_else(|| suite::exit_code(setups.iter().map(run_on)))
+}
+
+fn run_on(setup: &Setup) -> bool {
+    let named = |case: &str| format!("{}{case}", setup.prefix);
+    let shared = SharedServers::new(setup);
     let cases = CASES.iter().map(|case| {
-        let context = CaseContext::new(&url, case.name, guarantees.clone());
-        Trial::test(named(case.name), move || {
-            run_case((case.run)(context));
-            Ok(())
+        let shared = shared.clone();
+        suite::trial(named(case.name), &[setup.needs], move || {
+            let url = shared.lock().url();
+            run_case((case.run)(context_of(&url, shared.setup.stored_name(case.name))));
         })
     });
-    let fault_deployment: Arc<Mutex<Option<Deployment>>> = Arc::default();
-    let start = Arc::new(start);
-    // Fault cases need servers.
-    let faults = if deployment.addresses().is_empty() { &[] } else { FAULT_CASES };
-    let faults = faults.iter().map(|fault| {
-        let (fault_deployment, start) = (fault_deployment.clone(), start.clone());
-        Trial::test(named(fault.name), move || {
-            let mut fault_deployment = fault_deployment.lock();
-            let deployment =
-                fault_deployment.get_or_insert_with(|| start().expect("the engine started before"));
-            run_fault_case(fault, deployment);
-            Ok(())
+    let incidents = INCIDENTS.iter().map(|incident| {
+        let servers = SharedServers::new(setup);
+        suite::trial(named(incident.name), &[setup.needs, setup.incident_needs], move || {
+            let mut deployment = servers.lock();
+            if deployment.product().is_none() {
+                does_not_apply("the suite cannot operate these servers");
+            }
+            run_fault_case(incident, &mut deployment);
         })
     });
-    let incidents = incidents_of(&deployment).iter().map(|incident| {
-        let start = start.clone();
-        Trial::test(named(incident.name), move || {
-            run_fault_case(incident, &mut start().expect("the engine started before"));
-            Ok(())
+    let faulty = SharedServers::new(setup);
+    let faults = FAULT_CASES.iter().map(|fault| {
+        let faulty = faulty.clone();
+        suite::trial(named(fault.name), &[setup.needs], move || {
+            run_fault_case(fault, &mut faulty.lock());
         })
     });
-    let (engine, reported) = (engine.to_owned(), guarantees.clone());
-    let page = Trial::test(named(ENGINE_TABLE_TEST_NAME), move || {
-        table::assert_row_up_to_date(&engine, &reported);
-        Ok(())
+    let row = setup.is_documented.then(|| {
+        let shared = shared.clone();
+        suite::trial(named(ENGINE_TABLE_TEST_NAME), &[setup.needs], move || {
+            let url = shared.lock().url();
+            table::assert_row_up_to_date(&shared.setup.name, context_of(&url, "").guarantees());
+        })
     });
-    let trials = cases.chain(incidents).chain(faults).chain([page]).collect();
-    let conclusion = libtest_mimic::run(&arguments, trials);
-    drop(fault_deployment.lock().take());
-    conclusion.exit_code()
+    suite::run(PARALLEL_CASES, cases.chain(incidents).chain(faults).chain(row).collect())
 }
 
-fn incidents_of(deployment: &Deployment) -> &'static [FaultCase] {
-    match deployment.product() {
-        None => &[],
-        // They start nine more servers.
-        Some(Product::Quorum) if std::env::var_os("ALTHING_SOAK").is_none() => &[],
-        Some(_) => INCIDENTS,
-    }
+fn context_of(url: &str, case: &'static str) -> CaseContext {
+    let guarantees = runtime().block_on(async { connect(url).await.guarantees().clone() });
+    CaseContext::new(url, case, guarantees)
 }
 
 fn run_fault_case(fault: &FaultCase, deployment: &mut Deployment) {
-    let url = deployment.url();
-    runtime().block_on(async {
-        let guarantees = connect(&url).await.guarantees().clone();
-        let context = CaseContext::new(&url, fault.name, guarantees);
-        timeout(3 * TEST_TIMEOUT, (fault.run)(context, deployment))
-            .await
-            .expect("the test finishes in time");
-    });
+    if deployment.nodes().is_empty() {
+        does_not_apply("the suite has started no server");
+    }
+    let context = context_of(&deployment.url(), fault.name);
+    let case = async { timeout(3 * TEST_TIMEOUT, (fault.run)(context, deployment)).await };
+    runtime().block_on(case).expect("the test finishes in time");
 }
 
 /// Runs a case on its own runtime, with a timeout.

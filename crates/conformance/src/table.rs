@@ -14,12 +14,12 @@ pub(crate) fn assert_row_up_to_date(engine: &str, guarantees: &Guarantees) {
 /// Compares the row of `engine` in the file `path`. Rewrites it if `UPDATE_GOLDENFILES` is set.
 ///
 /// # Panics
-/// Panics if the row differs.
+/// Panics if the row is missing or differs.
 pub(crate) fn assert_row(path: &str, engine: &str, cells: &[String]) {
-    // A third-party engine has no page or no row here.
-    let Ok(page) = std::fs::read_to_string(path) else { return };
+    let page = std::fs::read_to_string(path).expect("the page is in the checkout");
     let start = format!("| `{engine}` |");
-    let Some(written) = page.lines().find(|line| line.starts_with(&start)) else { return };
+    let written = page.lines().find(|line| line.starts_with(&start));
+    let written = written.unwrap_or_else(|| panic!("{path} has no row for `{engine}`"));
     let row = format!("{start} {} |", cells.join(" | "));
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(path, page.replace(written, &row)).expect("the page can be written");

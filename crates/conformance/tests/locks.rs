@@ -1,24 +1,26 @@
 //! Runs the suite of locks and keys on every engine.
 
-use althing_conformance::queue::Engine;
-use althing_conformance::{Deployment, run_on_each, servers};
+use althing_conformance::suite::Setup;
+use althing_conformance::{Deployment, run_on_setups, servers};
 
 fn main() -> std::process::ExitCode {
-    let mut engines: Vec<Engine> = vec![
-        ("memory", || Some(Deployment::local("mem:"))),
-        ("sqlite", servers::sqlite),
-        ("postgres", servers::postgres),
-        ("postgres_advisory", servers::postgres_advisory),
-        ("mariadb", servers::mysql),
-        ("redis", servers::redis),
-        ("zookeeper", servers::zookeeper),
-        ("etcd", servers::etcd),
-        ("etcd_3_7", servers::etcd_3_7),
-        ("althing_raft", || Some(servers::althing("raft"))),
-        ("althing_paxos", || Some(servers::althing("paxos"))),
+    let singles = [
+        Setup::new("memory", "", || Some(Deployment::local("mem:"))),
+        Setup::new("sqlite", "", servers::sqlite),
+        Setup::new("postgres", "postgres", servers::postgres),
+        Setup::new("postgres_advisory", "postgres", servers::postgres_advisory),
+        Setup::new("mariadb", "mariadb", servers::mysql),
+        Setup::new("redis", "redis", servers::redis),
     ];
-    if std::env::var_os("ALTHING_SOAK").is_some() {
-        engines.extend(servers::VARIANTS);
-    }
-    run_on_each(&engines)
+    let clusters = [
+        Setup::new("zookeeper", "zookeeper", servers::zookeeper),
+        Setup::new("etcd", "etcd", servers::etcd),
+        Setup::new("althing_raft", "", || Some(servers::althing("raft"))),
+        Setup::new("althing_paxos", "", || Some(servers::althing("paxos"))),
+    ];
+    let engines = singles.into_iter().chain(clusters.map(Setup::with_incidents_in_soak));
+    let current_etcd = Setup::new("etcd_3_7", "etcd-3.7", servers::etcd_3_7);
+    let others = servers::variants().chain([current_etcd.with_incidents_in_soak()]);
+    let all = engines.map(Setup::documented).chain(others).chain(Setup::given());
+    run_on_setups(&Vec::from_iter(all))
 }

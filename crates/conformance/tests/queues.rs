@@ -5,32 +5,34 @@ mod outbox;
 
 use std::process::ExitCode;
 
+use althing_conformance::suite::{self, Setup};
 use althing_conformance::{Deployment, orders, queue, servers};
 
 fn main() -> ExitCode {
     if let Some(code) = queue::run_if_child().or_else(orders::run_if_child) {
         return code;
     }
-    let mut engines: Vec<queue::Engine> = vec![
-        ("memory", || Some(Deployment::local("mem:"))),
-        ("sqlite", servers::sqlite),
-        ("postgres", servers::postgres),
-        ("mariadb", servers::mysql),
-        ("redis", servers::redis),
-        ("etcd", servers::etcd),
-        ("althing", || Some(servers::althing("raft"))),
-        ("nats", servers::nats),
-        ("rabbitmq", servers::rabbitmq),
-        ("kafka", servers::kafka),
+    let engines = [
+        Setup::new("memory", "", || Some(Deployment::local("mem:"))),
+        Setup::new("sqlite", "", servers::sqlite),
+        Setup::new("postgres", "postgres", servers::postgres),
+        Setup::new("mariadb", "mariadb", servers::mysql),
+        Setup::new("redis", "redis", servers::redis),
+        Setup::new("etcd", "etcd", servers::etcd),
+        Setup::new("althing", "", || Some(servers::althing("raft"))),
+        Setup::new("nats", "nats", servers::nats),
+        Setup::new("rabbitmq", "rabbitmq", servers::rabbitmq),
+        Setup::new("kafka", "kafka", servers::kafka),
     ];
-    if std::env::var_os("ALTHING_SOAK").is_some() {
-        engines.extend(servers::VARIANTS);
-        engines.push(("etcd_3_7", servers::etcd_3_7));
-        engines.push(("nats_cluster", servers::nats_current_cluster));
-        engines.push(("nats_2_10_cluster", servers::nats_cluster));
-        engines.push(("rabbitmq_cluster", servers::rabbitmq_cluster));
-        engines.push(("kafka_cluster", servers::kafka_cluster));
-    }
-    let code = queue::run(&engines);
-    if brokers::run() & outbox::run() { code } else { ExitCode::FAILURE }
+    let clusters = [
+        Setup::new("etcd_3_7", "etcd-3.7, soak", servers::etcd_3_7),
+        Setup::new("nats_cluster", "nats-current, soak", servers::nats_current_cluster),
+        Setup::new("nats_2_10_cluster", "nats, soak", servers::nats_cluster),
+        Setup::new("rabbitmq_cluster", "rabbitmq, soak", servers::rabbitmq_cluster),
+        Setup::new("kafka_cluster", "kafka, soak", servers::kafka_cluster),
+    ];
+    let others = servers::variants().chain(clusters).chain(Setup::given());
+    let setups = engines.into_iter().map(Setup::documented).chain(others);
+    let results = setups.map(|setup| queue::run_on(&setup));
+    suite::exit_code(results.chain([brokers::run(), outbox::run()]))
 }

@@ -3,16 +3,14 @@
 use std::process::Command;
 
 use althing_sim::{Consensus, Options, run};
-use althing_testbed::{lab_page, tool};
+use althing_testbed::{need, program};
 
 #[test]
+#[ignore = "needs chromium, lab, nodejs"]
 fn the_page_works_in_a_browser() {
-    let test = "the_page_works_in_a_browser";
-    let (Some(page), Some(node), Some(chromium)) =
-        (lab_page(test), tool(test, "node", "nodejs"), tool(test, "chromium", "chromium"))
-    else {
-        return;
-    };
+    let page = program("lab");
+    let node = need("nodejs").path("node");
+    let chromium = program("chromium");
     let hashes = (1..=100).map(|seed| {
         let (consensus, name) =
             if seed % 2 == 0 { (Consensus::Raft, "raft") } else { (Consensus::Paxos, "paxos") };

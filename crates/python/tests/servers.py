@@ -12,13 +12,21 @@ from contextlib import contextmanager
 from importlib.metadata import files
 from pathlib import Path
 
+import pytest
+
 import althing
-from support import REPOSITORY, TIMEOUT, eventually, free_port, line, running
+from support import TIMEOUT, eventually, free_port, line, running
 
 COMMAND = str(Path(sys.executable).with_name("althing"))
-# `cargo xtask test` installs the servers that Debian lacks there.
-INSTALLED = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")) / "servers"
 IS_ROOT = os.geteuid() == 0
+
+
+def folder_of(server: str) -> Path:
+    """Returns the folder of a server's programs, which `cargo xtask test` names, or skips."""
+    variable = f"ALTHING_{server.upper()}"
+    if variable not in os.environ:
+        pytest.skip(f"{server} is not installed, and {variable} is not set")
+    return Path(os.environ[variable])
 
 
 def is_up(url: str) -> bool:
@@ -44,7 +52,8 @@ def uwsgi_command(descriptor: int, module: str, options: str = "") -> list[str]:
 
 def redis_command(port: int, options: str = "") -> list[str]:
     durable = "--appendonly yes --appendfsync always"
-    return f"redis-server --bind 127.0.0.1 --port {port} {durable} {options}".split()
+    program = str(folder_of("redis") / "redis-server")
+    return [program, *f"--bind 127.0.0.1 --port {port} {durable} {options}".split()]
 
 
 @contextmanager
@@ -56,8 +65,8 @@ def redis(folder: Path, port: int | None = None) -> Iterator[str]:
 
 @contextmanager
 def postgres() -> Iterator[str]:
-    # Debian keeps the server's programs out of PATH, and the server refuses to run as root.
-    initdb = Path(shutil.which("initdb") or max(Path("/usr/lib/postgresql").glob("*/bin/initdb")))
+    initdb = folder_of("postgres") / "initdb"
+    # The server refuses to run as root.
     user, port = "postgres" if IS_ROOT else None, free_port()
     with tempfile.TemporaryDirectory() as folder:
         if user:
@@ -71,13 +80,13 @@ def postgres() -> Iterator[str]:
 
 @contextmanager
 def mariadb(folder: Path) -> Iterator[str]:
+    program = str(folder_of("mariadb") / "mariadbd")
     port = free_port()
     options = ["--no-defaults", f"--datadir={folder}/data", f"--tmpdir={folder}"]
     options += ["--innodb-log-file-size=16M", *(["--user=root"] if IS_ROOT else [])]
     subprocess.run(
         ["mariadb-install-db", *options, "--auth-root-authentication-method=normal"], check=True
     )
-    program = shutil.which("mariadbd") or "/usr/sbin/mariadbd"
     addresses = ["--bind-address=127.0.0.1", f"--port={port}", "--socket=socket"]
     with running([program, *options, *addresses]):
         yield answering(f"mysql://root@127.0.0.1:{port}/test")
@@ -88,7 +97,7 @@ def zookeeper(folder: Path) -> Iterator[str]:
     port = free_port()
     settings = f"tickTime=2000 dataDir={folder} admin.enableServer=false clientPort={port}"
     (folder / "zoo.cfg").write_text(f"{settings} clientPortAddress=127.0.0.1".replace(" ", "\n"))
-    java = "java -Xmx128m -XX:TieredStopAtLevel=1 -cp /usr/share/java/zookeeper.jar"
+    java = f"java -Xmx128m -XX:TieredStopAtLevel=1 -cp {folder_of('zookeeper')}/zookeeper.jar"
     main = "org.apache.zookeeper.server.ZooKeeperServerMain"
     with running([*java.split(), main, "zoo.cfg"], cwd=folder):
         yield answering(f"zookeeper://127.0.0.1:{port}/app")
@@ -106,7 +115,8 @@ def cluster(folder: Path) -> Iterator[str]:
 
 @contextmanager
 def nats(folder: Path) -> Iterator[str]:
-    port, programs = free_port(), os.environ.get("ALTHING_NATS", INSTALLED / "nats/usr/sbin")
+    port = free_port()
+    programs = folder_of("nats")
     (folder / "nats.conf").write_text(f'jetstream {{store_dir: "{folder}", sync_interval: always}}')
     options = f"--addr 127.0.0.1 --port {port} --config nats.conf".split()
     with running([f"{programs}/nats-server", *options], cwd=folder):
@@ -116,7 +126,7 @@ def nats(folder: Path) -> Iterator[str]:
 @contextmanager
 def rabbitmq(folder: Path) -> Iterator[str]:
     port, mapper_port = free_port(), str(free_port())
-    programs = os.environ.get("ALTHING_RABBITMQ", INSTALLED / "rabbitmq/bin")
+    programs = folder_of("rabbitmq")
     (folder / "plugins").write_text("[].")
     (folder / "node.conf").write_text(f"listeners.tcp.1 = 127.0.0.1:{port}\n")
     variables = {

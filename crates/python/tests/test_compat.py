@@ -212,7 +212,8 @@ def test_it_takes_a_client_of_sentinel(redis_url: str, tmp_path: Path) -> None:
     port, primary = free_port(), redis_url.rpartition(":")[2]
     settings = f"port {port}\nrequirepass p@ss\nsentinel monitor shop 127.0.0.1 {primary} 1\n"
     (tmp_path / "sentinel.conf").write_text(f"bind 127.0.0.1\n{settings}")
-    with running(["redis-server", "sentinel.conf", "--sentinel"], cwd=tmp_path):
+    program = str(servers.folder_of("redis") / "redis-server")
+    with running([program, "sentinel.conf", "--sentinel"], cwd=tmp_path):
         servers.answering(f"redis+sentinel://127.0.0.1:{port}/shop?sentinel_password=p%40ss")
         sentinel = Sentinel([("127.0.0.1", port)], sentinel_kwargs={"password": "p@ss"})
         assert_excludes(sentinel.master_for("shop", db=4), f"{redis_url}/4")
@@ -224,7 +225,7 @@ def test_it_takes_a_client_of_a_cluster(tmp_path: Path) -> None:
     port = free_port()
     options = f"--cluster-enabled yes --cluster-port {free_port()} --cluster-announce-ip 127.0.0.1"
     with running(servers.redis_command(port, options), cwd=tmp_path):
-        node = ["redis-cli", "-p", str(port), "cluster"]
+        node = [str(servers.folder_of("redis") / "redis-cli"), "-p", str(port), "cluster"]
         eventually(lambda: subprocess.run([*node, "addslotsrange", "0", "16383"]).returncode == 0)
         eventually(lambda: b"state:ok" in subprocess.check_output([*node, "info"]))
         url = f"redis+cluster://127.0.0.1:{port}"

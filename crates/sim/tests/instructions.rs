@@ -15,6 +15,7 @@ use althing_core::{
 };
 use althing_keyspace::{Command, DeleteRange, Key, Keyspace, Put, Range};
 use althing_storage::{Identity, RealDisk, Store};
+use althing_testbed::program;
 use bytes::Bytes;
 
 /// Instructions per operation in a test build, in the order of [`run_hot_paths`].
@@ -39,18 +40,18 @@ const VALUE: [u8; 256] = [b'v'; 256];
 const FOLDER_VARIABLE: &str = "ALTHING_INSTRUCTIONS_FOLDER";
 
 #[test]
+#[ignore = "needs valgrind"]
 fn the_hot_paths_keep_their_instruction_counts() {
     if let Some(folder) = std::env::var_os(FOLDER_VARIABLE) {
         return run_hot_paths(Path::new(&folder));
     }
-    let Some(valgrind) = althing_testbed::tool("instruction counts", "valgrind", "valgrind") else {
-        return;
-    };
+    let valgrind = program("valgrind");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let output = std::process::Command::new(valgrind)
         .args(["--tool=callgrind", "--callgrind-out-file=counts"])
         .args(["--zero-before=instructions::counted", "--dump-after=instructions::counted"])
         .arg(std::env::current_exe().expect("the test program has a path"))
+        .arg("--ignored")
         .env(FOLDER_VARIABLE, folder.path())
         .current_dir(folder.path())
         .output()

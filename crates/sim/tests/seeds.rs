@@ -326,3 +326,11 @@ fn a_cluster_that_never_recovers_is_reported() {
 fn a_panic_is_reported_as_a_violation() {
     assert_eq!(first_violation(true), Some(Invariant::Assertion));
 }
+
+/// Stands for the tests that only a build with that feature has.
+#[cfg(not(feature = "planted-bugs"))]
+#[test]
+#[ignore = "needs planted-bugs"]
+fn planted_bugs_are_found() {
+    panic!("the test needs `--features althing-sim/planted-bugs`");
+}

@@ -129,11 +129,7 @@ fn a_folder_is_locked_and_private() {
     RealDisk::open(&path).expect("the folder is not locked");
 }
 
-/// Helper that the next test runs in a child process and kills. Does nothing without the
-/// environment variable.
-#[test]
-fn hold_a_folder() {
-    let Some(path) = std::env::var_os("ALTHING_TEST_FOLDER") else { return };
+fn hold_a_folder(path: std::ffi::OsString) {
     let _disk = RealDisk::open(path).expect("the folder is not locked");
     println!("holding");
     std::io::stdin().read_line(&mut String::new()).expect("the test keeps it open");
@@ -142,9 +138,13 @@ fn hold_a_folder() {
 #[test]
 fn another_process_is_locked_out_until_the_holder_exits() {
     use std::io::{BufRead as _, BufReader};
+    // The test starts itself again as the holder.
+    if let Some(path) = std::env::var_os("ALTHING_TEST_FOLDER") {
+        return hold_a_folder(path);
+    }
     let folder = tempfile::tempdir().expect("there is a temporary folder");
     let mut holder = Command::new(std::env::current_exe().expect("this is a program"))
-        .args(["--exact", "hold_a_folder", "--nocapture"])
+        .args(["another_process_is_locked_out", "--nocapture"])
         .env("ALTHING_TEST_FOLDER", folder.path())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::{skip, test_binary_name};
+use crate::need;
 
 /// A size-limited tmpfs. It is unmounted on drop.
 #[derive(Debug)]
@@ -16,8 +16,9 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts a tmpfs of `megabytes` MiB. Reports a skipped test and returns `None` if that fails.
+    /// Mounts a tmpfs of `megabytes` MiB. Returns `None` if that fails.
     pub fn mount(megabytes: u32) -> Option<Self> {
+        need("root").assert_declared();
         let folder = tempfile::tempdir().expect("a temporary folder");
         let size = format!("size={megabytes}m,mode=755");
         let mounted = Command::new("mount")
@@ -27,7 +28,7 @@ impl SmallDisk {
         if mounted.is_ok_and(|mounted| mounted.status.success()) {
             return Some(Self { folder });
         }
-        skip(&test_binary_name(), "mounting a tmpfs requires root");
+        eprintln!("mounting a tmpfs requires root");
         None
     }
 

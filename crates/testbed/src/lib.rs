@@ -3,24 +3,30 @@
 //! - [`Member`] assigns ports and builds the command line of an Althing or etcd cluster member.
 //! - [`Node`] runs a server with a log file, and can kill, pause and restart it.
 //! - [`Process`] is any child process that must not outlive its test.
-//! - [`tool`] and [`skip`] report a test that cannot run on this machine.
-//! - [`etcd_3_7`], [`kafka`] and their like find what `cargo xtask test` installs.
+//! - [`needs`] lists the programs that tests use, and finds them.
 
+mod command;
 mod disk;
 mod member;
+pub mod needs;
 mod node;
 mod port;
 mod process;
-mod tools;
+mod released;
 
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use command::clean_command as althing_command;
+pub use command::{clean_command, without_package_variables};
 pub use disk::SmallDisk;
-pub use member::{Member, althing_command};
+pub use member::Member;
+pub use needs::{is_soak, need, program};
 pub use node::Node;
 pub use port::free_port;
 pub use process::Process;
-pub use tools::{
+#[doc(hidden)]
+pub use released::{
     etcd_3_5, etcd_3_6, etcd_3_7, jetcd, kafka, kubernetes, lab_page, mysql, nats, nats_current,
     other_althing, rabbitmq, skip, test_binary_name, tool, valkey,
 };

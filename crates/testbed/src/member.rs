@@ -1,10 +1,9 @@
 //! Addresses and command lines for the members of an Althing or etcd cluster.
 
-use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::{Node, free_port};
+use crate::{Node, clean_command, free_port};
 
 /// The name, loopback ports and data folder of one cluster member.
 #[derive(Clone, Debug)]
@@ -92,7 +91,7 @@ impl Member {
         let peers =
             join_with_commas(members, |member| format!("{}={}", member.name, peer_url(member)));
         let (client, peer) = (format!("{scheme}://{}", self.endpoint()), peer_url(self));
-        let mut command = Command::new(program);
+        let mut command = clean_command(program);
         command
             .args(["--name", &self.name, "--logger", "zap", "--initial-cluster", &peers])
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
@@ -112,15 +111,4 @@ impl Member {
 
 fn join_with_commas(members: &[Member], entry: impl Fn(&Member) -> String) -> String {
     members.iter().map(entry).collect::<Vec<_>>().join(",")
-}
-
-/// Returns a command for `program` without the inherited `ALTHING_*` variables. It keeps
-/// `ALTHING_CONSENSUS`, which selects the protocol for a whole test run.
-pub fn althing_command(program: impl AsRef<OsStr>) -> Command {
-    let mut command = Command::new(program);
-    let is_setting = |name: &str| name.starts_with("ALTHING_") && name != "ALTHING_CONSENSUS";
-    for (variable, _) in std::env::vars().filter(|(name, _)| is_setting(name)) {
-        command.env_remove(variable);
-    }
-    command
 }

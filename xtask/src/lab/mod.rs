@@ -10,8 +10,8 @@ use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
-use crate::command::{cargo, succeeds, succeeds_quietly, target_dir};
-use crate::servers::install_once;
+use crate::command::{cargo, may_skip, run_quietly, succeeds, target_dir};
+use crate::install::from_npm;
 
 /// The npm packages that bundle, check and test the page and the console.
 const TOOLS: [&str; 6] = [
@@ -28,9 +28,9 @@ const TARGET: &str = "wasm32-unknown-unknown";
 /// Lints and type-checks the page's modules, and finds the source of each rule.
 pub(crate) fn check(root: &Path) -> Result<bool> {
     rules::with_sources(root)?;
-    let Some(tools) = install_tools(root)? else {
-        println!("skipped: the tools from npm are not installed");
-        return Ok(true);
+    let tools = match install_tools(root) {
+        Ok(tools) => tools,
+        Err(error) => return Ok(may_skip(&error)),
     };
     lint(&tools, &root.join("web/lab"))
 }
@@ -65,10 +65,10 @@ pub(crate) fn commit(root: &Path) -> Result<bool> {
 
 /// Writes `lab/lab.html` in the target folder, and returns its path.
 pub(crate) fn build(root: &Path) -> Result<PathBuf> {
-    let tools = install_tools(root)?.context("cannot install esbuild from npm")?;
+    let tools = install_tools(root).context("cannot install esbuild from npm")?;
     let mut rustup = Command::new("rustup");
     // Without rustup, the build names the missing target.
-    succeeds_quietly(rustup.args(["--quiet", "target", "add", TARGET]).current_dir(root));
+    let _ = run_quietly(rustup.args(["target", "add", TARGET]).current_dir(root));
     let bundle = |file: &str| {
         let mut esbuild = Command::new(tools.join("esbuild"));
         esbuild.args([file, "--bundle", "--format=esm", "--charset=utf8", "--log-level=warning"]);
@@ -130,16 +130,11 @@ fn path_remappings() -> Result<Vec<String>> {
         .collect())
 }
 
-/// Returns the folder of the tools' programs, unless their installation fails.
-pub(crate) fn install_tools(root: &Path) -> Result<Option<PathBuf>> {
+/// Returns the folder of the tools' programs.
+pub(crate) fn install_tools(root: &Path) -> Result<PathBuf> {
     let folder = target_dir(root).join("lab/tools");
-    let is_installed = install_once(&folder, &TOOLS, |folder| {
-        fs::create_dir_all(folder).map_err(|error| error.to_string())?;
-        let mut npm = Command::new("npm");
-        npm.args(["install", "--no-audit", "--no-fund", "--silent", "--prefix"]).arg(folder);
-        succeeds_quietly(npm.args(TOOLS)).then_some(()).ok_or_else(|| "npm failed".to_owned())
-    })?;
-    Ok(is_installed.then(|| folder.join("node_modules/.bin")))
+    from_npm(&folder, &TOOLS)?;
+    Ok(folder.join("node_modules/.bin"))
 }
 
 fn gzip(file: &Path) -> Result<Vec<u8>> {

@@ -1,46 +1,19 @@
 //! Runs unmodified etcd clients in other languages, through the scripts in `clients`. The scripts
 //! also run against etcd, which shows whether a failure is in Althing or in the script.
 
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::Path;
+use std::process::Stdio;
 use std::time::Instant;
 
-use crate::support::{self, TEST_TIMEOUT, skip, systems};
+use althing_testbed::{clean_command, need, program};
 
-/// Returns the folder where `cargo xtask test` installs the PyPI and npm packages.
-fn installed() -> PathBuf {
-    let targets = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("a parent folder");
-    targets.join("clients")
-}
-
-/// Reports `test` as skipped unless the clients are there.
-fn are_installed(test: &str, interpreter: &Path) -> bool {
-    let is_complete = interpreter.exists() && installed().join("complete").exists();
-    if !is_complete {
-        skip(
-            test,
-            "the clients are not installed (`cargo xtask test` installs them from PyPI and npm)",
-        );
-    }
-    is_complete
-}
-
-/// Returns the interpreter that has the clients from PyPI.
-pub(crate) fn python(test: &str) -> Option<PathBuf> {
-    Some(installed().join("python/bin/python")).filter(|it| are_installed(test, it))
-}
+use crate::support::{System, TEST_TIMEOUT};
 
 /// Runs a script against Althing and etcd. `words` are the arguments before the endpoint.
-fn works(test: &str, interpreter: &Path, script: &str, words: &[&str]) {
-    if are_installed(test, interpreter) {
-        runs(test, interpreter, &[], script, words);
-    }
-}
-
-fn runs(test: &str, interpreter: &Path, options: &[&str], script: &str, words: &[&str]) {
+fn runs(interpreter: &Path, options: &[&str], script: &str, words: &[&str]) {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients").join(script);
-    for system in systems(test) {
-        let mut program = Command::new(interpreter)
+    for system in [System::althing(), System::etcd()] {
+        let mut program = clean_command(interpreter)
             .args(options)
             .arg(&script)
             .args(words)
@@ -65,29 +38,27 @@ fn runs(test: &str, interpreter: &Path, options: &[&str], script: &str, words: &
 }
 
 #[test]
+#[ignore = "needs etcd, python-clients"]
 fn etcd3gw_over_the_gateway() {
-    let python = installed().join("python/bin/python");
-    works("etcd3gw_over_the_gateway", &python, "python_gateway.py", &[]);
+    runs(&program("python-clients"), &[], "python_gateway.py", &[]);
 }
 
 #[test]
+#[ignore = "needs etcd, python-clients"]
 fn aetcd_over_grpc() {
-    let python = installed().join("python/bin/python");
-    works("aetcd_over_grpc", &python, "python_grpc.py", &[]);
+    runs(&program("python-clients"), &[], "python_grpc.py", &[]);
 }
 
 #[test]
+#[ignore = "needs etcd, node-clients, nodejs"]
 fn etcd3_for_node_over_grpc() {
-    let test = "etcd3_for_node_over_grpc";
-    let Some(node) = support::tool(test, "node", "npm") else { return };
-    let modules = installed().join("node");
-    works(test, &node, "node.mjs", &[&modules.display().to_string()]);
+    let folder = program("node-clients").with_file_name("");
+    runs(&need("nodejs").path("node"), &[], "node.mjs", &[&folder.to_string_lossy()]);
 }
 
 #[test]
+#[ignore = "needs etcd, java, jetcd"]
 fn jetcd_over_grpc() {
-    let test = "jetcd_over_grpc";
-    let Some(jars) = althing_testbed::jetcd(test) else { return };
-    let Some(java) = support::tool(test, "java", "default-jdk-headless") else { return };
-    runs(test, &java, &["--class-path", &format!("{}/*", jars.display())], "Jetcd.java", &[]);
+    let jars = program("jetcd").with_file_name("*");
+    runs(&need("java").path("java"), &["--class-path", &jars.to_string_lossy()], "Jetcd.java", &[]);
 }

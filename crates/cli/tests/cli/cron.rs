@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use althing_testbed::is_soak;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -17,8 +18,7 @@ fn unix(tick: &str) -> u64 {
 
 #[test]
 fn no_tick_runs_twice_among_processes_that_are_killed() {
-    let (site, count) =
-        (Site::new(), if std::env::var_os("ALTHING_SOAK").is_some() { 200 } else { 12 });
+    let (site, count) = (Site::new(), if is_soak() { 200 } else { 12 });
     let start = |index: usize| {
         Background::of(match index {
             0..3 => site.command(

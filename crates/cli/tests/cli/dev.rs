@@ -1,13 +1,14 @@
 //! `althing dev`, and the console samples of the documentation.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use althing_testbed::{clean_command, need};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{Process, TEST_TIMEOUT, althing, http, http_get, tool};
+use crate::support::{Process, TEST_TIMEOUT, althing, http, http_get};
 
 /// A running `althing dev` and the JSON description that it printed.
 struct Dev {
@@ -220,11 +221,10 @@ fn samples(document: &str) -> Vec<Sample> {
 }
 
 #[test]
+#[ignore = "needs curl, etcdctl"]
 fn every_console_sample_prints_its_documented_output() {
-    let test = "every_console_sample_prints_its_documented_output";
-    if tool(test, "etcdctl", "etcd-client").is_none() || tool(test, "curl", "curl").is_none() {
-        return;
-    }
+    need("etcdctl").assert_declared();
+    need("curl").assert_declared();
     let program = std::path::Path::new(env!("CARGO_BIN_EXE_althing"));
     let folder = program.parent().expect("a parent folder").display().to_string();
     let path = format!("{folder}:{}", std::env::var("PATH").unwrap_or_default());
@@ -237,7 +237,7 @@ fn every_console_sample_prints_its_documented_output() {
         let dev = Dev::start(&[]);
         let folder = tempfile::tempdir().expect("a temporary folder");
         for Sample { command, expected } in samples {
-            let output = Command::new("sh")
+            let output = clean_command("sh")
                 .args(["-c", &command])
                 .current_dir(folder.path())
                 .env("PATH", &path)

@@ -4,13 +4,13 @@ use std::ffi::OsStr;
 use std::fs;
 use std::io::Read as _;
 use std::os::unix::net::UnixDatagram;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
-use althing_testbed::{Member, Node, althing_command, etcd_3_5, etcd_3_6, etcd_3_7, kubernetes};
+use althing_testbed::{Member, Node, clean_command, need, program};
 use tempfile::TempDir;
 
-use crate::support::{Process, TEST_TIMEOUT, althing, free_port, http_get, skip, tool, wait_until};
+use crate::support::{Process, TEST_TIMEOUT, althing, free_port, http_get, wait_until};
 
 /// The machine's address inside a [`Sandbox`].
 const SANDBOX_IP: &str = "192.0.2.10";
@@ -23,25 +23,24 @@ struct Sandbox {
 }
 
 impl Sandbox {
-    fn new(test: &str) -> Option<Self> {
-        let (unshare, ip) = (tool(test, "unshare", "util-linux")?, tool(test, "ip", "iproute2")?);
+    fn new() -> Self {
+        need("namespaces").assert_declared();
+        let ip = program("ip");
         let script = format!(
             "\"$0\" link set lo up && \"$0\" address add {SANDBOX_IP}/32 dev lo && \
              {{ mount -t tmpfs none /var/lib/etcd || mount -t tmpfs none /var/lib; }} && \
              mount -t tmpfs none /etc && echo && exec cat"
         );
-        let mut command = Command::new(unshare);
+        let mut command = clean_command("unshare");
         command.args(["--map-root-user", "--net", "--mount", "sh", "-c", &script]).arg(ip);
         let mut holder = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
-        if holder.stdout.take().expect("it is piped").read_exact(&mut [0]).is_err() {
-            skip(test, "this machine does not allow user namespaces");
-            return None;
-        }
-        Some(Self { holder, folder: tempfile::tempdir().expect("a temporary folder") })
+        let mut output = holder.stdout.take().expect("it is piped");
+        output.read_exact(&mut [0]).expect("the machine allows user namespaces");
+        Self { holder, folder: tempfile::tempdir().expect("a temporary folder") }
     }
 
     fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        let mut command = althing_command("nsenter");
+        let mut command = clean_command("nsenter");
         command.args(["--preserve-credentials", "--user", "--net", "--mount", "--target"]);
         command.arg(self.holder.id().to_string()).arg(program);
         command
@@ -93,18 +92,17 @@ fn assignment(line: &str) -> Option<(&str, &str)> {
 }
 
 #[test]
+#[ignore = "needs etcd, etcd-3.5, etcdctl, ip, namespaces"]
 fn debians_unit_starts_althing() {
-    const TEST: &str = "debians_unit_starts_althing";
-    let Some(etcdctl) = tool(TEST, "etcdctl", "etcd-client") else { return };
-    for program in [tool(TEST, "etcd", "etcd-server"), etcd_3_5(TEST, "etcd")].iter().flatten() {
+    let etcdctl = program("etcdctl");
+    for program in [program("etcd"), program("etcd-3.5")] {
         let program = program.canonicalize().expect("the program exists");
         let root = program.ancestors().nth(3).expect("the program is in usr/bin");
         let read = |path: &str| fs::read_to_string(root.join(path));
         let unit = read("usr/lib/systemd/system/etcd.service");
-        let Ok(unit) = unit.or_else(|_| read("lib/systemd/system/etcd.service")) else {
-            return skip(TEST, "etcd is not from a Debian package");
-        };
-        let Some(sandbox) = Sandbox::new(TEST) else { return };
+        let unit = unit.or_else(|_| read("lib/systemd/system/etcd.service"));
+        let unit = unit.expect("etcd is from a Debian package");
+        let sandbox = Sandbox::new();
         let unit = unit.replace("%H", "host1").replace("%p", "etcd");
         let values = |key| unit.lines().filter_map(assignment).filter(move |it| it.0 == key);
         let value = |key| values(key).next().expect(key).1;
@@ -131,12 +129,12 @@ fn debians_unit_starts_althing() {
 }
 
 #[test]
+#[ignore = "needs curl, etcdctl, ip, kubernetes, namespaces"]
 fn kubeadms_static_pod_starts_althing() {
-    const TEST: &str = "kubeadms_static_pod_starts_althing";
-    let Some(kubeadm) = kubernetes(TEST, "kubeadm") else { return };
-    let Some(etcdctl) = tool(TEST, "etcdctl", "etcd-client") else { return };
-    let Some(curl) = tool(TEST, "curl", "curl") else { return };
-    let Some(sandbox) = Sandbox::new(TEST) else { return };
+    let kubeadm = need("kubernetes").path("kubeadm");
+    let etcdctl = program("etcdctl");
+    let curl = program("curl");
+    let sandbox = Sandbox::new();
     let config = sandbox.folder.path().join("kubeadm.yaml");
     let text = format!(
         "apiVersion: kubeadm.k8s.io/v1beta4\nkind: InitConfiguration\n\
@@ -181,13 +179,13 @@ fn kubeadms_static_pod_starts_althing() {
 }
 
 #[test]
+#[ignore = "needs etcdctl"]
 fn a_member_joins_with_what_etcdctl_prints_and_restarts_with_any_initial_flags() {
-    const TEST: &str = "a_member_joins_with_what_etcdctl_prints";
-    let Some(etcdctl) = tool(TEST, "etcdctl", "etcd-client") else { return };
+    let etcdctl = program("etcdctl");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (folder, members) = (folder.path(), Member::numbered(2, folder.path()));
     let etcdctl = |at: usize, arguments: &str| {
-        run(Command::new(&etcdctl), &format!("--endpoints {} {arguments}", members[at].endpoint()))
+        run(clean_command(&etcdctl), &format!("--endpoints {} {arguments}", members[at].endpoint()))
     };
     let peer = |at: usize| format!("http://127.0.0.1:{}", members[at].peer);
     // The second member reaches the first at its second listener.
@@ -256,9 +254,9 @@ fn etcds_folder_is_refused_until_althings_data_is_beside_it() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn tls_follows_the_scheme_and_etcds_restrictions() {
-    const TEST: &str = "tls_follows_the_scheme_and_etcds_restrictions";
-    let Some(curl) = tool(TEST, "curl", "curl") else { return };
+    let curl = program("curl");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (member, pki) = (Member::new("n1", folder.path()), folder.path().display());
     for kind in ["authority", "node n1", "client root"] {
@@ -275,7 +273,7 @@ fn tls_follows_the_scheme_and_etcds_restrictions() {
     let login = format!("--cacert {pki}/ca.crt --cert {pki}/root.crt --key {pki}/root.key");
     let post = |options: &str, path: &str, body: &str| {
         let arguments = format!("-fsS --noproxy * {login} {options} -d {body} {secure}/v3/{path}");
-        run(Command::new(&curl), &arguments)
+        run(clean_command(&curl), &arguments)
     };
     let get = |options| post(options, "kv/range", r#"{"key":"YQ=="}"#);
 
@@ -299,15 +297,14 @@ fn tls_follows_the_scheme_and_etcds_restrictions() {
 }
 
 #[test]
+#[ignore = "needs curl, etcd-3.7"]
 fn unix_sockets_and_https_metrics_work_as_in_etcd() {
-    const TEST: &str = "unix_sockets_and_https_metrics_work_as_in_etcd";
-    let (Some(etcd), Some(etcdctl)) = (etcd_3_7(TEST, "etcd"), etcd_3_7(TEST, "etcdctl")) else {
-        return;
-    };
-    let Some(curl) = tool(TEST, "curl", "curl") else { return };
+    let etcd = program("etcd-3.7");
+    let etcdctl = need("etcd-3.7").path("etcdctl");
+    let curl = program("curl");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let inside = |program: &Path, arguments: &str| {
-        let mut command = althing_command(program);
+        let mut command = clean_command(program);
         command.current_dir(&folder).args(arguments.split_whitespace());
         command
     };
@@ -359,10 +356,10 @@ fn unix_sockets_and_https_metrics_work_as_in_etcd() {
 }
 
 #[test]
+#[ignore = "needs curl, openssl"]
 fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
-    const TEST: &str = "a_certificate_that_etcd_accepts_is_accepted_or_explained";
-    let Some(curl) = tool(TEST, "curl", "curl") else { return };
-    let Some(openssl) = tool(TEST, "openssl", "openssl") else { return };
+    let curl = program("curl");
+    let openssl = program("openssl");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let inside = |mut command: Command, arguments: &str| {
         command.current_dir(&folder);
@@ -375,7 +372,7 @@ fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
     fs::write(folder.path().join("name"), name).expect("writable");
     fs::write(folder.path().join("any"), format!("{name}\nextendedKeyUsage=anyExtendedKeyUsage"))
         .expect("writable");
-    let openssl = |words: &str| inside(Command::new(&openssl), words).expect(words);
+    let openssl = |words: &str| inside(clean_command(&openssl), words).expect(words);
     openssl(&format!("req -x509 {} -out ca.crt -addext {name}", key("ca")));
     let member = Member::new("n1", folder.path());
     let (url, pki) = (format!("https://{}", member.endpoint()), folder.path().display());
@@ -389,7 +386,7 @@ fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
     let server = start(folder.path(), althing_etcd(&member, &flags));
     let login = |name: &str| format!("--cacert ca.crt --cert {name}.crt --key {name}.key");
     let get = |name: &str| {
-        inside(Command::new(&curl), &format!("-fsS --noproxy * {} {url}/version", login(name)))
+        inside(clean_command(&curl), &format!("-fsS --noproxy * {} {url}/version", login(name)))
     };
     let check = |name: &str, host: &str| {
         let (own, other) = (format!("https://{host}:1"), "b=https://127.0.0.1:2");
@@ -405,7 +402,7 @@ fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
     // OpenSSL 3.2 and later write version 1 only on request.
     let version_1 = |flag| {
         inside(
-            Command::new("openssl"),
+            clean_command("openssl"),
             &format!("req -x509 {flag} -config /dev/null {} -out old.crt", key("old")),
         )
     };
@@ -433,11 +430,10 @@ fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
 }
 
 #[test]
+#[ignore = "needs curl, etcd-3.5"]
 fn a_config_file_means_the_same_to_etcd_and_althing() {
-    const TEST: &str = "a_config_file_means_the_same_to_etcd_and_althing";
-    let (Some(etcd), Some(curl)) = (etcd_3_5(TEST, "etcd"), tool(TEST, "curl", "curl")) else {
-        return;
-    };
+    let etcd = program("etcd-3.5");
+    let curl = program("curl");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let pki = folder.path().display();
     for kind in ["authority", "node n1", "client app"] {
@@ -445,7 +441,7 @@ fn a_config_file_means_the_same_to_etcd_and_althing() {
     }
     let mut ours = althing();
     ours.arg("etcd");
-    for mut program in [Command::new(etcd), ours] {
+    for mut program in [clean_command(etcd), ours] {
         let member = Member::new("n1", folder.path());
         let (client, peer) = (member.endpoint(), member.peer_address());
         let yaml = format!(
@@ -465,7 +461,7 @@ fn a_config_file_means_the_same_to_etcd_and_althing() {
         server.start();
         let get = |login: &str, path: &str| {
             let options = format!("-fsS --noproxy * --cacert {pki}/ca.crt {login}");
-            run(Command::new(&curl), &format!("{options} https://{client}{path}"))
+            run(clean_command(&curl), &format!("{options} https://{client}{path}"))
         };
         let login = format!("--cert {pki}/app.crt --key {pki}/app.key");
         wait_until("a client with a certificate is served", || get(&login, "/health").is_ok());
@@ -493,21 +489,16 @@ fn a_misspelled_security_variable_stops_serve() {
 }
 
 #[test]
+#[ignore = "needs etcd, etcd-3.5, etcd-3.6, etcd-3.7"]
 fn every_flag_of_real_etcd_is_known_and_the_version_has_its_form() {
-    const TEST: &str = "every_flag_of_real_etcd_is_known";
     let flags = |help: &str| -> Vec<String> {
         let words = help.lines().filter_map(|line| line.strip_prefix("  --")?.split(' ').next());
         words.map(str::to_owned).collect()
     };
     let known = flags(&run(althing(), "etcd -help").expect("the help"));
-    let programs: [Option<PathBuf>; 4] = [
-        tool(TEST, "etcd", "etcd-server"),
-        etcd_3_5(TEST, "etcd"),
-        etcd_3_6(TEST, "etcd"),
-        etcd_3_7(TEST, "etcd"),
-    ];
-    for program in programs.iter().flatten() {
-        let output = Command::new(program).arg("--help").output().expect("etcd starts");
+    let programs = [program("etcd"), program("etcd-3.5"), program("etcd-3.6"), program("etcd-3.7")];
+    for program in &programs {
+        let output = clean_command(program).arg("--help").output().expect("etcd starts");
         let mut real = flags(&String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
         assert!(real.len() > 70, "{real:?}");
         real.retain(|flag| !known.contains(flag));
@@ -519,6 +510,6 @@ fn every_flag_of_real_etcd_is_known_and_the_version_has_its_form() {
         };
         let mut ours = althing();
         ours.arg("etcd");
-        assert_eq!(labels(ours), labels(Command::new(program)));
+        assert_eq!(labels(ours), labels(clean_command(program)));
     }
 }

@@ -5,10 +5,10 @@
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use althing_testbed::{etcd_3_5, etcd_3_7};
+use althing_testbed::{clean_command, need, program};
 use serde_json::Value;
 
-use crate::support::{self, Background, Cluster, Server, tool, wait_until};
+use crate::support::{self, Background, Cluster, Server, wait_until};
 
 struct Etcdctl<'a> {
     program: &'a Path,
@@ -16,14 +16,11 @@ struct Etcdctl<'a> {
 }
 
 /// Runs `test` with each version of etcdctl at the same time.
-fn with_each_version(name: &str, test: impl Fn(&Path) + Sync) {
-    let programs = [
-        tool(name, "etcdctl", "etcd-client"),
-        etcd_3_5(name, "etcdctl"),
-        etcd_3_7(name, "etcdctl"),
-    ];
+fn with_each_version(test: impl Fn(&Path) + Sync) {
+    let programs =
+        [program("etcdctl"), need("etcd-3.5").path("etcdctl"), need("etcd-3.7").path("etcdctl")];
     std::thread::scope(|scope| {
-        for program in programs.iter().flatten() {
+        for program in &programs {
             let thread = std::thread::Builder::new().name(program.display().to_string());
             thread.spawn_scoped(scope, || test(program)).expect("a thread");
         }
@@ -36,7 +33,7 @@ impl<'a> Etcdctl<'a> {
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(self.program);
+        let mut command = clean_command(self.program);
         command.env("ETCDCTL_API", "3").args(["--endpoints", &self.endpoint]).args(arguments);
         command
     }
@@ -140,9 +137,9 @@ fn status_and_members(ctl: &Etcdctl<'_>, server: &Server) {
 }
 
 #[test]
+#[ignore = "needs etcd-3.5, etcd-3.7, etcdctl"]
 fn etcdctl_works_against_each_of_three_nodes() {
-    let test = "etcdctl_works_against_each_of_three_nodes";
-    with_each_version(test, |program| {
+    with_each_version(|program| {
         let cluster = Cluster::start(3, &[]);
         for server in &cluster.servers {
             let ctl = Etcdctl::new(program, server);
@@ -187,9 +184,9 @@ fn requests_as_users(ctl: &Etcdctl<'_>) {
 }
 
 #[test]
+#[ignore = "needs etcd-3.5, etcd-3.7, etcdctl"]
 fn etcdctl_manages_users_and_authenticates_on_each_node() {
-    let test = "etcdctl_manages_users_and_authenticates_on_each_node";
-    with_each_version(test, |program| {
+    with_each_version(|program| {
         let cluster = Cluster::start(3, &[]);
         let ctl = |server: &Server| Etcdctl::new(program, server);
         manages_users(&ctl(&cluster.servers[0]));
@@ -219,9 +216,9 @@ fn etcdctl_manages_users_and_authenticates_on_each_node() {
 }
 
 #[test]
+#[ignore = "needs etcd-3.5, etcd-3.7, etcdctl"]
 fn etcdctl_adds_promotes_moves_and_removes_members() {
-    let test = "etcdctl_adds_promotes_moves_and_removes_members";
-    with_each_version(test, |program| {
+    with_each_version(|program| {
         let mut cluster = Cluster::start(1, &[]);
         let newcomer = cluster.plan_joining_node("n2", &[]);
         let url = format!("http://127.0.0.1:{}", cluster.servers[newcomer].peer);
@@ -260,9 +257,9 @@ fn etcdctl_adds_promotes_moves_and_removes_members() {
 }
 
 #[test]
+#[ignore = "needs etcd-3.5, etcd-3.7, etcdctl"]
 fn etcdctl_mirrors_existing_and_new_keys() {
-    let test = "etcdctl_mirrors_existing_and_new_keys";
-    with_each_version(test, |program| {
+    with_each_version(|program| {
         let clusters = [Cluster::start(3, &[]), Cluster::start(1, &[])];
         let [source, copy] =
             clusters.each_ref().map(|cluster| Etcdctl::new(program, &cluster.servers[0]));
@@ -330,9 +327,9 @@ fn alarms(ctl: &Etcdctl<'_>) {
 }
 
 #[test]
+#[ignore = "needs etcd-3.5, etcd-3.7, etcdctl"]
 fn etcdctl_uses_leases_watches_locks_elections_and_maintenance() {
-    let test = "etcdctl_uses_leases_watches_locks_elections_and_maintenance";
-    with_each_version(test, |program| {
+    with_each_version(|program| {
         let cluster = Cluster::start(1, &["--quota", "100KiB"]);
         let ctl = Etcdctl::new(program, &cluster.servers[0]);
         leases_and_watches(&ctl);
@@ -343,15 +340,24 @@ fn etcdctl_uses_leases_watches_locks_elections_and_maintenance() {
 }
 
 #[test]
-fn etcdctl_checks_pass() {
-    with_each_version("etcdctl_checks_pass", |program| {
+#[ignore = "needs etcd-3.5, etcd-3.7, etcdctl"]
+fn etcdctl_checks_the_scale_of_data() {
+    with_each_version(|program| {
         let cluster = Cluster::start(1, &[]);
         let ctl = Etcdctl::new(program, &cluster.servers[0]);
         ctl.reports(&["check", "datascale", "--load=s"], "PASS: Approximate system memory used");
-        // This check takes a minute and judges by time.
-        if std::env::var_os("ALTHING_SOAK").is_some() {
-            let report = ctl.reports(&["check", "perf", "--load=s"], "\nPASS\n");
-            println!("{}", &report[report.find("PASS").unwrap_or(0)..]);
-        }
     });
+}
+
+/// The check takes a minute.
+#[test]
+#[ignore = "needs etcd-3.7, soak"]
+fn etcdctl_checks_the_performance() {
+    let cluster = Cluster::start(1, &[]);
+    let etcdctl = need("etcd-3.7").path("etcdctl");
+    let output =
+        Etcdctl::new(&etcdctl, &cluster.servers[0]).run(&["check", "perf", "--load=s"], "");
+    // Its verdict depends on the machine.
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(report.contains("writes/s") && !report.contains("too many errors"), "{output:?}");
 }

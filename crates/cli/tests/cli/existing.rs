@@ -9,19 +9,21 @@ use althing::outbox::{Inbox, Outbox};
 use althing::queue::{Consumer, Delivery, Message};
 use althing::{Althing, ErrorKind};
 use althing_conformance::{Deployment, connect, servers};
+use althing_testbed::{clean_command, need, program};
 use rusqlite::Connection;
 use tokio::time::{sleep, timeout};
 
-use crate::clients::python;
-use crate::support::{Process, Site, TEST_TIMEOUT, althing, tool};
+use crate::support::{Process, Site, TEST_TIMEOUT, althing};
 
 const KEYS: usize = 10;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs java, kafka"]
 async fn kafka_beside_its_console_clients() {
-    let Some(server) = servers::kafka() else { return };
-    let jars = althing_testbed::kafka("existing").expect("it runs").join("*");
-    let (java, address) = (tool("existing", "java", "").expect("it runs"), server.addresses());
+    let server = servers::kafka().expect("it is installed");
+    let jars = need("kafka").find_folder().expect("it runs").join("*");
+    let java = need("java").path("java");
+    let address = server.addresses();
     let client = move |action: &str, topic: &str| {
         let (class, arguments) = match action {
             "create" => ("TopicCommand", "--create --partitions 12"),
@@ -36,7 +38,7 @@ async fn kafka_beside_its_console_clients() {
             ),
             _ => ("consumer.group.ConsumerGroupCommand", "--describe --group"),
         };
-        let mut command = Command::new(&java);
+        let mut command = clean_command(&java);
         command.args(["-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]);
         command.arg("-cp").arg(&jars).arg(format!("org.apache.kafka.tools.{class}"));
         command.args(["--bootstrap-server", &address[0]]).args(arguments.split_whitespace());
@@ -65,16 +67,18 @@ async fn kafka_beside_its_console_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs python-clients, rabbitmq"]
 async fn rabbitmq_beside_pika() {
-    let Some(server) = servers::rabbitmq() else { return };
-    let Some(client) = script(&server) else { return };
+    let server = servers::rabbitmq().expect("it is installed");
+    let client = script(&server);
     Broker::new(server, "exchange=shop&queue={queue}", client).await.check_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs nats, python-clients"]
 async fn nats_beside_nats_py() {
-    let Some(server) = servers::nats() else { return };
-    let Some(client) = script(&server) else { return };
+    let server = servers::nats().expect("it is installed");
+    let client = script(&server);
     let broker = Broker::new(server, "subject={queue}.{key}", client).await;
     broker.check_all().await;
 
@@ -88,14 +92,15 @@ async fn nats_beside_nats_py() {
     assert_eq!(*receive(&consumer).await.message(), Message::new("b").id("7").key("a. *"));
 }
 
-fn script(server: &Deployment) -> Option<impl Fn(&str, &str) -> Command + use<>> {
-    let (python, url) = (python("existing")?, server.url());
-    Some(move |action: &str, name: &str| {
-        let mut command = Command::new(&python);
+fn script(server: &Deployment) -> impl Fn(&str, &str) -> Command + use<> {
+    let python = program("python-clients");
+    let url = server.url();
+    move |action: &str, name: &str| {
+        let mut command = clean_command(&python);
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/brokers.py"));
         command.args([&url, action, name]);
         command
-    })
+    }
 }
 
 /// The rows of the outbox.

@@ -3,47 +3,51 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{OnceLock, mpsc};
+use std::sync::mpsc;
 
-use althing_testbed::{althing_command, other_althing};
+use althing_testbed::{clean_command, program};
 use rustix::process::Signal;
 
-use crate::support::{Cluster, Process, TEST_TIMEOUT, althing, retry, stderr, tool};
+use crate::support::{Cluster, Process, TEST_TIMEOUT, althing, retry, stderr};
 
 #[tokio::test]
+#[ignore = "needs go"]
 async fn recipes_hold_and_the_history_is_linearizable_on_raft() {
     holds("raft").await;
 }
 
 #[tokio::test]
+#[ignore = "needs go"]
 async fn recipes_hold_and_the_history_is_linearizable_on_paxos() {
     holds("paxos").await;
 }
 
 async fn holds(protocol: &str) {
-    let Some(client) = build_client() else { return };
-    let report = run_under_faults(client, &[], protocol, &althing).await;
+    let client = build_client();
+    let report = run_under_faults(&client, &[], protocol, &althing).await;
     println!("{}", report.expect("every guarantee holds"));
 }
 
 #[tokio::test]
+#[ignore = "needs go"]
 async fn porcupine_rejects_serializable_reads() {
-    let Some(client) = build_client() else { return };
+    let client = build_client();
     let flags = ["-only-history", "-serializable"];
-    assert_is_rejected(async || run_under_faults(client, &flags, "raft", &althing).await).await;
+    assert_is_rejected(async || run_under_faults(&client, &flags, "raft", &althing).await).await;
 }
 
 #[tokio::test]
+#[ignore = "needs althing-planted, go, soak"]
 async fn porcupine_rejects_a_build_with_a_planted_stale_read() {
-    let Some(planted) = other_althing("a_planted_stale_read", "planted") else { return };
-    let Some(client) = build_client() else { return };
+    let planted = program("althing-planted");
+    let client = build_client();
     let server = || {
-        let mut command = althing_command(&planted);
+        let mut command = clean_command(&planted);
         command.env("ALTHING_PLANTED_BUG", "stale-reads");
         command
     };
     let flags = ["-only-history"];
-    assert_is_rejected(async || run_under_faults(client, &flags, "raft", &server).await).await;
+    assert_is_rejected(async || run_under_faults(&client, &flags, "raft", &server).await).await;
 }
 
 /// A read that may be stale need not be, so one history can lack a stale read.
@@ -57,18 +61,17 @@ async fn assert_is_rejected(run: impl AsyncFn() -> Result<String, String>) {
     panic!("Porcupine has accepted every history");
 }
 
-fn build_client() -> Option<&'static Path> {
-    static CLIENT: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let build = || {
-        let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join("go-client");
-        let mut go = Command::new(tool("go_client", "go", "golang, 1.26 or later")?);
-        go.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/go"));
-        go.env("CGO_ENABLED", "0").args(["build", "-buildvcs=false", "-o"]).arg(&program);
-        let output = go.output().expect("go starts");
-        assert!(output.status.success(), "{}", stderr(&output));
-        Some(program)
-    };
-    CLIENT.get_or_init(build).as_deref()
+fn build_client() -> PathBuf {
+    let client = Path::new(env!("CARGO_TARGET_TMPDIR")).join("go-client");
+    // Other tests may be building it. Go leaves a current program alone.
+    let lock = std::fs::File::create(client.with_extension("lock")).expect("a file");
+    lock.lock().expect("the file is locked");
+    let mut go = clean_command(program("go"));
+    go.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/go"));
+    go.env("CGO_ENABLED", "0").args(["build", "-buildvcs=false", "-o"]).arg(&client);
+    let output = go.output().expect("go starts");
+    assert!(output.status.success(), "{}", stderr(&output));
+    client
 }
 
 /// Kills and pauses leaders, a follower and the whole cluster. Returns the client's log, as an
@@ -82,7 +85,7 @@ async fn run_under_faults(
     let mut cluster = Cluster::plan(3, &["--consensus", protocol, "--snapshot-entries", "500"]);
     cluster.servers.iter_mut().for_each(|it| it.start_with(server()));
     cluster.servers.iter().for_each(|it| it.wait_until_ready());
-    let mut command = Command::new(client);
+    let mut command = clean_command(client);
     command.args(["-endpoints", &cluster.endpoints()]).args(flags);
     let mut client =
         Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()));

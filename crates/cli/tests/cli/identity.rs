@@ -1,6 +1,6 @@
 //! Clusters with equal names and tokens tell each other apart by their identities.
 
-use althing_testbed::{althing_command, other_althing};
+use althing_testbed::{clean_command, program};
 
 use crate::support::{Cluster, Server, althing, prints, wait_until};
 
@@ -67,10 +67,11 @@ fn twin_clusters_do_not_harm_each_other() {
 }
 
 #[test]
+#[ignore = "needs althing-595b72c4, soak"]
 fn a_twin_of_a_released_version_is_not_harmed() {
-    let Some(release) = other_althing("a_twin_of_a_released_version", "595b72c4") else { return };
+    let release = program("althing-595b72c4");
     let mut production = Cluster::plan(3, &[]);
-    production.servers.iter_mut().for_each(|server| server.start_with(althing_command(&release)));
+    production.servers.iter_mut().for_each(|server| server.start_with(clean_command(&release)));
     production.servers.iter().for_each(Server::wait_until_ready);
     let mut staging = Cluster::start(3, &[]);
     fill(&production, "production", 1);
@@ -89,10 +90,11 @@ fn a_survivor_keeps_its_data_beside_a_new_majority() {
 }
 
 #[test]
+#[ignore = "needs althing-595b72c4, soak"]
 fn a_survivor_of_a_released_version_keeps_its_data() {
-    let Some(release) = other_althing("a_survivor_of_a_released", "595b72c4") else { return };
+    let release = program("althing-595b72c4");
     let mut cluster = Cluster::plan(3, &[]);
-    cluster.servers.iter_mut().for_each(|server| server.start_with(althing_command(&release)));
+    cluster.servers.iter_mut().for_each(|server| server.start_with(clean_command(&release)));
     cluster.servers.iter().for_each(Server::wait_until_ready);
     survive(cluster);
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use althing_etcd_api::{authpb, etcdserverpb as pb, mvccpb};
 use althing_etcd_client::{Channel, Client, Connector, Rotation, User};
-use althing_testbed::{Member, Node, etcd_3_5, etcd_3_6, etcd_3_7};
+use althing_testbed::{Member, Node, clean_command, is_soak, need, program};
 use futures_util::{StreamExt as _, stream};
 use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
@@ -17,36 +17,37 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::support::{
-    self, Cluster, Server, TEST_TIMEOUT, althing, code, http_get, stderr, tool, wait_until,
+    self, Cluster, Server, TEST_TIMEOUT, althing, code, http_get, stderr, wait_until,
 };
 
 const KEYS: usize = 100_000;
 const ROOT: &str = "--user=root:root password";
 
 #[tokio::test]
+#[ignore = "needs etcd, etcdctl"]
 async fn etcd_3_4_moves_here_and_back() {
-    let test = "etcd_3_4_moves_here_and_back";
-    let Some(etcd) = tool(test, "etcd", "etcd-server") else { return };
-    let Some(etcdctl) = tool(test, "etcdctl", "etcd-client") else { return };
-    move_here_and_back(Tools { etcd, etcdutl: etcdctl.clone(), etcdctl }, KEYS).await;
+    move_here_and_back(Tools::of_3_4(), KEYS).await;
 }
 
 #[tokio::test]
+#[ignore = "needs etcd-3.5"]
 async fn etcd_3_5_moves_here_and_back() {
-    let Some(tools) = Tools::of_3_5("etcd_3_5_moves_here_and_back") else { return };
-    let keys = if std::env::var_os("ALTHING_SOAK").is_some() { KEYS } else { KEYS / 10 };
+    let tools = Tools::of("etcd-3.5");
+    let keys = if is_soak() { KEYS } else { KEYS / 10 };
     move_here_and_back(tools, keys).await;
 }
 
 #[tokio::test]
+#[ignore = "needs etcd-3.6"]
 async fn etcd_3_6_moves_here_and_back() {
-    let Some(tools) = Tools::of("etcd_3_6_moves_here_and_back", etcd_3_6) else { return };
+    let tools = Tools::of("etcd-3.6");
     move_here_and_back(tools, KEYS / 10).await;
 }
 
 #[tokio::test]
+#[ignore = "needs etcd-3.7"]
 async fn etcd_3_7_moves_here_and_back() {
-    let Some(tools) = Tools::of("etcd_3_7_moves_here_and_back", etcd_3_7) else { return };
+    let tools = Tools::of("etcd-3.7");
     move_here_and_back(tools, KEYS / 10).await;
 }
 
@@ -91,10 +92,10 @@ async fn move_here_and_back(tools: Tools, keys: usize) {
 }
 
 #[test]
+#[ignore = "needs etcd, etcdctl"]
 fn a_data_folder_is_imported_only_if_it_holds_every_write() {
-    let test = "a_data_folder_is_imported_only_if_it_holds_every_write";
-    let Some(etcd) = tool(test, "etcd", "etcd-server") else { return };
-    let Some(etcdctl) = tool(test, "etcdctl", "etcd-client") else { return };
+    let etcd = program("etcd");
+    let etcdctl = program("etcdctl");
     let tools = Tools { etcd, etcdutl: etcdctl.clone(), etcdctl };
     let mut cluster = Cluster::plan(1, &[]);
     let member = Member::new("etcd", cluster.servers[0].data.parent().expect("it has a parent"));
@@ -132,8 +133,9 @@ fn a_data_folder_is_imported_only_if_it_holds_every_write() {
 
 /// A crash leaves the log with an older database. Each change is the only one that it lacks.
 #[test]
+#[ignore = "needs etcd, etcd-3.5, etcd-3.7, etcdctl"]
 fn a_crashed_folder_is_refused_whatever_change_its_database_lacks() {
-    for tools in Tools::of_each_version("a_crashed_folder_is_refused") {
+    for tools in Tools::of_each_version() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let (member, mut etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
         let (endpoint, database) = (member.endpoint(), member.data.join("member/snap/db"));
@@ -183,8 +185,9 @@ fn a_crashed_folder_is_refused_whatever_change_its_database_lacks() {
 }
 
 #[test]
+#[ignore = "needs etcd-3.7"]
 fn a_log_in_another_folder_must_be_linked_and_is_then_compared() {
-    let Some(tools) = Tools::of("a_log_in_another_folder", etcd_3_7) else { return };
+    let tools = Tools::of("etcd-3.7");
     let cluster = Cluster::plan(1, &[]);
     let member = Member::clone(&cluster.servers[0]);
     let (log, file) = (member.data.with_extension("wal"), member.data.with_extension("db"));
@@ -207,8 +210,9 @@ fn a_log_in_another_folder_must_be_linked_and_is_then_compared() {
 }
 
 #[test]
+#[ignore = "needs etcd-3.5"]
 fn a_snapshot_without_its_hash_needs_skip_hash_check() {
-    let Some(tools) = Tools::of_3_5("a_snapshot_without_its_hash") else { return };
+    let tools = Tools::of("etcd-3.5");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (member, _etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
     let file = folder.path().join("etcd.db").display().to_string();
@@ -229,13 +233,10 @@ fn a_snapshot_without_its_hash_needs_skip_hash_check() {
 }
 
 #[test]
+#[ignore = "needs etcd-3.7, java"]
 fn a_packed_snapshot_is_imported_if_it_is_whole_and_alone() {
-    let test = "a_packed_snapshot_is_imported";
-    let (Some(tools), Some(jar)) =
-        (Tools::of(test, etcd_3_7), tool(test, "jar", "default-jdk-headless"))
-    else {
-        return;
-    };
+    let tools = Tools::of("etcd-3.7");
+    let jar = need("java").path("jar");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = |name: &str| folder.path().join(name).display().to_string();
     let (member, _etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
@@ -243,9 +244,9 @@ fn a_packed_snapshot_is_imported_if_it_is_whole_and_alone() {
     fs::create_dir(path("__MACOSX")).expect("writable");
     ["notes", "__MACOSX/._db"].iter().for_each(|it| fs::write(path(it), "").expect("writable"));
     for words in ["-cMf one.zip db __MACOSX", "-cMf two.zip db notes"] {
-        succeeds(Command::new(&jar).current_dir(&folder).args(words.split(' ')));
+        succeeds(clean_command(&jar).current_dir(&folder).args(words.split(' ')));
     }
-    succeeds(Command::new("gzip").arg(path("db")));
+    succeeds(clean_command("gzip").arg(path("db")));
     is_refused(althing().args(["snapshot", "status", &path("two.zip")]), "it holds 2 files");
     for file in ["one.zip", "db.gz"].map(path) {
         let copy = import_and_start(&file, 1);
@@ -257,8 +258,9 @@ fn a_packed_snapshot_is_imported_if_it_is_whole_and_alone() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd-3.7"]
 async fn values_beyond_the_default_limit_are_imported_up_to_16_mib() {
-    let Some(tools) = Tools::of("values_beyond_the_default_limit", etcd_3_7) else { return };
+    let tools = Tools::of("etcd-3.7");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let members = Member::numbered(1, folder.path());
     let mut command = members[0].etcd_command(&tools.etcd, &members, "http");
@@ -285,8 +287,9 @@ async fn values_beyond_the_default_limit_are_imported_up_to_16_mib() {
 }
 
 #[test]
+#[ignore = "needs etcd-3.5"]
 fn a_store_from_a_bumped_restore_keeps_its_revision() {
-    let Some(tools) = Tools::of_3_5("a_store_from_a_bumped_restore") else { return };
+    let tools = Tools::of("etcd-3.5");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = folder.path().join("etcd.db").display().to_string();
     let (first, _etcd) = tools.start_etcd(Member::new("first", folder.path()));
@@ -303,8 +306,9 @@ fn a_store_from_a_bumped_restore_keeps_its_revision() {
 }
 
 #[test]
+#[ignore = "needs etcd, etcd-3.5, etcd-3.7, etcdctl"]
 fn a_rehearsal_beside_a_running_etcd_changes_nothing() {
-    for tools in Tools::of_each_version("a_rehearsal_beside_a_running_etcd") {
+    for tools in Tools::of_each_version() {
         let cluster = Cluster::plan(1, &[]);
         let (member, _etcd) = tools.start_etcd(Member::clone(&cluster.servers[0]));
         tools.etcdctl(&member.endpoint(), &["put", "key", &"x".repeat(120_000)]);
@@ -343,8 +347,9 @@ fn a_rehearsal_beside_a_running_etcd_changes_nothing() {
 }
 
 #[test]
+#[ignore = "needs etcd-3.5"]
 fn a_follower_logs_in_again_when_its_watch_reconnects() {
-    let Some(tools) = Tools::of_3_5("a_follower_logs_in_again") else { return };
+    let tools = Tools::of("etcd-3.5");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (member, mut etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
     let endpoint = member.endpoint();
@@ -368,8 +373,9 @@ fn a_follower_logs_in_again_when_its_watch_reconnects() {
 }
 
 #[test]
+#[ignore = "needs etcd, etcd-3.5, etcd-3.7, etcdctl"]
 fn a_second_switch_serves_etcds_later_writes_or_stops() {
-    for tools in Tools::of_each_version("a_second_switch") {
+    for tools in Tools::of_each_version() {
         let mut cluster = Cluster::plan(1, &[]);
         let folder = cluster.servers[0].data.parent().expect("it has a parent").to_owned();
         let (member, mut etcd) = tools.start_etcd(Member::new("etcd", &folder));
@@ -419,8 +425,9 @@ fn a_second_switch_serves_etcds_later_writes_or_stops() {
 }
 
 #[test]
+#[ignore = "needs etcd, etcd-3.5, etcd-3.7, etcdctl"]
 fn a_node_does_not_start_beside_a_restored_member_folder() {
-    for tools in Tools::of_each_version("a_node_does_not_start_beside_a_restored") {
+    for tools in Tools::of_each_version() {
         let mut native = Cluster::start(1, &[]);
         let file = native.servers[0].data.with_extension("db").display().to_string();
         tools.script(&native.endpoints(), &["put key 1", &format!("snapshot save {file}")]);
@@ -448,8 +455,9 @@ fn a_node_does_not_start_beside_a_restored_member_folder() {
 }
 
 #[test]
+#[ignore = "needs etcd-3.5"]
 fn members_that_are_imported_one_by_one_do_not_become_separate_clusters() {
-    let Some(tools) = Tools::of_3_5("members_that_are_imported_one_by_one") else { return };
+    let tools = Tools::of("etcd-3.5");
     let cluster = Cluster::plan(3, &[]);
     let members: Vec<Member> = cluster.servers.iter().map(|it| Member::clone(it)).collect();
     let start = |member: &Member, command| {
@@ -495,8 +503,9 @@ fn members_that_are_imported_one_by_one_do_not_become_separate_clusters() {
 
 /// The import's default cluster token is not that of `althing etcd`, and only the folder has it.
 #[test]
+#[ignore = "needs etcd-3.5"]
 fn an_imported_member_that_lost_its_data_exits_with_11() {
-    let Some(tools) = Tools::of_3_5("an_imported_member_that_lost_its_data") else { return };
+    let tools = Tools::of("etcd-3.5");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (member, _etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
     let file = folder.path().join("etcd.db").display().to_string();
@@ -520,8 +529,9 @@ fn an_imported_member_that_lost_its_data_exits_with_11() {
 }
 
 #[test]
+#[ignore = "needs etcd, etcd-3.5, etcd-3.7, etcdctl"]
 fn a_source_is_imported_beside_etcds_data_only_if_it_holds_every_change() {
-    for tools in Tools::of_each_version("a_source_is_imported_beside_etcds_data") {
+    for tools in Tools::of_each_version() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let path = |name: &str| folder.path().join(name).display().to_string();
         let (other, _other) = tools.start_etcd(Member::new("other", folder.path()));
@@ -824,20 +834,17 @@ struct Tools {
 }
 
 impl Tools {
-    /// Returns etcd 3.4, 3.5 and 3.7, as far as they are installed.
-    fn of_each_version(test: &str) -> Vec<Self> {
-        let old = tool(test, "etcd", "etcd-server").zip(tool(test, "etcdctl", "etcd-client"));
-        let old = old.map(|(etcd, etcdctl)| Self { etcd, etcdutl: etcdctl.clone(), etcdctl });
-        old.into_iter().chain(Self::of_3_5(test)).chain(Self::of(test, etcd_3_7)).collect()
+    fn of_each_version() -> [Self; 3] {
+        [Self::of_3_4(), Self::of("etcd-3.5"), Self::of("etcd-3.7")]
     }
 
-    fn of_3_5(test: &str) -> Option<Self> {
-        Self::of(test, etcd_3_5)
+    fn of_3_4() -> Self {
+        Self { etcd: program("etcd"), etcdctl: program("etcdctl"), etcdutl: program("etcdctl") }
     }
 
-    fn of(test: &str, find: fn(&str, &str) -> Option<PathBuf>) -> Option<Self> {
-        let [etcd, etcdctl, etcdutl] = ["etcd", "etcdctl", "etcdutl"].map(|it| find(test, it));
-        Some(Self { etcd: etcd?, etcdctl: etcdctl?, etcdutl: etcdutl? })
+    fn of(version: &str) -> Self {
+        let path = |file| need(version).path(file);
+        Self { etcd: path("etcd"), etcdctl: path("etcdctl"), etcdutl: path("etcdutl") }
     }
 
     /// Runs `etcdctl` with each line as its arguments.
@@ -874,7 +881,7 @@ impl Tools {
 }
 
 fn etcd_tool(program: &Path) -> Command {
-    let mut command = Command::new(program);
+    let mut command = clean_command(program);
     command.env("ETCDCTL_API", "3");
     command
 }

@@ -3,10 +3,15 @@
 use std::io::Read as _;
 use std::process::Stdio;
 
+use althing_testbed::clean_command;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::{self, Background, Site, code, stderr, wait_until};
+use crate::support::{
+    self, Background, Site, System, code, on_althing_and_etcd, stderr, wait_until,
+};
+
+on_althing_and_etcd!(large_output_arrives_whole_up_to_the_limit_of_the_engine);
 
 #[test]
 fn results_come_in_order_and_a_second_run_repeats_nothing() {
@@ -78,7 +83,7 @@ fn an_input_arrives_as_data_or_nothing_runs() {
 
     // An input that arrives after the first task fails its own.
     let late = "echo 1; until test -e first; do sleep 0.1; done; echo 'a[$(touch ran)]'";
-    let mut producer = std::process::Command::new("sh");
+    let mut producer = clean_command("sh");
     producer.args(["-c", late]).current_dir(site.path("")).stdout(Stdio::piped());
     let mut producer = producer.spawn().expect("sh starts");
     let mut run = site.command("run late -- bash -c", "");
@@ -250,8 +255,7 @@ fn jobs_need_no_setup_and_a_repeated_run_says_that_nothing_ran() {
     }
 }
 
-#[test]
-fn large_output_arrives_whole_up_to_the_limit_of_the_engine() {
+fn large_output_arrives_whole_up_to_the_limit_of_the_engine(system: System) {
     let site = Site::new();
     let numbers: String = (1..=400_000).map(|it| format!("{it}é\n")).collect();
     let both = site.run_script("run both", "seq -f %.0fé {} | tee /dev/stderr", "400000");
@@ -266,24 +270,22 @@ fn large_output_arrives_whole_up_to_the_limit_of_the_engine() {
     let no_room = stderr(&support::feed(no_room.env("TMPDIR", "absent"), b""));
     assert!(no_room.contains("leaves the job `room`: cannot keep the output"), "{no_room}");
 
-    for system in support::systems("large_output_arrives_whole_up_to_the_limit_of_the_engine") {
-        let run = |name, script| system.run(&["run", name, "--", script, ":::", "x"]);
-        assert_eq!(run("fits", "head -c 8388608 /dev/zero # {}").stdout.len(), 8 << 20);
-        let endless = run("endless", "yes # {}");
-        assert!(
-            endless.stdout.is_empty() && stderr(&endless).contains("exceeds 8.0 MiB"),
-            "{endless:?}"
-        );
-        let cut = stderr(&run("cut", "seq 1500000 >&2 # {}"));
-        assert!(cut.starts_with("1\n2\n") && cut.ends_with("\n1500000\n"));
-        let (before, mark) = cut.split_once("\n[althing: ").expect("the cut is marked");
-        let (missing, after) =
-            mark.split_once(" bytes of standard error are cut here]\n").expect("a mark");
-        assert_eq!(
-            before.len() + missing.parse::<usize>().expect("a number") + after.len(),
-            10_888_896
-        );
-    }
+    let run = |name, script| system.run(&["run", name, "--", script, ":::", "x"]);
+    assert_eq!(run("fits", "head -c 8388608 /dev/zero # {}").stdout.len(), 8 << 20);
+    let endless = run("endless", "yes # {}");
+    assert!(
+        endless.stdout.is_empty() && stderr(&endless).contains("exceeds 8.0 MiB"),
+        "{endless:?}"
+    );
+    let cut = stderr(&run("cut", "seq 1500000 >&2 # {}"));
+    assert!(cut.starts_with("1\n2\n") && cut.ends_with("\n1500000\n"));
+    let (before, mark) = cut.split_once("\n[althing: ").expect("the cut is marked");
+    let (missing, after) =
+        mark.split_once(" bytes of standard error are cut here]\n").expect("a mark");
+    assert_eq!(
+        before.len() + missing.parse::<usize>().expect("a number") + after.len(),
+        10_888_896
+    );
 }
 
 #[test]

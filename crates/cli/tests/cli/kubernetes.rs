@@ -8,12 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use althing_testbed::{Member, Node, etcd_3_5, kubernetes};
+use althing_testbed::{Member, Node, clean_command, need, program};
 use serde_json::{Value, json};
 
 use crate::support::{Cluster, althing, feed, free_port, wait_until};
-
-const TEST: &str = "kubernetes_moves_from_etcd_to_althing_and_survives_the_loss_of_the_leader";
 
 /// The kinds of objects that are compared before and after the move.
 const KINDS: &str = "namespaces,configmaps,nodes,deployments,replicasets,pods,\
@@ -55,7 +53,7 @@ impl ControlPlane {
     }
 
     fn command(&self, program: &str, arguments: &[&str]) -> Command {
-        let mut command = Command::new(self.programs.join(program));
+        let mut command = clean_command(self.programs.join(program));
         command.current_dir(&self.folder).env_clear().env("HOME", &self.folder).args(arguments);
         command
     }
@@ -202,7 +200,7 @@ fn run_on_etcd(plane: &ControlPlane, etcd: &Path, snapshot: &Path) -> BTreeMap<S
     let mut objects = plane.list(KINDS);
     // The last write of a killed controller may still arrive.
     poll("no object changes during the snapshot", || {
-        let mut save = Command::new(etcd.with_file_name("etcdctl"));
+        let mut save = clean_command(etcd.with_file_name("etcdctl"));
         save.args(["--endpoints", store.address(), "snapshot", "save"]).arg(snapshot);
         let saved = save.output().expect("etcdctl starts");
         assert!(saved.status.success(), "{saved:?}");
@@ -212,9 +210,10 @@ fn run_on_etcd(plane: &ControlPlane, etcd: &Path, snapshot: &Path) -> BTreeMap<S
 }
 
 #[tokio::test]
+#[ignore = "needs etcd-3.5, kubernetes"]
 async fn kubernetes_moves_from_etcd_to_althing_and_survives_the_loss_of_the_leader() {
-    let Some(etcd) = etcd_3_5(TEST, "etcd") else { return };
-    let Some(server) = kubernetes(TEST, "kube-apiserver") else { return };
+    let etcd = program("etcd-3.5");
+    let server = need("kubernetes").path("kube-apiserver");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let plane = ControlPlane::new(server.parent().expect("a folder"), folder.path());
     let snapshot = folder.path().join("etcd.db");

@@ -3,6 +3,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
+use althing_testbed::{clean_command, program};
 use serde_json::Value;
 
 use crate::support::{Process, althing, http_get};
@@ -22,8 +23,9 @@ fn fetch(url: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs lab"]
 fn the_page_is_saved_and_served() {
-    let Some(page) = althing_testbed::lab_page("the_page_is_saved_and_served") else { return };
+    let page = program("lab");
     let page = std::fs::read_to_string(page).expect("it is readable");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = folder.path().join("lab.html");
@@ -50,9 +52,9 @@ fn an_installed_command_has_the_committed_page() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder");
     let (program, file) = (folder.path().join("althing"), folder.path().join("lab.html"));
     std::fs::hard_link(althing().get_program(), &program).expect("it is in the same folder tree");
-    let saved = Command::new(program).args(["lab", "--save"]).arg(&file).status();
+    let saved = clean_command(program).args(["lab", "--save"]).arg(&file).status();
     assert!(saved.expect("it runs").success());
-    let committed = Command::new("gzip").args(["-dc", "lab/lab.html.gz"]).output();
+    let committed = clean_command("gzip").args(["-dc", "lab/lab.html.gz"]).output();
     let committed = committed.expect("gzip runs").stdout;
     assert!(committed.len() > 100_000 && std::fs::read(file).is_ok_and(|it| it == committed));
 }

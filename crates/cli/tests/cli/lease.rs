@@ -7,136 +7,124 @@ use std::time::Duration;
 use althing_etcd_api::etcdserverpb as pb;
 use serde_json::{Value, json};
 
-use crate::support::{self, System, code, systems, wait_until};
+use crate::support::{self, System, code, on_althing_and_etcd, wait_until};
+
+on_althing_and_etcd!(
+    a_lease_is_granted_shown_and_revoked_and_takes_its_keys_along,
+    a_missing_lease_is_exit_code_3,
+    a_lease_expires_when_keep_alive_stops,
+    keep_alive_fails_when_the_lease_is_revoked,
+    keep_alive_survives_a_server_restart,
+    keep_alive_survives_a_closed_stdout
+);
 
 fn grant(system: &System, ttl: &str) -> String {
     system.prints(&["lease", "grant", ttl, "-o", "raw"]).trim().to_owned()
 }
 
-#[test]
-fn a_lease_is_granted_shown_and_revoked_and_takes_its_keys_along() {
-    for system in systems("a_lease_is_granted_shown_and_revoked_and_takes_its_keys_along") {
-        let granted = system.json(0, &["lease", "grant", "5m", "--id", "0x1F"], b"");
-        assert_eq!(granted["id"], json!("000000000000001f"));
-        assert_eq!(granted["ttl"], json!(300));
-        let other = grant(&system, "100");
+fn a_lease_is_granted_shown_and_revoked_and_takes_its_keys_along(system: System) {
+    let granted = system.json(0, &["lease", "grant", "5m", "--id", "0x1F"], b"");
+    assert_eq!(granted["id"], json!("000000000000001f"));
+    assert_eq!(granted["ttl"], json!(300));
+    let other = grant(&system, "100");
 
-        let leases = system.json(0, &["lease", "list"], b"");
-        let mut expected = ["000000000000001f", &other];
-        expected.sort_unstable();
-        assert_eq!(leases["leases"], json!(expected));
+    let leases = system.json(0, &["lease", "list"], b"");
+    let mut expected = ["000000000000001f", &other];
+    expected.sort_unstable();
+    assert_eq!(leases["leases"], json!(expected));
 
-        system.prints(&["kv", "put", "--lease", "1f", "held", "value"]);
-        system.prints(&["kv", "put", "free", "value"]);
-        let pair = &system.json(0, &["kv", "get", "held"], b"")["kvs"][0];
-        assert_eq!(pair["lease"], json!("000000000000001f"));
-        let free = &system.json(0, &["kv", "get", "free"], b"")["kvs"][0];
-        assert_eq!(free["lease"], Value::Null);
+    system.prints(&["kv", "put", "--lease", "1f", "held", "value"]);
+    system.prints(&["kv", "put", "free", "value"]);
+    let pair = &system.json(0, &["kv", "get", "held"], b"")["kvs"][0];
+    assert_eq!(pair["lease"], json!("000000000000001f"));
+    let free = &system.json(0, &["kv", "get", "free"], b"")["kvs"][0];
+    assert_eq!(free["lease"], Value::Null);
 
-        let shown = system.json(0, &["lease", "ttl", "1f", "--keys"], b"");
-        assert_eq!((&shown["granted_ttl"], &shown["keys"]), (&json!(300), &json!(["held"])));
-        let left = shown["ttl"].as_i64().expect("a number");
-        assert!((1..=300).contains(&left), "{left}");
-        assert!(system.prints(&["lease", "ttl", "1f", "--keys"]).ends_with("\nheld\n"));
+    let shown = system.json(0, &["lease", "ttl", "1f", "--keys"], b"");
+    assert_eq!((&shown["granted_ttl"], &shown["keys"]), (&json!(300), &json!(["held"])));
+    let left = shown["ttl"].as_i64().expect("a number");
+    assert!((1..=300).contains(&left), "{left}");
+    assert!(system.prints(&["lease", "ttl", "1f", "--keys"]).ends_with("\nheld\n"));
 
-        system.prints(&["lease", "revoke", "1f"]);
-        assert_eq!(code(&system.run(&["kv", "get", "held"])), Some(3));
-        assert_eq!(system.prints(&["kv", "get", "free"]), "value");
-        assert_eq!(system.prints(&["lease", "list"]), format!("{other}\n"));
+    system.prints(&["lease", "revoke", "1f"]);
+    assert_eq!(code(&system.run(&["kv", "get", "held"])), Some(3));
+    assert_eq!(system.prints(&["kv", "get", "free"]), "value");
+    assert_eq!(system.prints(&["lease", "list"]), format!("{other}\n"));
+}
+
+fn a_missing_lease_is_exit_code_3(system: System) {
+    for arguments in [
+        &["lease", "revoke", "abc"][..],
+        &["lease", "ttl", "abc"],
+        &["lease", "keep-alive", "abc"],
+        &["lease", "keep-alive", "--once", "abc"],
+    ] {
+        let printed = system.json(3, arguments, b"");
+        assert_eq!(printed["message"], json!("there is no lease 0000000000000abc"));
+    }
+    let printed = system.json(3, &["kv", "put", "--lease", "abc", "a", "b"], b"");
+    assert_eq!(printed["message"], json!("there is no such lease"));
+
+    system.prints(&["lease", "grant", "60s", "--id", "abc"]);
+    let printed = system.json(1, &["lease", "grant", "60s", "--id", "abc"], b"");
+    assert!(printed["message"].as_str().is_some_and(|m| m.contains("already exists")), "{printed}");
+    for arguments in [
+        &["lease", "grant", "soon"][..],
+        &["lease", "grant", "60s", "--id", "0"],
+        &["lease", "revoke", "xyz"],
+    ] {
+        system.json(2, arguments, b"");
     }
 }
 
-#[test]
-fn a_missing_lease_is_exit_code_3() {
-    for system in systems("a_missing_lease_is_exit_code_3") {
-        for arguments in [
-            &["lease", "revoke", "abc"][..],
-            &["lease", "ttl", "abc"],
-            &["lease", "keep-alive", "abc"],
-            &["lease", "keep-alive", "--once", "abc"],
-        ] {
-            let printed = system.json(3, arguments, b"");
-            assert_eq!(printed["message"], json!("there is no lease 0000000000000abc"));
-        }
-        let printed = system.json(3, &["kv", "put", "--lease", "abc", "a", "b"], b"");
-        assert_eq!(printed["message"], json!("there is no such lease"));
-
-        system.prints(&["lease", "grant", "60s", "--id", "abc"]);
-        let printed = system.json(1, &["lease", "grant", "60s", "--id", "abc"], b"");
-        assert!(
-            printed["message"].as_str().is_some_and(|m| m.contains("already exists")),
-            "{printed}"
-        );
-        for arguments in [
-            &["lease", "grant", "soon"][..],
-            &["lease", "grant", "60s", "--id", "0"],
-            &["lease", "revoke", "xyz"],
-        ] {
-            system.json(2, arguments, b"");
-        }
+fn a_lease_expires_when_keep_alive_stops(system: System) {
+    let lease = grant(&system, "3s");
+    let keeper = system.start(&["lease", "keep-alive", &lease, "-o", "json"]);
+    // There are four renewals per TTL, so eight take twice the TTL.
+    for _ in 0..8 {
+        assert_eq!(keeper.json(), json!({ "id": lease, "ttl": 3 }));
     }
+    system.prints(&["lease", "ttl", &lease]);
+    drop(keeper);
+    wait_until("the lease ends", || code(&system.run(&["lease", "ttl", &lease])) == Some(3));
 }
 
-#[test]
-fn a_lease_expires_when_keep_alive_stops() {
-    for system in systems("a_lease_expires_when_keep_alive_stops") {
-        let lease = grant(&system, "3s");
-        let keeper = system.start(&["lease", "keep-alive", &lease, "-o", "json"]);
-        // There are four renewals per TTL, so eight take twice the TTL.
-        for _ in 0..8 {
-            assert_eq!(keeper.json(), json!({ "id": lease, "ttl": 3 }));
-        }
-        system.prints(&["lease", "ttl", &lease]);
-        drop(keeper);
-        wait_until("the lease ends", || code(&system.run(&["lease", "ttl", &lease])) == Some(3));
-    }
+fn keep_alive_fails_when_the_lease_is_revoked(system: System) {
+    let lease = grant(&system, "4s");
+    let mut keeper = system.start(&["lease", "keep-alive", &lease]);
+    keeper.line();
+    system.prints(&["lease", "revoke", &lease]);
+    assert_eq!(keeper.ended().0, Some(3));
 }
 
-#[test]
-fn keep_alive_fails_when_the_lease_is_revoked() {
-    for system in systems("keep_alive_fails_when_the_lease_is_revoked") {
-        let lease = grant(&system, "4s");
-        let mut keeper = system.start(&["lease", "keep-alive", &lease]);
-        keeper.line();
-        system.prints(&["lease", "revoke", &lease]);
-        assert_eq!(keeper.ended().0, Some(3));
-    }
-}
-
-#[test]
-fn keep_alive_survives_a_server_restart() {
-    for mut system in systems("keep_alive_survives_a_server_restart") {
-        let lease = grant(&system, "20s");
-        let once = ["lease", "keep-alive", "--once", &lease];
-        system.prints(&once);
-        let keeper = system.start(&["lease", "keep-alive", &lease]);
-        keeper.line();
-        system.kill();
-        system.restart();
-        // A lease survives a server restart.
-        system.prints(&once);
-        keeper.line();
-    }
+fn keep_alive_survives_a_server_restart(mut system: System) {
+    let lease = grant(&system, "20s");
+    let once = ["lease", "keep-alive", "--once", &lease];
+    system.prints(&once);
+    let keeper = system.start(&["lease", "keep-alive", &lease]);
+    keeper.line();
+    system.kill();
+    system.restart();
+    // A lease survives a server restart.
+    system.prints(&once);
+    keeper.line();
 }
 
 /// Covers a closed stdout, as with `head -n 1` or a crashed log collector.
-#[test]
-fn keep_alive_survives_a_closed_stdout() {
-    for system in systems("keep_alive_survives_a_closed_stdout") {
-        let lease = grant(&system, "4s");
-        let mut command = support::althing();
-        command.args(["--endpoints", &system.endpoint, "lease", "keep-alive", &lease]);
-        let mut keeper = command.stdout(Stdio::piped()).spawn().expect("the binary starts");
-        let mut line = String::new();
-        let mut lines = BufReader::new(keeper.stdout.take().expect("the stream is piped"));
-        lines.read_line(&mut line).expect("it is kept alive");
-        drop(lines);
-        // Wait longer than the TTL.
-        std::thread::sleep(Duration::from_secs(6));
-        system.prints(&["lease", "ttl", &lease]);
-        keeper.kill().expect("it still runs");
-        keeper.wait().expect("the child's status");
-    }
+fn keep_alive_survives_a_closed_stdout(system: System) {
+    let lease = grant(&system, "4s");
+    let mut command = support::althing();
+    command.args(["--endpoints", &system.endpoint, "lease", "keep-alive", &lease]);
+    let mut keeper = command.stdout(Stdio::piped()).spawn().expect("the binary starts");
+    let mut line = String::new();
+    let mut lines = BufReader::new(keeper.stdout.take().expect("the stream is piped"));
+    lines.read_line(&mut line).expect("it is kept alive");
+    drop(lines);
+    // Wait longer than the TTL.
+    std::thread::sleep(Duration::from_secs(6));
+    system.prints(&["lease", "ttl", &lease]);
+    keeper.kill().expect("it still runs");
+    keeper.wait().expect("the child's status");
 }
 
 #[tokio::test]

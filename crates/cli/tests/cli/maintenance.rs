@@ -1,97 +1,92 @@
 //! Maintenance commands against real servers: compaction, health and alarms.
 
 use althing_etcd_api::{etcdserverpb as pb, v3electionpb};
+use althing_testbed::{clean_command, program};
 use serde_json::json;
 
-use crate::support::{self, Cluster, code, run, systems};
+use crate::support::{self, Cluster, System, code, on_althing_and_etcd, run};
 
-#[test]
-fn compaction_deletes_history_and_keeps_current_values() {
-    for system in systems("compaction_deletes_history_and_keeps_current_values") {
-        for value in ["one", "two", "three"] {
-            system.prints(&["kv", "put", "a", value]);
-        }
-        let compacted = system.json(0, &["compact", "3"], b"");
-        assert_eq!(compacted, json!({ "compacted_revision": 3 }));
-        assert_eq!(code(&system.run(&["kv", "get", "a", "--revision", "2"])), Some(1));
-        assert_eq!(system.prints(&["kv", "get", "a", "--revision", "3"]), "two");
-        assert_eq!(code(&system.run(&["compact", "3"])), Some(1), "it was compacted already");
+on_althing_and_etcd!(
+    compaction_deletes_history_and_keeps_current_values,
+    health_reports_every_endpoint,
+    an_alarm_stops_writes_until_it_is_cleared
+);
 
-        for _ in 0..2 {
-            assert_eq!(
-                system.prints(&["compact", "--keep", "0"]),
-                "4\n",
-                "compacting again is harmless"
-            );
-        }
-        assert_eq!(system.prints(&["kv", "get", "a"]), "three");
+fn compaction_deletes_history_and_keeps_current_values(system: System) {
+    for value in ["one", "two", "three"] {
+        system.prints(&["kv", "put", "a", value]);
+    }
+    let compacted = system.json(0, &["compact", "3"], b"");
+    assert_eq!(compacted, json!({ "compacted_revision": 3 }));
+    assert_eq!(code(&system.run(&["kv", "get", "a", "--revision", "2"])), Some(1));
+    assert_eq!(system.prints(&["kv", "get", "a", "--revision", "3"]), "two");
+    assert_eq!(code(&system.run(&["compact", "3"])), Some(1), "it was compacted already");
+
+    for _ in 0..2 {
         assert_eq!(
-            system.prints(&["compact", "--keep", "1000"]),
-            "0\n",
-            "there are fewer revisions than that"
+            system.prints(&["compact", "--keep", "0"]),
+            "4\n",
+            "compacting again is harmless"
         );
-        for wrong in [&["compact"][..], &["compact", "0"], &["compact", "5", "--keep", "1"]] {
-            assert_eq!(code(&system.run(wrong)), Some(2), "{wrong:?}");
-        }
+    }
+    assert_eq!(system.prints(&["kv", "get", "a"]), "three");
+    assert_eq!(
+        system.prints(&["compact", "--keep", "1000"]),
+        "0\n",
+        "there are fewer revisions than that"
+    );
+    for wrong in [&["compact"][..], &["compact", "0"], &["compact", "5", "--keep", "1"]] {
+        assert_eq!(code(&system.run(wrong)), Some(2), "{wrong:?}");
     }
 }
 
-#[test]
-fn health_reports_every_endpoint() {
-    for mut system in systems("health_reports_every_endpoint") {
-        let health = system.json(0, &["health"], b"");
-        assert_eq!(health["endpoints"][0]["healthy"], json!(true), "{health}");
-        let with_dead = format!("{},127.0.0.1:1", system.endpoint);
-        let output = run(&with_dead, &["health", "-o", "raw"], b"");
-        assert_eq!(code(&output), Some(1), "{output:?}");
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(
-            text.contains("\thealthy\t") && text.contains("127.0.0.1:1\tunhealthy\t"),
-            "{text}"
-        );
-        system.kill();
-        assert_eq!(code(&system.run(&["health"])), Some(5));
-    }
+fn health_reports_every_endpoint(mut system: System) {
+    let health = system.json(0, &["health"], b"");
+    assert_eq!(health["endpoints"][0]["healthy"], json!(true), "{health}");
+    let with_dead = format!("{},127.0.0.1:1", system.endpoint);
+    let output = run(&with_dead, &["health", "-o", "raw"], b"");
+    assert_eq!(code(&output), Some(1), "{output:?}");
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(text.contains("\thealthy\t") && text.contains("127.0.0.1:1\tunhealthy\t"), "{text}");
+    system.kill();
+    assert_eq!(code(&system.run(&["health"])), Some(5));
 }
 
-#[test]
-fn an_alarm_stops_writes_until_it_is_cleared() {
-    for system in systems("an_alarm_stops_writes_until_it_is_cleared") {
+fn an_alarm_stops_writes_until_it_is_cleared(system: System) {
+    assert_eq!(system.prints(&["alarm", "list"]), "");
+    for (kind, name) in [("nospace", "NOSPACE"), ("corrupt", "CORRUPT")] {
+        let raised = system.json(0, &["alarm", "raise", kind, "--member", "2a"], b"");
+        let again = system.json(0, &["alarm", "raise", kind, "--member", "2a"], b"");
+        assert_eq!(again, raised);
+        assert_eq!(raised, json!({ "alarms": [{ "kind": kind, "member": "2a" }] }));
+        assert_eq!(system.json(0, &["alarm", "list"], b""), raised);
+        assert_eq!(code(&system.run(&["kv", "put", "a", "b"])), Some(1));
+        let health = system.run(&["health"]);
+        assert_eq!(code(&health), Some(1), "{health:?}");
+        assert!(String::from_utf8_lossy(&health.stdout).contains(name), "{health:?}");
+        assert_eq!(system.json(0, &["alarm", "clear", kind, "--member", "2a"], b""), raised);
+        system.prints(&["kv", "put", "a", "b"]);
         assert_eq!(system.prints(&["alarm", "list"]), "");
-        for (kind, name) in [("nospace", "NOSPACE"), ("corrupt", "CORRUPT")] {
-            let raised = system.json(0, &["alarm", "raise", kind, "--member", "2a"], b"");
-            let again = system.json(0, &["alarm", "raise", kind, "--member", "2a"], b"");
-            assert_eq!(again, raised);
-            assert_eq!(raised, json!({ "alarms": [{ "kind": kind, "member": "2a" }] }));
-            assert_eq!(system.json(0, &["alarm", "list"], b""), raised);
-            assert_eq!(code(&system.run(&["kv", "put", "a", "b"])), Some(1));
-            let health = system.run(&["health"]);
-            assert_eq!(code(&health), Some(1), "{health:?}");
-            assert!(String::from_utf8_lossy(&health.stdout).contains(name), "{health:?}");
-            assert_eq!(system.json(0, &["alarm", "clear", kind, "--member", "2a"], b""), raised);
-            system.prints(&["kv", "put", "a", "b"]);
-            assert_eq!(system.prints(&["alarm", "list"]), "");
-        }
-        let member = system.json(0, &["member", "list"], b"")["members"][0].clone();
-        let number = member["id"].as_str().expect("a number in hex");
-        let raised = system.json(0, &["alarm", "raise", "corrupt", "--member", number], b"");
-        assert_eq!(raised["alarms"][0]["name"], member["name"]);
-        system.prints(&["alarm", "clear"]);
-        for (kind, member) in [("corrupt", "2a"), ("corrupt", "2b"), ("nospace", "2a")] {
-            system.prints(&["alarm", "raise", kind, "--member", member]);
-        }
-        assert_eq!(system.prints(&["alarm", "clear", "corrupt"]).lines().count(), 2);
-        assert_eq!(system.prints(&["alarm", "clear"]), "nospace\t2a\n");
-        assert_eq!(system.prints(&["alarm", "clear"]), "", "no alarm is left");
-        assert_eq!(code(&system.run(&["health"])), Some(0));
-        assert_eq!(code(&system.run(&["alarm", "raise", "smoke"])), Some(2));
     }
+    let member = system.json(0, &["member", "list"], b"")["members"][0].clone();
+    let number = member["id"].as_str().expect("a number in hex");
+    let raised = system.json(0, &["alarm", "raise", "corrupt", "--member", number], b"");
+    assert_eq!(raised["alarms"][0]["name"], member["name"]);
+    system.prints(&["alarm", "clear"]);
+    for (kind, member) in [("corrupt", "2a"), ("corrupt", "2b"), ("nospace", "2a")] {
+        system.prints(&["alarm", "raise", kind, "--member", member]);
+    }
+    assert_eq!(system.prints(&["alarm", "clear", "corrupt"]).lines().count(), 2);
+    assert_eq!(system.prints(&["alarm", "clear"]), "nospace\t2a\n");
+    assert_eq!(system.prints(&["alarm", "clear"]), "", "no alarm is left");
+    assert_eq!(code(&system.run(&["health"])), Some(0));
+    assert_eq!(code(&system.run(&["alarm", "raise", "smoke"])), Some(2));
 }
 
 #[test]
+#[ignore = "needs etcdctl"]
 fn an_alarm_is_seen_by_probes_and_disarmed_by_etcdctl() {
-    let test = "an_alarm_is_seen_by_probes_and_disarmed_by_etcdctl";
-    let Some(etcdctl) = support::tool(test, "etcdctl", "etcd-client") else { return };
+    let etcdctl = program("etcdctl");
     let cluster = Cluster::start(3, &[]);
     let endpoints = cluster.endpoints();
     assert_eq!(code(&run(&endpoints, &["alarm", "raise", "corrupt"], b"")), Some(0));
@@ -106,7 +101,7 @@ fn an_alarm_is_seen_by_probes_and_disarmed_by_etcdctl() {
         let (status, _) = support::http_get(server.client, "/livez").expect("a response");
         assert_eq!(status, 200, "a restart would not help");
     }
-    let output = std::process::Command::new(etcdctl)
+    let output = clean_command(etcdctl)
         .env("ETCDCTL_API", "3")
         .args(["--endpoints", &endpoints, "alarm", "disarm"])
         .output()
@@ -182,8 +177,17 @@ async fn fill(server: &support::Server, count: usize) {
 
 #[tokio::test]
 async fn a_large_delete_is_atomic_for_readers_and_watchers() {
-    let is_soak = std::env::var_os("ALTHING_SOAK").is_some();
-    let count = if is_soak { 2_000_000 } else { 12_000 };
+    delete_atomically(12_000).await;
+}
+
+#[tokio::test]
+#[ignore = "needs soak"]
+async fn a_delete_of_millions_causes_no_election() {
+    assert_eq!(delete_atomically(2_000_000).await, 0);
+}
+
+/// Returns the number of terms that begin meanwhile.
+async fn delete_atomically(count: usize) -> u64 {
     let cluster = Cluster::start(3, &[]);
     let leader = &cluster.servers[cluster.wait_for_leader().await];
     fill(leader, count).await;
@@ -230,6 +234,5 @@ async fn a_large_delete_is_atomic_for_readers_and_watchers() {
     assert_eq!(next_events().await, count);
     kv.put(pb::PutRequest { key: "k/".into(), ..Default::default() }).await.expect("a later put");
     assert_eq!(next_events().await, 1);
-    // A loaded machine can cause an election at any time, so only the soak run checks the term.
-    assert!(!is_soak || leader.status().await.expect("a status").raft_term == term);
+    leader.status().await.expect("a status").raft_term - term
 }

@@ -214,8 +214,9 @@ fn log_corruption_stops_the_node_and_names_the_offset() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_full_disk_stops_one_node_and_loses_nothing() {
-    let Some(disk) = SmallDisk::mount(48) else { return };
+    let disk = SmallDisk::mount(48).expect("root mounts it");
     let mut cluster = Cluster::plan(3, &[]);
     let data = disk.path().join("n3");
     cluster.servers[2].move_data(data);

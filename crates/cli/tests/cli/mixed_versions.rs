@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use althing_etcd_api::etcdserverpb as pb;
-use althing_testbed::{althing_command, other_althing};
+use althing_testbed::{clean_command, program};
 use futures_util::future::try_join_all;
 use pb::maintenance_client::MaintenanceClient;
 
@@ -20,9 +20,10 @@ const WRITES: usize = 300;
 const VALUE_BYTES: usize = 100_000;
 
 #[tokio::test]
+#[ignore = "needs althing-e89c7d97, soak"]
 async fn released_and_new_nodes_share_writes_snapshots_and_leadership() {
-    let Some(release) = other_althing("released_and_new_nodes", "e89c7d97") else { return };
-    let old = || althing_command(&release);
+    let release = program("althing-e89c7d97");
+    let old = || clean_command(&release);
     let mut cluster = Cluster::plan(3, &["--snapshot-entries", "50"]);
     cluster.servers.iter_mut().for_each(|server| server.start_with(old()));
     write(&cluster.servers[0], "before").await;
@@ -62,10 +63,11 @@ async fn released_and_new_nodes_share_writes_snapshots_and_leadership() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs althing-595b72c4, soak"]
 async fn a_cluster_gets_its_identity_in_a_rolling_upgrade_under_load() {
-    let Some(release) = other_althing("a_cluster_gets_its_identity", "595b72c4") else { return };
+    let release = program("althing-595b72c4");
     let mut cluster = Cluster::plan(3, &["--snapshot-entries", "50"]);
-    cluster.servers.iter_mut().for_each(|server| server.start_with(althing_command(&release)));
+    cluster.servers.iter_mut().for_each(|server| server.start_with(clean_command(&release)));
     let load = Arc::new(Load::default());
     let writer =
         tokio::spawn(Arc::clone(&load).run(cluster.servers.iter().map(Server::kv).collect()));
@@ -73,7 +75,7 @@ async fn a_cluster_gets_its_identity_in_a_rolling_upgrade_under_load() {
     // The first node leads, and then goes back once.
     let steps = [
         (0, althing()),
-        (0, althing_command(&release)),
+        (0, clean_command(&release)),
         (0, althing()),
         (1, althing()),
         (2, althing()),
@@ -98,17 +100,18 @@ async fn a_cluster_gets_its_identity_in_a_rolling_upgrade_under_load() {
 }
 
 #[tokio::test]
+#[ignore = "needs althing-595b72c4, soak"]
 async fn released_nodes_enter_a_cluster_that_has_an_identity() {
-    let Some(release) = other_althing("released_nodes_enter", "595b72c4") else { return };
+    let release = program("althing-595b72c4");
     let mut cluster = Cluster::plan(3, &[]);
     cluster.servers[..2].iter_mut().for_each(Server::start);
     crate::identity::identity(&cluster.servers[0]);
-    cluster.servers[2].start_with(althing_command(&release));
+    cluster.servers[2].start_with(clean_command(&release));
     cluster.servers[2].wait_until_started().await;
     let added = cluster.plan_joining_node("n4", &[]);
     let peer = cluster.servers[added].peer_address();
     prints(&cluster.endpoints(), &["member", "add", "n4", "--peer", &peer]);
-    cluster.servers[added].start_with(althing_command(&release));
+    cluster.servers[added].start_with(clean_command(&release));
     cluster.servers[added].wait_until_ready();
     cluster.servers[2..].iter_mut().for_each(upgrade);
     common_identity(&cluster);

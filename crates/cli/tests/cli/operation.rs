@@ -5,12 +5,11 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use althing_testbed::{Node, free_port};
+use althing_testbed::{Node, clean_command, free_port, program};
 use serde_json::Value;
 
-use crate::support::{Cluster, althing, http_get, tool, wait_until};
+use crate::support::{Cluster, althing, http_get, wait_until};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -97,10 +96,9 @@ fn the_settings_of_the_package_start_a_node() {
 }
 
 #[test]
+#[ignore = "needs systemd"]
 fn the_systemd_unit_is_valid() {
-    let Some(analyze) = tool("the_systemd_unit_is_valid", "systemd-analyze", "systemd") else {
-        return;
-    };
+    let analyze = program("systemd");
     let folder = tempfile::tempdir().expect("a temporary folder");
     // `systemd-analyze` requires the unit's binary to exist.
     let unit =
@@ -108,7 +106,8 @@ fn the_systemd_unit_is_valid() {
     let unit = unit.lines().filter(|line| !line.starts_with("Documentation=")).collect::<Vec<_>>();
     let path = folder.path().join("althing.service");
     fs::write(&path, unit.join("\n")).expect("writable");
-    let output = Command::new(analyze).arg("verify").arg(&path).output().expect("the process runs");
+    let output =
+        clean_command(analyze).arg("verify").arg(&path).output().expect("the process runs");
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!stderr.contains("althing.service"), "{stderr}");
 }

@@ -2,9 +2,11 @@
 //!
 //! Each use is a line of bash in which `@ OPTIONS @@` stands for either program.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
-use crate::support::{self, Site, code, stderr, tool};
+use althing_testbed::{clean_command, program};
+
+use crate::support::{self, Site, code, stderr};
 
 const FILES: &str = r"
     printf 'red fox\nblue jay\n' > one.txt; printf 'oak\nelm\n' > names; seq 3 > numbers
@@ -102,7 +104,7 @@ fn run(line: &str, program: &str, separator: &str) -> Output {
     let line = line.replace("@@", separator).replace("@ ", &format!("{program} "));
     let list = "find . -type f | sort | xargs -d '\\n' tail -n +1";
     let script = format!("mkdir work; cd work; {FILES}\n{line}\nexit=$?; {list}; exit $exit");
-    let mut bash = Command::new("bash");
+    let mut bash = clean_command("bash");
     bash.args(["-c", &script]).current_dir(site.path("")).env("HOME", site.path(""));
     bash.env("ALTHING_ENGINE", "sqlite:../jobs.db")
         .env("PARALLEL_SHELL", "bash")
@@ -115,12 +117,9 @@ fn run_althing(line: &str) -> Output {
 }
 
 #[test]
+#[ignore = "needs parallel"]
 fn everyday_uses_give_the_result_of_gnu_parallel() {
-    let Some(parallel) =
-        tool("everyday_uses_give_the_result_of_gnu_parallel", "parallel", "parallel")
-    else {
-        return;
-    };
+    let parallel = program("parallel");
     for line in SAME {
         let (ours, theirs) =
             (run_althing(line), run(line, &format!("{} -k -r", parallel.display()), ""));

@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use althing_testbed::{clean_command, need};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::{self, Cluster, Process, free_port, http_get, tool, wait_until};
+use crate::support::{Cluster, Process, free_port, http_get, wait_until};
 
 /// One PostgreSQL server and its Patroni process. Both are killed on drop.
 struct Postgres {
@@ -76,7 +77,7 @@ postgresql:
         let file = self.folder.join(self.name).join("postmaster.pid");
         let pid = fs::read_to_string(file).unwrap_or_default();
         if let Some(pid) = pid.lines().next() {
-            let _ = Command::new("kill").args(["-KILL", pid]).stderr(Stdio::null()).status();
+            let _ = clean_command("kill").args(["-KILL", pid]).stderr(Stdio::null()).status();
         }
     }
 
@@ -102,7 +103,7 @@ postgresql:
     }
 
     fn ask(&self, statement: &str) -> Option<String> {
-        let output = Command::new("psql")
+        let output = clean_command("psql")
             .args(["-h", "127.0.0.1", "-p", &self.port.to_string(), "-U", "postgres"])
             .args(["-At", "-c", statement])
             .output()
@@ -125,21 +126,13 @@ impl Drop for Postgres {
 /// PostgreSQL refuses to run as root.
 fn as_postgres(program: &str) -> Command {
     if !rustix::process::geteuid().is_root() {
-        return Command::new(program);
+        return clean_command(program);
     }
-    let mut command = Command::new("setpriv");
+    let mut command = clean_command("setpriv");
     command.args(["--reuid=postgres", "--regid=postgres", "--clear-groups", program]);
     // The `postgres` user may have no access to the checkout.
     command.current_dir("/");
     command
-}
-
-/// Returns the folder of the server binaries. Debian has one per version.
-fn programs() -> Option<PathBuf> {
-    let versions = fs::read_dir("/usr/lib/postgresql").ok()?;
-    versions
-        .filter_map(|version| Some(version.ok()?.path().join("bin")))
-        .find(|folder| folder.join("initdb").is_file())
 }
 
 fn folder() -> TempDir {
@@ -150,15 +143,10 @@ fn folder() -> TempDir {
 }
 
 #[test]
+#[ignore = "needs patroni, postgres"]
 fn patroni_fails_over_when_it_must_and_not_when_althing_does() {
-    let test = "patroni_fails_over_when_it_must_and_not_when_althing_does";
-    let (Some(_), Some(_)) = (tool(test, "patroni", "patroni"), tool(test, "psql", "postgresql"))
-    else {
-        return;
-    };
-    let Some(programs) = programs() else {
-        return support::skip(test, "no PostgreSQL server (Debian: apt-get install postgresql)");
-    };
+    need("patroni").assert_declared();
+    let programs = need("postgres").find_folder().expect("it is installed");
     let mut cluster = Cluster::start(3, &[]);
     let folder = folder();
     let endpoints = cluster.endpoints();

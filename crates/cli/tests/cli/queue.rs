@@ -261,8 +261,9 @@ fn a_relay_moves_rows_to_their_queue_and_reports_the_refused() {
 }
 
 #[test]
+#[ignore = "needs nats"]
 fn a_group_that_lost_a_part_is_not_listed_as_empty() {
-    let Some(server) = servers::nats() else { return };
+    let server = servers::nats().expect("it is installed");
     let queue = |words: &[&str]| {
         let mut command = althing();
         command.arg("queue").args(words).args(["--engine", &server.url(), "-o", "raw"]);
@@ -281,8 +282,9 @@ fn a_group_that_lost_a_part_is_not_listed_as_empty() {
 }
 
 #[test]
+#[ignore = "needs nats"]
 fn a_header_beyond_the_environment_stops_no_consumer() {
-    let Some(server) = servers::nats() else { return };
+    let server = servers::nats().expect("it is installed");
     let url = format!("{}&subject={{queue}}&dead=reject", server.url());
     let queue = |line: &str| {
         feed(althing().arg("queue").args(line.split(' ')).env("ALTHING_ENGINE", &url), b"")
@@ -303,8 +305,9 @@ fn a_header_beyond_the_environment_stops_no_consumer() {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn an_outage_does_not_look_like_an_empty_queue() {
-    let Some(mut redis) = servers::redis() else { return };
+    let mut redis = servers::redis().expect("it is installed");
     let url = redis.url();
     let command = |line: &str| {
         let mut command = althing();
@@ -323,8 +326,9 @@ fn an_outage_does_not_look_like_an_empty_queue() {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn every_command_warns_of_an_engine_that_forgets() {
-    let Some(redis) = servers::redis_with(&["--appendonly", "no"]) else { return };
+    let redis = servers::redis_with(&["--appendonly", "no"]).expect("it is installed");
     let printed = |line: &str, options: &str| {
         let mut command = althing();
         command.args(line.split(' ')).env("ALTHING_ENGINE", redis.url() + options);

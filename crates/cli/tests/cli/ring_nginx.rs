@@ -2,14 +2,15 @@
 //! nginx.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{Ipv6Addr, TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Instant;
 
 use althing_ring::formats::{Continuum, Format, Server};
+use althing_testbed::{clean_command, need, program};
 
-use crate::support::{Process, TEST_TIMEOUT, althing, free_port, skip, tool};
+use crate::support::{Process, TEST_TIMEOUT, althing, free_port};
 
 /// An upstream server: its address, its weight, and whether it is marked as down.
 type Member = (String, u32, bool);
@@ -28,7 +29,7 @@ impl Nginx {
         let file = folder.join("nginx.conf");
         std::fs::write(&file, configuration).expect("a temporary file");
         let process = Process::spawn(
-            Command::new(program)
+            clean_command(program)
                 .arg("-p")
                 .arg(folder)
                 .arg("-e")
@@ -163,20 +164,17 @@ fn members(addresses: &[String], weights: &[u32]) -> Vec<Member> {
 }
 
 #[test]
+#[ignore = "needs ipv6, nginx"]
 fn a_running_nginx_sends_every_key_to_the_same_server() {
-    const NAME: &str = "a_running_nginx_sends_every_key_to_the_same_server";
-    let Some(program) = tool(NAME, "nginx", "nginx-light") else { return };
+    let program = program("nginx");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let plain: Vec<String> = (0..5).map(|_| format!("127.0.0.1:{}", free_port())).collect();
     let mut mixed: Vec<String> = plain[..2].to_vec();
     mixed.extend(
         ["a.sock", "b.sock"].map(|name| format!("unix:{}", folder.path().join(name).display())),
     );
-    if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
-        mixed.extend((0..2).map(|_| format!("[::1]:{}", free_port())));
-    } else {
-        skip(NAME, "IPv6 is unavailable, so only IPv4 and Unix sockets were tested");
-    }
+    need("ipv6").assert_declared();
+    mixed.extend((0..2).map(|_| format!("[::1]:{}", free_port())));
     let upstreams = [
         members(&plain, &[1; 5]),
         members(&plain, &[1, 2, 3, 5, 10]),
@@ -196,9 +194,9 @@ fn a_running_nginx_sends_every_key_to_the_same_server() {
 }
 
 #[test]
+#[ignore = "needs nginx"]
 fn a_down_server_is_skipped_as_in_nginx() {
-    const NAME: &str = "a_down_server_is_skipped_as_in_nginx";
-    let Some(program) = tool(NAME, "nginx", "nginx-light") else { return };
+    let program = program("nginx");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let addresses: Vec<String> = (0..4).map(|_| format!("127.0.0.1:{}", free_port())).collect();
     let mut members = members(&addresses, &[1, 3, 1, 2]);

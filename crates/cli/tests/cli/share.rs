@@ -2,13 +2,13 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
-use std::process::Command;
 
 use althing::kv::Write;
+use althing_testbed::{clean_command, need};
 use rand::RngExt as _;
 use rustix::process::Signal;
 
-use crate::support::{Background, Site, code, stderr, tool, wait_until};
+use crate::support::{Background, Site, code, stderr, wait_until};
 
 /// Several pieces, of which the last is short.
 const BYTES: usize = 6_000_000;
@@ -160,16 +160,16 @@ fn the_newest_source_restores_a_name_that_the_engine_has_lost_or_rolled_back() {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn a_mount_is_not_replaced_and_a_full_disk_is_named() {
-    let test = "a_mount_is_not_replaced_and_a_full_disk_is_named";
-    let Some(unshare) = tool(test, "unshare", "util-linux") else { return };
+    need("namespaces").assert_declared();
     let site = Site::new();
     site.bash("mkdir -p app kept small to/app/data; touch kept/file");
     random_file(&site, "app/model");
     let _source = serving(&site, "share app app");
     let script = r#"mount --bind kept to/app/data; mount -t tmpfs -o size=1m none small
         "$0" fetch app to --replace; "$0" fetch app small"#;
-    let mut private = Command::new(unshare);
+    let mut private = clean_command("unshare");
     private.args(["--mount", "--map-root-user", "sh", "-c", script, env!("CARGO_BIN_EXE_althing")]);
     private.current_dir(site.path("")).env("ALTHING_ENGINE", "sqlite:engine.db");
     let message = stderr(&private.output().expect("unshare starts"));

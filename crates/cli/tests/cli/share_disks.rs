@@ -1,11 +1,10 @@
 //! What a fetch does to the receiver's disk: what it publishes, deletes and opens.
 
-use std::process::Command;
-
+use althing_testbed::{clean_command, need};
 use rustix::process::Signal;
 
 use crate::share::{damage, random_file, serving};
-use crate::support::{Background, Site, code, stderr, tool};
+use crate::support::{Background, Site, code, stderr};
 
 #[track_caller]
 fn assert_refused(site: &Site, line: &str, cause: &str) {
@@ -16,7 +15,8 @@ fn assert_refused(site: &Site, line: &str, cause: &str) {
 /// Runs a script whose mounts and processes end with it. `$0` is the command.
 #[track_caller]
 fn run_with_mounts(site: &Site, script: &str) {
-    let mut private = Command::new("unshare");
+    need("namespaces").assert_declared();
+    let mut private = clean_command("unshare");
     private.args(["--mount", "--map-root-user", "--pid", "--kill-child", "--mount-proc"]);
     private.args(["timeout", "120", "bash", "-exc", script, env!("CARGO_BIN_EXE_althing")]);
     private.current_dir(site.path("")).env("ALTHING_ENGINE", "sqlite:engine.db");
@@ -107,9 +107,9 @@ fn access_never_widens() {
 }
 
 #[test]
+#[ignore = "needs acl"]
 fn the_groups_and_acls_of_the_receiver_outlast_a_new_version() {
-    let test = "the_groups_and_acls_of_the_receiver_outlast_a_new_version";
-    let Some(_) = tool(test, "setfacl", "acl") else { return };
+    need("acl").assert_declared();
     let site = Site::new();
     site.bash("mkdir -p web/{inner,plain}; echo 1 | tee web/{a,inner/b,plain/c}");
     let _first = serving(&site, "share web web");
@@ -140,9 +140,9 @@ const MACHINES: &str = "mkdir disk a b c
     for machine in a b c; do bindfs -o attr_timeout=0,entry_timeout=0 disk $machine; done";
 
 #[test]
+#[ignore = "needs bindfs, namespaces"]
 fn machines_fetch_into_one_folder_of_a_network_disk() {
-    let test = "machines_fetch_into_one_folder_of_a_network_disk";
-    let Some(_) = tool(test, "bindfs", "bindfs") else { return };
+    need("bindfs").assert_declared();
     let site = Site::new();
     let rounds = r#"mkdir app disk/app
         for version in 1 2 3; do
@@ -156,9 +156,9 @@ fn machines_fetch_into_one_folder_of_a_network_disk() {
 }
 
 #[test]
+#[ignore = "needs bindfs, namespaces"]
 fn workers_with_one_home_folder_keep_their_copies_apart() {
-    let test = "workers_with_one_home_folder_keep_their_copies_apart";
-    let Some(_) = tool(test, "bindfs", "bindfs") else { return };
+    need("bindfs").assert_declared();
     let site = Site::new();
     let jobs = r#"mkdir app; echo 1 > app/file
         run() { XDG_CACHE_HOME=$PWD/$1 "$0" run $1 --send app -- cat ::: file; }
@@ -169,8 +169,8 @@ fn workers_with_one_home_folder_keep_their_copies_apart() {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn a_folder_of_an_image_is_replaced() {
-    let Some(_) = tool("a_folder_of_an_image_is_replaced", "unshare", "util-linux") else { return };
     let site = Site::new();
     let script = r#"mkdir app layers; echo 2 > app/new; "$0" jobs; "$0" share app app &
         mount -t tmpfs none layers; mkdir -p layers/{image/{empty,full}/app,upper,work} root

@@ -3,13 +3,14 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use althing_etcd_api::etcdserverpb::SnapshotRequest;
 use althing_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use althing_testbed::{clean_command, program};
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, Server, althing, code, http, prints, run, stderr, tool, wait_until};
+use crate::support::{Cluster, Server, althing, code, http, prints, run, stderr, wait_until};
 
 fn snapshot(arguments: &[&str]) -> Output {
     althing().arg("snapshot").args(arguments).output().expect("the binary starts")
@@ -190,9 +191,9 @@ fn a_damaged_or_truncated_backup_is_rejected() {
 }
 
 #[test]
+#[ignore = "needs etcdctl"]
 fn etcdctl_and_the_gateway_save_the_same_backup() {
-    let test = "etcdctl_and_the_gateway_save_the_same_backup";
-    let Some(etcdctl) = tool(test, "etcdctl", "etcd-client") else { return };
+    let etcdctl = program("etcdctl");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let cluster = Cluster::start(1, &[]);
     let server = &cluster.servers[0];
@@ -203,7 +204,7 @@ fn etcdctl_and_the_gateway_save_the_same_backup() {
         assert_eq!(code(&output), Some(0), "{output:?}");
     }
     let by_etcdctl = folder.path().join("etcdctl");
-    let output = Command::new(etcdctl)
+    let output = clean_command(etcdctl)
         .env("ETCDCTL_API", "3")
         .args(["--endpoints", &server.endpoint(), "snapshot", "save"])
         .arg(&by_etcdctl)

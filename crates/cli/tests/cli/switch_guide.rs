@@ -7,20 +7,19 @@ use std::fs;
 use std::io::Read as _;
 use std::process::{Command, Stdio};
 
-use althing_testbed::{Node, althing_command, etcd_3_7};
-use rustix::process::{Signal, geteuid};
+use althing_testbed::{Node, clean_command, need, program};
+use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::support::{Process, skip, stderr, tool, wait_until};
+use crate::support::{Process, stderr, wait_until};
 
 const GUIDE: &str = include_str!("../../../../docs/server/from-etcd.md");
 const AS_ETCD: &str = "setpriv --reuid etcd --regid etcd --init-groups";
 
 #[test]
+#[ignore = "needs etcd, etcd-3.7, ip, root"]
 fn a_cluster_switches_goes_back_and_switches_again() {
-    let Some(mut site) = Site::new("a_cluster_switches_goes_back_and_switches_again") else {
-        return;
-    };
+    let mut site = Site::new();
     let (etcd, althing) =
         ("etcd", written("ExecStart=/usr/bin/althing").replace("ExecStart=/usr/bin/", ""));
     site.start(etcd);
@@ -84,10 +83,12 @@ struct Site {
 }
 
 impl Site {
-    fn new(test: &str) -> Option<Self> {
-        let (programs, ip) = (etcd_3_7(test, "etcd")?, tool(test, "ip", "iproute2")?);
+    fn new() -> Self {
+        let programs = program("etcd-3.7").with_file_name("");
+        let ip = program("ip");
+        need("root").assert_declared();
         // The package creates the user.
-        tool(test, "etcd", "etcd-server")?;
+        need("etcd").assert_declared();
         let mut site = Self {
             servers: Vec::new(),
             machines: Vec::new(),
@@ -102,26 +103,24 @@ impl Site {
             ip = ip.display()
         );
         for machine in 1..=3 {
-            let mut command = Command::new(if machine == 1 { "unshare" } else { "nsenter" });
+            let mut command = clean_command(if machine == 1 { "unshare" } else { "nsenter" });
             match site.machines.first() {
                 None => command.arg("--net"),
                 Some(first) => {
                     command.args(["--net", "--target", &first.id().to_string(), "unshare"])
                 }
             };
-            command.args(["--mount", "sh", "-c", &script]).arg(programs.parent()?);
+            command.args(["--mount", "sh", "-c", &script]).arg(&programs);
             command
                 .arg(env!("CARGO_BIN_EXE_althing"))
                 .arg(site.shared.path())
                 .arg(machine.to_string());
             let mut holder = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
-            if !geteuid().is_root() || holder.stdout.take()?.read_exact(&mut [0]).is_err() {
-                skip(test, "it needs root, to create namespaces and to become the user etcd");
-                return None;
-            }
+            let mut output = holder.stdout.take().expect("it is piped");
+            output.read_exact(&mut [0]).expect("root creates the namespaces");
             site.machines.push(holder);
         }
-        Some(site)
+        site
     }
 
     fn rehearse(&self) {
@@ -232,7 +231,7 @@ impl Site {
     }
 
     fn shell(&self, machine: usize, line: &str) -> Command {
-        let mut command = althing_command("nsenter");
+        let mut command = clean_command("nsenter");
         command.args([
             "--net",
             "--mount",

@@ -4,16 +4,16 @@ use std::fs;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 
 use althing_etcd_api::etcdserverpb as pb;
 use althing_etcd_api::etcdserverpb::kv_client::KvClient;
-use althing_testbed::free_port;
+use althing_testbed::{clean_command, free_port, program};
 use serde_json::json;
 use tempfile::TempDir;
 
 use crate::support::{
-    Cluster, TEST_TIMEOUT, althing, code, http, http_get, stderr, tool, wait_until, with_endpoints,
+    Cluster, TEST_TIMEOUT, althing, code, http, http_get, stderr, wait_until, with_endpoints,
 };
 
 /// A folder of certificates.
@@ -68,7 +68,7 @@ impl Certificates {
     }
 
     fn curl(&self, curl: &Path, url: &str, arguments: &[&str]) -> String {
-        let mut command = Command::new(curl);
+        let mut command = clean_command(curl);
         command.args(["--silent", "--cacert"]).arg(self.path("ca.crt"));
         command.arg("--cert").arg(self.path("app.crt")).arg("--key").arg(self.path("app.key"));
         let output = command.args(arguments).arg(url).output().expect("curl runs");
@@ -243,13 +243,10 @@ fn an_empty_root_password_is_rejected() {
 }
 
 #[test]
+#[ignore = "needs curl, etcdctl"]
 fn other_clients_speak_tls_too() {
-    let test = "other_clients_speak_tls_too";
-    let (Some(etcdctl), Some(curl)) =
-        (tool(test, "etcdctl", "etcd-client"), tool(test, "curl", "curl"))
-    else {
-        return;
-    };
+    let etcdctl = program("etcdctl");
+    let curl = program("curl");
     let certificates = Certificates::new();
     let cluster = start(1, &certificates.of_node());
     let endpoint = cluster.servers[0].endpoint();
@@ -262,7 +259,7 @@ fn other_clients_speak_tls_too() {
     let plain = certificates.curl(&curl, &url.replace("https", "http"), &[]);
     assert!(plain.contains("HTTP request to an HTTPS server"), "{plain}");
 
-    let output = Command::new(etcdctl)
+    let output = clean_command(etcdctl)
         .env("ETCDCTL_API", "3")
         .args(["--endpoints", &format!("https://{endpoint}")])
         .args(["--cacert", &certificates.text("ca.crt")])

@@ -364,9 +364,10 @@ async fn sagas_and_reservations_work_over_grpc() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn orphaned_prepared_transactions_are_found_and_resolved() {
     let setting = "max_prepared_transactions=10";
-    let Some(server) = servers::postgres_with(&[setting]) else { return };
+    let server = servers::postgres_with(&[setting]).expect("it is installed");
     let began = Instant::now();
     let (client, connection) = loop {
         match tokio_postgres::connect(&server.url(), tokio_postgres::NoTls).await {
@@ -423,6 +424,7 @@ fn simulated_protocols_behave_as_documented() {
 
 /// Runs the `bank` example for a few seconds.
 #[test]
+#[ignore = "needs mariadb, postgres"]
 fn the_bank_of_the_readme_loses_nothing() {
     let test = std::env::current_exe().expect("the path of this executable");
     let folder = test.ancestors().nth(2).expect("test binaries are in target/PROFILE/deps");

@@ -6,7 +6,13 @@ use std::process::Output;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
-use crate::support::{Cluster, System, althing, code, feed, systems, wait_until};
+use crate::support::{Cluster, System, althing, code, feed, on_althing_and_etcd, wait_until};
+
+on_althing_and_etcd!(
+    permissions_are_enforced,
+    permission_on_a_lock_suffices_to_list_it,
+    users_and_roles_are_listed_and_deleted
+);
 
 /// Runs a command as `user`, with the password in the environment. An empty user is anonymous.
 fn run_as(endpoints: &str, user: &str, password: &str, arguments: &[&str], input: &str) -> Output {
@@ -56,37 +62,34 @@ impl Shell<'_> {
     }
 }
 
-#[test]
-fn permissions_are_enforced() {
-    for system in systems("permissions_are_enforced") {
-        let shell = Shell { endpoints: &system.endpoint };
-        shell.begin();
-        shell.done("root", &["kv", "put", "a/1", "one"], "");
-        assert_eq!(shell.done("ann", &["kv", "get", "a/1"], "")["kvs"][0]["value"], json!("one"));
-        shell.done("ann", &["kv", "put", "b", "two"], "");
-        for arguments in [
-            &["kv", "put", "a/1", "two"][..],
-            &["kv", "get", "c"],
-            &["kv", "get", "", "--prefix"],
-            &["kv", "del", "a/1"],
-            &["user", "list"],
-            &["role", "delete", "reader"],
-            &["auth", "disable"],
-            &["watch", "c"],
-            &["lock", "c", "--", "true"],
-        ] {
-            let refused = shell.denied("ann", arguments);
-            assert_eq!(refused["code"], json!(8), "{arguments:?}");
-        }
-        let refused = shell.denied("", &["kv", "get", "a/1"]);
-        assert!(refused["hint"].as_str().is_some_and(|hint| hint.contains("--user")), "{refused}");
-        let wrong = run_as(&system.endpoint, "ann", "wrong", &["kv", "get", "a/1"], "");
-        assert_eq!(code(&wrong), Some(8), "{wrong:?}");
-        shell.done("", &["health"], "");
-        watches_and_locks(&system);
-        shell.done("root", &["auth", "disable"], "");
-        shell.done("", &["kv", "put", "c", "public"], "");
+fn permissions_are_enforced(system: System) {
+    let shell = Shell { endpoints: &system.endpoint };
+    shell.begin();
+    shell.done("root", &["kv", "put", "a/1", "one"], "");
+    assert_eq!(shell.done("ann", &["kv", "get", "a/1"], "")["kvs"][0]["value"], json!("one"));
+    shell.done("ann", &["kv", "put", "b", "two"], "");
+    for arguments in [
+        &["kv", "put", "a/1", "two"][..],
+        &["kv", "get", "c"],
+        &["kv", "get", "", "--prefix"],
+        &["kv", "del", "a/1"],
+        &["user", "list"],
+        &["role", "delete", "reader"],
+        &["auth", "disable"],
+        &["watch", "c"],
+        &["lock", "c", "--", "true"],
+    ] {
+        let refused = shell.denied("ann", arguments);
+        assert_eq!(refused["code"], json!(8), "{arguments:?}");
     }
+    let refused = shell.denied("", &["kv", "get", "a/1"]);
+    assert!(refused["hint"].as_str().is_some_and(|hint| hint.contains("--user")), "{refused}");
+    let wrong = run_as(&system.endpoint, "ann", "wrong", &["kv", "get", "a/1"], "");
+    assert_eq!(code(&wrong), Some(8), "{wrong:?}");
+    shell.done("", &["health"], "");
+    watches_and_locks(&system);
+    shell.done("root", &["auth", "disable"], "");
+    shell.done("", &["kv", "put", "c", "public"], "");
 }
 
 fn watches_and_locks(system: &System) {
@@ -101,53 +104,47 @@ fn watches_and_locks(system: &System) {
 }
 
 /// Listing a lock needs no permission beyond that lock's keys.
-#[test]
-fn permission_on_a_lock_suffices_to_list_it() {
-    for system in systems("permission_on_a_lock_suffices_to_list_it") {
-        let shell = Shell { endpoints: &system.endpoint };
-        shell.begin();
-        let grant = ["role", "grant-permission", "reader", "readwrite", "job/", "--prefix"];
-        shell.done("root", &grant, "");
-        // Another user's lock, whose lease ann may not inspect.
-        let other = run_as(&system.endpoint, "root", "root", &["lock", "other", "--", "true"], "");
-        assert_eq!(code(&other), Some(0), "{other:?}");
-        let program = env!("CARGO_BIN_EXE_althing");
-        let held = ["lock", "job", "--", program, "--endpoints", &system.endpoint];
-        let look = ["--user", "ann", "-o", "json", "locks", "job"];
-        let held = shell.done("ann", &[&held[..], &look].concat(), "");
-        assert_eq!(held["lines"][0]["places"][0]["state"], json!("holds"), "{held}");
-        let free = shell.done("ann", &["locks", "job"], "");
-        assert_eq!(free["lines"], json!([]), "the lock is free again");
-        shell.denied("ann", &["locks", "other"]);
-    }
+fn permission_on_a_lock_suffices_to_list_it(system: System) {
+    let shell = Shell { endpoints: &system.endpoint };
+    shell.begin();
+    let grant = ["role", "grant-permission", "reader", "readwrite", "job/", "--prefix"];
+    shell.done("root", &grant, "");
+    // Another user's lock, whose lease ann may not inspect.
+    let other = run_as(&system.endpoint, "root", "root", &["lock", "other", "--", "true"], "");
+    assert_eq!(code(&other), Some(0), "{other:?}");
+    let program = env!("CARGO_BIN_EXE_althing");
+    let held = ["lock", "job", "--", program, "--endpoints", &system.endpoint];
+    let look = ["--user", "ann", "-o", "json", "locks", "job"];
+    let held = shell.done("ann", &[&held[..], &look].concat(), "");
+    assert_eq!(held["lines"][0]["places"][0]["state"], json!("holds"), "{held}");
+    let free = shell.done("ann", &["locks", "job"], "");
+    assert_eq!(free["lines"], json!([]), "the lock is free again");
+    shell.denied("ann", &["locks", "other"]);
 }
 
-#[test]
-fn users_and_roles_are_listed_and_deleted() {
-    for system in systems("users_and_roles_are_listed_and_deleted") {
-        let shell = Shell { endpoints: &system.endpoint };
-        shell.begin();
-        assert_eq!(shell.done("root", &["user", "list"], ""), json!({ "users": ["ann", "root"] }));
-        assert_eq!(shell.done("ann", &["user", "get", "ann"], ""), json!({ "roles": ["reader"] }));
-        let role = shell.done("ann", &["role", "get", "reader"], "");
-        let rights = json!([
-            { "access": "read", "key": "a/", "range_end": "a0" },
-            { "access": "readwrite", "key": "b", "range_end": "" },
-        ]);
-        assert_eq!(role, json!({ "role": "reader", "permissions": rights }));
-        let revoke = ["role", "revoke-permission", "reader", "a/", "--prefix"];
-        shell.done("root", &revoke, "");
-        shell.denied("ann", &["kv", "get", "a/1"]);
-        shell.done("root", &["user", "revoke-role", "ann", "reader"], "");
-        shell.denied("ann", &["kv", "put", "b", ""]);
-        let new = ["user", "passwd", "ann", "--new-password-file", "-"];
-        shell.done("root", &new, "another\n");
-        shell.denied("ann", &["user", "get", "ann"]);
-        shell.done("root", &["user", "delete", "ann"], "");
-        shell.done("root", &["role", "delete", "reader"], "");
-        let taken = run_as(&system.endpoint, "root", "root", &["user", "delete", "root"], "");
-        assert_eq!(code(&taken), Some(1), "{taken:?}");
-    }
+fn users_and_roles_are_listed_and_deleted(system: System) {
+    let shell = Shell { endpoints: &system.endpoint };
+    shell.begin();
+    assert_eq!(shell.done("root", &["user", "list"], ""), json!({ "users": ["ann", "root"] }));
+    assert_eq!(shell.done("ann", &["user", "get", "ann"], ""), json!({ "roles": ["reader"] }));
+    let role = shell.done("ann", &["role", "get", "reader"], "");
+    let rights = json!([
+        { "access": "read", "key": "a/", "range_end": "a0" },
+        { "access": "readwrite", "key": "b", "range_end": "" },
+    ]);
+    assert_eq!(role, json!({ "role": "reader", "permissions": rights }));
+    let revoke = ["role", "revoke-permission", "reader", "a/", "--prefix"];
+    shell.done("root", &revoke, "");
+    shell.denied("ann", &["kv", "get", "a/1"]);
+    shell.done("root", &["user", "revoke-role", "ann", "reader"], "");
+    shell.denied("ann", &["kv", "put", "b", ""]);
+    let new = ["user", "passwd", "ann", "--new-password-file", "-"];
+    shell.done("root", &new, "another\n");
+    shell.denied("ann", &["user", "get", "ann"]);
+    shell.done("root", &["user", "delete", "ann"], "");
+    shell.done("root", &["role", "delete", "reader"], "");
+    let taken = run_as(&system.endpoint, "root", "root", &["user", "delete", "root"], "");
+    assert_eq!(code(&taken), Some(1), "{taken:?}");
 }
 
 #[test]

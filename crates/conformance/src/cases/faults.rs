@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use crate::context::connect;
+use crate::suite::does_not_apply;
 use crate::{CaseContext, Deployment, Proxy, TEST_TIMEOUT};
 
 /// Opens a proxy for each server. Returns the proxies and the engine URL through them.
@@ -200,7 +201,7 @@ pub(super) async fn the_lock_delay_outlasts_a_healed_partition(
     deployment: &mut Deployment,
 ) {
     if context.guarantees().ends_with_connection {
-        return;
+        does_not_apply("a lock ends with its connection");
     }
     let (proxies, url) = open_proxies(deployment).await;
     let (far, near) = (connect(&url).await, context.connect().await);
@@ -251,7 +252,7 @@ pub(super) async fn the_loss_of_one_server_is_survived(
     deployment: &mut Deployment,
 ) {
     if context.guarantees().durability < Durability::Minority {
-        return;
+        does_not_apply("the engine has no quorum");
     }
     let althing = context.connect().await;
     let held = althing.lock(&context.name("held")).acquire().lease(Duration::from_secs(30)).await;

@@ -4,6 +4,7 @@ use althing::{Change, ErrorKind, Page, Write};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
+use crate::suite::does_not_apply;
 use crate::{CaseContext, TEST_TIMEOUT};
 
 pub(super) async fn a_key_holds_what_was_written_last(context: CaseContext) {
@@ -147,7 +148,7 @@ pub(super) async fn a_key_with_a_ttl_expires(context: CaseContext) {
             kv.write(write).await.expect_err("the engine does not support it").kind(),
             ErrorKind::Unsupported
         );
-        return;
+        does_not_apply("the engine refuses the feature");
     }
     let mut watch = kv.watch(&key);
     kv.write(write).await.expect("the write succeeds");

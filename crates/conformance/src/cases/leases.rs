@@ -12,11 +12,12 @@ use tokio::runtime::Builder;
 use super::incidents::wait_for_loss;
 use crate::faulty_engine::FaultyEngine;
 use crate::runner::runtime;
+use crate::suite::does_not_apply;
 use crate::{CaseContext, TEST_TIMEOUT};
 
 pub(super) async fn the_lock_of_a_killed_holder_expires(context: CaseContext) {
     if !context.has_processes() {
-        return;
+        does_not_apply("the engine serves one process");
     }
     let name = context.name("lock");
     let mut holder = context.spawn_holder(&name);
@@ -31,7 +32,7 @@ pub(super) async fn the_lock_of_a_killed_holder_expires(context: CaseContext) {
 /// The pause outlasts the lease. On resuming, the holder must immediately report the loss.
 pub(super) async fn a_paused_holder_notices_its_loss_on_resume(context: CaseContext) {
     if !context.has_processes() {
-        return;
+        does_not_apply("the engine serves one process");
     }
     let name = context.name("lock");
     let mut holder = context.spawn_holder(&name);
@@ -77,7 +78,7 @@ pub(super) async fn the_lock_delay_applies_only_after_a_crash(context: CaseConte
     if context.guarantees().ends_with_connection {
         let refused = acquire.await.expect_err("the engine does not support it");
         assert_eq!(refused.kind(), ErrorKind::Unsupported, "{refused}");
-        return;
+        does_not_apply("the engine refuses the feature");
     }
     acquire.await.expect("the lock is free").release().await.expect("the release succeeds");
     let released = althing.lock(&name).acquire().no_wait().await;
@@ -98,7 +99,7 @@ pub(super) async fn the_lock_delay_applies_only_after_a_crash(context: CaseConte
 
 pub(super) async fn a_crashed_waiter_does_not_block_the_queue(context: CaseContext) {
     if !context.has_processes() {
-        return;
+        does_not_apply("the engine serves one process");
     }
     let althing = context.connect().await;
     let name = context.name("lock");
@@ -121,7 +122,7 @@ pub(super) async fn a_crashed_waiter_does_not_block_the_queue(context: CaseConte
 
 pub(super) async fn two_processes_take_turns(context: CaseContext) {
     if !context.has_processes() {
-        return;
+        does_not_apply("the engine serves one process");
     }
     let name = context.name("lock");
     let mut last = None;

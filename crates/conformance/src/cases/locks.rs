@@ -12,6 +12,7 @@ use althing::{Althing, ErrorKind};
 use futures_util::future::join_all;
 
 use crate::faulty_engine::{FaultyEngine, InjectedFault};
+use crate::suite::does_not_apply;
 use crate::{CaseContext, TEST_TIMEOUT};
 
 pub(super) async fn one_holds_at_a_time_and_tokens_grow(context: CaseContext) {
@@ -63,7 +64,7 @@ pub(super) async fn a_busy_lock_fails_immediately_or_at_the_timeout(context: Cas
 
 pub(super) async fn waiters_acquire_in_fifo_order(context: CaseContext) {
     if !context.guarantees().is_fair {
-        return;
+        does_not_apply("the engine is not fair");
     }
     let althing = context.connect().await;
     let name = context.name("lock");

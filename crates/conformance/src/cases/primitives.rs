@@ -11,11 +11,12 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::leases::hold_and_crash;
+use crate::suite::does_not_apply;
 use crate::{CaseContext, TEST_TIMEOUT};
 
 pub(super) async fn readers_share_and_a_writer_is_alone(context: CaseContext) {
     if context.refuses(Kind::ReadWriteLock).await {
-        return;
+        does_not_apply("the engine refuses the feature");
     }
     let (one, other) = (context.connect().await, context.connect().await);
     let (one, other) = (one.rw_lock(&context.name("lock")), other.rw_lock(&context.name("lock")));
@@ -33,7 +34,7 @@ pub(super) async fn readers_share_and_a_writer_is_alone(context: CaseContext) {
 
 pub(super) async fn a_read_lock_cannot_be_upgraded(context: CaseContext) {
     if context.refuses(Kind::ReadWriteLock).await {
-        return;
+        does_not_apply("the engine refuses the feature");
     }
     let lock = context.connect().await.rw_lock(&context.name("lock"));
     let reader = lock.read().owner("ann").await.expect("the lock is free");
@@ -47,7 +48,7 @@ pub(super) async fn a_read_lock_cannot_be_upgraded(context: CaseContext) {
 
 pub(super) async fn readers_do_not_starve_a_writer(context: CaseContext) {
     if context.refuses(Kind::ReadWriteLock).await {
-        return;
+        does_not_apply("the engine refuses the feature");
     }
     let althing = context.connect().await;
     let lock = althing.rw_lock(&context.name("lock"));
@@ -76,7 +77,7 @@ pub(super) async fn readers_do_not_starve_a_writer(context: CaseContext) {
 pub(super) async fn a_semaphore_limits_concurrent_holders(context: CaseContext) {
     const PERMITS: usize = 3;
     if context.refuses(Kind::Semaphore).await {
-        return;
+        does_not_apply("the engine refuses the feature");
     }
     let clients = join_all((0..2).map(|_| context.connect())).await;
     let (inside, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
@@ -109,7 +110,7 @@ pub(super) async fn a_semaphore_limits_concurrent_holders(context: CaseContext) 
 
 pub(super) async fn permits_of_a_dead_holder_come_back(context: CaseContext) {
     if context.refuses(Kind::Semaphore).await {
-        return;
+        does_not_apply("the engine refuses the feature");
     }
     let name = context.name("semaphore");
     let permits = NonZeroU32::new(2).expect("two");
@@ -134,7 +135,7 @@ async fn next_leader(observer: &mut Observer) -> Option<&Member> {
 
 pub(super) async fn observers_see_each_leader(context: CaseContext) {
     if context.refuses(Kind::Election).await {
-        return;
+        does_not_apply("the engine refuses the feature");
     }
     let (one, other) = (context.connect().await, context.connect().await);
     let (one, other) = (one.election(&context.name("seat")), other.election(&context.name("seat")));
@@ -165,7 +166,7 @@ pub(super) async fn observers_see_each_leader(context: CaseContext) {
 
 pub(super) async fn a_share_outlives_its_source(context: CaseContext) {
     if context.refuses(Kind::Group).await {
-        return;
+        does_not_apply("the engine refuses the feature");
     }
     let (folder, name) = (tempfile::tempdir().expect("a folder"), context.name("file"));
     let path = |name| folder.path().join(name);
@@ -181,7 +182,7 @@ pub(super) async fn a_share_outlives_its_source(context: CaseContext) {
 
 pub(super) async fn a_group_tracks_its_members(context: CaseContext) {
     if context.refuses(Kind::Group).await {
-        return;
+        does_not_apply("the engine refuses the feature");
     }
     let (one, other) = (context.connect().await, context.connect().await);
     let group = one.group(&context.name("workers"));
@@ -210,7 +211,7 @@ pub(super) async fn a_group_tracks_its_members(context: CaseContext) {
 pub(super) async fn a_barrier_opens_when_all_parties_arrive(context: CaseContext) {
     const PARTIES: usize = 3;
     if context.refuses(Kind::Barrier).await {
-        return;
+        does_not_apply("the engine refuses the feature");
     }
     let parties = NonZeroU32::new(PARTIES as u32).expect("not zero");
     let althing = context.connect().await;

@@ -6,6 +6,7 @@ use althing::ErrorKind;
 use althing::engine::{Access, Claim, ClaimId, Engine, Kind, Lease, Resource, Token};
 use tokio::time::timeout;
 
+use crate::suite::does_not_apply;
 use crate::{CaseContext, TEST_TIMEOUT};
 
 fn claim(resource: &Resource, lease: &Lease, access: Access) -> Claim {
@@ -95,7 +96,7 @@ pub(super) async fn an_unrenewed_lease_expires(context: CaseContext) {
 pub(super) async fn blockers_are_correct_in_a_long_queue(context: CaseContext) {
     const READERS: usize = 40;
     if context.refuses(Kind::ReadWriteLock).await {
-        return;
+        does_not_apply("the engine refuses the feature");
     }
     let engine = context.connect().await.engine().clone();
     let resource = Resource::new(Kind::ReadWriteLock, &context.name("lock")).expect("a name");

@@ -14,6 +14,7 @@ use tokio::sync::Barrier;
 use tokio::time::sleep;
 
 use super::{BRIEFLY, Context, is_soak, kind, receive, receives_nothing, send, start, text};
+use crate::suite::does_not_apply;
 
 const NO_BACKOFF: Duration = Duration::ZERO;
 
@@ -184,7 +185,7 @@ pub(super) async fn messages_with_one_key_arrive_one_at_a_time_in_order(context:
     const KEYS: usize = 10;
     const COUNT: usize = 20 * KEYS;
     if refuses(&context, Feature::OrderByKey, Message::new("").key("k")).await {
-        return;
+        does_not_apply("the engine refuses the feature");
     }
     let queue = context.queue().await;
     let message = |number: usize| Message::new(number.to_string()).key((number % KEYS).to_string());
@@ -223,7 +224,7 @@ pub(super) async fn messages_with_one_key_arrive_one_at_a_time_in_order(context:
 
 pub(super) async fn delayed_messages_arrive_after_their_time(context: Context) {
     if refuses(&context, Feature::Delay, Message::new("").delay(BRIEFLY)).await {
-        return;
+        does_not_apply("the engine refuses the feature");
     }
     let queue = context.queue().await;
     send(&queue, [Message::new("next year").delay(Duration::from_secs(300 * 86_400))]).await;
@@ -417,7 +418,7 @@ pub(super) async fn the_counts_add_up_after_a_purge(context: Context) {
 
 pub(super) async fn results_are_listed_by_position_and_by_completion(context: Context) {
     if !context.supports(Feature::Results) {
-        return;
+        does_not_apply("the engine lacks the feature");
     }
     let (althing, queue) = (context.connect().await, context.queue().await);
     // A duplicate takes no position.

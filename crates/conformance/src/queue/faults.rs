@@ -12,6 +12,7 @@ use tokio::time::sleep;
 
 use super::child::{BATCH, KEYS, Report, numbered};
 use super::{Context, is_soak, receive, receives_nothing, start, text};
+use crate::suite::does_not_apply;
 use crate::{Deployment, Node, TEST_TIMEOUT};
 
 pub(super) async fn a_stopped_consumer_cannot_complete_what_another_took_over(context: Context) {
@@ -55,7 +56,7 @@ async fn without_renewals(context: &Context, queue: &Queue) {
 
 pub(super) async fn a_message_that_kills_its_consumers_ends_among_the_dead(context: Context) {
     if !context.has_processes {
-        return;
+        does_not_apply("the engine serves one process");
     }
     let (queue, report) = (context.queue().await, Report::new());
     queue.send("killer").await.expect("it is stored");
@@ -74,7 +75,7 @@ pub(super) async fn a_message_that_kills_its_consumers_ends_among_the_dead(conte
 
 pub(super) async fn a_crash_makes_only_the_message_dead_that_causes_it(context: Context) {
     if !context.has_processes {
-        return;
+        does_not_apply("the engine serves one process");
     }
     let (queue, report) = (context.queue().await, Report::new());
     queue.send_all(["a", "killer", "b", "c"]).await.expect("they are stored");
@@ -96,7 +97,7 @@ pub(super) async fn consumers_go_on_after_a_server_restart(
     servers: &mut Deployment,
 ) {
     if servers.nodes().is_empty() {
-        return;
+        does_not_apply("the suite has started no server");
     }
     let queue = context.queue().await;
     let consumer = start(queue.consumer().lease(context.short_lease())).await;
@@ -127,7 +128,7 @@ async fn send_until_stored(queue: &Queue, messages: Vec<Message>) {
 /// Kills the producer, one of two consumers or a server, a hundred times.
 pub(super) async fn a_hundred_kills_lose_nothing(context: Context, servers: &mut Deployment) {
     if !context.has_processes {
-        return;
+        does_not_apply("the engine serves one process");
     }
     let (queue, report) = (context.queue().await, Report::new());
     let roles = ["produce", "apply", "apply"];
@@ -162,7 +163,7 @@ pub(super) async fn a_cluster_works_without_any_node(
     bring_back: fn(&mut Node),
 ) {
     if servers.nodes().len() != 3 {
-        return;
+        does_not_apply("it is no cluster of three");
     }
     let (queue, report) = (context.queue().await, Report::new());
     let mut children = ["produce", "apply", "apply"].map(|role| report.spawn(role, &context));

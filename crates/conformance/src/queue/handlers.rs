@@ -12,6 +12,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use super::{BRIEFLY, Context, kind, receive, receives_nothing, send, start, text};
+use crate::suite::does_not_apply;
 
 pub(super) async fn a_time_limit_frees_the_key_of_a_hung_handler(context: Context) {
     let queue = context.queue().await;
@@ -86,7 +87,8 @@ pub(super) async fn a_limit_of_running_messages_holds_across_consumers(context: 
     let queue = context.queue().await;
     if !context.supports(Feature::Control) {
         let refused = queue.consumer().max_running(3).start().await;
-        return assert_eq!(kind(refused), Some(ErrorKind::Unsupported));
+        assert_eq!(kind(refused), Some(ErrorKind::Unsupported));
+        does_not_apply("the engine refuses the feature");
     }
     send(&queue, vec![""; COUNT]).await;
     let (running, most, done) = (Cell::new(0), watch::Sender::new(0), watch::Sender::new(0));
@@ -114,7 +116,8 @@ pub(super) async fn a_stored_policy_replaces_the_settings_of_consumers(context: 
     let policy = Policy::default().attempts(2).backoff(Duration::ZERO, BRIEFLY);
     let policy = policy.time_limit(Duration::from_secs(90)).max_running(1);
     if !context.supports(Feature::Control) {
-        return assert_eq!(kind(queue.set_policy(policy).await), Some(ErrorKind::Unsupported));
+        assert_eq!(kind(queue.set_policy(policy).await), Some(ErrorKind::Unsupported));
+        does_not_apply("the engine refuses the feature");
     }
     assert_eq!(kind(queue.set_policy(policy.attempts(0)).await), Some(ErrorKind::Input));
     queue.set_policy(policy).await.expect("stored");
@@ -147,7 +150,7 @@ pub(super) async fn a_stored_policy_replaces_the_settings_of_consumers(context: 
 
 pub(super) async fn an_idle_consumer_is_woken_without_polling(context: Context) {
     if context.guarantees.wakes != Wakes::Told || !context.supports(Feature::Control) {
-        return;
+        does_not_apply("the engine polls, or is a broker");
     }
     let queue = context.queue().await;
     let idle =

@@ -19,6 +19,7 @@ use tokio::time::sleep;
 
 use super::Context;
 use super::child::Report;
+use crate::suite::does_not_apply;
 use crate::{Deployment, Node};
 
 /// The input that kills a worker in a child process.
@@ -26,15 +27,15 @@ const KILLER: u64 = u64::MAX;
 /// The input that a worker in a child process holds for a second, on its first attempt.
 const SLOW: u64 = u64::MAX - 1;
 
-/// Returns the case's job, or `None` after checking that the engine refuses jobs.
-async fn job<O>(context: &Context) -> Option<Job<u64, O>> {
+/// Returns the case's job. On an engine without jobs, it checks the refusal and ends the case.
+async fn job<O>(context: &Context) -> Job<u64, O> {
     let job = context.connect().await.jobs(context.name);
     if context.supports(Feature::Results) {
-        return Some(job);
+        return job;
     }
     let refused = job.submit(stream::iter([1])).await.map_err(|error| error.kind());
     assert_eq!(refused, Err(ErrorKind::Unsupported));
-    None
+    does_not_apply("the engine refuses jobs")
 }
 
 async fn submit<O>(
@@ -55,7 +56,7 @@ async fn status<O>(job: &Job<u64, O>) -> Status {
 }
 
 pub(super) async fn each_input_of_a_job_ends_as_one_result(context: Context) {
-    let Some(job) = job::<u64>(&context).await else { return };
+    let job = job::<u64>(&context).await;
     let double = async |task: Task<u64>| match task.input {
         700 => Err("unlucky".into()),
         input => Ok(2 * input),
@@ -95,7 +96,7 @@ pub(super) async fn each_input_of_a_job_ends_as_one_result(context: Context) {
 }
 
 pub(super) async fn a_job_is_submitted_again_only_with_the_same_inputs(context: Context) {
-    let Some(job) = job::<u64>(&context).await else { return };
+    let job = job::<u64>(&context).await;
     let options = Options::default();
     let interrupted = (0..1500).map(Ok).chain([Err(Error::new(ErrorKind::Aborted, "interrupted"))]);
     job.submit_with(&options, stream::iter(interrupted)).await.expect_err("the inputs fail");
@@ -114,7 +115,7 @@ pub(super) async fn a_job_is_submitted_again_only_with_the_same_inputs(context: 
 }
 
 pub(super) async fn a_long_task_is_handed_back_on_a_stop_and_ends_on_a_cancel(context: Context) {
-    let Some(job) = job::<()>(&context).await else { return };
+    let job = job::<()>(&context).await;
     let lease = context.short_lease();
     submit(&job, Options::default().lease(lease), [1]).await;
     let (starts, mut started) = mpsc::unbounded_channel();
@@ -145,7 +146,10 @@ pub(super) async fn a_long_task_is_handed_back_on_a_stop_and_ends_on_a_cancel(co
 }
 
 pub(super) async fn only_the_input_that_kills_workers_is_set_aside(context: Context) {
-    let Some(job) = job::<u64>(&context).await.filter(|_| context.has_processes) else { return };
+    let job = job::<u64>(&context).await;
+    if !context.has_processes {
+        does_not_apply("the engine serves one process");
+    }
     let inputs = (0..60).map(|it| if it == 30 { KILLER } else { it });
     submit(&job, Options::default().lease(context.short_lease()), inputs).await;
     let report = Report::new();
@@ -163,7 +167,7 @@ pub(super) async fn only_the_input_that_kills_workers_is_set_aside(context: Cont
 }
 
 pub(super) async fn a_job_without_all_results_has_not_succeeded(context: Context) {
-    let Some(job) = job::<u64>(&context).await else { return };
+    let job = job::<u64>(&context).await;
     let althing = context.connect().await;
     for is_deleted in [false, true] {
         submit(&job, Options::default(), 0..3).await;
@@ -186,7 +190,7 @@ pub(super) async fn a_job_without_all_results_has_not_succeeded(context: Context
 }
 
 pub(super) async fn a_continued_job_repeats_nothing_after_its_retention(context: Context) {
-    let Some(job) = job::<u64>(&context).await else { return };
+    let job = job::<u64>(&context).await;
     let sticky = Options::default().sticky(|input: &u64| (input % 3).to_string().into());
     for options in [Options::default(), sticky] {
         let options = options.retention(Duration::from_millis(1));
@@ -217,7 +221,10 @@ pub(super) async fn a_continued_job_repeats_nothing_after_its_retention(context:
 }
 
 pub(super) async fn a_halt_sees_every_failure(context: Context) {
-    let Some(job) = job::<u64>(&context).await.filter(|_| context.has_processes) else { return };
+    let job = job::<u64>(&context).await;
+    if !context.has_processes {
+        does_not_apply("the engine serves one process");
+    }
     let options = |threshold| {
         let halt = Halt { on: HaltOn::Failure, threshold, is_immediate: true };
         Options::default().lease(context.short_lease()).halt(halt)
@@ -262,7 +269,7 @@ pub(super) async fn a_halt_sees_every_failure(context: Context) {
 }
 
 pub(super) async fn a_worker_that_drains_or_hands_back_leaves_the_rest_to_others(context: Context) {
-    let Some(job) = job::<u32>(&context).await else { return };
+    let job = job::<u32>(&context).await;
     submit(&job, Options::default(), 0..5).await;
     let slots = Slots::from(1);
     let draining = job.worker().slots(slots.clone()).run(move |task| {
@@ -283,7 +290,7 @@ pub(super) async fn a_worker_that_drains_or_hands_back_leaves_the_rest_to_others
 }
 
 pub(super) async fn a_stopping_task_can_clean_up(context: Context) {
-    let Some(job) = job::<()>(&context).await else { return };
+    let job = job::<()>(&context).await;
     submit(&job, Options::default(), [1]).await;
     let (steps, mut seen) = mpsc::unbounded_channel();
     let handler = move |task: Task<u64>| {
@@ -303,7 +310,7 @@ pub(super) async fn a_stopping_task_can_clean_up(context: Context) {
 }
 
 pub(super) async fn an_attachment_is_read_whole_until_its_job_is_deleted(context: Context) {
-    let Some(job) = job::<()>(&context).await else { return };
+    let job = job::<()>(&context).await;
     submit(&job, Options::default(), [1]).await;
     let content: Vec<u8> = (0..1_300_000_u32).map(|it| (it % 251) as u8).collect();
     let attach = async |bytes: &[u8]| job.attach(bytes, bytes.len() as u64).await.expect("stored");
@@ -326,7 +333,7 @@ pub(super) async fn an_attachment_is_read_whole_until_its_job_is_deleted(context
 }
 
 pub(super) async fn an_endless_submission_is_accepted_once_its_inputs_match(context: Context) {
-    let Some(job) = job::<u64>(&context).await else { return };
+    let job = job::<u64>(&context).await;
     submit(&job, Options::default(), 0..2).await;
     let (accept, mut accepted) = mpsc::unbounded_channel();
     let options =
@@ -341,7 +348,7 @@ pub(super) async fn an_endless_submission_is_accepted_once_its_inputs_match(cont
 }
 
 pub(super) async fn sticky_keys_stay_on_one_machine(context: Context) {
-    let Some(job) = job::<String>(&context).await else { return };
+    let job = job::<String>(&context).await;
     let options = Options::default().sticky(|input: &u64| (input % 20).to_string().into());
     let (inputs, to_submit) = mpsc::unbounded_channel();
     let to_submit =
@@ -375,7 +382,10 @@ pub(super) async fn a_job_survives_dead_workers_and_a_server_restart(
     servers: &mut Deployment,
 ) {
     const COUNT: u64 = 1500;
-    let Some(job) = job::<u64>(&context).await.filter(|_| context.has_processes) else { return };
+    let job = job::<u64>(&context).await;
+    if !context.has_processes {
+        does_not_apply("the engine serves one process");
+    }
     let options = || Options::default().lease(context.short_lease());
     submit(&job, options(), [SLOW]).await;
     let report = Report::new();

@@ -20,21 +20,22 @@ use althing::queue::{
     Consumer, ConsumerBuilder, Counts, Delivery, Feature, Message, QueueGuarantees,
 };
 use althing::{Althing, Error, ErrorKind, Queue};
+use althing_testbed::is_soak;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
-use libtest_mimic::{Arguments, Trial};
-use parking_lot::Mutex;
+use libtest_mimic::Trial;
 use tokio::time::{sleep, timeout};
 
 pub use child::run_if_child;
 
 use crate::runner::runtime;
+use crate::suite::{self, Setup, SharedServers};
 use crate::{Deployment, Node, TEST_TIMEOUT, connect};
 
 /// How long a case waits for something that must not happen.
 const BRIEFLY: Duration = Duration::from_millis(700);
 
-/// The name of an engine, and the function that starts it. If that returns `None`, the engine is
-/// skipped, and the function must report why.
+/// The name of an engine, and the function that starts it. If that returns `None`, its cases are
+/// ignored.
 pub type Engine = (&'static str, fn() -> Option<Deployment>);
 
 type Case = (&'static str, fn(Context) -> LocalBoxFuture<'static, ()>);
@@ -131,78 +132,50 @@ const SOAK_CASES: &[FaultCase] = &[
 
 /// Runs the suite on each engine in turn. A test is named `ENGINE::CASE`.
 pub fn run(engines: &[Engine]) -> ExitCode {
-    if let Some(code) = run_if_child() {
-        return code;
-    }
-    let arguments = Arguments::from_args();
-    let mut code = ExitCode::SUCCESS;
-    for engine in engines {
-        if !run_on(*engine, &arguments) {
-            code = ExitCode::FAILURE;
-        }
-    }
-    code
+    let run_engine = |engine| run_on(&Setup::of_engine(engine));
+    run_if_child().unwrap_or_else(|| suite::exit_code(engines.iter().map(run_engine)))
 }
 
-/// Returns whether all selected cases passed. The servers start with the first case.
-fn run_on((engine, start): Engine, arguments: &Arguments) -> bool {
-    let servers = Arc::new(Servers { start, deployment: Mutex::default() });
+/// Runs the suite on one engine, after [`run_if_child`]. Returns whether no case fails.
+pub fn run_on(setup: &Setup) -> bool {
+    let servers = SharedServers::new(setup);
     let cases = CASES.iter().map(|&(name, case)| {
-        trial(engine, name, &servers, move |context, _| {
-            runtime().block_on(async { timeout(3 * TEST_TIMEOUT, case(context)).await }).is_ok()
+        trial(name, "", &servers, move |context, _| finish(3 * TEST_TIMEOUT, case(context)))
+    });
+    let row = setup.is_documented.then(|| {
+        trial("the_table_is_up_to_date", "", &servers, |context, servers| {
+            table::assert_row_up_to_date(&servers.setup.name, &context.guarantees);
         })
     });
-    let row = trial(engine, "the_table_is_up_to_date", &servers, move |context, _| {
-        table::assert_row_up_to_date(engine, &context.guarantees);
-        true
-    });
-    let soak_cases = if is_soak() { SOAK_CASES } else { &[] };
-    let faults = FAULT_CASES.iter().chain(soak_cases).map(|&(name, case)| {
-        trial(engine, name, &servers, move |context, servers| {
-            let case = async |deployment: &mut Deployment| {
-                timeout(if is_soak() { 15 } else { 5 } * TEST_TIMEOUT, case(context, deployment))
-                    .await
-                    .is_ok()
-            };
-            servers.with(|deployment| runtime().block_on(case(deployment))).unwrap_or(true)
+    let fault = |&(name, case): &FaultCase, needs| {
+        trial(name, needs, &servers, move |context, servers| {
+            let limit = if is_soak() { 15 } else { 5 } * TEST_TIMEOUT;
+            finish(limit, case(context, &mut servers.lock()));
         })
-    });
-    let run = |threads, mut trials: Vec<Trial>| {
-        trials.retain(|trial| !arguments.is_filtered_out(trial));
-        let arguments = Arguments { test_threads: Some(threads), ..arguments.clone() };
-        trials.is_empty() || !libtest_mimic::run(&arguments, trials).has_failed()
     };
+    let faults = FAULT_CASES.iter().map(|case| fault(case, ""));
+    let faults = faults.chain(SOAK_CASES.iter().map(|case| fault(case, "soak")));
     // The cases mostly wait.
-    run(8, cases.chain([row]).collect()) & run(1, faults.collect())
+    suite::run(8, cases.chain(row).collect()) & suite::run(1, faults.collect())
 }
 
-/// `case` returns whether it finished in time.
 fn trial(
-    engine: &str,
     name: &'static str,
-    servers: &Arc<Servers>,
-    case: impl FnOnce(Context, &Servers) -> bool + Send + 'static,
+    needs: &str,
+    servers: &Arc<SharedServers>,
+    case: impl FnOnce(Context, &SharedServers) + Send + 'static,
 ) -> Trial {
+    let setup = &servers.setup;
     let servers = servers.clone();
-    Trial::test(format!("{engine}::{name}"), move || {
-        let Some(url) = servers.with(|deployment| deployment.url()) else { return Ok(()) };
-        let context = runtime().block_on(Context::new(url, name));
-        if case(context, &servers) { Ok(()) } else { Err("timed out".into()) }
+    suite::trial(format!("{}{name}", setup.prefix), &[setup.needs, needs], move || {
+        let url = servers.lock().url();
+        let context = runtime().block_on(Context::new(url, servers.setup.stored_name(name)));
+        case(context, &servers);
     })
 }
 
-/// The servers of one engine, started on first use.
-struct Servers {
-    start: fn() -> Option<Deployment>,
-    /// `Some(None)` if the engine is skipped.
-    deployment: Mutex<Option<Option<Deployment>>>,
-}
-
-impl Servers {
-    fn with<T>(&self, action: impl FnOnce(&mut Deployment) -> T) -> Option<T> {
-        let mut deployment = self.deployment.lock();
-        deployment.get_or_insert_with(self.start).as_mut().map(action)
-    }
+fn finish(limit: Duration, case: impl Future<Output = ()>) {
+    runtime().block_on(async { timeout(limit, case).await }).expect("the test finishes in time");
 }
 
 /// An engine, and a queue name that no other case uses.
@@ -284,8 +257,4 @@ async fn receives_nothing(consumer: &Consumer, time: Duration) {
 
 fn text(delivery: &Delivery) -> &str {
     std::str::from_utf8(delivery.body()).expect("the body is text")
-}
-
-fn is_soak() -> bool {
-    std::env::var_os("ALTHING_SOAK").is_some()
 }

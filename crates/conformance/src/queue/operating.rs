@@ -9,6 +9,7 @@ use futures_util::TryStreamExt as _;
 use tokio::time::sleep;
 
 use super::{BRIEFLY, Context, kind, receive, receives_nothing, send, start, text};
+use crate::suite::does_not_apply;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -49,7 +50,8 @@ pub(super) async fn peeking_lists_each_message_in_its_state(context: Context) {
     let queue = context.queue().await;
     if !context.supports(Feature::Peek) {
         let refused = queue.peek_page(Stage::Ready, None, 1).await;
-        return assert_eq!(kind(refused), Some(ErrorKind::Unsupported));
+        assert_eq!(kind(refused), Some(ErrorKind::Unsupported));
+        does_not_apply("the engine refuses the feature");
     }
     send(&queue, ["held", "behind"].map(|it| named(it).key("k/ü"))).await;
     let consumer = start(queue.consumer().prefetch(1)).await;
@@ -86,7 +88,8 @@ pub(super) async fn peeking_lists_each_message_in_its_state(context: Context) {
 pub(super) async fn a_cancelled_message_is_gone_and_frees_its_key(context: Context) {
     let queue = context.queue().await;
     if !context.supports(Feature::Cancel) {
-        return assert_eq!(kind(queue.cancel("a").await), Some(ErrorKind::Unsupported));
+        assert_eq!(kind(queue.cancel("a").await), Some(ErrorKind::Unsupported));
+        does_not_apply("the engine refuses the feature");
     }
     let cancel = async |id: &str| queue.cancel(id).await.expect("answered");
     let consumer = start(queue.consumer().prefetch(1).lease(context.short_lease())).await;
@@ -121,7 +124,8 @@ pub(super) async fn a_paused_group_delivers_nothing(context: Context) {
     let queue = context.queue().await;
     let consumer = start(context.queue().await.consumer().prefetch(1)).await;
     if !context.supports(Feature::Control) {
-        return assert_eq!(kind(queue.pause().await), Some(ErrorKind::Unsupported));
+        assert_eq!(kind(queue.pause().await), Some(ErrorKind::Unsupported));
+        does_not_apply("the engine refuses the feature");
     }
     let other = start(queue.group("other").consumer()).await;
     send(&queue, ["running"]).await;

@@ -12,6 +12,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use super::{Context, kind};
+use crate::suite::does_not_apply;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -24,7 +25,8 @@ pub(super) async fn each_tick_runs_once_and_alone(context: Context) {
     if !context.supports(Feature::Control) {
         let schedule = context.connect().await.schedule(context.name, every_second());
         let refused = schedule.run(async |_| Ok::<_, Error>(())).await;
-        return assert_eq!(kind(refused), Some(ErrorKind::Unsupported));
+        assert_eq!(kind(refused), Some(ErrorKind::Unsupported));
+        does_not_apply("the engine refuses the feature");
     }
     let (ticks, is_running) = (watch::Sender::new(Vec::<Tick>::new()), Cell::new(false));
     let handler = async |tick| {
@@ -58,7 +60,7 @@ pub(super) async fn each_tick_runs_once_and_alone(context: Context) {
 
 pub(super) async fn missed_ticks_follow_their_rule(context: Context) {
     if !context.supports(Feature::Control) {
-        return;
+        does_not_apply("the engine lacks the feature");
     }
     let althing = context.connect().await;
     let check = async |missed: Missed| {
@@ -89,7 +91,7 @@ pub(super) async fn missed_ticks_follow_their_rule(context: Context) {
 
 pub(super) async fn the_times_of_the_newest_process_hold_while_it_runs(context: Context) {
     if !context.supports(Feature::Control) {
-        return;
+        does_not_apply("the engine lacks the feature");
     }
     let (althing, ticks) = (context.connect().await, watch::Sender::new(0));
     let count = async |_| {

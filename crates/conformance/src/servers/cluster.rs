@@ -2,19 +2,20 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 
-use althing_testbed::{Member, althing_command};
+use althing_testbed::{Member, clean_command, without_package_variables};
 
 use crate::Deployment;
 use crate::operator::Product;
 
 /// Starts three Althing nodes. `consensus` is `raft` or `paxos`.
 pub fn althing(consensus: &str) -> Deployment {
-    let program = find_or_build_binary();
+    static PROGRAM: LazyLock<PathBuf> = LazyLock::new(find_or_build_binary);
     let folder = tempfile::tempdir().expect("a temporary folder");
     let members = Member::uniquely_named(3, folder.path());
     let nodes = members.iter().map(|member| {
-        let mut command = althing_command(&program);
+        let mut command = clean_command(&*PROGRAM);
         command.env("ALTHING_CONSENSUS", consensus).args(member.bootstrap_arguments(&members));
         member.node(command)
     });
@@ -23,28 +24,31 @@ pub fn althing(consensus: &str) -> Deployment {
         .of(Product::Quorum)
 }
 
-/// Returns the path of the `althing` binary in the target folder. Builds it if it is missing, which
-/// happens if only this crate is tested.
+/// Returns the path of the `althing` binary in the target folder.
 fn find_or_build_binary() -> PathBuf {
     let test = std::env::current_exe().expect("the path of this executable");
     // A benchmark is in target/PROFILE itself.
     let is_profile = |it: &&Path| !it.ends_with("deps") && !it.ends_with("examples");
     let folder = test.ancestors().skip(1).find(is_profile).expect("it is in target/PROFILE");
     let program = folder.join(format!("althing{}", std::env::consts::EXE_SUFFIX));
-    if !program.is_file() {
-        println!("building {}, which this test needs", program.display());
-        let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        build.args(["build", "--package", "althing-cli", "--target-dir"]);
-        build.arg(folder.parent().expect("the profile folder has a parent"));
-        if let Some(profile) = folder.file_name().filter(|profile| *profile != "debug") {
-            build.arg("--profile").arg(profile);
-        }
-        let built = build.status().is_ok_and(|status| status.success());
-        assert!(
-            built && program.is_file(),
-            "{} is missing: build it with `cargo build -p althing-cli`",
-            program.display()
-        );
+    // Cargo builds the tests of this crate without the command, so that can be of older code.
+    let may_be_old = std::env::var("CARGO_PKG_NAME").as_deref() == Ok(env!("CARGO_PKG_NAME"));
+    if may_be_old || !program.is_file() {
+        build(folder);
     }
     program
+}
+
+fn build(profile_folder: &Path) {
+    let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // From the root, cargo picks the same features as for `cargo test`.
+    build.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
+    build.args(["build", "--quiet", "--bin", "althing", "--target-dir"]);
+    build.arg(profile_folder.parent().expect("the profile folder has a parent"));
+    build.args(cfg!(feature = "kafka").then_some("--features=althing-conformance/kafka"));
+    if let Some(profile) = profile_folder.file_name().filter(|profile| *profile != "debug") {
+        build.arg("--profile").arg(profile);
+    }
+    let status = without_package_variables(build).status();
+    assert!(status.is_ok_and(|status| status.success()), "cannot build the command `althing`");
 }

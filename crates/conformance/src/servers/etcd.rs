@@ -2,20 +2,20 @@
 
 use std::path::Path;
 
-use althing_testbed::{Member, test_binary_name};
+use althing_testbed::Member;
 
-use super::tool;
+use super::need;
 use crate::Deployment;
 use crate::operator::Product;
 
 /// Starts three etcd members. Returns `None` if etcd is not installed.
 pub fn etcd() -> Option<Deployment> {
-    tool("etcd", "etcd-server").map(|program| start(&program))
+    need("etcd").find("etcd").map(|program| start(&program))
 }
 
 /// Like [`etcd`], for etcd 3.7.
 pub fn etcd_3_7() -> Option<Deployment> {
-    althing_testbed::etcd_3_7(&test_binary_name(), "etcd").map(|program| start(&program))
+    need("etcd-3.7").find("etcd").map(|program| start(&program))
 }
 
 fn start(program: &Path) -> Deployment {

@@ -1,22 +1,15 @@
 //! Starts a Galera cluster from Debian's packages.
 
-use std::path::Path;
 use std::process::Command;
 
 use mysql_async::Conn;
 use rustix::process::Signal;
 
-use super::{mysql_with, skip};
+use super::{mysql_with, need};
 use crate::{Deployment, free_port, retry};
-
-const PROVIDER: &str = "/usr/lib/galera/libgalera_smm.so";
 
 /// Starts two nodes, and waits until they take logins. Returns `None` if Galera is not installed.
 pub async fn galera() -> Option<[Deployment; 2]> {
-    if !Path::new(PROVIDER).is_file() {
-        skip("Galera is not installed (Debian: apt-get install galera-4)");
-        return None;
-    }
     let port = free_port();
     let mut first = start_node(port, "")?;
     wait_for_login(&first).await;
@@ -43,11 +36,12 @@ pub async fn galera() -> Option<[Deployment; 2]> {
 }
 
 fn start_node(port: u16, peer: &str) -> Option<Deployment> {
+    let provider = need("galera").find("libgalera_smm.so")?;
     mysql_with(&[
         "--binlog-format=ROW",
         "--innodb-autoinc-lock-mode=2",
         "--wsrep-on=ON",
-        &format!("--wsrep-provider={PROVIDER}"),
+        &format!("--wsrep-provider={}", provider.display()),
         &format!("--wsrep-node-address=127.0.0.1:{port}"),
         &format!("--wsrep-sst-receive-address=127.0.0.1:{}", free_port()),
         &format!("--wsrep-cluster-address=gcomm://{peer}"),

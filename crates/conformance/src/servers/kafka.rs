@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::runner::runtime;
 use crate::servers::nats::create_queue;
-use crate::servers::{certificate, suite_name, tool};
+use crate::servers::{certificate, need};
 use crate::{Deployment, Node, free_port};
 
 const CLUSTER_ID: &str = "althing-conformance-0A";
@@ -97,8 +97,8 @@ struct Java {
 
 impl Java {
     fn find() -> Option<Self> {
-        let jars = althing_testbed::kafka(&suite_name())?;
-        Some(Self { program: tool("java", "default-jre-headless")?, jars })
+        let jars = need("kafka").find_folder()?;
+        Some(Self { program: need("java").find("java")?, jars })
     }
 
     fn command(&self, class: &str) -> Command {

@@ -1,4 +1,4 @@
-//! Starts real servers from Debian's packages on loopback, with their data in a temporary folder.
+//! Starts real servers on loopback, with their data in a temporary folder.
 
 mod cluster;
 
@@ -34,9 +34,11 @@ pub use zookeeper::{zookeeper, zookeeper_with};
 use std::path::PathBuf;
 use std::process::Command;
 
+use althing_testbed::need;
 use tempfile::TempDir;
 
 use crate::queue::Engine;
+use crate::suite::Setup;
 
 /// The other products and topologies of the MySQL and Redis engines, for a soak.
 pub const VARIANTS: [Engine; 6] = [
@@ -48,16 +50,25 @@ pub const VARIANTS: [Engine; 6] = [
     ("valkey_cluster", || Some(RedisSetup::valkey()?.cluster())),
 ];
 
+/// Returns [`VARIANTS`] with their needs.
+pub fn variants() -> impl Iterator<Item = Setup> {
+    VARIANTS.into_iter().map(|(name, start)| match name.split('_').next() {
+        Some("mysql") => Setup::new(name, "mysql, soak", start).documented(),
+        Some("redis") => Setup::new(name, "redis, soak", start),
+        _ => Setup::new(name, "valkey, soak", start),
+    })
+}
+
 /// Finds the program `name`. If it is missing, reports the suite as skipped, also in the file named
 /// by `ALTHING_SKIPPED`, and names the Debian `package` to install.
 pub fn tool(name: &str, package: &str) -> Option<PathBuf> {
-    althing_testbed::tool(&suite_name(), name, package)
+    althing_testbed::tool(&althing_testbed::test_binary_name(), name, package)
 }
 
 /// Returns a folder with a self-signed `certificate.pem` for 127.0.0.1, and its `key.pem`.
 fn certificate() -> Option<TempDir> {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let made = Command::new(tool("openssl", "openssl")?)
+    let made = Command::new(need("openssl").find("openssl")?)
         .current_dir(folder.path())
         .args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"])
         .args(["-nodes", "-keyout", "key.pem", "-out", "certificate.pem", "-days", "2"])
@@ -79,13 +90,4 @@ pub(crate) fn account_ids_if_root(name: &str) -> Option<(u32, u32)> {
     let mut numbers = account.expect("the server's package created its account").split(':');
     let mut number = || numbers.next()?.parse().ok();
     Some((number().expect("a user"), number().expect("a group")))
-}
-
-/// Reports the suite as skipped.
-fn skip(reason: &str) {
-    althing_testbed::skip(&suite_name(), reason);
-}
-
-fn suite_name() -> String {
-    format!("conformance of {}", althing_testbed::test_binary_name())
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::{account_ids_if_root, suite_name, tool};
+use super::{account_ids_if_root, need};
 use crate::operator::Product;
 use crate::{Deployment, Node, free_port};
 
@@ -25,8 +25,8 @@ pub fn mysql_with(options: &[&str]) -> Option<Deployment> {
 
 /// Like [`mysql_with`], with the data in a temporary folder below `parent`.
 pub fn mysql_on(parent: &Path, options: &[&str]) -> Option<Deployment> {
-    let install = tool("mariadb-install-db", "mariadb-server")?;
-    let program = tool("mariadbd", "mariadb-server")?;
+    let install = need("mariadb").find("mariadb-install-db")?;
+    let program = need("mariadb").find("mariadbd")?;
     let folder = TempDir::new_in(parent).expect("a temporary folder");
     // The server refuses to run as root.
     let account = account_ids_if_root("mysql");
@@ -56,7 +56,7 @@ pub fn mysql_on(parent: &Path, options: &[&str]) -> Option<Deployment> {
 
 /// Like [`mysql`], with Oracle's MySQL in place of MariaDB.
 pub fn oracle_mysql() -> Option<Deployment> {
-    let program = althing_testbed::mysql(&suite_name())?;
+    let program = need("mysql").find("mysqld")?;
     let folder = tempfile::tempdir().expect("a temporary folder");
     let command = || {
         let mut command = Command::new(&program);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 use crate::runner::runtime;
-use crate::servers::suite_name;
+use crate::servers::need;
 use crate::{Deployment, Node, TEST_TIMEOUT, connect, free_port};
 
 /// Starts one server of NATS 2.10. Returns `None` if NATS is not installed.
@@ -17,12 +17,12 @@ pub fn nats() -> Option<Deployment> {
 
 /// Like [`nats`], with this configuration file.
 pub fn nats_with(configuration: &str) -> Option<Deployment> {
-    Some(single(&althing_testbed::nats(&suite_name())?, configuration))
+    Some(single(&need("nats").find("nats-server")?, configuration))
 }
 
 /// Like [`nats_with`], with a current version.
 pub fn nats_current_with(configuration: &str) -> Option<Deployment> {
-    Some(single(&althing_testbed::nats_current(&suite_name())?, configuration))
+    Some(single(&need("nats-current").find("nats-server")?, configuration))
 }
 
 fn single(program: &Path, configuration: &str) -> Deployment {
@@ -43,12 +43,12 @@ fn single(program: &Path, configuration: &str) -> Deployment {
 /// Starts three servers of NATS 2.10, and waits until they can store three replicas. Returns `None`
 /// if NATS is not installed.
 pub fn nats_cluster() -> Option<Deployment> {
-    Some(cluster(&althing_testbed::nats(&suite_name())?))
+    Some(cluster(&need("nats").find("nats-server")?))
 }
 
 /// Like [`nats_cluster`], with a current version.
 pub fn nats_current_cluster() -> Option<Deployment> {
-    Some(cluster(&althing_testbed::nats_current(&suite_name())?))
+    Some(cluster(&need("nats-current").find("nats-server")?))
 }
 
 fn cluster(program: &Path) -> Deployment {

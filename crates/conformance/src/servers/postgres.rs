@@ -1,13 +1,12 @@
-//! Starts PostgreSQL and PgBouncer from Debian's packages.
+//! Starts PostgreSQL and PgBouncer.
 
 use std::os::unix::fs::chown;
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::{account_ids_if_root, skip, tool};
+use super::{account_ids_if_root, need};
 use crate::operator::Product;
 use crate::{Deployment, Node, free_port};
 
@@ -29,10 +28,7 @@ pub fn postgres_with(settings: &[&str]) -> Option<Deployment> {
 
 /// Like [`postgres_with`], with the data in a temporary folder below `parent`.
 pub fn postgres_on(parent: &Path, settings: &[&str]) -> Option<Deployment> {
-    if bin_folder().is_none() {
-        skip("postgres is not installed (Debian: apt-get install postgresql)");
-        return None;
-    }
+    need("postgres").find("initdb")?;
     let folder = postgres_owned_temp_folder_in(parent);
     let mut command = unprivileged_command(&program("initdb"));
     let options = ["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8"];
@@ -53,7 +49,7 @@ pub fn postgres_standby(primary: &Deployment) -> Deployment {
 /// Starts PgBouncer in transaction pooling mode in front of `deployment`. `setting` is one extra
 /// configuration line.
 pub fn pgbouncer(deployment: &Deployment, setting: &str) -> Option<Deployment> {
-    let program = tool("pgbouncer", "pgbouncer")?;
+    let program = need("pgbouncer").find("pgbouncer")?;
     let folder = postgres_owned_temp_folder();
     let port = free_port();
     let address = &deployment.addresses()[0];
@@ -122,7 +118,14 @@ fn postgres_owned_temp_folder_in(parent: &Path) -> TempDir {
 fn unprivileged_command(program: &Path) -> Command {
     let mut command = Command::new(program);
     if let Some((user, group)) = account_ids_if_root("postgres") {
-        command.uid(user).gid(group);
+        command = Command::new("setpriv");
+        command.args([format!("--reuid={user}"), format!("--regid={group}")]);
+        if std::env::var_os(need("postgres").variable()).is_some() {
+            // Another version lies in root's target folder, which the account cannot read.
+            command.args(["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]);
+            command.arg("--securebits=+no_setuid_fixup");
+        }
+        command.arg("--clear-groups").arg(program);
     }
     command.current_dir("/");
     command
@@ -134,12 +137,5 @@ fn run(command: &mut Command) {
 }
 
 fn program(name: &str) -> PathBuf {
-    bin_folder().expect("the server is installed").join(name)
-}
-
-/// Returns the `bin` folder of the newest installed version.
-fn bin_folder() -> Option<PathBuf> {
-    let versions = std::fs::read_dir("/usr/lib/postgresql").ok()?;
-    let folders = versions.filter_map(|version| Some(version.ok()?.path().join("bin")));
-    folders.filter(|folder| folder.join("postgres").is_file()).max()
+    need("postgres").path(name)
 }

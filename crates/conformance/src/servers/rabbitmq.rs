@@ -10,7 +10,7 @@ use althing::Althing;
 use althing_testbed::Process;
 
 use crate::runner::runtime;
-use crate::servers::suite_name;
+use crate::servers::need;
 use crate::{Deployment, Node, TEST_TIMEOUT, free_port};
 
 /// The broker would take every message back after a second, unless the engine prevents that.
@@ -87,7 +87,7 @@ struct Erlang {
 }
 
 fn start(count: usize) -> Option<(Deployment, Erlang)> {
-    let program = althing_testbed::rabbitmq(&suite_name(), "rabbitmq-server")?;
+    let program = need("rabbitmq").find("rabbitmq-server")?;
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (home, mapper_port) = (folder.path().to_owned(), free_port().to_string());
     fs::write(home.join("plugins"), "[].").expect("a file");
@@ -96,7 +96,7 @@ fn start(count: usize) -> Option<(Deployment, Erlang)> {
     fs::write(&cookie, format!("{:032x}", rand::random::<u128>())).expect("a file");
     fs::set_permissions(cookie, fs::Permissions::from_mode(0o400)).expect("its own file");
     // The broker would start Erlang's port mapper as a daemon, which outlives it.
-    let mut mapper = Command::new(althing_testbed::rabbitmq(&suite_name(), "epmd")?);
+    let mut mapper = Command::new(need("rabbitmq").find("epmd")?);
     let mapper = Process::spawn(mapper.args(["-address", "127.0.0.1", "-port", &mapper_port]));
     let erlang = Erlang { programs: program.parent()?.to_owned(), home, mapper_port };
     let nodes = (0..count).map(|index| erlang.node(index, count)).collect();

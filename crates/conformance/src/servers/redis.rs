@@ -8,7 +8,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::operator::Product;
-use crate::servers::{certificate, suite_name, tool};
+use crate::servers::{certificate, need};
 use crate::{Deployment, Node, free_port};
 
 /// Starts one server that fsyncs every write. Returns `None` if Redis is not installed.
@@ -44,12 +44,12 @@ pub struct RedisSetup {
 impl RedisSetup {
     /// Selects Redis. Returns `None` if it is not installed.
     pub fn redis() -> Option<Self> {
-        Some(Self::new(tool("redis-server", "redis-server")?, tool("redis-cli", "redis-server")?))
+        Some(Self::new(need("redis").find("redis-server")?, need("redis").find("redis-cli")?))
     }
 
     /// Selects Valkey. Returns `None` if it is not installed.
     pub fn valkey() -> Option<Self> {
-        let program = |name| althing_testbed::valkey(&suite_name(), name);
+        let program = |name| need("valkey").find(name);
         Some(Self::new(program("valkey-server")?, program("valkey-cli")?))
     }
 

@@ -1,15 +1,11 @@
-//! Starts a ZooKeeper ensemble from Debian's package.
+//! Starts a ZooKeeper ensemble.
 
-use std::path::Path;
 use std::process::Command;
 
 use crate::operator::Product;
 use crate::{Deployment, Node, free_port};
 
-use super::{skip, tool};
-
-/// Debian's jar. Its manifest lists the dependencies.
-const JAR: &str = "/usr/share/java/zookeeper.jar";
+use super::need;
 
 /// Starts three servers. Returns `None` if ZooKeeper is not installed.
 pub fn zookeeper() -> Option<Deployment> {
@@ -18,11 +14,10 @@ pub fn zookeeper() -> Option<Deployment> {
 
 /// Starts `count` servers with extra configuration lines.
 pub fn zookeeper_with(count: usize, settings: &str) -> Option<Deployment> {
-    let java = tool("java", "default-jre-headless")?;
-    if !Path::new(JAR).is_file() {
-        skip(&format!("{JAR} is missing (Debian: apt-get install zookeeper)"));
-        return None;
-    }
+    let java = need("java").find("java")?;
+    let jars = need("zookeeper").find_folder()?;
+    // Debian keeps all jars in one folder, and lists the dependencies in the manifest.
+    let class_path = jars.join(if jars.ends_with("share/java") { "zookeeper.jar" } else { "*" });
     let folder = tempfile::tempdir().expect("a temporary folder");
     let ports: Vec<[u16; 3]> =
         (0..count).map(|_| [free_port(), free_port(), free_port()]).collect();
@@ -47,7 +42,9 @@ pub fn zookeeper_with(count: usize, settings: &str) -> Option<Deployment> {
         let mut command = Command::new(&java);
         command
             .args(["-Xmx128m", "-Xshare:auto", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"])
-            .args(["-cp", JAR, "org.apache.zookeeper.server.quorum.QuorumPeerMain"])
+            .arg("-cp")
+            .arg(&class_path)
+            .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
             .arg(file);
         Node::new(folder.path(), &format!("n{id}"), format!("127.0.0.1:{client}"), command)
     });

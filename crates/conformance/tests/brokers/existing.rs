@@ -8,7 +8,9 @@ use althing::queue::{GroupName, Message};
 use althing_conformance::{Deployment, TEST_TIMEOUT};
 use lapin::options::{BasicGetOptions, QueueDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable};
+#[cfg(feature = "kafka")]
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+#[cfg(feature = "kafka")]
 use rdkafka::client::DefaultClientContext;
 use serde_json::json;
 use tokio::time::sleep;
@@ -120,6 +122,7 @@ pub(super) async fn options_of_a_stream(server: Deployment) {
     assert_eq!(claim(&*consumer, 1).await[0].message, messages()[0]);
 }
 
+#[cfg(feature = "kafka")]
 pub(super) async fn options_of_a_topic(url: &str, admin: &AdminClient<DefaultClientContext>) {
     let topics = ["gzip", "zstd", "late", "small"].map(|name| {
         NewTopic::new(name, 1, TopicReplication::Fixed(1)).set("max.message.bytes", "10000")

@@ -5,6 +5,7 @@
 mod delivery_limits;
 mod durables;
 mod existing;
+#[cfg(feature = "kafka")]
 mod kafka;
 mod nats;
 mod nats_site;
@@ -17,78 +18,88 @@ use std::time::{Duration, Instant};
 use althing::queue::engine::{Claimed, ConsumerSettings, MessageQueues, Outcome, Subscription};
 use althing::queue::{GroupName, Message};
 use althing_conformance::servers::{self, RabbitMqCluster, SecuredKafka};
-use althing_conformance::{TEST_TIMEOUT, connect};
-use libtest_mimic::{Arguments, Trial};
+use althing_conformance::{TEST_TIMEOUT, connect, suite};
+use libtest_mimic::Trial;
 use tokio::time::{sleep, timeout};
+
+/// Lists the case in a build without Kafka's client.
+#[cfg(not(feature = "kafka"))]
+mod kafka {
+    pub(super) async fn one_broker(_: super::SecuredKafka) {
+        panic!("the test needs `--features althing-conformance/kafka`");
+    }
+}
 
 /// Makes a trial of each case, on servers of its own.
 macro_rules! trials {
-    ($($prefix:literal, $start:expr, $module:ident: $($case:ident)*;)*) => {
-        vec![$($(trial(concat!($prefix, "::", stringify!($case)), $start, $module::$case),)*)*]
+    ($($prefix:literal, $needs:literal, $start:expr, $module:ident: $($case:ident)*;)*) => {
+        vec![$($(trial(concat!($prefix, "::", stringify!($case)), $needs, $start, $module::$case),)*)*]
     };
 }
 
 /// Runs the selected cases. Returns whether they passed.
 pub(crate) fn run() -> bool {
-    let mut trials = trials! {
-        "nats", servers::nats, nats:
+    let trials = trials! {
+        "nats", "nats", servers::nats, nats:
             a_group_that_lost_a_part_is_gone_until_it_is_used_again
             a_limit_that_drops_messages_stops_the_sender
             finished_messages_do_not_fill_a_stream
             no_group_inherits_a_limit_on_idle_consumers;
-        "nats_2_10_cluster", servers::nats_cluster, nats: a_rejected_message_is_no_duplicate;
-        "nats_current_cluster", servers::nats_current_cluster, nats:
+        "nats_2_10_cluster", "nats", servers::nats_cluster, nats:
+            a_rejected_message_is_no_duplicate;
+        "nats_current_cluster", "nats-current", servers::nats_current_cluster, nats:
             replicated_deliveries_arrive_on_their_first_attempt
             senders_that_race_to_create_a_queue_lose_nothing
             a_renewal_needs_the_majority;
-        "nats", || Some(servers::nats_with as nats_site::Start), nats_site: a_site_sets_limits;
-        "nats_current", || Some(servers::nats_current_with as nats_site::Start), nats_site:
+        "nats", "nats", || Some(servers::nats_with as nats_site::Start), nats_site:
             a_site_sets_limits;
-        "nats", servers::nats, nats_site:
+        "nats_current", "nats-current", || Some(servers::nats_current_with as nats_site::Start),
+            nats_site: a_site_sets_limits;
+        "nats", "nats", servers::nats, nats_site:
             a_ready_message_waits_for_no_copy_of_a_delayed_one
             waiting_keys_hold_up_no_other;
-        "nats", servers::nats, existing: options_of_a_stream;
-        "nats", servers::nats, delivery_limits: max_deliver_drops_no_message;
-        "nats", servers::nats, durables: groups_share_no_durable;
-        "rabbitmq", RabbitMqCluster::start_one, rabbitmq: one_node;
-        "kafka", SecuredKafka::start, kafka: one_broker;
+        "nats", "nats", servers::nats, existing:
+            options_of_a_stream;
+        "nats", "nats", servers::nats, delivery_limits:
+            max_deliver_drops_no_message;
+        "nats", "nats", servers::nats, durables:
+            groups_share_no_durable;
+        "rabbitmq", "rabbitmq", RabbitMqCluster::start_one, rabbitmq:
+            one_node;
+        "kafka", "kafka, openssl", SecuredKafka::start, kafka:
+            one_broker;
+        "nats_current", "nats-current, soak", || servers::nats_current_with(""), delivery_limits:
+            max_deliver_drops_no_message;
+        "nats_current", "nats-current, soak", || servers::nats_current_with(""), durables:
+            groups_share_no_durable;
+        "nats_2_10_cluster", "nats, soak", servers::nats_cluster, nats:
+            replicated_deliveries_arrive_on_their_first_attempt
+            senders_that_race_to_create_a_queue_lose_nothing
+            a_renewal_needs_the_majority
+            a_group_is_never_gone_while_servers_restart;
+        "nats_current_cluster", "nats-current, soak", servers::nats_current_cluster, nats:
+            a_limit_that_drops_messages_stops_the_sender
+            a_rejected_message_is_no_duplicate
+            a_group_is_never_gone_while_servers_restart;
+        "rabbitmq_cluster", "rabbitmq, soak", RabbitMqCluster::start, rabbitmq:
+            a_partition_gives_no_message_two_holders
+            a_short_partition_gives_no_message_two_holders
+            a_dead_node_returns_the_messages_of_its_consumers;
     };
-    if std::env::var_os("ALTHING_SOAK").is_some() {
-        trials.extend(trials! {
-            "nats_current", || servers::nats_current_with(""), delivery_limits:
-                max_deliver_drops_no_message;
-            "nats_current", || servers::nats_current_with(""), durables:
-                groups_share_no_durable;
-            "nats_2_10_cluster", servers::nats_cluster, nats:
-                replicated_deliveries_arrive_on_their_first_attempt
-                senders_that_race_to_create_a_queue_lose_nothing
-                a_renewal_needs_the_majority
-                a_group_is_never_gone_while_servers_restart;
-            "nats_current_cluster", servers::nats_current_cluster, nats:
-                a_limit_that_drops_messages_stops_the_sender
-                a_rejected_message_is_no_duplicate
-                a_group_is_never_gone_while_servers_restart;
-            "rabbitmq_cluster", RabbitMqCluster::start, rabbitmq:
-                a_partition_gives_no_message_two_holders
-                a_short_partition_gives_no_message_two_holders
-                a_dead_node_returns_the_messages_of_its_consumers;
-        });
-    }
-    let mut arguments = Arguments::from_args();
-    arguments.test_threads.get_or_insert(2);
-    trials.retain(|trial| !arguments.is_filtered_out(trial));
-    trials.is_empty() || !libtest_mimic::run(&arguments, trials).has_failed()
+    suite::run(2, trials)
 }
 
 fn trial<S: 'static>(
     name: &str,
+    needs: &str,
     start: fn() -> Option<S>,
     case: impl AsyncFnOnce(S) + Send + 'static,
 ) -> Trial {
-    Trial::test(format!("brokers::{name}"), move || {
-        let Some(servers) = start() else { return Ok(()) };
-        let runtime = tokio::runtime::Runtime::new()?;
-        Ok(runtime.block_on(async { timeout(8 * TEST_TIMEOUT, case(servers)).await })?)
+    suite::trial(format!("brokers::{name}"), &[needs], move || {
+        let servers = start().expect("it is installed");
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        let case = async { timeout(8 * TEST_TIMEOUT, case(servers)).await };
+        runtime.block_on(case).expect("the test finishes in time");
     })
 }
 

@@ -20,7 +20,7 @@ pub(super) async fn a_site_sets_limits(start: Start) {
     let limited_account = "no_auth_user: a\n\
         accounts { A { jetstream { max_file: 1MB }, users: [{ user: a, password: a }] } }";
     for configuration in ["jetstream { max_file_store: 1MB }", limited_account] {
-        let Some(server) = start(configuration) else { return };
+        let server = start(configuration).expect("it is installed");
         a_full_storage_can_be_drained_purged_and_deleted(&server).await;
     }
     a_hint_names_the_option_that_a_limit_needs(start).await;

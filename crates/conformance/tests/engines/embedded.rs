@@ -2,11 +2,11 @@
 
 use std::error::Error as _;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use althing::{Althing, ErrorKind};
-use althing_conformance::{TEST_TIMEOUT, free_port, servers};
+use althing_conformance::{TEST_TIMEOUT, free_port};
+use althing_testbed::{clean_command, program};
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
 
@@ -56,8 +56,9 @@ async fn three_members_survive_the_loss_of_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs etcdctl"]
 async fn a_removed_member_reports_its_removal() {
-    let Some(etcdctl) = servers::tool("etcdctl", "etcd-client") else { return };
+    let etcdctl = program("etcdctl");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let clients = format!("127.0.0.1:{}", free_port());
     let [a, b, c] = urls(folder.path());
@@ -65,7 +66,7 @@ async fn a_removed_member_reports_its_removal() {
     let opened = try_join_all([&a, &b, &c].map(|url| Althing::connect(url))).await;
     let [_a, _b, third] = opened.expect("they find each other").try_into().expect("three");
     let run = |arguments: &[&str]| {
-        let mut command = Command::new(&etcdctl);
+        let mut command = clean_command(&etcdctl);
         command.env("ETCDCTL_API", "3").args(["--endpoints", &clients]).args(arguments);
         let output = command.output().expect("the program starts");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use althing::{Althing, ErrorKind, Write};
 use althing_conformance::{Deployment, TEST_TIMEOUT, retry, servers};
-use althing_testbed::{Member, Process};
+use althing_testbed::{Member, Process, clean_command, program};
 use rustix::process::Signal;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
@@ -22,11 +22,8 @@ struct Etcd {
 }
 
 impl Etcd {
-    fn start() -> Option<Self> {
-        Some(Self {
-            etcdctl: servers::tool("etcdctl", "etcd-client")?,
-            deployment: servers::etcd()?,
-        })
+    fn start() -> Self {
+        Self { etcdctl: program("etcdctl"), deployment: servers::etcd().expect("it is installed") }
     }
 
     async fn connect(&self) -> Althing {
@@ -34,7 +31,7 @@ impl Etcd {
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(&self.etcdctl);
+        let mut command = clean_command(&self.etcdctl);
         let endpoints = self.deployment.addresses().join(",");
         command.env("ETCDCTL_API", "3").args(["--endpoints", &endpoints]).args(arguments);
         command.stdin(Stdio::null());
@@ -89,8 +86,9 @@ impl EtcdctlHolder {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd, etcdctl"]
 async fn etcdctl_and_the_library_exclude_each_other() {
-    let Some(etcd) = Etcd::start() else { return };
+    let etcd = Etcd::start();
     let althing = etcd.connect().await;
     for (theirs, is_election) in [(&["lock", "job"][..], false), (&["elect", "job", "me"], true)] {
         let acquire = || {
@@ -125,8 +123,9 @@ async fn etcdctl_and_the_library_exclude_each_other() {
 
 /// An expiring key is attached to a lease. Rewriting it must not leak the previous lease.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd, etcdctl"]
 async fn an_entry_has_one_lease_however_often_it_is_written() {
-    let Some(etcd) = Etcd::start() else { return };
+    let etcd = Etcd::start();
     let kv = etcd.connect().await.kv();
     let leases = || etcd.run(&["lease", "list"]).lines().skip(1).count();
     for value in ["a", "b", "c"] {
@@ -146,8 +145,9 @@ async fn an_entry_has_one_lease_however_often_it_is_written() {
 
 /// etcd keeps tombstones of deleted keys and scans them on each read of a wait queue.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd, etcdctl"]
 async fn a_lock_has_one_key_however_often_it_is_taken() {
-    let Some(etcd) = Etcd::start() else { return };
+    let etcd = Etcd::start();
     let althing = etcd.connect().await;
     let mut keys = BTreeSet::new();
     for round in 0..8 {
@@ -165,8 +165,9 @@ async fn a_lock_has_one_key_however_often_it_is_taken() {
 
 /// The other locks' keys share this lock's prefix and change constantly.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd, etcdctl"]
 async fn busy_locks_with_the_same_prefix_do_not_delay_a_free_lock() {
-    let Some(etcd) = Etcd::start() else { return };
+    let etcd = Etcd::start();
     let mut others = JoinSet::new();
     for number in 0..32 {
         let lock = etcd.connect().await.lock(&format!("job/{number}"));
@@ -191,9 +192,10 @@ async fn busy_locks_with_the_same_prefix_do_not_delay_a_free_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd, etcdctl"]
 async fn all_waiters_share_one_watch_stream() {
     const WAITING: usize = 20;
-    let Some(etcd) = Etcd::start() else { return };
+    let etcd = Etcd::start();
     etcd.connect().await;
     // A slow member must not time out, because failover would open a second stream.
     let long_timeout = format!("{}?timeout_ms=600000", etcd.deployment.url());
@@ -216,8 +218,9 @@ async fn all_waiters_share_one_watch_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd, etcdctl"]
 async fn a_user_needs_the_right_password() {
-    let Some(etcd) = Etcd::start() else { return };
+    let etcd = Etcd::start();
     etcd.connect().await;
     etcd.run(&["user", "add", "root:secret"]);
     etcd.run(&["user", "grant-role", "root", "root"]);
@@ -258,11 +261,11 @@ async fn a_user_needs_the_right_password() {
 
 /// Creates a self-signed server and client certificate for loopback. Returns its path and the
 /// key's.
-fn certificate(folder: &Path) -> Option<(String, String)> {
-    let openssl = servers::tool("openssl", "openssl")?;
+fn certificate(folder: &Path) -> (String, String) {
+    let openssl = program("openssl");
     let [certificate, key] =
         ["cert.pem", "key.pem"].map(|name| folder.join(name).display().to_string());
-    let made = Command::new(openssl)
+    let made = clean_command(openssl)
         .args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"])
         .args(["-nodes", "-days", "2", "-subj", "/CN=test", "-keyout", &key, "-out", &certificate])
         .args(["-addext", "subjectAltName=IP:127.0.0.1"])
@@ -271,14 +274,15 @@ fn certificate(folder: &Path) -> Option<(String, String)> {
         .output()
         .expect("the program starts");
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    Some((certificate, key))
+    (certificate, key)
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd, openssl"]
 async fn client_and_server_certificates_are_verified() {
-    let Some(program) = servers::tool("etcd", "etcd-server") else { return };
+    let program = program("etcd");
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let Some((certificate, key)) = certificate(folder.path()) else { return };
+    let (certificate, key) = certificate(folder.path());
     let members = Member::numbered(1, folder.path());
     let client = members[0].client;
     let mut command = members[0].etcd_command(&program, &members, "https");

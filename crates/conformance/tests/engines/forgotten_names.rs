@@ -10,15 +10,17 @@ use futures_util::stream::{self, StreamExt as _};
 use tokio::time::{Instant, timeout_at};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs zookeeper"]
 async fn waiting_for_an_uncached_member_blocks_on_zookeeper() {
-    let Some(deployment) = servers::zookeeper() else { return };
+    let deployment = servers::zookeeper().expect("it is installed");
     // More members than the cache holds.
     waits(deployment, 4200).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn waiting_for_an_uncached_member_blocks_on_etcd() {
-    let Some(deployment) = servers::etcd() else { return };
+    let deployment = servers::etcd().expect("it is installed");
     // No client has waited for the member before, so it was never cached.
     waits(deployment, 0).await;
 }

@@ -8,16 +8,19 @@ use althing_conformance::servers::{self, SmallDisk};
 use althing_conformance::{Deployment, TEST_TIMEOUT, connect, retry};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres, root"]
 async fn postgres_reports_a_full_disk_and_recovers() {
     check_full_disk(200, |folder| servers::postgres_on(folder, &["min_wal_size=32MB"])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb, root"]
 async fn mariadb_reports_a_full_disk_and_recovers() {
     check_full_disk(400, |folder| servers::mysql_on(folder, &[])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn sqlite_reports_a_full_disk_and_recovers() {
     check_full_disk(16, |folder| {
         let url = format!("sqlite:{}", folder.join("locks.db").display());
@@ -27,8 +30,8 @@ async fn sqlite_reports_a_full_disk_and_recovers() {
 }
 
 async fn check_full_disk(megabytes: u32, start: impl FnOnce(&Path) -> Option<Deployment>) {
-    let Some(disk) = SmallDisk::mount(megabytes) else { return };
-    let Some(deployment) = start(disk.path()) else { return };
+    let disk = SmallDisk::mount(megabytes).expect("root mounts it");
+    let deployment = start(disk.path()).expect("it is installed");
     let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
     let acquire = |althing: &Althing| althing.lock("held").acquire().lease(2 * TEST_TIMEOUT);
     let held = acquire(&one).await.expect("the lock is free");

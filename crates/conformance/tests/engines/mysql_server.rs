@@ -14,11 +14,11 @@ use mysql_async::{Conn, Opts};
 use tokio::time::timeout;
 
 /// Starts a server and opens a root connection to it.
-async fn start(options: &[&str]) -> Option<(Deployment, Conn)> {
-    let deployment = servers::mysql_with(options)?;
+async fn start(options: &[&str]) -> (Deployment, Conn) {
+    let deployment = servers::mysql_with(options).expect("it is installed");
     let options = Opts::from_url(&deployment.url()).expect("a URL");
     let administrator = retry(async || Conn::new(options.clone()).await).await;
-    Some((deployment, administrator))
+    (deployment, administrator)
 }
 
 async fn connect(url: &str) -> Althing {
@@ -28,8 +28,9 @@ async fn connect(url: &str) -> Althing {
 /// A last-moment renewal commits slowly. A client that reads the old expiry meanwhile must not take
 /// the lock.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn a_takeover_waits_for_an_uncommitted_renewal() {
-    let Some((deployment, mut administrator)) = start(&[]).await else { return };
+    let (deployment, mut administrator) = start(&[]).await;
     let althing = connect(&deployment.url()).await;
     for statement in [
         "CALL althing_grant(1, 3000000)",
@@ -51,8 +52,9 @@ async fn a_takeover_waits_for_an_uncommitted_renewal() {
 
 /// A dead machine does not refuse connections. It never responds.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn an_unresponsive_server_leaves_time_for_failover() {
-    let Some((deployment, _)) = start(&[]).await else { return };
+    let (deployment, _) = start(&[]).await;
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let silent = silent.local_addr().expect("a local address").to_string();
     let url = deployment.url_through(&[format!("{silent},{}", deployment.addresses()[0])]);
@@ -62,8 +64,9 @@ async fn an_unresponsive_server_leaves_time_for_failover() {
 
 /// Without a correction, a two-second lease would expire an hour late.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
-    let Some((deployment, mut administrator)) = start(&[]).await else { return };
+    let (deployment, mut administrator) = start(&[]).await;
     let althing = connect(&deployment.url()).await;
     let guard = althing.lock("held").acquire().await.expect("the lock is free");
     for statement in [
@@ -92,8 +95,9 @@ async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
 
 /// The older schema lacks one procedure and one column, and has an outdated procedure.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn an_older_schema_is_upgraded() {
-    let Some((deployment, mut administrator)) = start(&[]).await else { return };
+    let (deployment, mut administrator) = start(&[]).await;
     let held =
         connect(&deployment.url()).await.lock("held").acquire().await.expect("the lock is free");
     for statement in [
@@ -121,8 +125,9 @@ async fn an_older_schema_is_upgraded() {
 /// Waiters poll. If the next waiter polled as rarely as the others, a queue of ten would be idle
 /// most of the time.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn a_waiter_learns_its_queue_position() {
-    let Some((deployment, mut administrator)) = start(&[]).await else { return };
+    let (deployment, mut administrator) = start(&[]).await;
     let _althing = connect(&deployment.url()).await;
     administrator.query_drop("CALL althing_grant(1, 60000000)").await.expect("a lease");
     for claim in 0..3 {
@@ -141,8 +146,9 @@ async fn a_waiter_learns_its_queue_position() {
 
 /// Another session holds a row lock. Only requests for the affected resource may block.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn a_hanging_request_blocks_no_other() {
-    let Some((deployment, mut administrator)) = start(&[]).await else { return };
+    let (deployment, mut administrator) = start(&[]).await;
     let althing = connect(&deployment.url()).await;
     let bucket = "SELECT CRC32('lock/blocked') % 256, CRC32('lock/free') % 256";
     let buckets: Option<(u32, u32)> = administrator.query_first(bucket).await.expect("numbers");
@@ -164,9 +170,10 @@ async fn a_hanging_request_blocks_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn a_server_without_fsync_is_rejected() {
     for option in ["--innodb-flush-log-at-trx-commit=2", "--log-bin=changes"] {
-        let Some((deployment, _)) = start(&[option]).await else { return };
+        let (deployment, _) = start(&[option]).await;
         let refused = Althing::connect(&deployment.url()).await.expect_err(option);
         assert_eq!(refused.kind(), ErrorKind::Unsafe, "{option}: {refused}");
         let althing = connect(&format!("{}?accept=fsync", deployment.url())).await;
@@ -176,8 +183,9 @@ async fn a_server_without_fsync_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn connection_errors_have_the_right_kind() {
-    let Some((deployment, mut administrator)) = start(&[]).await else { return };
+    let (deployment, mut administrator) = start(&[]).await;
     administrator.query_drop("CREATE USER app").await.expect("the statement succeeds");
     administrator.query_drop("GRANT SELECT ON app.* TO app").await.expect("the statement succeeds");
     let url = deployment.url();
@@ -204,8 +212,9 @@ async fn connection_errors_have_the_right_kind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn missing_tables_are_reported_and_recreated() {
-    let Some((deployment, mut administrator)) = start(&[]).await else { return };
+    let (deployment, mut administrator) = start(&[]).await;
     let althing = connect(&deployment.url()).await;
     let guard = althing.lock("lock").acquire().await.expect("the lock is free");
     let token = guard.token();
@@ -219,16 +228,18 @@ async fn missing_tables_are_reported_and_recreated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn connections_that_hang_lose_no_lock() {
-    let Some((deployment, _)) = start(&[]).await else { return };
+    let (deployment, _) = start(&[]).await;
     outlast_connections_that_hang(&deployment).await;
 }
 
 /// A relay sends its last batch again after a crash. If the search for known IDs is quadratic, that
 /// request exceeds its timeout at every attempt.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mysql"]
 async fn mysql_accepts_a_resent_batch_for_many_groups() {
-    let Some(deployment) = servers::oracle_mysql() else { return };
+    let deployment = servers::oracle_mysql().expect("it is installed");
     let queue = althing_conformance::connect(&deployment.url()).await.queue("orders");
     for number in 0..16 {
         queue.group(&format!("group-{number}")).create().await.expect("a new group");

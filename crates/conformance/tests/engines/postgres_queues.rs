@@ -13,13 +13,14 @@ use tokio_postgres::{Client, NoTls};
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Returns a server that counts its statements, and a connection to it.
-async fn start() -> Option<(Deployment, Client)> {
-    let server = servers::postgres_with(&["shared_preload_libraries=pg_stat_statements"])?;
+async fn start() -> (Deployment, Client) {
+    let server = servers::postgres_with(&["shared_preload_libraries=pg_stat_statements"])
+        .expect("it is installed");
     let url = server.url();
     let (client, connection) = retry(async || tokio_postgres::connect(&url, NoTls).await).await;
     tokio::spawn(connection);
     client.batch_execute("CREATE EXTENSION pg_stat_statements").await.expect("it is installed");
-    Some((server, client))
+    (server, client)
 }
 
 async fn count(client: &Client, query: &str) -> i64 {
@@ -36,8 +37,9 @@ async fn calls(client: &Client, text: &str) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn an_idle_consumer_makes_at_most_one_query_a_second() {
-    let Some((server, client)) = start().await else { return };
+    let (server, client) = start().await;
     let consumer =
         connect(&server.url()).await.queue("mail").consumer().start().await.expect("it starts");
     let measure = async {
@@ -56,8 +58,9 @@ async fn an_idle_consumer_makes_at_most_one_query_a_second() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn two_hundred_queues_share_ten_connections() {
-    let Some((server, client)) = start().await else { return };
+    let (server, client) = start().await;
     let althing = connect(&server.url()).await;
     let mut consumers = Vec::new();
     for queue in (0..200).map(|it| althing.queue(&format!("queue-{it}"))) {
@@ -80,8 +83,9 @@ async fn two_hundred_queues_share_ten_connections() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_burst_of_sends_shares_notifications_outside_their_transactions() {
-    let Some((server, client)) = start().await else { return };
+    let (server, client) = start().await;
     let queue = connect(&server.url()).await.queue("mail");
     try_join_all((0..400).map(|_| queue.send("burst"))).await.expect("stored");
     let notifications = calls(&client, "pg_notify").await;
@@ -89,8 +93,9 @@ async fn a_burst_of_sends_shares_notifications_outside_their_transactions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_consumer_is_woken_again_after_its_listening_connection_breaks() {
-    let Some((server, client)) = start().await else { return };
+    let (server, client) = start().await;
     let (theirs, ours) = (connect(&server.url()).await, connect(&server.url()).await);
     let consumer = theirs.queue("mail").consumer().poll(HOUR).start().await.expect("it starts");
     let cut =
@@ -106,8 +111,9 @@ async fn a_consumer_is_woken_again_after_its_listening_connection_breaks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_relay_is_woken_by_the_trigger_or_by_a_notification() {
-    let Some((server, client)) = start().await else { return };
+    let (server, client) = start().await;
     let (outbox, broker) =
         (Outbox::open(&server.url()).await.expect("a URL"), connect("mem:woken").await);
     outbox.create_tables().await.expect("created");

@@ -9,6 +9,7 @@ use althing::{Althing, ErrorKind};
 use althing_conformance::{
     Deployment, TEST_TIMEOUT, eventually, outlast_connections_that_hang, retry, servers,
 };
+use althing_testbed::clean_command;
 use futures_util::future::{join_all, select_all};
 use tokio::runtime::Builder;
 use tokio::time::timeout;
@@ -24,10 +25,10 @@ async fn administrator(address: &str) -> tokio_postgres::Client {
     client
 }
 
-async fn start(settings: &[&str]) -> Option<(Deployment, tokio_postgres::Client)> {
-    let deployment = servers::postgres_with(settings)?;
+async fn start(settings: &[&str]) -> (Deployment, tokio_postgres::Client) {
+    let deployment = servers::postgres_with(settings).expect("it is installed");
     let administrator = administrator(&deployment.addresses()[0]).await;
-    Some((deployment, administrator))
+    (deployment, administrator)
 }
 
 /// Returns the backend process ID of the session that holds an advisory lock.
@@ -37,7 +38,7 @@ async fn holder(administrator: &tokio_postgres::Client) -> i32 {
 }
 
 fn signal(process: i32, name: &str) {
-    let sent = std::process::Command::new("kill").args([name, &process.to_string()]).status();
+    let sent = clean_command("kill").args([name, &process.to_string()]).status();
     assert!(sent.expect("there is `kill`").success());
 }
 
@@ -70,10 +71,11 @@ async fn connect(url: &str) -> Althing {
 /// A pooler reassigns a connection after each transaction. Session locks would stay on it, and
 /// LISTEN does not work.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs pgbouncer, postgres"]
 async fn a_connection_pooler_is_detected_and_handled() {
-    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let (deployment, administrator) = start(&[]).await;
     for (position, extra) in ["", "ignore_startup_parameters = options"].iter().enumerate() {
-        let Some(pooler) = servers::pgbouncer(&deployment, extra) else { return };
+        let pooler = servers::pgbouncer(&deployment, extra).expect("it is installed");
         let url = format!("{}?prefix=p{position}", pooler.url());
         self::administrator(&pooler.addresses()[0]).await;
         assert!(matches!(connect(&url).await.guarantees().wakes, Wakes::Asks(_)), "{extra}");
@@ -94,16 +96,18 @@ async fn a_connection_pooler_is_detected_and_handled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_server_without_fsync_is_rejected() {
-    let Some((deployment, _)) = start(&["fsync=off"]).await else { return };
+    let (deployment, _) = start(&["fsync=off"]).await;
     let refused = Althing::connect(&deployment.url()).await.expect_err("the server is not durable");
     assert_eq!(refused.kind(), ErrorKind::Unsafe, "{refused}");
     hands_over(&format!("{}?accept=fsync", deployment.url()), "lock").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_standby_is_refused_and_weakens_its_primary() {
-    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let (deployment, administrator) = start(&[]).await;
     assert!(connect(&deployment.url()).await.guarantees().weaknesses.is_empty());
     let standby = servers::postgres_standby(&deployment);
     self::administrator(&standby.addresses()[0]).await;
@@ -123,8 +127,9 @@ async fn a_standby_is_refused_and_weakens_its_primary() {
 /// A last-moment renewal commits slowly. A client that reads the old expiry meanwhile must not take
 /// the lock.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_takeover_waits_for_an_uncommitted_renewal() {
-    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let (deployment, administrator) = start(&[]).await;
     let althing = connect(&deployment.url()).await;
     let grant = "SELECT althing_grant(1, 3000000);
                  SELECT althing_enter('lock', 'lock', 'c', 1, false, 1, true, '')";
@@ -142,8 +147,9 @@ async fn a_takeover_waits_for_an_uncommitted_renewal() {
 
 /// Without a correction, a two-second lease would expire an hour late.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
-    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let (deployment, administrator) = start(&[]).await;
     let althing = connect(&deployment.url()).await;
     let guard = althing.lock("held").acquire().await.expect("the lock is free");
     let dead = "SELECT althing_grant(1, 2000000);
@@ -169,8 +175,9 @@ async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
 /// A release commits asynchronously. A crash that loses it restores the queue member on a live
 /// lease.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_release_lost_in_a_crash_is_repeated() {
-    let Some((mut deployment, _)) = start(&["wal_writer_delay=10s"]).await else { return };
+    let (mut deployment, _) = start(&["wal_writer_delay=10s"]).await;
     let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
     let acquire = |name| one.lock(name).acquire().lease(10 * TEST_TIMEOUT);
     let held = acquire("held").await.expect("the lock is free");
@@ -190,8 +197,9 @@ async fn a_release_lost_in_a_crash_is_repeated() {
 /// Sequence values taken shortly before a crash may not be on disk, because no commit waited for
 /// them.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn tokens_of_advisory_locks_grow_over_a_crash() {
-    let Some((mut deployment, _)) = start(&["wal_writer_delay=10s"]).await else { return };
+    let (mut deployment, _) = start(&["wal_writer_delay=10s"]).await;
     let url = format!("{}?mode=advisory", deployment.url());
     let mut last = 0;
     for _ in 0..3 {
@@ -210,8 +218,9 @@ async fn tokens_of_advisory_locks_grow_over_a_crash() {
 /// Advisory waiters block on the server. A cancelled wait must end there too, or it would occupy a
 /// connection for as long as the lock is held.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_cancelled_wait_leaves_no_waiting_session() {
-    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let (deployment, administrator) = start(&[]).await;
     let url = format!("{}?mode=advisory", deployment.url());
     let (one, other) = (connect(&url).await, connect(&url).await);
     let guard = one.lock("lock").acquire().await.expect("the lock is free");
@@ -236,10 +245,11 @@ async fn a_cancelled_wait_leaves_no_waiting_session() {
 
 /// PostgreSQL allows only 100 connections by default.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn many_waiters_in_one_process_use_two_connections() {
     // Within the cooperative budget of one tokio task, so that the waiters arrive in order.
     const CROWD: usize = 100;
-    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let (deployment, administrator) = start(&[]).await;
     let url = format!("{}?mode=advisory", deployment.url());
     let (one, other) = (connect(&url).await, connect(&url).await);
     let guard = one.lock("lock").acquire().await.expect("the lock is free");
@@ -268,8 +278,9 @@ async fn many_waiters_in_one_process_use_two_connections() {
 
 /// The connection closes between the request and its response.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_payload_update_fails_if_the_session_is_lost() {
-    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let (deployment, administrator) = start(&[]).await;
     let url = format!("{}?mode=advisory", deployment.url());
     let guard =
         Arc::new(connect(&url).await.lock("lock").acquire().await.expect("the lock is free"));
@@ -288,8 +299,9 @@ async fn a_payload_update_fails_if_the_session_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn an_unresponsive_session_is_replaced() {
-    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let (deployment, administrator) = start(&[]).await;
     let althing = connect(&format!("{}?mode=advisory", deployment.url())).await;
     let guard = althing.lock("lock").acquire().await.expect("the lock is free");
     let idle = holder(&administrator).await;
@@ -303,10 +315,11 @@ async fn an_unresponsive_session_is_replaced() {
 
 /// The lock's connection belongs to a runtime that is no longer polled.
 #[test]
+#[ignore = "needs postgres"]
 fn a_lock_can_be_released_on_another_runtime() {
     let home = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let here = Builder::new_multi_thread().enable_all().build().expect("a runtime");
-    let Some((deployment, _administrator)) = here.block_on(start(&[])) else { return };
+    let (deployment, _administrator) = here.block_on(start(&[]));
     let url = format!("{}?mode=advisory", deployment.url());
     let althing = here.block_on(connect(&url));
     let lock = althing.lock("lock");
@@ -321,8 +334,9 @@ fn a_lock_can_be_released_on_another_runtime() {
 /// One client waits on the server and a second one behind it. The session reserved for the second
 /// one hangs.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn an_unresponsive_session_does_not_block_the_queue() {
-    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let (deployment, administrator) = start(&[]).await;
     let url = format!("{}?mode=advisory", deployment.url());
     let (one, other) = (connect(&url).await, connect(&url).await);
     let silent = other.lock("a").acquire().await.expect("the lock is free");
@@ -351,8 +365,9 @@ async fn an_unresponsive_session_does_not_block_the_queue() {
 /// Includes waiters that have not reached the server yet, and waiters that an administrator
 /// terminates.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn an_advisory_waiter_survives_a_lost_connection() {
-    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let (deployment, administrator) = start(&[]).await;
     let url = format!("{}?mode=advisory", deployment.url());
     let (one, other) = (connect(&url).await, connect(&url).await);
     let guard = one.lock("lock").acquire().await.expect("the lock is free");
@@ -380,8 +395,9 @@ async fn an_advisory_waiter_survives_a_lost_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_waiter_is_notified_after_its_listener_reconnects() {
-    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let (deployment, administrator) = start(&[]).await;
     let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
     let guard = one.lock("lock").acquire().await.expect("the lock is free");
     let waiting = tokio::spawn({
@@ -402,8 +418,9 @@ async fn a_waiter_is_notified_after_its_listener_reconnects() {
 /// Another session blocks one resource. Only requests for that resource may block, and held locks
 /// stay held.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_hanging_request_blocks_no_other() {
-    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let (deployment, administrator) = start(&[]).await;
     let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
     let lease = Duration::from_secs(2);
     let held = one.lock("held").acquire().lease(lease).await.expect("the lock is free");
@@ -440,8 +457,9 @@ async fn a_hanging_request_blocks_no_other() {
 
 /// With 16-bit hashes of the names as lock keys, two of 500 names would probably collide.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn different_names_never_share_a_lock() {
-    let Some((deployment, _)) = start(&[]).await else { return };
+    let (deployment, _) = start(&[]).await;
     let althing = connect(&deployment.url()).await;
     let guards = (0..500).map(|number| {
         let lock = althing.lock(&format!("lock {number}"));
@@ -451,8 +469,9 @@ async fn different_names_never_share_a_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn missing_tables_are_reported() {
-    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let (deployment, administrator) = start(&[]).await;
     let althing = connect(&deployment.url()).await;
     let drop = "DROP TABLE althing_places, althing_leases, althing_entries";
     administrator.batch_execute(drop).await.expect("the statement succeeds");
@@ -462,8 +481,9 @@ async fn missing_tables_are_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn connection_errors_have_the_right_kind() {
-    let Some((deployment, _)) = start(&[]).await else { return };
+    let (deployment, _) = start(&[]).await;
     let url = deployment.url();
     for (url, kind) in [
         (format!("{}nothing", url.trim_end_matches("postgres")), ErrorKind::Input),
@@ -481,18 +501,20 @@ async fn connection_errors_have_the_right_kind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn connections_that_hang_lose_no_lock() {
-    let Some((deployment, _)) = start(&[]).await else { return };
+    let (deployment, _) = start(&[]).await;
     outlast_connections_that_hang(&deployment).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs pgbouncer, postgres"]
 async fn roles_with_different_search_paths_share_their_locks() {
-    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let (deployment, administrator) = start(&[]).await;
     let roles = r#"CREATE SCHEMA "Ann's; x"; CREATE ROLE ann LOGIN SUPERUSER;
                    ALTER ROLE ann SET search_path TO "Ann's; x"; CREATE ROLE ben LOGIN"#;
     administrator.batch_execute(roles).await.expect("the statement succeeds");
-    let Some(pooler) = servers::pgbouncer(&deployment, "") else { return };
+    let pooler = servers::pgbouncer(&deployment, "").expect("it is installed");
     self::administrator(&pooler.addresses()[0]).await;
     let url_of = |role: &str| deployment.url().replace("postgres@", &format!("{role}@"));
     let lock = connect(&url_of("ann")).await.lock("lock");
@@ -531,8 +553,9 @@ async fn roles_with_different_search_paths_share_their_locks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_role_without_create_privilege_gets_the_schema_sql() {
-    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let (deployment, administrator) = start(&[]).await;
     administrator.batch_execute("CREATE ROLE app LOGIN").await.expect("the statement succeeds");
     let url = deployment.url().replace("postgres@", "app@");
     let refused = Althing::connect(&url).await.expect_err("it may not make tables");

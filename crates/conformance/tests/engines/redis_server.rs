@@ -1,20 +1,20 @@
 //! Redis-specific failure modes: settings, memory limits, clocks and replicas.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use althing::engine::{Durability, Weakness};
 use althing::{Althing, Error, ErrorKind, Loss, Token, Write};
 use althing_conformance::{Deployment, Proxy, TEST_TIMEOUT, servers};
+use althing_testbed::clean_command;
 use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 
 /// The shortest lease that is reliable on a busy machine.
 const LEASE: Duration = Duration::from_secs(2);
 
-/// Runs `test` on a server with these settings, if Redis is installed.
+/// Runs `test` on a server with these settings.
 fn on_redis(settings: &[&str], test: impl AsyncFnOnce(&Deployment)) {
-    let Some(deployment) = servers::redis_with(settings) else { return };
+    let deployment = servers::redis_with(settings).expect("it is installed");
     runtime().block_on(async {
         timeout(2 * TEST_TIMEOUT, test(&deployment)).await.expect("the test finishes in time");
     });
@@ -49,7 +49,7 @@ async fn refusal(url: &str) -> Error {
 fn command(deployment: &Deployment, words: &[&str]) -> String {
     let address = &deployment.addresses()[0];
     let (host, port) = address.split_once(':').expect("host:port");
-    let mut client = Command::new("redis-cli");
+    let mut client = clean_command("redis-cli");
     let output = client.args(["-h", host, "-p", port]).args(words).output();
     let output = output.expect("redis-cli is installed with the server");
     let response = String::from_utf8(output.stdout).expect("words");
@@ -86,6 +86,7 @@ fn words(weaknesses: &[Weakness]) -> Vec<(&str, bool)> {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn an_evicting_server_is_rejected_unless_accepted() {
     let settings = ["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"];
     on_redis(&settings, async |deployment| {
@@ -99,6 +100,7 @@ fn an_evicting_server_is_rejected_unless_accepted() {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn the_durability_of_a_server_is_detected() {
     on_redis(&[], async |deployment| {
         let althing = open(deployment).await;
@@ -120,6 +122,7 @@ fn the_durability_of_a_server_is_detected() {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn a_replica_is_refused_and_weakens_its_primary() {
     on_redis(&[], async |primary| {
         open(primary).await;
@@ -147,8 +150,9 @@ fn a_replica_is_refused_and_weakens_its_primary() {
 /// Simulates a failover to a replica that missed the last release. The lease is still live there,
 /// and so is the released queue member.
 #[test]
+#[ignore = "needs redis"]
 fn a_release_lost_in_a_failover_is_repeated() {
-    let Some(mut deployment) = servers::redis_with(&[]) else { return };
+    let mut deployment = servers::redis_with(&[]).expect("it is installed");
     runtime().block_on(async {
         let (one, other) = (open(&deployment).await, open(&deployment).await);
         let lease = 4 * LEASE;
@@ -173,6 +177,7 @@ fn a_release_lost_in_a_failover_is_repeated() {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn authentication_and_acl_errors_name_their_cause() {
     on_redis(&["--requirepass", "secret"], async |deployment| {
         let address = &deployment.addresses()[0];
@@ -217,6 +222,7 @@ fn authentication_and_acl_errors_name_their_cause() {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn held_locks_survive_maxmemory() {
     on_redis(&[], async |deployment| {
         let (one, other) = (open(deployment).await, open(deployment).await);
@@ -232,6 +238,7 @@ fn held_locks_survive_maxmemory() {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn a_new_consumer_drains_a_queue_above_maxmemory() {
     on_redis(&[], async |deployment| {
         open(deployment).await.queue("mail").send("a").await.expect("it is stored");
@@ -243,6 +250,7 @@ fn a_new_consumer_drains_a_queue_above_maxmemory() {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
     on_redis(&[], async |deployment| {
         let url = deployment.url();
@@ -258,6 +266,7 @@ fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn a_holder_learns_that_the_clock_has_jumped_ahead() {
     on_redis(&[], async |deployment| {
         let (one, other) = (open(deployment).await, open(deployment).await);
@@ -272,6 +281,7 @@ fn a_holder_learns_that_the_clock_has_jumped_ahead() {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn tokens_grow_though_the_server_forgets_everything() {
     on_redis(&[], async |deployment| {
         let (one, other) = (open(deployment).await, open(deployment).await);
@@ -289,6 +299,7 @@ fn tokens_grow_though_the_server_forgets_everything() {
 
 /// A watcher reads again after a change, and then blocks until the next one.
 #[test]
+#[ignore = "needs redis"]
 fn an_idle_watcher_sends_no_requests() {
     on_redis(&[], async |deployment| {
         let althing = open(deployment).await;
@@ -325,6 +336,7 @@ fn an_idle_watcher_sends_no_requests() {
 
 /// Names that were used once must not accumulate on the server.
 #[test]
+#[ignore = "needs redis"]
 fn nothing_is_left_behind() {
     on_redis(&[], async |deployment| {
         let althing = try_open(&format!("{}?prefix=shop", deployment.url())).await;
@@ -348,6 +360,7 @@ fn nothing_is_left_behind() {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn different_prefixes_are_isolated() {
     on_redis(&[], async |deployment| {
         let url = |prefix: &str| format!("{}?prefix={prefix}", deployment.url());
@@ -363,6 +376,7 @@ fn different_prefixes_are_isolated() {
 
 /// A router has dropped the state of the client's connection, but new connections work.
 #[test]
+#[ignore = "needs redis"]
 fn a_connection_that_hangs_loses_no_lock() {
     on_redis(&[], async |deployment| {
         let near = open(deployment).await;
@@ -396,6 +410,7 @@ fn a_connection_that_hangs_loses_no_lock() {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn a_release_succeeds_if_its_response_is_lost() {
     on_redis(&[], async |deployment| {
         let near = open(deployment).await;
@@ -421,6 +436,7 @@ fn a_release_succeeds_if_its_response_is_lost() {
 
 /// Other libraries have stopped renewing after a reconnect.
 #[test]
+#[ignore = "needs redis"]
 fn leases_are_renewed_through_new_connections() {
     on_redis(&[], async |deployment| {
         let althing = open(deployment).await;
@@ -436,8 +452,9 @@ fn leases_are_renewed_through_new_connections() {
 }
 
 #[test]
+#[ignore = "needs openssl, redis"]
 fn locks_work_over_tls() {
-    let Some(deployment) = servers::redis_with_tls() else { return };
+    let deployment = servers::redis_with_tls().expect("it is installed");
     runtime().block_on(async {
         let althing = open(&deployment).await;
         let guard = althing.lock("lock").acquire().await.expect("the lock is free");
@@ -452,6 +469,7 @@ fn locks_work_over_tls() {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn responses_are_not_bound_by_the_output_limit_of_subscribers() {
     on_redis(&[], async |deployment| {
         let kv = open(deployment).await.kv();

@@ -4,7 +4,7 @@ use althing::{Althing, Error, ErrorKind};
 use althing_conformance::servers::RedisSetup;
 use althing_conformance::{connect, retry};
 
-use crate::redis_failover::{products, redis_in_soak};
+use crate::redis_failover::redis;
 
 /// Checks the first error that a starting server cannot cause.
 async fn assert_refused(url: &str, kind: ErrorKind, advice: &str) {
@@ -58,35 +58,45 @@ async fn an_incomplete_url_says_what_to_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs redis"]
 async fn a_url_of_the_wrong_topology_says_what_to_write() {
-    for setup in products() {
-        let (monitored, cluster) = (setup.sentinel(), setup.cluster());
-        let (addresses, node) = (monitored.addresses(), &cluster.addresses()[0]);
-        let (server, sentinel) = (&addresses[0], &addresses[3]);
-        for (url, advice) in [
-            (format!("redis://{sentinel}"), "redis+sentinel://"),
-            (format!("redis://{sentinel}/1"), "redis+sentinel://"),
-            (format!("redis://{node}"), "redis+cluster://"),
-            (format!("redis+sentinel://{server}/main"), "not a sentinel"),
-            (format!("redis+cluster://{server}"), "redis://"),
-            (format!("redis+cluster://{sentinel}"), "redis+sentinel://"),
-        ] {
-            assert_refused(&url, ErrorKind::Unsupported, advice).await;
-        }
-        let unknown = format!("redis+sentinel://{sentinel}/other");
-        assert_refused(&unknown, ErrorKind::Input, "SENTINEL MASTERS").await;
-        let refused = Althing::connect(&format!("redis://{server}?replicas=3")).await;
-        assert!(refused.expect_err("there are two").message().contains("fewer replicas"));
-        for deployment in [&monitored, &cluster] {
-            use_locks_and_queues(&deployment.url()).await;
-        }
+    check_wrong_topologies(redis()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs valkey, soak"]
+async fn a_url_of_the_wrong_topology_says_what_to_write_on_valkey() {
+    check_wrong_topologies(RedisSetup::valkey().expect("it is installed")).await;
+}
+
+async fn check_wrong_topologies(setup: RedisSetup) {
+    let (monitored, cluster) = (setup.sentinel(), setup.cluster());
+    let (addresses, node) = (monitored.addresses(), &cluster.addresses()[0]);
+    let (server, sentinel) = (&addresses[0], &addresses[3]);
+    for (url, advice) in [
+        (format!("redis://{sentinel}"), "redis+sentinel://"),
+        (format!("redis://{sentinel}/1"), "redis+sentinel://"),
+        (format!("redis://{node}"), "redis+cluster://"),
+        (format!("redis+sentinel://{server}/main"), "not a sentinel"),
+        (format!("redis+cluster://{server}"), "redis://"),
+        (format!("redis+cluster://{sentinel}"), "redis+sentinel://"),
+    ] {
+        assert_refused(&url, ErrorKind::Unsupported, advice).await;
+    }
+    let unknown = format!("redis+sentinel://{sentinel}/other");
+    assert_refused(&unknown, ErrorKind::Input, "SENTINEL MASTERS").await;
+    let refused = Althing::connect(&format!("redis://{server}?replicas=3")).await;
+    assert!(refused.expect_err("there are two").message().contains("fewer replicas"));
+    for deployment in [&monitored, &cluster] {
+        use_locks_and_queues(&deployment.url()).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs openssl, redis"]
 async fn client_certificates_and_the_documented_user_work_on_every_topology() {
-    let Some(setup) = RedisSetup::redis().and_then(RedisSetup::with_tls) else { return };
-    let Some(stranger) = RedisSetup::redis().and_then(RedisSetup::with_tls) else { return };
+    let setup = RedisSetup::redis().and_then(RedisSetup::with_tls).expect("it is installed");
+    let stranger = RedisSetup::redis().and_then(RedisSetup::with_tls).expect("it is installed");
     let stranger = stranger.single();
     let foreign = stranger.url().split_once("&cert=").expect("a certificate").1.to_owned();
     let setup = setup.with_settings(&documented_user());
@@ -103,8 +113,9 @@ async fn client_certificates_and_the_documented_user_work_on_every_topology() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs redis, soak"]
 async fn sentinels_have_their_own_login_and_the_layout_of_one_server() {
-    let Some(setup) = redis_in_soak() else { return };
+    let setup = redis();
     let setup = setup.with_settings(&["--user", "app", "on", ">secret-a", "~*", "&*", "+@all"]);
     let deployment = setup.sentinel();
     let addresses = deployment.addresses();

@@ -8,17 +8,24 @@ use althing::queue::{Consumer, Message, Stage};
 use althing::transaction::{Connection, SqliteConnection};
 use althing::{Althing, Error, ErrorKind};
 use althing_conformance::orders::Shop;
-use althing_conformance::{Deployment, TEST_TIMEOUT, connect, servers};
+use althing_conformance::{Deployment, TEST_TIMEOUT, connect, servers, suite};
 use futures_util::TryStreamExt as _;
-use libtest_mimic::{Arguments, Trial};
+use libtest_mimic::Trial;
 use sqlx::Connection as _;
 use tokio::time::{sleep, timeout};
 
+/// What a database needs, and the function that starts it.
+type Database = (&'static str, fn() -> Option<Deployment>);
+
+const SQLITE: Database = ("", servers::sqlite);
+const POSTGRES: Database = ("postgres", servers::postgres);
+const MARIADB: Database = ("mariadb", servers::mysql);
+const MYSQL: Database = ("mysql, soak", servers::oracle_mysql);
+
 /// Runs the selected cases. Returns whether they passed.
 pub(crate) fn run() -> bool {
-    let arguments = Arguments::from_args();
-    let mut trials = vec![
-        trial("sqlite_relays_what_commits", servers::sqlite, async |database| {
+    let trials = vec![
+        trial("sqlite_relays_what_commits", SQLITE, async |database| {
             let url = database.url();
             let open = async || {
                 let file = rusqlite::Connection::open(url.trim_start_matches("sqlite:"));
@@ -26,7 +33,7 @@ pub(crate) fn run() -> bool {
             };
             check_database(&url, open().await, open().await).await;
         }),
-        trial("postgres_relays_what_commits", servers::postgres, async |database| {
+        trial("postgres_relays_what_commits", POSTGRES, async |database| {
             let url = database.url();
             let connected = tokio_postgres::connect(&url, tokio_postgres::NoTls).await;
             let (native, connection) = connected.expect("it connects");
@@ -34,11 +41,11 @@ pub(crate) fn run() -> bool {
             let sqlx = sqlx::PgConnection::connect(&url).await.expect("it connects");
             check_database(&url, native, sqlx).await;
         }),
-        trial("mariadb_relays_what_commits", servers::mysql, check_mysql),
-        trial("a_failing_queue_holds_up_no_other", servers::postgres, async |database| {
+        trial("mariadb_relays_what_commits", MARIADB, check_mysql),
+        trial("a_failing_queue_holds_up_no_other", POSTGRES, async |database| {
             a_failing_queue_holds_up_no_other(&database.url()).await;
         }),
-        trial("a_hundred_kills_lose_and_double_nothing", servers::postgres, async |database| {
+        trial("a_hundred_kills_lose_and_double_nothing", POSTGRES, async |database| {
             // No other test uses queues in this mode.
             let broker = servers::postgres_advisory().expect("PostgreSQL is installed");
             let mut shop = Shop::open(database, broker).await;
@@ -50,12 +57,9 @@ pub(crate) fn run() -> bool {
             }
             println!("{}; killed {:?}", shop.finish().await, shop.kills);
         }),
+        trial("mysql_relays_what_commits", MYSQL, check_mysql),
     ];
-    if std::env::var_os("ALTHING_SOAK").is_some() {
-        trials.push(trial("mysql_relays_what_commits", servers::oracle_mysql, check_mysql));
-    }
-    trials.retain(|trial| !arguments.is_filtered_out(trial));
-    trials.is_empty() || !libtest_mimic::run(&arguments, trials).has_failed()
+    suite::run(2, trials)
 }
 
 async fn check_mysql(database: Deployment) {
@@ -67,16 +71,15 @@ async fn check_mysql(database: Deployment) {
 
 fn trial(
     name: &str,
-    start: fn() -> Option<Deployment>,
+    (needs, start): Database,
     case: impl AsyncFnOnce(Deployment) + Send + 'static,
 ) -> Trial {
-    Trial::test(format!("outbox::{name}"), move || {
-        let Some(database) = start() else { return Ok(()) };
-        let runtime = tokio::runtime::Runtime::new()?;
-        Ok(runtime.block_on(async {
+    suite::trial(format!("outbox::{name}"), &[needs], move || {
+        let database = start().expect("it is installed");
+        tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
             connect(&database.url()).await;
-            timeout(5 * TEST_TIMEOUT, case(database)).await
-        })?)
+            timeout(5 * TEST_TIMEOUT, case(database)).await.expect("the test finishes in time");
+        });
     })
 }
 

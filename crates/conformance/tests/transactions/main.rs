@@ -9,14 +9,11 @@ mod recovery;
 mod refusals;
 mod traps;
 
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 
 use althing_conformance::bank::{Bank, run_coordinator_if_child};
-use althing_conformance::queue::Engine;
-use althing_conformance::servers;
-use libtest_mimic::{Arguments, Trial};
+use althing_conformance::{Deployment, servers, suite};
 use tokio::runtime::{Builder, Runtime};
 
 /// A test with its own servers, or on servers shared with other tests.
@@ -77,43 +74,25 @@ fn main() -> ExitCode {
     if let Some(code) = run_coordinator_if_child() {
         return code;
     }
-    let on_mariadb = run_on(("", servers::mysql));
-    if std::env::var_os("ALTHING_SOAK").is_none() {
-        return on_mariadb;
-    }
-    let on_mysql = run_on(("mysql::", servers::oracle_mysql));
-    if on_mariadb == ExitCode::SUCCESS { on_mysql } else { on_mariadb }
+    suite::exit_code([
+        run_on("mariadb", "mariadb", servers::mysql),
+        run_on("mysql", "mysql, soak", servers::oracle_mysql),
+    ])
 }
 
-fn run_on((prefix, start): Engine) -> ExitCode {
-    let shared: Arc<OnceLock<Option<Bank>>> = Arc::default();
+fn run_on(engine: &str, needs: &str, start: fn() -> Option<Deployment>) -> bool {
+    let shared: Arc<OnceLock<Bank>> = Arc::default();
     let trial = |(name, test): &'static (&str, Test)| {
         let shared = shared.clone();
-        Trial::test(format!("{prefix}{name}"), move || {
+        suite::trial(format!("{engine}::{name}"), &["postgres", needs], move || {
             let runtime = Builder::new_multi_thread().enable_all().build().expect("a runtime");
+            let open = || runtime.block_on(Bank::open_with(start)).expect("both are installed");
             match test {
-                Test::Alone(test) => {
-                    let Some(bank) = runtime.block_on(Bank::open_with(start)) else {
-                        return Ok(());
-                    };
-                    test(&runtime, bank);
-                }
-                Test::Together(test) => {
-                    let open = || runtime.block_on(Bank::open_with(start));
-                    let Some(bank) = shared.get_or_init(open) else { return Ok(()) };
-                    test(&runtime, bank);
-                }
+                Test::Alone(test) => test(&runtime, open()),
+                Test::Together(test) => test(&runtime, shared.get_or_init(open)),
             }
-            Ok(())
         })
     };
-    let mut arguments = Arguments::from_args();
     // The tests mostly wait for a disk or a restarting server.
-    arguments.test_threads.get_or_insert(4);
-    let trials = TESTS.iter().map(trial).collect();
-    let run = || libtest_mimic::run(&arguments, trials).exit_code();
-    let conclusion = catch_unwind(AssertUnwindSafe(run));
-    // Stop the shared servers even after a panic.
-    drop(shared);
-    conclusion.unwrap_or_else(|panic| resume_unwind(panic))
+    suite::run(4, TESTS.iter().map(trial).collect())
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use althing_testbed::{Member, etcd_3_7};
+use althing_testbed::{Member, program};
 
 use crate::support::{Cluster, run, wait_until};
 
@@ -84,9 +84,9 @@ fn page_after_a_loss() -> String {
 }
 
 #[test]
+#[ignore = "needs etcd-3.7"]
 fn metrics_have_etcds_types_and_labels_or_are_documented_as_absent() {
-    let test = "metrics_have_etcds_types_and_labels_or_are_documented_as_absent";
-    let Some(etcd) = etcd_3_7(test, "etcd") else { return };
+    let etcd = program("etcd-3.7");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let members = Member::numbered(3, folder.path());
     // The third member never starts, so that etcd counts failures to send.

@@ -17,7 +17,7 @@ mod watches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use althing_testbed::{etcd_3_6, etcd_3_7};
+use althing_testbed::program;
 use serde::Serialize;
 use serde_json::Value;
 use tonic::transport::Channel;
@@ -142,12 +142,12 @@ async fn everything(system: &System) -> Vec<Record> {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd-3.6, etcd-3.7"]
 async fn responses_match_etcd_except_for_the_listed_differences() {
-    let test = "responses_match_etcd_except_for_the_listed_differences";
     let ours = everything(&System::althing()).await;
-    for etcd in [etcd_3_6(test, "etcd"), etcd_3_7(test, "etcd")].iter().flatten() {
+    for etcd in [program("etcd-3.6"), program("etcd-3.7")] {
         println!("{}", etcd.display());
-        compare(&ours, &everything(&System::of_etcd(etcd)).await);
+        compare(&ours, &everything(&System::of_etcd(&etcd)).await);
     }
     page::check(&ours);
 }

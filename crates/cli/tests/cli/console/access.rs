@@ -1,12 +1,11 @@
 //! The token, the host name, the origin, and what it takes to leave loopback.
 
-use std::process::Command;
-
 use althing::Althing;
+use althing_testbed::{clean_command, program};
 use tempfile::TempDir;
 
 use super::{Console, run};
-use crate::support::{Background, althing, stderr, tool};
+use crate::support::{Background, althing, stderr};
 
 const ROUTES: &str = " cluster locks lock keys key edit download queues queue message jobs job \
     schedules shares outbox sagas saga in-doubt confirm act style.css live.js idiomorph.js \
@@ -144,15 +143,16 @@ fn behind_a_proxy_it_has_the_public_name_and_path() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn it_serves_https() {
-    let Some(curl) = tool("it_serves_https", "curl", "curl") else { return };
+    let curl = program("curl");
     let (folder, engine) = engine();
     let pair = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     let [chain, key] = ["chain", "key"].map(|it| format!("{}/{it}", folder.path().display()));
     std::fs::write(&chain, pair.cert.pem()).expect("it is writable");
     std::fs::write(&key, pair.signing_key.serialize_pem()).expect("it is writable");
     let console = Console::start(&engine, &["--tls-cert", &chain, "--tls-key", &key]);
-    let output = Command::new(curl)
+    let output = clean_command(curl)
         .args(["-fisS", "--noproxy", "*", "--cacert", &chain, &console.url])
         .output();
     let output = output.expect("curl runs");

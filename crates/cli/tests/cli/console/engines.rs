@@ -10,8 +10,9 @@ use crate::support::{Background, althing, wait_until};
 const BEAT: Duration = Duration::from_secs(2);
 
 #[test]
+#[ignore = "needs redis"]
 fn twenty_viewers_cost_as_much_as_one_and_none_cost_nothing() {
-    let Some(setup) = RedisSetup::redis() else { return };
+    let setup = RedisSetup::redis().expect("it is installed");
     let redis = setup.single();
     wait_until("Redis is up", || setup.command(&redis.addresses()[0], &["ping"]).contains("PONG"));
     run(&redis.url(), "queue send mail hello");
@@ -43,8 +44,9 @@ fn twenty_viewers_cost_as_much_as_one_and_none_cost_nothing() {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn an_unreachable_engine_leaves_the_old_data_as_old() {
-    let Some(mut redis) = servers::redis() else { return };
+    let mut redis = servers::redis().expect("it is installed");
     redis.nodes()[0].kill();
     let console = Console::start(&redis.url(), &[]);
     console.wait_for("/", "Cannot be read");
@@ -61,8 +63,9 @@ fn an_unreachable_engine_leaves_the_old_data_as_old() {
 }
 
 #[test]
+#[ignore = "needs nats"]
 fn a_broker_lists_its_dead_only_on_request() {
-    let Some(nats) = servers::nats() else { return };
+    let nats = servers::nats().expect("it is installed");
     let (console, engine) = (Console::start(&nats.url(), &["--write"]), nats.url());
     assert!(console.wait_for("/locks", "Not on this engine").contains("NATS"));
     run(&engine, "queue send mail --id first hello");
@@ -92,8 +95,9 @@ fn a_development_cluster_has_a_console() {
 }
 
 #[tokio::test]
+#[ignore = "needs rabbitmq"]
 async fn the_queues_of_rabbitmq_are_checked_once_they_are_named() {
-    let Some(rabbitmq) = servers::rabbitmq() else { return };
+    let rabbitmq = servers::rabbitmq().expect("it is installed");
     let engine = rabbitmq.url();
     // A broker that is starting can refuse the login, which would end the console.
     althing_conformance::connect(&engine).await.close().await;

@@ -4,9 +4,10 @@
 use std::process::Command;
 
 use althing_conformance::{Deployment, servers};
+use althing_testbed::{clean_command, need};
 use serde_json::json;
 
-use crate::support::{Background, Site, code, feed, tool, wait_until};
+use crate::support::{Background, Site, code, feed, wait_until};
 
 #[test]
 fn sqlite_keeps_the_work_of_a_release() {
@@ -17,6 +18,7 @@ fn sqlite_keeps_the_work_of_a_release() {
 }
 
 #[test]
+#[ignore = "needs redis"]
 fn redis_keeps_the_work_of_a_release() {
     let site = Site::new();
     let file = rusqlite::Connection::open(site.path("shop.db")).expect("a new file");
@@ -24,16 +26,18 @@ fn redis_keeps_the_work_of_a_release() {
     // Redis starts from this append-only file, which can be a snapshot.
     std::fs::write(site.path("appendonly.aof"), dump("redis.rdb")).expect("it is writable");
     let folder = site.path("");
-    let Some(redis) = servers::redis_with(&["--dir", &folder.to_string_lossy()]) else { return };
+    let redis =
+        servers::redis_with(&["--dir", &folder.to_string_lossy()]).expect("it is installed");
     finish_work(&site, &redis.url(), "sqlite:shop.db");
 }
 
 #[test]
+#[ignore = "needs postgres"]
 fn postgres_keeps_the_work_of_a_release_and_takes_the_script() {
-    let Some(server) = servers::postgres() else { return };
-    let Some(psql) = tool("released", "psql", "postgresql") else { return };
+    let server = servers::postgres().expect("it is installed");
+    let psql = need("postgres").path("psql");
     let client = || {
-        let mut client = Command::new(&psql);
+        let mut client = clean_command(&psql);
         client.args(["--no-psqlrc", "--set=ON_ERROR_STOP=1", &server.url()]);
         client
     };
@@ -43,13 +47,14 @@ fn postgres_keeps_the_work_of_a_release_and_takes_the_script() {
 }
 
 #[test]
+#[ignore = "needs mariadb"]
 fn mariadb_keeps_the_work_of_a_release_and_takes_the_script() {
-    let Some(server) = servers::mysql() else { return };
-    let Some(mariadb) = tool("released", "mariadb", "mariadb-server") else { return };
+    let server = servers::mysql().expect("it is installed");
+    let mariadb = need("mariadb").path("mariadb");
     let address = server.addresses().remove(0);
     let client = || {
         let (host, port) = address.rsplit_once(':').expect("an address");
-        let mut client = Command::new(&mariadb);
+        let mut client = clean_command(&mariadb);
         client.args(["--no-defaults", "--host", host, "--port", port, "--user", "root", "app"]);
         client
     };
@@ -59,7 +64,7 @@ fn mariadb_keeps_the_work_of_a_release_and_takes_the_script() {
 
 fn dump(name: &str) -> Vec<u8> {
     let path = format!("{}/tests/released/e89c7d97/{name}.gz", env!("CARGO_MANIFEST_DIR"));
-    let output = Command::new("gzip").args(["-dc", &path]).output().expect("gzip runs");
+    let output = clean_command("gzip").args(["-dc", &path]).output().expect("gzip runs");
     assert!(output.status.success(), "{output:?}");
     output.stdout
 }

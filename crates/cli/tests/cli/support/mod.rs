@@ -7,12 +7,11 @@ mod site;
 mod system;
 
 pub use althing_conformance::{eventually, retry};
-pub use althing_testbed::{Process, TEST_TIMEOUT, free_port, skip, tool};
+pub use althing_testbed::{Process, TEST_TIMEOUT, free_port};
 pub use link::{Link, isolate};
 pub use site::{Site, wait_until_exited};
-pub use system::{
-    Background, System, code, feed, prints, run, stderr, systems, wait_until, with_endpoints,
-};
+pub(crate) use system::on_althing_and_etcd;
+pub use system::{Background, System, code, feed, prints, run, stderr, wait_until, with_endpoints};
 
 use std::io::Write as _;
 use std::ops::Deref;
@@ -21,7 +20,7 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use althing_etcd_api::etcdserverpb as pb;
-use althing_testbed::{Member, Node, althing_command};
+use althing_testbed::{Member, Node, clean_command};
 use pb::kv_client::KvClient;
 use pb::maintenance_client::MaintenanceClient;
 use rustix::process::Signal;
@@ -170,7 +169,7 @@ impl Server {
 
     /// Like [`Self::start`], with a limit on open files.
     pub fn start_with_file_limit(&mut self, files: u64) {
-        let mut shell = althing_command("sh");
+        let mut shell = clean_command("sh");
         shell.args(["-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\"")]);
         shell.arg(althing().get_program());
         self.start_with(shell);
@@ -279,7 +278,7 @@ impl Server {
 
 /// Returns a command for the `althing` binary under test, with a clean environment.
 pub fn althing() -> Command {
-    althing_command(env!("CARGO_BIN_EXE_althing"))
+    clean_command(env!("CARGO_BIN_EXE_althing"))
 }
 
 /// Like [`http`], for a GET request.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
+use althing_testbed::clean_command;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -49,7 +50,8 @@ impl Site {
 
     /// Runs a script in the folder, and returns what it prints.
     pub fn bash(&self, script: &str) -> String {
-        let output = Command::new("bash").args(["-ec", script]).current_dir(self.path("")).output();
+        let output =
+            clean_command("bash").args(["-ec", script]).current_dir(self.path("")).output();
         let output = output.expect("bash starts");
         assert!(output.status.success(), "{script}: {output:?}");
         String::from_utf8_lossy(&output.stdout).into_owned()

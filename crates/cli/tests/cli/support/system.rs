@@ -7,19 +7,32 @@ use std::process::{Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-use althing_testbed::{Member, Node, Process};
+use althing_testbed::{Member, Node, Process, clean_command, program};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 use tonic::transport::{Channel, Endpoint};
 
-use super::{Cluster, TEST_TIMEOUT, althing, tool};
+use super::{Cluster, TEST_TIMEOUT, althing};
 
-/// Starts one Althing node and one etcd node. If etcd is not installed, reports that half as
-/// skipped.
-pub fn systems(test: &str) -> Vec<System> {
-    std::iter::once(System::althing()).chain(System::etcd(test)).collect()
+/// Makes two tests of each function that takes a [`System`]: on Althing, and on etcd.
+macro_rules! on_althing_and_etcd {
+    ($($test:ident),* $(,)?) => {$(
+        mod $test {
+            #[test]
+            fn on_althing() {
+                super::$test($crate::support::System::althing());
+            }
+
+            #[test]
+            #[ignore = "needs etcd"]
+            fn on_etcd() {
+                super::$test($crate::support::System::etcd());
+            }
+        }
+    )*};
 }
+pub(crate) use on_althing_and_etcd;
 
 /// One running node. On drop it is killed and its data is deleted.
 #[derive(Debug)]
@@ -40,9 +53,8 @@ impl System {
         Self { endpoint: cluster.servers[0].endpoint(), backend: Backend::Althing(cluster) }
     }
 
-    /// Reports `test` as skipped and returns `None` if etcd is not installed.
-    pub fn etcd(test: &str) -> Option<Self> {
-        tool(test, "etcd", "etcd-server").map(|etcd| Self::of_etcd(&etcd))
+    pub fn etcd() -> Self {
+        Self::of_etcd(&program("etcd"))
     }
 
     /// Starts this program of etcd.
@@ -102,7 +114,7 @@ impl System {
     /// Like [`Self::start`], through `env` with this option.
     pub fn start_with_env(&self, option: &str, arguments: &[&str]) -> Background {
         let command = with_endpoints(&self.endpoint, arguments);
-        let mut by_env = Command::new("env");
+        let mut by_env = clean_command("env");
         by_env.arg(option).arg(command.get_program()).args(command.get_args());
         for (name, value) in command.get_envs() {
             match value {

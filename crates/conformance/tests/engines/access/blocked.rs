@@ -39,10 +39,11 @@ async fn require_standby(server: &Deployment, name: &str) {
 
 /// A pooler takes no lock timeout, and drops the session of a client that disconnects.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs pgbouncer, postgres"]
 async fn a_table_lock_behind_a_pooler_takes_few_sessions() {
-    let Some(server) = servers::postgres() else { return };
+    let server = servers::postgres().expect("it is installed");
     connect(&server.url()).await;
-    let Some(pooler) = servers::pgbouncer(&server, "") else { return };
+    let pooler = servers::pgbouncer(&server, "").expect("it is installed");
     let althing = connect(&pooler.url()).await;
     let (migration, socket) = tokio_postgres::connect(&server.url(), NoTls).await.expect("a login");
     tokio::spawn(socket);
@@ -57,11 +58,12 @@ async fn a_table_lock_behind_a_pooler_takes_few_sessions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs pgbouncer, postgres"]
 async fn a_locked_table_of_queues_holds_up_no_other_request() {
-    let Some(server) = servers::postgres() else { return };
+    let server = servers::postgres().expect("it is installed");
     connect(&server.url()).await;
     // Behind the pooler, no lock timeout frees a connection.
-    let Some(pooler) = servers::pgbouncer(&server, "") else { return };
+    let pooler = servers::pgbouncer(&server, "").expect("it is installed");
     let althing = connect(&pooler.url()).await;
     althing.queue("mail").send("").await.expect("it is stored");
     let (migration, socket) = tokio_postgres::connect(&server.url(), NoTls).await.expect("a login");
@@ -77,8 +79,9 @@ async fn a_locked_table_of_queues_holds_up_no_other_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn a_missing_semi_synchronous_replica_takes_few_sessions() {
-    let Some(server) = servers::mysql_with(&["--log-bin", "--sync-binlog=1"]) else { return };
+    let server = servers::mysql_with(&["--log-bin", "--sync-binlog=1"]).expect("it is installed");
     let althing = connect(&server.url()).await;
     let wait = "SET GLOBAL rpl_semi_sync_master_timeout = 600000, rpl_semi_sync_master_enabled = 1";
     administer(&server, wait).await;
@@ -88,8 +91,9 @@ async fn a_missing_semi_synchronous_replica_takes_few_sessions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn no_client_waits_behind_a_hung_migration() {
-    let Some(server) = servers::mysql_with(&["--log-bin", "--sync-binlog=1"]) else { return };
+    let server = servers::mysql_with(&["--log-bin", "--sync-binlog=1"]).expect("it is installed");
     let first = connect(&server.url()).await;
     let wait = "SET GLOBAL rpl_semi_sync_master_timeout = 600000, rpl_semi_sync_master_enabled = 1";
     administer(&server, wait).await;
@@ -102,8 +106,9 @@ async fn no_client_waits_behind_a_hung_migration() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_missing_synchronous_standby_takes_few_sessions() {
-    let Some(server) = servers::postgres() else { return };
+    let server = servers::postgres().expect("it is installed");
     let althing = connect(&server.url()).await;
     require_standby(&server, "away").await;
     let waiting = format!("SELECT pid {AWAITING_STANDBY}");
@@ -128,6 +133,7 @@ async fn takes_few_sessions(server: &Deployment, first: Althing, waiting: &str, 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb, postgres"]
 async fn requests_that_the_network_has_swallowed_free_their_slots() {
     let swallow = async |server: Deployment| {
         let proxy = Proxy::open(&server.addresses()[0]).await;
@@ -137,12 +143,14 @@ async fn requests_that_the_network_has_swallowed_free_their_slots() {
         join_all((0..4 * SLOTS).map(|_| kv.get("key"))).await;
         retry(async || kv.get("key").await).await;
     };
-    join_all([servers::postgres(), servers::mysql()].into_iter().flatten().map(swallow)).await;
+    let servers = [servers::postgres(), servers::mysql()];
+    join_all(servers.map(|server| swallow(server.expect("it is installed")))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_cancelled_wait_for_the_standby_is_no_success() {
-    let Some(server) = servers::postgres() else { return };
+    let server = servers::postgres().expect("it is installed");
     let althing = connect(&server.url()).await;
     let acquire = |name| althing.lock(name).acquire().lease(10 * TEST_TIMEOUT);
     let _lease = acquire("lease").await.expect("the lock is free");
@@ -162,8 +170,9 @@ async fn a_cancelled_wait_for_the_standby_is_no_success() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn no_transaction_begins_behind_overdue_commits() {
-    let Some(server) = servers::postgres_with(&["max_prepared_transactions=9"]) else { return };
+    let server = servers::postgres_with(&["max_prepared_transactions=9"]).expect("it is installed");
     let database = retry(async || Postgres::connect("bank", &server.url()).await).await;
     let folder = tempfile::tempdir().expect("a temporary folder");
     let log = format!("file:{}/log", folder.path().display());

@@ -20,15 +20,17 @@ const MYSQL: &str = "
     CALL {prefix}_queue_schema_2() $$";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_migration_runs_once_on_postgres() {
-    let Some(deployment) = servers::postgres() else { return };
+    let deployment = servers::postgres().expect("it is installed");
     let user = "CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA public TO app";
     runs_once(&deployment, Dialect::Postgres, POSTGRES, user).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn a_migration_runs_once_on_mariadb() {
-    let Some(deployment) = servers::mysql() else { return };
+    let deployment = servers::mysql().expect("it is installed");
     let user = "CREATE USER app; GRANT SELECT, EXECUTE ON app.* TO app";
     runs_once(&deployment, Dialect::MySql, MYSQL, user).await;
 }
@@ -78,8 +80,9 @@ const OLD_ROWS: &str = "
          (1, 2, 'waiting', '2026-01-01', '2026-01-01', 0, '', 'ready', NULL{four});";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn version_1_keeps_its_messages_and_its_clients_on_postgres() {
-    let Some(deployment) = servers::postgres() else { return };
+    let deployment = servers::postgres().expect("it is installed");
     let rows = OLD_ROWS.replace("{size}", "").replace("{four}", "");
     let claim = "SELECT * FROM althing_queue_claim('mail', 'default', 9, 60000000, 5)";
     let tables = include_str!("../../../../engines/src/postgres/messages.sql");
@@ -87,8 +90,9 @@ async fn version_1_keeps_its_messages_and_its_clients_on_postgres() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn version_1_keeps_its_messages_and_its_clients_on_mariadb() {
-    let Some(deployment) = servers::mysql() else { return };
+    let deployment = servers::mysql().expect("it is installed");
     let rows = OLD_ROWS.replace("{size}", ", size").replace("{four}", ", 4")
         + "INSERT INTO althing_queue_results VALUES (1, 1, 1, TRUE)";
     let claim = "CALL althing_queue_claim('mail', 'default', 9, 60000000, 5)";

@@ -6,6 +6,7 @@ use althing_conformance::bank::retry;
 use althing_conformance::{Deployment, Proxy, connect, servers};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd, mariadb, postgres, redis, zookeeper"]
 async fn a_replaced_server_ends_the_lease() {
     let engines: [fn() -> Option<Deployment>; 6] = [
         servers::redis,
@@ -16,7 +17,8 @@ async fn a_replaced_server_ends_the_lease() {
         || Some(servers::althing("raft")),
     ];
     for start in engines {
-        let (Some(old), Some(new)) = (start(), start()) else { continue };
+        let old = start().expect("it is installed");
+        let new = start().expect("it is installed");
         let proxy = Proxy::open(&old.addresses()[0]).await;
         // Both stores have the same history, so a lease ID from a counter would exist in both.
         let rival =

@@ -2,13 +2,13 @@
 
 use std::future::IntoFuture as _;
 use std::num::NonZeroU32;
-use std::process::Command;
 use std::time::Duration;
 
 use althing::engine::Kind;
 use althing::{Althing, Write};
 use althing_conformance::bank::retry;
 use althing_conformance::{Deployment, Proxy, TEST_TIMEOUT, connect, servers};
+use althing_testbed::{clean_command, program};
 use tokio::time::{sleep, timeout};
 use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Permission};
 
@@ -84,8 +84,9 @@ async fn use_other_primitives(althing: &Althing) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd, etcdctl"]
 async fn etcd_and_althing_need_readwrite_on_the_prefix() {
-    let Some(etcdctl) = servers::tool("etcdctl", "etcd-client") else { return };
+    let etcdctl = program("etcdctl");
     let ours = ["raft", "paxos"].into_iter().map(servers::althing);
     for server in servers::etcd().into_iter().chain(servers::etcd_3_7()).chain(ours) {
         // The user may not inspect this lease.
@@ -93,7 +94,7 @@ async fn etcd_and_althing_need_readwrite_on_the_prefix() {
         let _held = other.acquire().lease(10 * TEST_TIMEOUT).await.expect("the lock is free");
         let users = ["user add root:pw", "user grant-role root root", "user add app:pw"];
         for line in users.into_iter().chain(documented("etcdctl").lines()).chain(["auth enable"]) {
-            let mut command = Command::new(&etcdctl);
+            let mut command = clean_command(&etcdctl);
             command.args(["--endpoints", &server.addresses()[0], "--command-timeout=60s"]);
             let done = command.args(line.trim_start_matches("etcdctl ").split(' ')).output();
             assert!(done.as_ref().is_ok_and(|done| done.status.success()), "{line}: {done:?}");
@@ -103,16 +104,18 @@ async fn etcd_and_althing_need_readwrite_on_the_prefix() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs redis"]
 async fn redis_needs_the_documented_acl() {
     let rules = documented("ACL SETUSER").split_whitespace().skip(2);
     let settings: Vec<&str> = ["--user"].into_iter().chain(rules).collect();
-    let Some(server) = servers::redis_with(&settings) else { return };
+    let server = servers::redis_with(&settings).expect("it is installed");
     use_everything(&server, "redis://app:PASSWORD@HOST/1").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn postgres_needs_the_documented_grants() {
-    let Some(server) = servers::postgres() else { return };
+    let server = servers::postgres().expect("it is installed");
     connect(&server.url()).await;
     administer(&server, "CREATE ROLE app LOGIN; REVOKE ALL ON SCHEMA public FROM PUBLIC").await;
     administer(&server, documented("GRANT USAGE")).await;
@@ -121,16 +124,18 @@ async fn postgres_needs_the_documented_grants() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn mysql_needs_the_documented_grants() {
-    let Some(server) = servers::mysql() else { return };
+    let server = servers::mysql().expect("it is installed");
     connect(&server.url()).await;
     administer(&server, &format!("CREATE USER app; {}", documented("GRANT SELECT").trim())).await;
     use_everything(&server, "mysql://app@HOST/app").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs zookeeper"]
 async fn zookeeper_needs_rights_on_its_root_node_only() {
-    let Some(server) = servers::zookeeper_with(1, "") else { return };
+    let server = servers::zookeeper_with(1, "").expect("it is installed");
     let address = &server.addresses()[0];
     let open = async || Client::connector().with_auth("digest", b"app:pw").connect(address).await;
     let client = retry(open).await;

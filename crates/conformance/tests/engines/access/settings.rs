@@ -1,9 +1,8 @@
 //! Server settings that are checked when an engine is opened.
 
-use std::process::Command;
-
 use althing::{Althing, ErrorKind};
 use althing_conformance::{Node, TEST_TIMEOUT, connect, servers};
+use althing_testbed::clean_command;
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -15,11 +14,12 @@ async fn weaknesses(url: &str) -> Vec<&'static str> {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn postgres_on_zfs_with_a_wal_archiver_has_one_weakness() {
-    let Some(server) = servers::postgres_with(&["full_page_writes=off"]) else { return };
+    let server = servers::postgres_with(&["full_page_writes=off"]).expect("it is installed");
     wait_for(&server, "SELECT 1").await;
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let mut command = Command::new("pg_receivewal");
+    let mut command = clean_command("pg_receivewal");
     command.args(["--dbname", &server.url(), "--directory"]).arg(folder.path());
     let mut archiver = Node::new(folder.path(), "archiver", String::new(), command);
     archiver.start();
@@ -32,8 +32,9 @@ async fn postgres_on_zfs_with_a_wal_archiver_has_one_weakness() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn advisory_locks_are_refused_for_a_role_with_one_connection() {
-    let Some(server) = servers::postgres() else { return };
+    let server = servers::postgres().expect("it is installed");
     let role = "CREATE ROLE app LOGIN CONNECTION LIMIT 1; GRANT ALL ON SCHEMA public TO app";
     administer(&server, role).await;
     let url = format!("{}?mode=advisory", server.url().replace("postgres@", "app@"));
@@ -42,6 +43,7 @@ async fn advisory_locks_are_refused_for_a_role_with_one_connection() {
 }
 
 #[tokio::test]
+#[ignore = "needs mariadb"]
 async fn semi_sync_that_fell_back_counts_as_asynchronous() {
     let options = [
         "--log-bin",
@@ -50,7 +52,7 @@ async fn semi_sync_that_fell_back_counts_as_asynchronous() {
         "--rpl-semi-sync-master-enabled",
         "--rpl-semi-sync-master-timeout=1",
     ];
-    let Some(primary) = servers::mysql_with(&options) else { return };
+    let primary = servers::mysql_with(&options).expect("it is installed");
     let replica = servers::mysql().expect("it is installed");
     wait_for(&primary, "SELECT 1").await;
     let port = primary.addresses()[0].replace("127.0.0.1:", "");
@@ -64,8 +66,9 @@ async fn semi_sync_that_fell_back_counts_as_asynchronous() {
 }
 
 #[tokio::test]
+#[ignore = "needs mariadb"]
 async fn read_only_can_be_a_word_as_in_mariadb_12() {
-    let Some(server) = servers::mysql() else { return };
+    let server = servers::mysql().expect("it is installed");
     connect(&server.url()).await;
     for (word, expected) in [("OFF", Ok(())), ("NO_LOCK", Err(ErrorKind::Unreachable))] {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -101,8 +104,9 @@ async fn rewrite_read_only(listener: TcpListener, server: String, word: &'static
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs zookeeper"]
 async fn zookeeper_clients_need_one_connection_each() {
-    let Some(server) = servers::zookeeper_with(1, "maxClientCnxns=2") else { return };
+    let server = servers::zookeeper_with(1, "maxClientCnxns=2").expect("it is installed");
     let clients = [connect(&server.url()).await, connect(&server.url()).await];
     let take_turns = async |client: &Althing| {
         for _ in 0..3 {
@@ -115,8 +119,9 @@ async fn zookeeper_clients_need_one_connection_each() {
 }
 
 #[tokio::test]
+#[ignore = "needs zookeeper"]
 async fn zookeeper_with_only_local_sessions_is_reported() {
-    let Some(server) = servers::zookeeper_with(1, "localSessionsEnabled=true") else { return };
+    let server = servers::zookeeper_with(1, "localSessionsEnabled=true").expect("it is installed");
     let lock = connect(&server.url()).await.lock("lock");
     let refused = lock.acquire().wait(TEST_TIMEOUT).await.expect_err("no ephemeral nodes");
     assert!(refused.to_string().contains("localSessionsUpgradingEnabled"), "{refused:?}");

@@ -1,18 +1,19 @@
 //! TLS options mean what they mean to the database's own client.
 
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
-use std::process::Command;
 
 use althing::ErrorKind::{Denied, Input};
 use althing_conformance::bank::retry;
 use althing_conformance::servers;
+use althing_testbed::{clean_command, program};
 use tempfile::TempDir;
 
 use super::{administer, lock_once, shared_folder};
 
 /// Creates the authorities `ca` and `other`, and `server`, which `ca` signs for 127.0.0.1 only.
-fn certificates() -> Option<TempDir> {
-    let (openssl, folder) = (servers::tool("openssl", "openssl")?, shared_folder());
+fn certificates() -> TempDir {
+    let openssl = program("openssl");
+    let folder = shared_folder();
     let signed = "-CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 \
                   -addext basicConstraints=CA:FALSE";
     for (name, more) in [("ca", ""), ("other", ""), ("server", signed)] {
@@ -20,16 +21,18 @@ fn certificates() -> Option<TempDir> {
             "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 \
              -subj /CN={name} -keyout {name}.key -out {name}.pem {more}"
         );
-        let mut command = Command::new(&openssl);
+        let mut command = clean_command(&openssl);
         let made = command.current_dir(&folder).args(arguments.split_whitespace()).output();
         assert!(made.as_ref().is_ok_and(|made| made.status.success()), "{made:?}");
     }
-    Some(folder)
+    folder
 }
 
 #[tokio::test]
+#[ignore = "needs openssl, postgres"]
 async fn postgres_modes_verify_as_libpq_does() {
-    let (Some(folder), Some(server)) = (certificates(), servers::postgres()) else { return };
+    let folder = certificates();
+    let server = servers::postgres().expect("it is installed");
     let (path, address) = (folder.path().display(), &server.addresses()[0]);
     let rules = administer(&server, "CREATE ROLE tls LOGIN SUPERUSER; SHOW hba_file").await;
     let rules = &rules[0][0];
@@ -72,7 +75,7 @@ async fn postgres_modes_verify_as_libpq_does() {
         assert_eq!(lock_once(&url).await, expected, "{url}");
         // libpq knows `system` from version 16 on.
         if root != "system" {
-            let psql = Command::new("psql").args([&url, "-Xwc", "SELECT"]).output().expect("psql");
+            let psql = clean_command("psql").args([&url, "-Xwc", "SELECT"]).output().expect("psql");
             assert_eq!(psql.status.success(), expected.is_ok(), "{url}: {psql:?}");
         }
     }
@@ -85,8 +88,9 @@ async fn postgres_modes_verify_as_libpq_does() {
 }
 
 #[tokio::test]
+#[ignore = "needs mariadb, openssl"]
 async fn mysql_verifies_against_ssl_ca() {
-    let Some(folder) = certificates() else { return };
+    let folder = certificates();
     let path = folder.path().display();
     let readable = std::fs::Permissions::from_mode(0o644);
     std::fs::set_permissions(format!("{path}/server.key"), readable).expect("the test owns it");
@@ -94,7 +98,7 @@ async fn mysql_verifies_against_ssl_ca() {
     let saved_on_windows = format!("\u{feff}{}", authority.replace('\n', "\r\n"));
     std::fs::write(format!("{path}/windows.pem"), saved_on_windows).expect("a write");
     let files = [format!("--ssl-cert={path}/server.pem"), format!("--ssl-key={path}/server.key")];
-    let Some(server) = servers::mysql_with(&[&files[0], &files[1]]) else { return };
+    let server = servers::mysql_with(&[&files[0], &files[1]]).expect("it is installed");
     administer(&server, "DO 1").await;
     for (host, options, expected) in [
         ("127.0.0.1", "other.pem", Err(Denied)),

@@ -11,8 +11,9 @@ async fn draw(althing: &Althing) -> Token {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn tokens_grow_after_a_logical_upgrade_of_postgres() {
-    let Some(server) = servers::postgres() else { return };
+    let server = servers::postgres().expect("it is installed");
     let released = include_str!("../../../../engines/src/postgres/schema.sql");
     let user = "CREATE ROLE app LOGIN; GRANT USAGE ON althing_numbers TO app;
         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO app;
@@ -30,8 +31,9 @@ async fn tokens_grow_after_a_logical_upgrade_of_postgres() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn tokens_grow_after_a_dump_of_only_the_schema_of_mariadb() {
-    let Some(server) = servers::mysql() else { return };
+    let server = servers::mysql().expect("it is installed");
     let user = "CREATE USER app; GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON app.* TO app";
     administer(&server, user).await;
     let statements = include_str!("../../../../engines/src/mysql/schema.sql");

@@ -8,18 +8,20 @@ use rustix::process::Signal;
 use super::{administer, lock_once, wait_for};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
 async fn a_writable_replica_of_mariadb_is_refused() {
     let start = || servers::mysql_with(&["--log-bin", "--sync-binlog=1"]);
     refuses_the_replica(start, "CHANGE MASTER TO", "MASTER").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mysql"]
 async fn a_writable_replica_of_mysql_is_refused() {
     refuses_the_replica(servers::oracle_mysql, "CHANGE REPLICATION SOURCE TO", "SOURCE").await;
 }
 
 async fn refuses_the_replica(start: fn() -> Option<Deployment>, change: &str, source: &str) {
-    let Some(mut primary) = start() else { return };
+    let mut primary = start().expect("it is installed");
     let replica = start().expect("it is installed");
     administer(&primary, "CREATE USER app; GRANT ALL ON app.* TO app; CREATE TABLE last (n int)")
         .await;
@@ -46,8 +48,9 @@ async fn refuses_the_replica(start: fn() -> Option<Deployment>, change: &str, so
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_subscriber_is_refused_for_the_tables_that_it_copies() {
-    let Some(old) = servers::postgres_with(&["wal_level=logical"]) else { return };
+    let old = servers::postgres_with(&["wal_level=logical"]).expect("it is installed");
     let new = servers::postgres().expect("it is installed");
     administer(&new, "CREATE ROLE app LOGIN; GRANT ALL ON SCHEMA public TO app").await;
     let url = new.url().replace("postgres@", "app@");
@@ -64,6 +67,7 @@ async fn a_subscriber_is_refused_for_the_tables_that_it_copies() {
 
 /// A former primary returns after a failover, and is the first host of the URL.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb, postgres"]
 async fn a_client_stays_with_one_of_two_primaries() {
     for start in [servers::postgres, servers::mysql] {
         let Some(former) = start() else { continue };
@@ -82,8 +86,9 @@ async fn a_client_stays_with_one_of_two_primaries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs galera"]
 async fn the_queues_of_a_galera_cluster_have_one_writer() {
-    let Some([mut first, second]) = servers::galera().await else { return };
+    let [mut first, second] = servers::galera().await.expect("it is installed");
     let send = async |client: &Althing| client.queue("mail").send("").await;
     let on_first = connect(&first.url()).await;
     let on_second = connect(&second.url()).await;

@@ -6,11 +6,12 @@ use althing_conformance::{connect, servers};
 use super::{administer, lock_once, shared_folder};
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn postgres_takes_the_urls_of_libpq() {
     let folder = shared_folder();
     let path = folder.path().display().to_string();
     let setting = format!("unix_socket_directories={path}");
-    let Some(server) = servers::postgres_with(&[&setting]) else { return };
+    let server = servers::postgres_with(&[&setting]).expect("it is installed");
     administer(&server, "CREATE SCHEMA chosen").await;
     let options = "options=-c%20search_path%3Dchosen&application_name=it's&connect_timeout=9\
                    &channel_binding=prefer&target_session_attrs=read-write&keepalives_count=2";
@@ -42,17 +43,19 @@ async fn a_refused_connection_has_one_cause_and_a_next_step() {
 }
 
 #[tokio::test]
+#[ignore = "needs mariadb"]
 async fn mysql_is_reached_through_its_socket() {
-    let Some(server) = servers::mysql() else { return };
+    let server = servers::mysql().expect("it is installed");
     let socket = &administer(&server, "SELECT @@socket").await[0][0];
     assert_eq!(lock_once(&format!("mysql://root@/app?socket={socket}")).await, Ok(()));
 }
 
 #[tokio::test]
+#[ignore = "needs redis"]
 async fn redis_is_reached_through_its_socket() {
     let folder = shared_folder();
     let socket = folder.path().join("socket").display().to_string();
-    let Some(server) = servers::redis_with(&["--unixsocket", &socket]) else { return };
+    let server = servers::redis_with(&["--unixsocket", &socket]).expect("it is installed");
     connect(&format!("{}/2", server.url())).await.kv().put("key", "").await.expect("a write");
     let local = connect(&format!("redis:///2?socket={socket}")).await;
     assert!(local.kv().get("key").await.expect("a response").is_some());

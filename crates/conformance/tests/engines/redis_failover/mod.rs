@@ -1,6 +1,4 @@
 //! Failovers of Redis Sentinel and Redis Cluster, and resharding.
-//!
-//! Without `ALTHING_SOAK`, only one failover of Sentinel and one resharding run.
 
 mod load;
 
@@ -14,25 +12,13 @@ use tokio::time::{sleep, timeout};
 
 use load::{Load, QUEUES};
 
-fn is_soak() -> bool {
-    std::env::var_os("ALTHING_SOAK").is_some()
+pub(crate) fn redis() -> RedisSetup {
+    RedisSetup::redis().expect("it is installed")
 }
 
-/// Returns Redis, and in a soak also Valkey.
-pub(crate) fn products() -> impl Iterator<Item = RedisSetup> {
-    RedisSetup::redis().into_iter().chain(is_soak().then(RedisSetup::valkey).flatten())
-}
-
-fn setups() -> impl Iterator<Item = RedisSetup> {
-    products().map(RedisSetup::with_quick_failover)
-}
-
-fn setups_in_soak() -> impl Iterator<Item = RedisSetup> {
-    is_soak().then(setups).into_iter().flatten()
-}
-
-pub(crate) fn redis_in_soak() -> Option<RedisSetup> {
-    is_soak().then(RedisSetup::redis).flatten()
+/// Returns Redis and Valkey.
+fn setups() -> [RedisSetup; 2] {
+    [redis(), RedisSetup::valkey().expect("it is installed")].map(RedisSetup::with_quick_failover)
 }
 
 /// Runs a command that must succeed.
@@ -93,17 +79,28 @@ fn sentinel_with_user(setup: RedisSetup) -> (RedisSetup, Deployment, String) {
     (setup, deployment, url)
 }
 
+/// Kills the primary under load. The result ends with its address.
+async fn kill_primary(setup: &RedisSetup) -> (Deployment, Load, String) {
+    let mut deployment = setup.sentinel();
+    let mut load = Load::start(&deployment.url()).await;
+    let first = primary(setup, &deployment);
+    node_at(&mut deployment, &first).kill();
+    load.expect_progress().await;
+    (deployment, load, first)
+}
+
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs redis"]
+async fn work_goes_on_when_the_primary_is_killed() {
+    let (_servers, load, _) = kill_primary(&redis().with_quick_failover()).await;
+    load.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs redis, valkey, soak"]
 async fn work_goes_on_through_sentinel_failovers() {
     for setup in setups() {
-        let mut deployment = setup.sentinel();
-        let mut load = Load::start(&deployment.url()).await;
-        let first = primary(&setup, &deployment);
-        node_at(&mut deployment, &first).kill();
-        load.expect_progress().await;
-        if !is_soak() {
-            return load.finish().await;
-        }
+        let (mut deployment, mut load, first) = kill_primary(&setup).await;
         node_at(&mut deployment, &first).start();
         eventually("the old primary does not become a replica", async || {
             setup.command(&first, &["INFO", "replication"]).contains("master_link_status:up")
@@ -118,23 +115,35 @@ async fn work_goes_on_through_sentinel_failovers() {
     }
 }
 
+/// Moves the slots of the locks and of each queue under load.
+async fn reshard(setup: &RedisSetup) -> (Deployment, Load) {
+    let deployment = setup.cluster();
+    let addresses = deployment.addresses();
+    connect(&deployment.url()).await.kv().put("key", "").await.expect("a write");
+    // The clients know only one node, and that loses the slot of the locks.
+    let (_, seed) = place_of(setup, &addresses, "{althing}");
+    let mut load = Load::start(&deployment.url_through(std::slice::from_ref(&seed))).await;
+    let queues = QUEUES.iter().chain(&["idle"]).map(|name| format!("{{althing/{name}}}"));
+    for key in queues.chain(["{althing}".to_owned()]) {
+        move_slot(setup, &addresses, &key).await;
+        load.expect_progress().await;
+    }
+    (deployment, load)
+}
+
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs redis"]
+async fn work_goes_on_through_resharding() {
+    let (_servers, load) = reshard(&redis().with_quick_failover()).await;
+    load.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs redis, valkey, soak"]
 async fn work_goes_on_through_resharding_and_a_cluster_failover() {
     for setup in setups() {
-        let mut deployment = setup.cluster();
+        let (mut deployment, mut load) = reshard(&setup).await;
         let addresses = deployment.addresses();
-        connect(&deployment.url()).await.kv().put("key", "").await.expect("a write");
-        // The clients know only one node, and that loses the slot of the locks.
-        let (_, seed) = place_of(&setup, &addresses, "{althing}");
-        let mut load = Load::start(&deployment.url_through(std::slice::from_ref(&seed))).await;
-        let queues = QUEUES.iter().chain(&["idle"]).map(|name| format!("{{althing/{name}}}"));
-        for key in queues.chain(["{althing}".to_owned()]) {
-            move_slot(&setup, &addresses, &key).await;
-            load.expect_progress().await;
-        }
-        if !is_soak() {
-            return load.finish().await;
-        }
         let (_, home) = place_of(&setup, &addresses, "{althing}");
         node_at(&mut deployment, &home).pause();
         // The replica that takes over needs a replica itself.
@@ -150,8 +159,9 @@ async fn work_goes_on_through_resharding_and_a_cluster_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs redis, soak"]
 async fn queues_spread_over_the_shards_and_are_listed() {
-    let Some(setup) = redis_in_soak() else { return };
+    let setup = redis();
     let deployment = setup.cluster();
     let (addresses, althing) = (deployment.addresses(), connect(&deployment.url()).await);
     let names: Vec<_> = ('a'..='l').map(String::from).collect();
@@ -178,8 +188,9 @@ async fn queues_spread_over_the_shards_and_are_listed() {
 
 /// Without `replicas`, the old primary grants a lock that the new one does not have.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs redis, valkey, soak"]
 async fn a_primary_that_is_cut_off_is_left_and_its_holder_is_told() {
-    for setup in setups_in_soak() {
+    for setup in setups() {
         let (setup, mut deployment, url) = sentinel_with_user(setup);
         let althing = connect(&url.replace("replicas=1", "")).await;
         // The lease reaches the replicas, so only the lock itself is lost.
@@ -206,8 +217,9 @@ async fn a_primary_that_is_cut_off_is_left_and_its_holder_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs redis, soak"]
 async fn nothing_is_served_without_the_replicas_or_a_majority_of_sentinels() {
-    let Some(setup) = redis_in_soak() else { return };
+    let setup = redis();
     let mut deployment = setup.with_quick_failover().sentinel();
     let althing = connect(&deployment.url()).await;
     let kv = althing.kv();
@@ -234,8 +246,9 @@ async fn nothing_is_served_without_the_replicas_or_a_majority_of_sentinels() {
 
 /// The URL has no `replicas`, so a shard works on without its replica.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs redis, valkey, soak"]
 async fn a_cluster_client_leaves_its_only_seed_when_that_hangs() {
-    for setup in setups_in_soak() {
+    for setup in setups() {
         let mut deployment = setup.cluster();
         connect(&deployment.url()).await;
         let (_, seed) = place_of(&setup, &deployment.addresses(), "{althing}");

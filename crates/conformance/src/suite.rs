@@ -1,0 +1,149 @@
+//! The harness of cases that share servers. A case that does not run is ignored, and never passes.
+
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::process::ExitCode;
+use std::sync::{Arc, LazyLock};
+
+use libtest_mimic::{Arguments, Completion, Trial};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+
+use crate::Deployment;
+use crate::queue::Engine;
+
+/// Names a server that the contributor has started.
+const URL_VARIABLE: &str = "ALTHING_TEST_URL";
+
+static ARGUMENTS: LazyLock<Arguments> = LazyLock::new(Arguments::from_args);
+
+/// An engine with its servers, on which a suite runs.
+#[derive(Clone)]
+pub struct Setup {
+    pub(crate) name: String,
+    /// Starts the name of each test.
+    pub(crate) prefix: String,
+    pub(crate) needs: &'static str,
+    /// What the cases need in addition that block, demote or restore its servers.
+    pub(crate) incident_needs: &'static str,
+    /// Whether the tables of the manual must have a row with its name.
+    pub(crate) is_documented: bool,
+    /// Follows the names that the cases store, on a server that outlives the run.
+    suffix: String,
+    start: Arc<dyn Fn() -> Option<Deployment> + Send + Sync>,
+}
+
+impl Setup {
+    /// Describes an engine. `needs` lists names of [`althing_testbed::needs`], with commas.
+    pub fn new(
+        name: &str,
+        needs: &'static str,
+        start: impl Fn() -> Option<Deployment> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            name: name.to_owned(),
+            prefix: format!("{name}::"),
+            needs,
+            incident_needs: "",
+            is_documented: false,
+            suffix: String::new(),
+            start: Arc::new(start),
+        }
+    }
+
+    /// Returns the engine `given`, if `ALTHING_TEST_URL` is set. No case stops its servers.
+    pub fn given() -> Option<Self> {
+        let url = std::env::var(URL_VARIABLE).ok()?;
+        let setup = Self::new("given", "", move || Some(Deployment::local(&url)));
+        Some(Self { suffix: format!("_{:06x}", rand::random::<u32>() >> 8), ..setup })
+    }
+
+    /// Adds the test that compares its guarantees with its row in the manual.
+    #[must_use]
+    pub fn documented(self) -> Self {
+        Self { is_documented: true, ..self }
+    }
+
+    /// Leaves the incidents to a soak. On a cluster, they start nine more servers.
+    #[must_use]
+    pub fn with_incidents_in_soak(self) -> Self {
+        Self { incident_needs: "soak", ..self }
+    }
+
+    pub(crate) fn of_engine(&(name, start): &Engine) -> Self {
+        Self::new(name, "", start)
+    }
+
+    pub(crate) fn start(&self) -> Deployment {
+        (self.start)().unwrap_or_else(|| {
+            assert!(self.needs.is_empty(), "the test needs {}", self.needs);
+            resume_unwind(Box::new(Ignored("the engine is not installed".to_owned())))
+        })
+    }
+
+    /// Returns the name under which a case stores its locks or its queue.
+    pub(crate) fn stored_name(&self, case: &str) -> &'static str {
+        format!("{case}{}", self.suffix).leak()
+    }
+}
+
+impl std::fmt::Debug for Setup {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
+/// Returns a test. With any `needs`, it behaves like one with `#[ignore = "needs ..."]`.
+pub fn trial(name: String, needs: &[&str], case: impl FnOnce() + Send + 'static) -> Trial {
+    let needs = Vec::from_iter(needs.iter().copied().filter(|need| !need.is_empty())).join(", ");
+    // The harness prints no reason for a test with the flag, so the flag serves only to select.
+    let has_flag = ARGUMENTS.ignored && !needs.is_empty();
+    let trial = Trial::ignorable_test(name, move || {
+        if !(needs.is_empty() || ARGUMENTS.ignored || ARGUMENTS.include_ignored) {
+            return Ok(Completion::ignored_with(format!("needs {needs}")));
+        }
+        match catch_unwind(AssertUnwindSafe(case)).map_err(|panic| panic.downcast::<Ignored>()) {
+            Ok(()) => Ok(Completion::Completed),
+            Err(Ok(ignored)) => Ok(Completion::ignored_with(ignored.0)),
+            Err(Err(panic)) => resume_unwind(panic),
+        }
+    });
+    trial.with_ignored_flag(has_flag)
+}
+
+/// Runs the selected tests, at most `threads` at a time. Returns whether none fails.
+pub fn run(threads: usize, mut trials: Vec<Trial>) -> bool {
+    trials.retain(|trial| !ARGUMENTS.is_filtered_out(trial));
+    let threads = ARGUMENTS.test_threads.map_or(threads, |wanted| wanted.min(threads));
+    let arguments = Arguments { test_threads: Some(threads), ..ARGUMENTS.clone() };
+    trials.is_empty() || !libtest_mimic::run(&arguments, trials).has_failed()
+}
+
+/// Takes all results, also after a failure. Returns the exit code of the test program.
+pub fn exit_code(results: impl IntoIterator<Item = bool>) -> ExitCode {
+    let failures = results.into_iter().filter(|has_passed| !has_passed).count();
+    if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Ends a case as ignored, because the engine lacks what the case is about.
+pub(crate) fn does_not_apply(reason: &str) -> ! {
+    resume_unwind(Box::new(Ignored(format!("does not apply: {reason}"))))
+}
+
+/// Unwinds from a case to its harness, with the reason.
+struct Ignored(String);
+
+/// Servers that start with the first case that asks for them, and stop after the last case.
+pub(crate) struct SharedServers {
+    pub(crate) setup: Setup,
+    deployment: Mutex<Option<Deployment>>,
+}
+
+impl SharedServers {
+    pub(crate) fn new(setup: &Setup) -> Arc<Self> {
+        Arc::new(Self { setup: setup.clone(), deployment: Mutex::default() })
+    }
+
+    pub(crate) fn lock(&self) -> MappedMutexGuard<'_, Deployment> {
+        let deployment = self.deployment.lock();
+        MutexGuard::map(deployment, |started| started.get_or_insert_with(|| self.setup.start()))
+    }
+}

@@ -1,0 +1,32 @@
+//! Keeps the variables of the caller away from the programs that a test starts.
+
+use std::ffi::OsStr;
+use std::process::Command;
+
+/// Returns a command for `program` without the caller's settings for Althing and etcd, which can
+/// name a real store. `ALTHING_TEST_CONSENSUS` selects the protocol for a whole test run.
+pub fn clean_command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if ["ALTHING_", "ETCD_", "ETCDCTL_"].iter().any(|prefix| text.starts_with(prefix)) {
+            command.env_remove(name);
+        }
+    }
+    if let Some(protocol) = std::env::var_os("ALTHING_TEST_CONSENSUS") {
+        command.env("ALTHING_CONSENSUS", protocol);
+    }
+    command
+}
+
+/// Removes the variables that cargo sets for this program. Some build scripts track them, so
+/// passing them on would cause needless rebuilds.
+pub fn without_package_variables(mut command: Command) -> Command {
+    for (name, _) in std::env::vars_os() {
+        let name = name.to_string_lossy();
+        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&*name);
+        }
+    }
+    command
+}

@@ -1,0 +1,128 @@
+//! Everything that a test can need, with its version and its source.
+
+use std::net::{Ipv6Addr, TcpListener};
+use std::process::Command;
+
+use super::Source::{
+    Conda, DebianPool, Go, Lab, Machine, Maven, Npm, PlantedCommand, PyPi, Release, Run, System,
+};
+use super::{Need, Source};
+
+/// What the tests of an ordinary run need.
+pub const EVERYDAY: &[Need] = &[
+    new("acl", "setfacl", System(&["acl"])),
+    new("bindfs", "bindfs", System(&["bindfs"])),
+    new("chromium", "chromium", System(&["chromium"])),
+    new("curl", "curl", System(&["curl"])),
+    new("etcd", "etcd", System(&["etcd-server"])),
+    new("etcdctl", "etcdctl", System(&["etcd-client"])),
+    new("galera", "libgalera_smm.so", System(&["galera-4"])).on(&["mariadb"]),
+    // Debian's Go is too old for etcd's modules.
+    new("go", "go", System(&[])),
+    new("ip", "ip", System(&["iproute2"])),
+    new("java", "javac", System(&["default-jdk-headless"])),
+    new("mariadb", "mariadbd", System(&["mariadb-server"])),
+    new("memcached", "memcached", System(&["memcached"])),
+    new("mvn", "mvn", System(&["maven"])),
+    new("nginx", "nginx", System(&["nginx-light"])),
+    new("nodejs", "npm", System(&["npm"])),
+    new("openssl", "openssl", System(&["openssl"])),
+    // Kafka's client library is compiled against them.
+    new("openssl-headers", "openssl/ssl.h", System(&["libssl-dev", "pkg-config", "g++", "make"])),
+    new("parallel", "parallel", System(&["parallel"])),
+    new("patroni", "patroni", System(&["patroni"])).on(&["postgres"]),
+    new("pgbouncer", "pgbouncer", System(&["pgbouncer"])).on(&["postgres"]),
+    new("postgres", "postgres", System(&["postgresql"])),
+    new("redis", "redis-server", System(&["redis-server"])),
+    new("systemd", "systemd-analyze", System(&["systemd"])),
+    new("valgrind", "valgrind", System(&["valgrind"])),
+    new("zookeeper", "zookeeper.jar", System(&["zookeeper"])).on(&["java"]),
+    new("etcd-3.5", "etcd", DebianPool(&ETCD_PACKAGES)),
+    new("nats", "nats-server", DebianPool(&NATS_PACKAGES)),
+    new("jetcd", "jetcd-core.jar", Maven(&["io.etcd:jetcd-core:0.8.7"])).on(&["java"]),
+    new("kafka", "kafka_2.13.jar", Maven(&KAFKA_ARTIFACTS)).on(&["java", "openssl-headers"]),
+    new("kubernetes", "kube-apiserver", Conda(&KUBERNETES_PACKAGES)),
+    new("mysql", "mysqld", Conda(&["mysql-server=9.6"])),
+    new("rabbitmq", "rabbitmq-server", Conda(&["rabbitmq-server=4.2"])),
+    new("node-clients", "node_modules", Npm(&["etcd3@1.1.2"])).on(&["nodejs"]),
+    new("python-clients", "python", PyPi(&PYTHON_CLIENTS)),
+    new("etcd-3.6", "etcd", Go("v3.6.17", &ETCD_MODULES)),
+    new("etcd-3.7", "etcd", Go("v3.7.4", &ETCD_MODULES)),
+    // A current NATS replicates its deliveries, unlike 2.10.
+    new("nats-current", "nats-server", Go("v2.15.1", &NATS_MODULES)),
+    new("lab", "lab.html", Lab).on(&["nodejs"]),
+    new("ipv6", "", Machine(|| TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok())),
+    new("namespaces", "", Machine(|| can_unshare(&["--map-root-user", "--mount", "--net"]))),
+    new("root", "", Machine(|| can_unshare(&["--mount", "--net"]))),
+    new("planted-bugs", "", Run),
+];
+
+/// What only the tests of a soak need.
+pub const IN_A_SOAK: &[Need] = &[
+    new("soak", "", Run),
+    // The last release without large transactions, and the last without cluster identities.
+    new("althing-e89c7d97", "althing", Release("e89c7d97")),
+    new("althing-595b72c4", "althing", Release("595b72c4")),
+    new("althing-planted", "althing", PlantedCommand),
+    new("mysql-8.0", "mysqld", Conda(&["mysql-server=8.0"])),
+    new("postgres-12", "postgres", Conda(&["postgresql=12"])),
+    new("postgres-14", "postgres", Conda(&["postgresql=14"])),
+    new("postgres-18", "postgres", Conda(&["postgresql=18"])),
+    new("rabbitmq-4.1", "rabbitmq-server", Conda(&["rabbitmq-server=4.1"])),
+    new("redis-6.2", "redis-server", Conda(&["redis-server=6.2"])),
+    new("redis-8", "redis-server", Conda(&["redis-server=8.8"])),
+    new("valkey", "valkey-server", Conda(&["valkey-server=9.1"])),
+    new("zookeeper-3.5", "zookeeper.jar", Maven(&["org.apache.zookeeper:zookeeper:3.5.10"])),
+    new("zookeeper-3.9", "zookeeper.jar", Maven(&ZOOKEEPER_3_9_ARTIFACTS)),
+];
+
+const ETCD_PACKAGES: [(&str, &str); 2] = [
+    (
+        "e/etcd/etcd-server_3.5.16-4_amd64.deb",
+        "0875921bb0d023f2af9b8e15cdfbe417a03e65731345fb832c40f9c2dd72967b",
+    ),
+    (
+        "e/etcd/etcd-client_3.5.16-4_amd64.deb",
+        "7eb67e305ba2ce523a5a0b29bf88750ded3f724769c7111a83382b7909f9977b",
+    ),
+];
+const ETCD_MODULES: [(&str, &str); 3] = [
+    ("etcd", "go.etcd.io/etcd/server/v3"),
+    ("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
+    ("etcdutl", "go.etcd.io/etcd/etcdutl/v3"),
+];
+/// The broker, its command-line clients and their logger.
+const KAFKA_ARTIFACTS: [&str; 3] = [
+    "org.apache.kafka:kafka_2.13:4.4.0",
+    "org.apache.kafka:kafka-tools:4.4.0",
+    "org.slf4j:slf4j-simple:1.7.36",
+];
+const KUBERNETES_PACKAGES: [&str; 2] = ["kubernetes-server=1.34", "kubernetes-client=1.34"];
+const NATS_MODULES: [(&str, &str); 1] = [("nats-server", "github.com/nats-io/nats-server/v2")];
+const NATS_PACKAGES: [(&str, &str); 1] = [(
+    "n/nats-server/nats-server_2.10.27-1+b2_amd64.deb",
+    "6d913ac987b78734c08537c2adeb1526cf735f216173a9170d94b185fcfe6f8a",
+)];
+const PYTHON_CLIENTS: [&str; 4] =
+    ["etcd3gw==2.7.0", "aetcd==1.0.0", "nats-py==2.17.0", "pika==1.5.2"];
+/// The server leaves two libraries to its distribution.
+const ZOOKEEPER_3_9_ARTIFACTS: [&str; 3] = [
+    "org.apache.zookeeper:zookeeper:3.9.4",
+    "io.dropwizard.metrics:metrics-core:4.1.12.1",
+    "org.xerial.snappy:snappy-java:1.1.10.5",
+];
+
+const fn new(name: &'static str, file: &'static str, source: Source) -> Need {
+    Need { name, file, source, runs_on: &[] }
+}
+
+impl Need {
+    const fn on(self, runs_on: &'static [&'static str]) -> Self {
+        Self { runs_on, ..self }
+    }
+}
+
+fn can_unshare(options: &[&str]) -> bool {
+    let output = Command::new("unshare").args(options).arg("true").output();
+    output.is_ok_and(|output| output.status.success())
+}

@@ -1,0 +1,60 @@
+//! `cargo xtask test`: builds the tests, installs what the chosen ones need, and runs them.
+//!
+//! [`program`] lists the tests with their needs, [`plan`] makes jobs of them, [`schedule`] runs the
+//! jobs side by side, and [`tally`] reports what ran and what did not.
+
+mod job;
+mod options;
+mod plan;
+mod program;
+mod pytest;
+mod schedule;
+mod tally;
+
+use std::path::Path;
+use std::thread;
+
+use althing_testbed::need;
+use althing_testbed::needs::EVERYDAY;
+use anyhow::{Result, ensure};
+
+pub(crate) use options::Options;
+
+use crate::command::timed;
+use crate::install::Installer;
+use plan::Plan;
+use program::Build;
+use tally::Tally;
+
+/// Runs the tests. Returns `false` if one fails, or is skipped under `--no-skip`.
+pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
+    let mut installer = Installer::new(root);
+    let has_kafka = options.is_whole() && installer.provide(need("openssl-headers")).is_ok();
+    let mut build = Build { root, arguments: &options.cargo_arguments, has_kafka };
+    let mut plan = thread::scope(|scope| {
+        if options.is_whole() {
+            // Downloads leave the cores idle, so the tests are built meanwhile.
+            let needs = Vec::from_iter(EVERYDAY);
+            let installer = &mut installer;
+            scope.spawn(move || timed("installing", || installer.provide_all(&needs)));
+        }
+        timed("building the tests", || Plan::new(&build, options))
+    })?;
+    installer.provide_all(&plan.needs());
+    build.has_kafka |= plan.has_need("kafka") && installer.provide(need("kafka")).is_ok();
+    // The planted command takes the place of the real one in the target folder.
+    if build.has_kafka != has_kafka || plan.has_need("althing-planted") {
+        plan = Plan::new(&build, options)?;
+    }
+
+    let tally = Tally::new(plan.left_to_soak);
+    let jobs = plan.into_runnable(&mut installer, &tally);
+    ensure!(
+        !jobs.is_empty() || tally.has_skips(),
+        "no test matches; check the filters, or add --soak for the long tests"
+    );
+    if !(options.no_skip && tally.has_skips()) {
+        schedule::run_all(&build, jobs, options, &tally);
+    }
+    Ok(tally.report(options.no_skip))
+}

@@ -1,0 +1,106 @@
+//! The command line of `cargo xtask test`.
+
+use crate::command::is_env_flag_set;
+
+/// The options of `cargo test` whose value can be a separate word.
+const CARGO_OPTIONS_WITH_VALUE: &str =
+    "-p --package --exclude --test --bin --example -F --features -j --jobs --profile --target";
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Options {
+    pub(super) check: bool,
+    pub(super) no_skip: bool,
+    pub(super) soak: bool,
+    pub(super) only_python: bool,
+    /// The number of this part, from 1, and the number of parts.
+    part: Option<(usize, usize)>,
+    filters: Vec<String>,
+    pub(super) cargo_arguments: Vec<String>,
+}
+
+impl Options {
+    /// Parses the arguments after `test`. The error names a wrong option.
+    pub(crate) fn parse(arguments: &[String]) -> Result<Self, String> {
+        let mut options = Self {
+            no_skip: is_env_flag_set("CI"),
+            soak: althing_testbed::is_soak(),
+            ..Self::default()
+        };
+        let mut words = arguments.iter().cloned();
+        let mut is_for_cargo = false;
+        while let Some(word) = words.next() {
+            match word.as_str() {
+                _ if !word.starts_with('-') => options.filters.push(word),
+                "--" if is_for_cargo => {
+                    return Err("options of a test program need plain `cargo test`".to_owned());
+                }
+                _ if is_for_cargo => {
+                    let has_value = CARGO_OPTIONS_WITH_VALUE.split(' ').any(|name| name == word);
+                    options.cargo_arguments.push(word);
+                    options.cargo_arguments.extend(words.by_ref().take(has_value.into()));
+                }
+                "--" => is_for_cargo = true,
+                "--check" => options.check = true,
+                "--no-skip" => options.no_skip = true,
+                "--soak" => options.soak = true,
+                "--python" => options.only_python = true,
+                "--part" => {
+                    let part = words.next().as_deref().and_then(parse_part);
+                    options.part = Some(part.ok_or("`--part` needs a value such as 2/8")?);
+                }
+                other => return Err(format!("`test` has no option `{other}`")),
+            }
+        }
+        Ok(options)
+    }
+
+    /// Returns whether nothing narrows the choice of tests.
+    pub(super) fn is_whole(&self) -> bool {
+        let has_choice = !self.filters.is_empty() || !self.cargo_arguments.is_empty();
+        !(has_choice || self.only_python || self.part.is_some())
+    }
+
+    /// Returns whether a filter matches, which needs each of its words in `name`.
+    pub(super) fn chooses(&self, name: &str) -> bool {
+        let matches = |filter: &String| filter.split(' ').all(|word| name.contains(word));
+        self.filters.is_empty() || self.filters.iter().any(matches)
+    }
+
+    /// Returns whether the job at this position belongs to the chosen part.
+    pub(super) fn is_in_part(&self, position: usize) -> bool {
+        self.part.is_none_or(|(number, count)| position % count + 1 == number)
+    }
+}
+
+fn parse_part(text: &str) -> Option<(usize, usize)> {
+    let (number, count) = text.split_once('/')?;
+    let number = number.parse().ok()?;
+    let count = count.parse().ok()?;
+    (1..=count).contains(&number).then_some((number, count))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Result<Options, String> {
+        Options::parse(&Vec::from_iter(line.split(' ').map(str::to_owned)))
+    }
+
+    #[test]
+    fn options_after_two_dashes_go_to_cargo_and_other_words_are_filters() {
+        let options = parse("--soak one -- -p xtask --lib two").expect("known options");
+        assert_eq!(options.cargo_arguments, ["-p", "xtask", "--lib"]);
+        assert!(options.soak && options.chooses("a::two") && !options.chooses("xtask"));
+        assert!(parse("--sake").expect_err("unknown").contains("--sake"));
+    }
+
+    #[test]
+    fn each_job_is_in_one_part() {
+        let parts = [1, 2, 3].map(|number| parse(&format!("--part {number}/3")).expect("a part"));
+        for position in 0..7 {
+            assert_eq!(parts.iter().filter(|part| part.is_in_part(position)).count(), 1);
+        }
+        assert!(parse("--part 0/3").is_err() && parse("--part 4/3").is_err());
+    }
+}

@@ -1,0 +1,50 @@
+//! Installs the wheel of the Python package into a new environment, and runs pytest there.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use althing_testbed::clean_command;
+use anyhow::{Context as _, Result};
+
+use super::job::Job;
+use super::program::Build;
+use super::tally::Tally;
+use crate::command::run_quietly;
+use crate::python::{self, only_entry};
+
+/// The needs of some of these tests. `crates/python/tests/servers.py` skips those that lack one.
+pub(super) const SERVERS: [&str; 6] =
+    ["mariadb", "nats", "postgres", "rabbitmq", "redis", "zookeeper"];
+
+pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) -> Result<()> {
+    let tools = match python::install_tools(build.root) {
+        Ok(tools) => tools,
+        Err(error) => {
+            tally.skip("all tests of the Python package", 1, &format!("pytest: {error:#}"));
+            return Ok(());
+        }
+    };
+    let wheel = if is_soak {
+        python::build_release(build.root, &tools)?
+    } else {
+        python::build_debug(build.root, &tools, build.features().unwrap_or_default())?
+    };
+    let folder = tempfile::tempdir().context("cannot create a temporary folder")?;
+    let python = folder.path().join("bin/python");
+    run_quietly(Command::new(tools.join("bin/python")).args(["-m", "venv"]).arg(folder.path()))?;
+    run_quietly(Command::new(&python).args(["-m", "pip", "install", "--no-index"]).arg(wheel))?;
+    // The package itself needs nothing else. The tests find pytest and celery among the tools.
+    let packages = |environment: &Path| only_entry(&environment.join("lib"));
+    let link = packages(&tools)?.join("site-packages").into_os_string().into_encoded_bytes();
+    fs::write(packages(folder.path())?.join("site-packages/tools.pth"), link)?;
+
+    let mut pytest = clean_command(python);
+    pytest.args(["-m", "pytest", "-p", "no:cacheprovider", "--color=no", "-r", "N"]);
+    // One line for each test, with the whole reason of a skip.
+    pytest.args(["--verbose", "-o", "console_output_style=classic"]).env("COLUMNS", "200");
+    pytest.current_dir(build.root).env("PYTHONDONTWRITEBYTECODE", "1");
+    // This leaves out Rust's tools.
+    pytest.env("PATH", "/usr/local/bin:/usr/bin:/bin");
+    job.run_command(pytest, is_soak, tally)
+}
