@@ -1,6 +1,6 @@
 """Compares the time and memory of an import and an export with etcd's own tools.
 
-    python3 bench/import.py target/release/althing FOLDER_WITH_ETCD_ETCDCTL_ETCDUTL
+python3 bench/import.py target/release/althing FOLDER_WITH_ETCD_ETCDCTL_ETCDUTL
 """
 
 import argparse
@@ -57,7 +57,7 @@ def main() -> None:
                 figures[f"export, {name}"].append((run(save)[0], peak_mib(process)))
             run([etcdutl, "snapshot", "status", saved])
     for step, rounds in sorted(figures.items()):
-        seconds, mib = (statistics.median(column) for column in zip(*rounds))
+        seconds, mib = (statistics.median(column) for column in zip(*rounds, strict=False))
         print(f"{step:30} {seconds:6.1f} s {mib:6.0f} MiB")
 
 
@@ -74,7 +74,8 @@ def follow(althing: Path, port: int, file: Path) -> tuple[float, float]:
     """Returns the seconds from Ctrl-C until an import has compared and written its file."""
     command = [althing, "import", f"etcd://127.0.0.1:{port}", "--follow", file]
     process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
-    assert process.stderr and process.stderr.readline().startswith(b"following")
+    assert process.stderr
+    assert process.stderr.readline().startswith(b"following")
     start = time.monotonic()
     process.send_signal(signal.SIGINT)
     _, status, usage = os.wait4(process.pid, 0)

@@ -237,7 +237,7 @@ def start_dask(site: Site) -> None:
 
 def with_faults(site: Site, finished: Callable[[], int], *faults: Callable[[], None]) -> None:
     """Runs one fault after 10 seconds and one after 15, and reports how the job ended."""
-    start, pending = time.monotonic(), list(zip((10, 15), faults))
+    start, pending = time.monotonic(), list(zip((10, 15), faults, strict=False))
     while time.monotonic() - start < GIVE_UP_SECONDS and (pending or finished() < WAITING_TASKS):
         if pending and time.monotonic() - start > pending[0][0]:
             pending.pop(0)[1]()
@@ -321,7 +321,9 @@ def million(site: Site) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", type=Path, help="folder with althing and althing-bench")
-    parser.add_argument("measurement", help="empty, start, faults, million, or the name of one function")
+    parser.add_argument(
+        "measurement", help="empty, start, faults, million, or the name of one function"
+    )
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", default="", help="a part of the names of the functions to run")
     options = parser.parse_args()

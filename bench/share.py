@@ -29,11 +29,20 @@ from namespaces import HUB, bridge
 ROUNDS = 3
 SOURCE = "10.77.0.1"
 ENGINE = f"--engine=redis://{HUB}"
-ARIA2 = (
-    "aria2c --no-conf --enable-dht=false --enable-dht6=false --bt-enable-lpd=false -q "
-    "--enable-peer-exchange=false --disable-ipv6 --async-dns=false --seed-ratio=0 "
-    "--file-allocation=none --listen-port=6881"
-).split()
+ARIA2 = [
+    "aria2c",
+    "--no-conf",
+    "--enable-dht=false",
+    "--enable-dht6=false",
+    "--bt-enable-lpd=false",
+    "-q",
+    "--enable-peer-exchange=false",
+    "--disable-ipv6",
+    "--async-dns=false",
+    "--seed-ratio=0",
+    "--file-allocation=none",
+    "--listen-port=6881",
+]
 
 
 class Site:
@@ -74,7 +83,8 @@ def althing_source(site: Site) -> "subprocess.Popen[bytes]":
     source = site.spawn(
         site.machines[0], site.althing, "share", "data", site.file, ENGINE, "-ojson"
     )
-    assert source.stdout and source.stdout.readline(), "the source has failed"
+    assert source.stdout
+    assert source.stdout.readline(), "the source has failed"
     return source
 
 
@@ -159,8 +169,10 @@ def measure(site: Site, method: Callable[[Site], Start]) -> tuple[float, float]:
 
 
 def faults(site: Site) -> None:
-    """Kills three receivers, pauses one, kills the source once the rest has every piece, and then
-    starts a further receiver."""
+    """Kills three receivers and the source, pauses one receiver, and then starts another.
+
+    The source dies once the rest has every piece.
+    """
     data, piece = site.file.read_bytes(), 256 << 10
     *first, late = site.receivers()
 

@@ -1,10 +1,12 @@
 """Measures the locks of redis-py and kazoo with the workload of `measure.rs`.
 
-Prints locks per second, then the median and 99th-percentile latency in microseconds."""
+Prints locks per second, then the median and 99th-percentile latency in microseconds.
+"""
 
 import sys
 import threading
 import time
+from contextlib import AbstractContextManager
 
 word, servers, waiters, seconds = sys.argv[1], sys.argv[2], int(sys.argv[3]), float(sys.argv[4])
 
@@ -14,7 +16,7 @@ if word == "redis-py":
     host, port = servers.split(":")
     client = redis.Redis(host=host, port=int(port))
 
-    def lock():
+    def lock() -> AbstractContextManager[object]:
         return client.lock("bench-redis-py", timeout=30)
 else:
     from kazoo.client import KazooClient
@@ -22,7 +24,7 @@ else:
     client = KazooClient(hosts=servers)
     client.start()
 
-    def lock():
+    def lock() -> AbstractContextManager[object]:
         return client.Lock("/bench-kazoo")
 
 
@@ -31,7 +33,7 @@ given_back = [None]
 start = time.perf_counter()
 
 
-def work():
+def work() -> None:
     mine = lock()
     while time.perf_counter() - start < seconds:
         asked = time.perf_counter()

@@ -2,11 +2,12 @@
 
 import asyncio
 import sys
+from collections.abc import AsyncIterator
 
 import aetcd
 
 
-async def main():
+async def main() -> None:
     host, port = sys.argv[1].rsplit(":", 1)
     async with aetcd.Client(host=host, port=int(port)) as client:
         assert (await client.status()).leader is not None
@@ -19,7 +20,7 @@ async def main():
     print("ok")
 
 
-async def keys(client):
+async def keys(client: aetcd.Client) -> None:
     await client.put(b"fruit/1", b"apple")
     put = await client.put(b"fruit/1", b"apricot", prev_kv=True)
     assert put.prev_kv.value == b"apple"
@@ -32,18 +33,18 @@ async def keys(client):
     assert await client.replace(b"fruit/2", b"pear", b"fig") is False
     ok, answers = await client.transaction(
         compare=[client.transactions.value(b"fruit/2") == b"plum"],
-        success=[client.transactions.put(b"fruit/2", b"fig"),
-                 client.transactions.get(b"fruit/2")],
+        success=[client.transactions.put(b"fruit/2", b"fig"), client.transactions.get(b"fruit/2")],
         failure=[client.transactions.delete(b"fruit/2")],
     )
-    assert ok and len(answers) == 2
+    assert ok
+    assert len(answers) == 2
     revision = (await client.get(b"fruit/2")).mod_revision
     await client.compact(revision)
     assert (await client.delete_prefix(b"fruit/")).deleted == 2
     assert await client.get(b"fruit/1") is None
 
 
-async def watches(client):
+async def watches(client: aetcd.Client) -> None:
     watch = await client.watch_prefix(b"seen/")
     await client.put(b"seen/1", b"a")
     await client.delete(b"seen/1")
@@ -56,7 +57,7 @@ async def watches(client):
     await watch.cancel()
 
 
-async def leases(client):
+async def leases(client: aetcd.Client) -> None:
     lease = await client.lease(60)
     await client.put(b"tied", b"to it", lease=lease)
     assert 0 < await lease.remaining_ttl() <= 60
@@ -66,7 +67,7 @@ async def leases(client):
     assert await client.get(b"tied") is None
 
 
-async def aiter_keys(lease):
+async def aiter_keys(lease: aetcd.Lease) -> AsyncIterator[bytes]:
     for key in await lease.keys():
         yield key
 
