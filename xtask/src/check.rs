@@ -9,11 +9,11 @@ use anyhow::Result;
 
 use crate::command::{cargo, find_in_path, may_skip, succeeds, target_dir};
 use crate::install::from_conda;
-use crate::{console, lab, layering, python, tidy};
+use crate::{console, features, lab, layering, python, tidy};
 
 /// Runs every check, cheapest first, and continues after a failure. Returns whether all passed.
 pub(crate) fn run(root: &Path) -> Result<bool> {
-    let steps: [(&str, Step); 11] = [
+    let steps: [(&str, Step); 14] = [
         ("layering", layering::check),
         ("tidiness", tidy::check),
         ("dependency policy", check_dependency_policy),
@@ -22,7 +22,10 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
         ("go", check_go),
         ("lab", lab::check),
         ("console", console::check),
-        ("clippy", check_clippy),
+        ("links", check_links),
+        ("shared build", features::check_shared_build),
+        ("clippy", features::lint_all),
+        ("few features", features::lint_few),
         ("beside sqlx", check_beside_sqlx),
         ("documentation", check_documentation),
     ];
@@ -64,19 +67,26 @@ fn check_go(root: &Path) -> Result<bool> {
     if find_in_path("go").is_none() {
         return Ok(may_skip(&anyhow::anyhow!("go is not in PATH")));
     }
-    let folder = root.join("crates/cli/tests/clients/go");
-    let unformatted =
-        Command::new("gofmt").arg("-l").arg(&folder).arg(root.join("bench")).output()?;
-    print!("{}", String::from_utf8_lossy(&unformatted.stdout));
-    let mut vet = Command::new("go");
-    vet.args(["vet", "."]).current_dir(folder).env("CGO_ENABLED", "0");
-    Ok(succeeds(&mut vet)? && unformatted.status.success() && unformatted.stdout.is_empty())
+    let mut passed = true;
+    for folder in ["bench/memberlist", "bench/queue-peers", "crates/cli/tests/clients/go"] {
+        let unformatted = Command::new("gofmt").args(["-l", folder]).current_dir(root).output()?;
+        print!("{}", String::from_utf8_lossy(&unformatted.stdout));
+        passed &= unformatted.status.success() && unformatted.stdout.is_empty();
+        let mut vet = Command::new("go");
+        vet.args(["vet", "."]).current_dir(root.join(folder)).env("CGO_ENABLED", "0");
+        passed &= succeeds(&mut vet)?;
+    }
+    Ok(passed)
 }
 
-fn check_clippy(root: &Path) -> Result<bool> {
-    let arguments =
-        ["clippy", "--quiet", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"];
-    succeeds(&mut cargo(root, &arguments))
+/// Checks that each link to a file of the checkout, and to a heading in it, leads somewhere.
+fn check_links(root: &Path) -> Result<bool> {
+    let mut lychee = match find_or_install(root, "lychee", "0.23") {
+        Ok(program) => Command::new(program),
+        Err(error) => return Ok(may_skip(&error)),
+    };
+    lychee.current_dir(root).args(["--offline", "--include-fragments", "--no-progress"]);
+    succeeds(lychee.args(["*.md", "*/*.md", "crates/*/*.md", "docs/*/**/*.md"]))
 }
 
 /// Checks a program whose sqlx forces the oldest SQLite binding that the library accepts.
@@ -104,11 +114,11 @@ fn check_beside_sqlx(root: &Path) -> Result<bool> {
 fn check_documentation(root: &Path) -> Result<bool> {
     let arguments =
         ["doc", "--quiet", "--workspace", "--no-deps", "--document-private-items", "--locked"];
-    succeeds(cargo(root, &arguments).env("RUSTDOCFLAGS", "-D warnings"))
+    succeeds(cargo(root, &arguments).arg(features::all(root)?).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
 fn check_dependency_policy(root: &Path) -> Result<bool> {
-    let program = match find_in_path("cargo-deny").map_or_else(|| install_deny(root), Ok) {
+    let program = match find_or_install(root, "cargo-deny", "0.19") {
         Ok(program) => program,
         Err(error) => return Ok(may_skip(&error)),
     };
@@ -128,8 +138,11 @@ fn check_dependency_policy(root: &Path) -> Result<bool> {
     Ok(deny(&["check", "--disable-fetch", "advisories"])? && keeps_rules)
 }
 
-fn install_deny(root: &Path) -> Result<PathBuf> {
-    let folder = target_dir(root).join("tools/deny");
-    from_conda(&folder, &["cargo-deny=0.19"])?;
-    Ok(folder.join("bin/cargo-deny"))
+fn find_or_install(root: &Path, program: &str, version: &str) -> Result<PathBuf> {
+    if let Some(found) = find_in_path(program) {
+        return Ok(found);
+    }
+    let folder = target_dir(root).join("tools").join(program);
+    from_conda(&folder, &[&format!("{program}={version}")])?;
+    Ok(folder.join("bin").join(program))
 }

@@ -9,6 +9,7 @@ mod check;
 mod command;
 mod console;
 mod dist;
+mod features;
 mod install;
 mod lab;
 mod layering;

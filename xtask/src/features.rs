@@ -1,0 +1,80 @@
+//! Lints the code with each set of features that somebody builds.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Stdio;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
+
+use crate::command::{cargo, succeeds, target_dir};
+
+/// This feature only compiles OpenSSL, which takes minutes. The release wheel has it.
+const VENDORED: &str = "kafka-tls-vendored";
+
+/// Returns the option that enables every feature of every crate.
+pub(crate) fn all(root: &Path) -> Result<String> {
+    Ok(format!("--features={}", list(root)?.join(",")))
+}
+
+pub(crate) fn lint_all(root: &Path) -> Result<bool> {
+    let mut fuzzers = cargo(&root.join("fuzz/libfuzzer"), &["clippy", "--quiet", "--target-dir"]);
+    // Nothing is linked, so the library need not exist.
+    fuzzers.env("CUSTOM_LIBFUZZER_PATH", "libfuzzer.a");
+    fuzzers.arg(target_dir(root)).args(["--", "-D", "warnings"]);
+    Ok(lint(root, &["--all-targets", &all(root)?])? & succeeds(&mut fuzzers)?)
+}
+
+/// Lints the command as `cargo install` builds it, and the library with one engine. A soak lints
+/// the library with each feature alone.
+pub(crate) fn lint_few(root: &Path) -> Result<bool> {
+    let mut passed = lint(root, &["--package", "althing-cli"])?;
+    let features = list(root)?;
+    let of_library = features.iter().filter_map(|feature| feature.strip_prefix("althing/"));
+    let is_chosen = |feature: &&str| *feature == "redis" || althing_testbed::is_soak();
+    for feature in of_library.filter(is_chosen).chain([""]) {
+        passed &= lint(root, &["--package", "althing", "--features", feature])?;
+    }
+    Ok(passed)
+}
+
+/// Checks that `cargo test` gives no dependency a feature that `cargo run` does not.
+pub(crate) fn check_shared_build(root: &Path) -> Result<bool> {
+    let tree = |edges| output(root, &["tree", "-e", edges, "--prefix=none", "--format={p} {f}"]);
+    let rows = |text: String| BTreeSet::from_iter(text.lines().map(|row| row.replace(" (*)", "")));
+    let of_run = rows(tree("normal,no-proc-macro")?);
+    let of_test = rows(tree("normal,dev,no-proc-macro")?);
+    for row in of_run.difference(&of_test) {
+        println!("the tests add a feature to {row}; add their dependency to xtask/features");
+    }
+    Ok(of_run.is_subset(&of_test))
+}
+
+fn lint(root: &Path, arguments: &[&str]) -> Result<bool> {
+    let mut clippy = cargo(root, &["clippy", "--quiet", "--locked", "--keep-going"]);
+    let passed = succeeds(clippy.args(arguments).args(["--", "-D", "warnings"]))?;
+    if !passed {
+        println!("failed: cargo clippy {}", arguments.join(" "));
+    }
+    Ok(passed)
+}
+
+/// Returns each feature as `CRATE/FEATURE`.
+fn list(root: &Path) -> Result<Vec<String>> {
+    let metadata = output(root, &["metadata", "--no-deps", "--format-version", "1"])?;
+    let metadata: Value = serde_json::from_str(&metadata)?;
+    let mut list = Vec::new();
+    for package in metadata["packages"].as_array().context("no packages")? {
+        let name = package["name"].as_str().context("a package has no name")?;
+        let features = package["features"].as_object().context("no features")?.keys();
+        let wanted = features.filter(|feature| *feature != VENDORED);
+        list.extend(wanted.map(|feature| format!("{name}/{feature}")));
+    }
+    Ok(list)
+}
+
+fn output(root: &Path, arguments: &[&str]) -> Result<String> {
+    let output = cargo(root, arguments).stderr(Stdio::inherit()).output()?;
+    ensure!(output.status.success(), "cargo {} failed", arguments[0]);
+    Ok(String::from_utf8(output.stdout)?)
+}
