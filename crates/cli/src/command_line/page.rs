@@ -7,6 +7,9 @@ use super::help::{
 };
 use crate::pages::{UPDATE_COMMAND, assert_up_to_date, escape_markdown, row, split_default};
 
+/// The settings and notes of this command have their own page.
+const SERVE: &str = "althing serve";
+
 fn commands_page() -> String {
     let mut grammar = root_command();
     grammar.build();
@@ -36,21 +39,38 @@ fn section(command: &Command, level: &str) -> String {
     let mut text = format!("\n{level} {name}\n\n{}.", command.get_about().unwrap_or_default());
     text.extend(command.get_all_aliases().map(|alias| format!(" Alias: `{alias}`.")));
     text += "\n";
-    let is_listed = |it: &&Arg| !it.is_global_set() && !it.is_hide_set() && it.get_id() != "help";
-    // Only the settings of `serve` have headings. They have their own page.
-    let (settings, arguments): (Vec<&Arg>, Vec<&Arg>) =
-        command.get_arguments().filter(is_listed).partition(|it| it.get_help_heading().is_some());
-    text += &arguments_table(arguments.into_iter());
-    if !settings.is_empty() {
+    let under = |heading| {
+        own_arguments(command).filter(move |argument| argument.get_help_heading() == heading)
+    };
+    text += &arguments_table(under(None));
+    if name == SERVE {
         text += "\nAlso takes every [server setting](server/configuration.md).\n";
-    }
-    // The notes of `serve` are on the page of the settings.
-    if name != "althing serve" {
+    } else {
+        for heading in headings(command) {
+            text += &format!("\n{heading}:\n{}", arguments_table(under(Some(heading))));
+        }
         text += &help_notes(command);
     }
     let subcommands = command.get_subcommands().filter(|it| it.get_name() != "help");
     text.extend(subcommands.map(|subcommand| section(subcommand, "###")));
     text
+}
+
+fn own_arguments(command: &Command) -> impl Iterator<Item = &Arg> {
+    command.get_arguments().filter(|argument| {
+        !argument.is_global_set() && !argument.is_hide_set() && argument.get_id() != "help"
+    })
+}
+
+/// Returns the headings of a command's own options, in the order of its help.
+fn headings(command: &Command) -> Vec<&str> {
+    let mut headings = Vec::new();
+    for heading in own_arguments(command).filter_map(Arg::get_help_heading) {
+        if !headings.contains(&heading) {
+            headings.push(heading);
+        }
+    }
+    headings
 }
 
 /// Returns the paragraphs of the help that precede the examples. Indented ones become code blocks.
@@ -77,9 +97,9 @@ fn arguments_table<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
 
 fn argument_row(argument: &Arg) -> String {
     let prefix = match argument.get_short() {
-        Some(short) => format!("-{short}, "),
-        None if argument.is_last_set() => "-- ".to_owned(),
-        None => String::new(),
+        Some(short) if argument.get_long().is_some() => format!("-{short}, "),
+        _ if argument.is_last_set() => "-- ".to_owned(),
+        _ => String::new(),
     };
     let help = argument.get_help().unwrap_or_default().to_string();
     let (description, default) = split_default(&help);
@@ -98,6 +118,8 @@ fn argument_row(argument: &Arg) -> String {
     }
     let aliases = argument.get_all_aliases().unwrap_or_default();
     description.extend(aliases.iter().map(|alias| format!(" Alias: `--{alias}`.")));
+    let short_aliases = argument.get_all_short_aliases().unwrap_or_default();
+    description.extend(short_aliases.iter().map(|alias| format!(" Alias: `-{alias}`.")));
     let usage = argument.to_string().replace(['<', '>'], "");
     row(&[&format!("`{prefix}{usage}`"), &default, &description])
 }
@@ -105,4 +127,45 @@ fn argument_row(argument: &Arg) -> String {
 #[test]
 fn the_commands_page_is_up_to_date() {
     assert_up_to_date("commands.md", &commands_page());
+}
+
+/// The comparison with the file cannot notice what the generator leaves out.
+#[test]
+fn every_visible_option_has_a_row() {
+    let page = commands_page();
+    let section_of = |title: &str| {
+        let (_, rest) = page.split_once(&format!("# {title}\n")).expect(title);
+        rest.split("\n##").next().unwrap_or_default()
+    };
+    let mut grammar = root_command();
+    grammar.build();
+    let mut missing = Vec::new();
+    let mut pending = Vec::from_iter(grammar.get_subcommands());
+    while let Some(command) = pending.pop() {
+        if command.get_name() == "help" {
+            continue;
+        }
+        pending.extend(command.get_subcommands());
+        let name = command.get_bin_name().expect("the grammar is built");
+        for argument in command.get_arguments().filter(|argument| !argument.is_hide_set()) {
+            let flag = match (argument.get_long(), argument.get_short()) {
+                (Some("help"), _) | (None, None) => continue,
+                (Some(long), _) => format!("--{long}"),
+                (None, Some(short)) => format!("-{short}"),
+            };
+            let has_row = |text: &str| {
+                let cells = text.lines().filter_map(|line| line.strip_prefix("| `"));
+                let usages = cells.filter_map(|cells| cells.split('`').next());
+                usages.flat_map(|usage| usage.split([' ', '[', '.', '='])).any(|word| word == flag)
+            };
+            let settings = include_str!("../../../../docs/server/configuration.md");
+            let is_described = has_row(section_of(name))
+                || argument.is_global_set() && has_row(section_of("Global options"))
+                || name == SERVE && has_row(settings);
+            if !is_described {
+                missing.push(format!("{name} {flag}"));
+            }
+        }
+    }
+    assert!(missing.is_empty(), "docs/commands.md lacks {missing:#?}");
 }
