@@ -16,8 +16,6 @@ mod released;
 
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use command::clean_command as althing_command;
 pub use command::{clean_command, without_package_variables};
 pub use disk::SmallDisk;
 pub use member::Member;
@@ -25,10 +23,10 @@ pub use needs::{is_soak, need, program};
 pub use node::Node;
 pub use port::free_port;
 pub use process::Process;
-#[doc(hidden)]
+#[expect(deprecated, reason = "the released names stay")]
 pub use released::{
-    etcd_3_5, etcd_3_6, etcd_3_7, jetcd, kafka, kubernetes, lab_page, mysql, nats, nats_current,
-    other_althing, rabbitmq, skip, test_binary_name, tool, valkey,
+    althing_command, etcd_3_5, etcd_3_6, etcd_3_7, jetcd, kafka, kubernetes, lab_page, mysql, nats,
+    nats_current, other_althing, rabbitmq, skip, test_binary_name, tool, valkey,
 };
 
 /// Maximum wait for an event that a test expects. It is long enough for a slow, busy machine.

@@ -1,13 +1,28 @@
 //! The released way to find a program, with which a test could pass without running.
 
-#![allow(missing_docs, reason = "the documentation hides these items")]
+#![allow(missing_docs, reason = "each deprecation names the replacement")]
+#![expect(deprecated, reason = "these functions call each other")]
 
+use std::ffi::OsStr;
 use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
+use crate::clean_command;
 use crate::needs::{IN_A_SOAK, is_soak, need, system_folders};
 
+/// Like [`clean_command`], but passes on `ALTHING_CONSENSUS`.
+#[deprecated(note = "use `clean_command` and `ALTHING_TEST_CONSENSUS`")]
+pub fn althing_command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = clean_command(program);
+    if let Some(protocol) = std::env::var_os("ALTHING_CONSENSUS") {
+        command.env("ALTHING_CONSENSUS", protocol);
+    }
+    command
+}
+
+#[deprecated(note = "use `need` or `program`")]
 pub fn tool(test: &str, name: &str, package: &str) -> Option<PathBuf> {
     let mut files = system_folders().into_iter().map(|folder| folder.join(name));
     let found = files.find(|file| file.is_file());
@@ -17,54 +32,67 @@ pub fn tool(test: &str, name: &str, package: &str) -> Option<PathBuf> {
     found
 }
 
+#[deprecated(note = "use `need` or `program`")]
 pub fn etcd_3_5(test: &str, program: &str) -> Option<PathBuf> {
     find(test, "etcd-3.5", program)
 }
 
+#[deprecated(note = "use `need` or `program`")]
 pub fn etcd_3_6(test: &str, program: &str) -> Option<PathBuf> {
     find(test, "etcd-3.6", program)
 }
 
+#[deprecated(note = "use `need` or `program`")]
 pub fn etcd_3_7(test: &str, program: &str) -> Option<PathBuf> {
     find(test, "etcd-3.7", program)
 }
 
+#[deprecated(note = "use `need` or `program`")]
 pub fn kubernetes(test: &str, program: &str) -> Option<PathBuf> {
     find(test, "kubernetes", program)
 }
 
+#[deprecated(note = "use `need` or `program`")]
 pub fn valkey(test: &str, program: &str) -> Option<PathBuf> {
     find(test, "valkey", program)
 }
 
+#[deprecated(note = "use `need` or `program`")]
 pub fn rabbitmq(test: &str, program: &str) -> Option<PathBuf> {
     find(test, "rabbitmq", program)
 }
 
+#[deprecated(note = "use `need` or `program`")]
 pub fn mysql(test: &str) -> Option<PathBuf> {
     find(test, "mysql", "mysqld")
 }
 
+#[deprecated(note = "use `need` or `program`")]
 pub fn nats(test: &str) -> Option<PathBuf> {
     find(test, "nats", "nats-server")
 }
 
+#[deprecated(note = "use `need` or `program`")]
 pub fn nats_current(test: &str) -> Option<PathBuf> {
     find(test, "nats-current", "nats-server")
 }
 
+#[deprecated(note = "use `need` or `program`")]
 pub fn lab_page(test: &str) -> Option<PathBuf> {
     find(test, "lab", "lab.html")
 }
 
+#[deprecated(note = "use `need` or `program`")]
 pub fn kafka(test: &str) -> Option<PathBuf> {
     folder(test, "kafka")
 }
 
+#[deprecated(note = "use `need` or `program`")]
 pub fn jetcd(test: &str) -> Option<PathBuf> {
     folder(test, "jetcd")
 }
 
+#[deprecated(note = "use `need` or `program`")]
 pub fn other_althing(test: &str, name: &str) -> Option<PathBuf> {
     let build = IN_A_SOAK.iter().find(|need| need.name.strip_prefix("althing-") == Some(name));
     find(test, build.filter(|_| is_soak())?.name, "althing")
@@ -74,6 +102,7 @@ pub fn other_althing(test: &str, name: &str) -> Option<PathBuf> {
 ///
 /// # Panics
 /// Panics if the variable is set and the file cannot be written.
+#[deprecated(note = "mark the test with `#[ignore]` and its needs")]
 pub fn skip(test: &str, reason: &str) {
     let line = format!("SKIPPED: {test}: {reason}\n");
     eprint!("{line}");
