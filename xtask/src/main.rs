@@ -7,6 +7,7 @@
 mod bench;
 mod check;
 mod command;
+mod compat;
 mod console;
 mod dist;
 mod features;
@@ -37,6 +38,7 @@ usage: cargo xtask <task>
                                  --soak     also the long tests, and other versions of the engines
                                  --part K/N only the Kth of N parts
                                  --python   only the tests of the Python package
+  compat                         compare crates, Python package and flags with the last release
   mutants                        plant every bug of the catalogue; each must be found
   bench [ARGS]                   compare the server with etcd, and write docs/benchmarks/server.md
                                  with ARGS, only print the results; --help lists them
@@ -60,6 +62,7 @@ fn main() -> ExitCode {
             Ok(options) => test::run(&root(), &options),
             Err(message) => return usage_error(&message),
         },
+        Some("compat") if arguments.len() == 1 => compat::run(&root()),
         Some("mutants") if arguments.len() == 1 => mutants::run(&root()),
         Some("bench") => bench::run(&root(), &arguments[1..]),
         Some("lab") if arguments.len() == 1 => lab::run(&root(), false),

@@ -1,0 +1,53 @@
+"""Compares the package `althing` in two folders, the released one first.
+
+`griffe check` would add a branch and a worktree to the contributor's repository.
+"""
+
+import sys
+from collections.abc import Iterator
+
+import griffe
+
+
+def main() -> int:
+    """Prints each break, and returns the exit code."""
+    released, current = (
+        griffe.load(
+            "althing",
+            search_paths=[folder],
+            try_relative_path=False,
+            allow_inspection=False,
+            resolve_aliases=True,
+        )
+        for folder in sys.argv[1:]
+    )
+    breaks = [
+        change.explain()
+        for change in griffe.find_breaking_changes(released, current)
+        if not is_internal(change)
+    ]
+    breaks += dangling_exports(current)
+    for description in breaks:
+        print("BROKEN:", description)
+    return 1 if breaks else 0
+
+
+def dangling_exports(module: griffe.Object | griffe.Alias) -> Iterator[str]:
+    """Describes each export whose definition is gone, which griffe's comparison skips."""
+    for member in module.members.values():
+        if isinstance(member, griffe.Module):
+            yield from dangling_exports(member)
+        elif isinstance(member, griffe.Alias) and member.is_public:
+            is_own = member.target_path.startswith("althing.")
+            if is_own and not member.resolved:
+                yield f"{member.path}: {member.target_path} is gone"
+
+
+def is_internal(change: griffe.Breakage) -> bool:
+    """Returns whether a constructor only computes an attribute with another expression."""
+    is_value = change.kind is griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE
+    return is_value and change.obj.labels == {"instance-attribute"}
+
+
+if __name__ == "__main__":
+    sys.exit(main())
