@@ -81,7 +81,7 @@ pub(super) fn elements(array: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Cargo knows a crate by its path in the workspace and the times of its files. It would take the
-/// release's crates for today's, and the release would be compared with itself.
+/// release's crates for today's where another crate depends on them.
 fn forget_other_checkout(checkout: &Path, target: &Path) -> Result<()> {
     let record = target.with_extension("checkout");
     let name = checkout.as_os_str().as_encoded_bytes();
@@ -106,17 +106,25 @@ fn two_checkouts_that_share_a_target_folder_get_their_own_descriptions() -> Resu
     let sides = ["released", "current"];
     for side in sides {
         let checkout = folder.path().join(side);
-        let library = checkout.join("crates/a");
-        fs::create_dir_all(library.join("src"))?;
-        let workspace = "workspace = { members = ['crates/a'], resolver = '3' }";
-        fs::write(checkout.join("Cargo.toml"), workspace)?;
-        let manifest = "package = { name = 'a', edition = '2024' }\nfeatures.extra = []";
-        fs::write(library.join("Cargo.toml"), manifest)?;
+        let write_crate = |path: &str, name: &str, rest: &str, source: &str| {
+            let library = checkout.join(path);
+            fs::create_dir_all(library.join("src"))?;
+            let manifest = format!("package = {{ name = '{name}', edition = '2024' }}\n{rest}");
+            fs::write(library.join("Cargo.toml"), manifest)?;
+            fs::write(library.join("src/lib.rs"), source)
+        };
         let source = format!(
-            "mod private {{ pub use std::mem::swap as {side}; }}
+            "mod private {{ pub use base::{side}; }}
              #[cfg(feature = \"extra\")] pub mod public {{ pub use crate::private::*; }}"
         );
-        fs::write(library.join("src/lib.rs"), source)?;
+        let manifest = "features.extra = []\ndependencies.base.path = '../..'";
+        write_crate("crates/a", "a", manifest, &source)?;
+        write_crate(
+            "",
+            "base",
+            "workspace.members = ['crates/a']",
+            &format!("pub fn {side}() {{}}"),
+        )?;
         run_quietly(&mut cargo(&checkout, &["generate-lockfile", "--quiet", "--offline"]))?;
     }
     for side in sides {
