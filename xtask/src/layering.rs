@@ -36,6 +36,7 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
         ],
         &["althing-sim", "althing-node"],
     ),
+    (&["althing-os"], &["althing-storage", "althing-engine-api", "althing-testbed"]),
     (&["althing-testbed"], &["althing-ring", "althing-sim"]),
     (&["althing-sim"], &["althing-lab"]),
     (&["althing-etcd-api"], &["althing-node", "althing-etcd-client"]),

@@ -1,11 +1,12 @@
 //! Finds the processes that a command has started, also those that have left its process group.
 //!
 //! Each command gets a variable with a name of its own, which its children inherit. A nested
-//! command adds another, so it keeps that of the outer one. Without `/proc`, nothing is found.
+//! command adds another, so it keeps that of the outer one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use althing_os::process;
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
 
 const PREFIX: &str = "ALTHING_PROCESS_";
@@ -36,7 +37,7 @@ impl Mark {
     /// Kills the marked processes, and blocks until they are gone.
     pub(crate) fn kill_all(&self) {
         for _ in 0..ROUNDS_MAX {
-            let marked = processes().filter(|process| marks(*process).contains(&self.0));
+            let marked = process::all().filter(|process| marks(*process).contains(&self.0));
             if marked.filter(|process| kill_process(*process, Signal::KILL).is_ok()).count() == 0 {
                 return;
             }
@@ -53,11 +54,7 @@ pub(crate) async fn reap_orphans() {
     let mut previous = BTreeSet::new();
     loop {
         tokio::time::sleep(REAP_INTERVAL).await;
-        let is_orphan = |process: &Pid| {
-            let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
-            stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with("Z 1 "))
-        };
-        let found: BTreeSet<_> = processes().filter(is_orphan).map(Pid::as_raw_pid).collect();
+        let found: BTreeSet<_> = process::exited_orphans().map(Pid::as_raw_pid).collect();
         // The runtime collects a command at once, and needs its status.
         for process in found.intersection(&previous).filter_map(|it| Pid::from_raw(*it)) {
             let _ = waitpid(Some(process), WaitOptions::NOHANG);
@@ -66,13 +63,8 @@ pub(crate) async fn reap_orphans() {
     }
 }
 
-fn processes() -> impl Iterator<Item = Pid> {
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?))
-}
-
 fn marks(process: Pid) -> Vec<String> {
-    let environment = std::fs::read(format!("/proc/{process}/environ")).unwrap_or_default();
+    let environment = process::environment(process);
     let marks = environment.split(|byte| *byte == 0).filter(|it| it.starts_with(PREFIX.as_bytes()));
     marks.filter_map(|it| Some(str::from_utf8(it).ok()?.split_once('=')?.0.to_owned())).collect()
 }

@@ -1,14 +1,13 @@
-//! Tracks the process groups of child commands, and kills them if this process crashes.
+//! Kills the process groups of child commands if this process crashes.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufReader, Read as _, Write as _};
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
 
-use rustix::io::Errno;
-use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
+use althing_os::process::own_program;
+use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::leftovers::Mark;
 
@@ -25,10 +24,7 @@ pub(crate) struct Watchdog(Child);
 
 impl Watchdog {
     pub(crate) fn start() -> io::Result<Self> {
-        // This path stays valid if an upgrade replaces the program's file.
-        let running = PathBuf::from("/proc/self/exe");
-        let mut command =
-            Command::new(if running.exists() { running } else { std::env::current_exe()? });
+        let mut command = Command::new(own_program().map_or_else(std::env::current_exe, Ok)?);
         // A separate group keeps it alive if a signal kills the holder's group.
         command.arg0("althing").arg(WATCHDOG_FLAG).process_group(0);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Self)
@@ -82,23 +78,4 @@ pub(crate) fn run_if_watchdog() -> Option<ExitCode> {
     }
     marks.iter().for_each(Mark::kill_all);
     Some(ExitCode::SUCCESS)
-}
-
-/// Returns whether any process of the group is running. Zombies are ignored, because in a container
-/// without an init process they are never reaped.
-pub(crate) fn is_running(group: Pid) -> bool {
-    if test_kill_process_group(group) == Err(Errno::SRCH) {
-        return false;
-    }
-    let group = group.as_raw_nonzero().to_string();
-    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let states = processes.filter_map(|process| {
-        let stat = std::fs::read_to_string(process.path().join("stat")).ok()?;
-        // In `stat`, the state, the parent ID and the group ID follow the process name.
-        let mut fields = stat.rsplit_once(") ")?.1.split(' ');
-        let is_running = fields.next()? != "Z";
-        (fields.nth(1)? == group).then_some(is_running)
-    });
-    // The group exists, so members that `/proc` does not show count as running.
-    states.max().unwrap_or(true)
 }

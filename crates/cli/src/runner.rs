@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use althing_os::process::is_group_running;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
@@ -13,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::failure::{Failure, Kind};
 use crate::leftovers::{self, Mark};
-use crate::process_group::{self, Watchdog};
+use crate::process_group::Watchdog;
 use crate::runtime::blocking;
 use crate::signals::{Signals, is_shutdown_status};
 
@@ -185,7 +186,7 @@ impl Runner {
         let _ = [Signal::TERM, Signal::CONT].map(|signal| kill_process_group(group, signal));
         let cleaned_up = async {
             // A shell dies before the programs that it waits for.
-            while child.wait().await.is_ok() && process_group::is_running(group) {
+            while child.wait().await.is_ok() && is_group_running(group) {
                 sleep(Duration::from_millis(20)).await;
             }
         };

@@ -4,6 +4,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::task::Poll;
 
+use althing_os::process::{EXTRA_FATAL_SIGNALS, ignored_signals};
 use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind, signal};
 
@@ -23,10 +24,6 @@ const FORWARDED: &[Signal] = &[
     Signal::PROF,
     Signal::XCPU,
     Signal::XFSZ,
-    #[cfg(target_os = "linux")]
-    Signal::IO,
-    #[cfg(target_os = "linux")]
-    Signal::POWER,
 ];
 
 /// Signals that this process handles. They no longer end it.
@@ -41,7 +38,7 @@ impl Signals {
 
     /// Handles all signals that a holder forwards to its command.
     pub(crate) fn listen_to_all() -> Result<Self, Failure> {
-        Self::listen_to(&[&SHUTDOWN, FORWARDED].concat())
+        Self::listen_to(&[&SHUTDOWN, FORWARDED, EXTRA_FATAL_SIGNALS].concat())
     }
 
     /// Waits for the next signal.
@@ -58,10 +55,12 @@ impl Signals {
 
     fn listen_to(signals: &[Signal]) -> Result<Self, Failure> {
         // A signal that the parent ignores, as `nohup` does, stays ignored for the command too.
-        let ignored = ignored_mask() & !bit(Signal::INT) & !bit(Signal::TERM);
+        // If the system does not tell, `nohup` is assumed.
+        let mut ignored = ignored_signals(signals).unwrap_or_else(|| vec![Signal::HUP]);
+        ignored.retain(|signal| ![Signal::INT, Signal::TERM].contains(signal));
         let listen = |it: &Signal| Ok((*it, signal(SignalKind::from_raw(it.as_raw()))?));
         let streams: std::io::Result<_> =
-            signals.iter().filter(|it| ignored & bit(**it) == 0).map(listen).collect();
+            signals.iter().filter(|signal| !ignored.contains(signal)).map(listen).collect();
         streams.map(Self).map_err(|error| {
             Failure::new(Kind::Other, "cannot install signal handlers").cause(error)
         })
@@ -76,18 +75,6 @@ pub(crate) fn is_shutdown(signal: Signal) -> bool {
 /// Whether a process ended by a signal that requests a shutdown, or reports one as shells do.
 pub(crate) fn is_shutdown_status(status: ExitStatus) -> bool {
     SHUTDOWN.map(exit_code).contains(&exit_status_code(status))
-}
-
-/// The signals that this process ignores. Without `/proc`, it assumes `nohup`.
-fn ignored_mask() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
-        .unwrap_or_else(|| bit(Signal::HUP))
-}
-
-const fn bit(signal: Signal) -> u64 {
-    1 << (signal.as_raw() - 1)
 }
 
 /// Returns 128 + N for signal N, as shells do.

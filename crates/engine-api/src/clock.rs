@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
+use rustix::time::clock_gettime;
 
 /// Maximum sleep before the clock is read again. Timers stop during suspend; this clock does not.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -13,12 +13,7 @@ pub const LOOK: Duration = POLL_INTERVAL;
 
 /// Returns the monotonic time since an unspecified start.
 pub fn now() -> Duration {
-    // On Linux, the monotonic clock stops during suspend. On other systems it is assumed not to.
-    #[cfg(target_os = "linux")]
-    let clock = ClockId::Boottime;
-    #[cfg(not(target_os = "linux"))]
-    let clock = ClockId::Monotonic;
-    let time = clock_gettime(clock);
+    let time = clock_gettime(althing_os::CONTINUOUS_CLOCK);
     let seconds = u64::try_from(time.tv_sec).expect("the clock is not negative");
     let nanoseconds = u32::try_from(time.tv_nsec).expect("nanoseconds are below one second");
     Duration::new(seconds, nanoseconds)

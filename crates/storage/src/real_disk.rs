@@ -187,22 +187,13 @@ impl DiskFile for RealFile {
         self.file.sync_data().map_err(|error| disk_error("sync", &self.name, &error))?;
         if self.cached_bytes >= CACHED_BYTES_MAX {
             self.cached_bytes = 0;
-            evict_from_page_cache(&self.file);
+            // Logs and snapshots are rarely read before the next start. In the page cache, they
+            // would take fresh memory for every write and displace the files of other programs.
+            althing_os::disk::evict_from_page_cache(&self.file);
         }
         Ok(())
     }
 }
-
-/// Logs and snapshots are rarely read before the next start. In the page cache, they would take
-/// fresh memory for every write and displace the files of other programs.
-#[cfg(target_os = "linux")]
-fn evict_from_page_cache(file: &File) {
-    // This is only advice, so its failure is harmless.
-    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
-}
-
-#[cfg(not(target_os = "linux"))]
-const fn evict_from_page_cache(_: &File) {}
 
 /// Locks the folder. The operating system releases the lock when the process exits.
 fn lock(folder: &Path) -> Result<File, OpenError> {
@@ -231,13 +222,8 @@ fn reserve(file: &File, length: u64) -> io::Result<()> {
     if length == 0 {
         return Ok(());
     }
-    #[cfg(target_os = "linux")]
-    {
-        use rustix::fs::{FallocateFlags, fallocate};
-        match fallocate(file, FallocateFlags::empty(), 0, length) {
-            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {}
-            result => return Ok(result?),
-        }
+    if let Some(allocated) = althing_os::disk::allocate(file, length) {
+        return allocated;
     }
     let zeros = [0; 64 << 10];
     let mut offset = 0;

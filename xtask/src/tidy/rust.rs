@@ -6,6 +6,8 @@ use super::{File, Finding};
 const LINES_MAX: usize = 1000;
 /// Maximum line width in characters. rustfmt leaves comments and strings alone.
 const COLUMNS_MAX: usize = 100;
+/// The code that may ask for the operating system. Python's module replaces calls of the C library.
+const KNOWS_THE_SYSTEM: [&str; 4] = ["os/", "python/", "conformance/", "testbed/"];
 
 pub(crate) fn check(file: &File) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -17,7 +19,14 @@ pub(crate) fn check(file: &File) -> Vec<Finding> {
     if file.path.contains("/src/") && !is_test && !file.text.starts_with("//!") {
         find(1, "no module header; start the file with a `//!` line that names its job");
     }
+    let is_portable = file.path.strip_prefix("crates/").is_some_and(|path| {
+        path.contains("/src/") && !KNOWS_THE_SYSTEM.iter().any(|name| path.starts_with(name))
+    });
     for (number, line) in (1..).zip(file.text.lines()) {
+        let is_particular = line.contains("\"/proc") || line.contains("target_os");
+        if is_portable && is_particular && !is_test && !line.contains("(test,") {
+            find(number, "this is particular to one system; move it to crates/os");
+        }
         if line.chars().count() > COLUMNS_MAX {
             find(number, "too many columns; break the line");
         }
@@ -32,4 +41,10 @@ fn a_long_file_a_missing_header_and_a_long_line_fail() {
     assert_eq!(found("//!\n".repeat(LINES_MAX + 1)), 1);
     assert_eq!(found("mod a;\n".to_owned()), 1);
     assert_eq!(found(format!("//! {}\n", "ü".repeat(COLUMNS_MAX - 3))), 1);
+}
+
+#[test]
+fn only_one_crate_of_the_product_reads_proc() {
+    let found = |path| check(&super::file(path, "//!\nread(\"/proc/stat\");")).len();
+    assert_eq!(["crates/cli/src/a.rs", "crates/os/src/a.rs"].map(found), [1, 0]);
 }

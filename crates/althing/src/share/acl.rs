@@ -37,7 +37,7 @@ impl Acls {
 }
 
 fn read(path: &Path, name: &str) -> io::Result<Vec<u8>> {
-    if !cfg!(target_os = "linux") {
+    if !althing_os::disk::HAS_POSIX_ACLS {
         return Ok(Vec::new());
     }
     let mut list = Vec::with_capacity(ATTRIBUTE_BYTES_MAX);

@@ -211,17 +211,7 @@ impl Destination {
     fn require_no_mount(&self) -> Result<(), Error> {
         let device = self.target.0.with_file_name(".").metadata().map(|parent| parent.dev()).ok();
         let is_mount = |folder: &Path, found: &Metadata| {
-            #[cfg(target_os = "linux")]
-            {
-                use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
-                let status = statx(CWD, folder, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
-                if status
-                    .is_ok_and(|status| status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
-                {
-                    return true;
-                }
-            }
-            device != Some(found.dev())
+            althing_os::disk::is_mount_root(folder) || device != Some(found.dev())
         };
         self.find(|path, found| found.is_dir() && is_mount(path, found))?.map_or(Ok(()), |mount| {
             Err(refusal(format!("{mount:?} is a mount point, and cannot be replaced"))

@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
+use althing_os::disk::{Location, boot_id, location};
+
 use super::files::digest;
 use super::tracker::hex;
 
@@ -22,17 +24,11 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// # Errors
 /// The folder cannot be read.
 pub fn lock_scope(folder: &Path) -> io::Result<String> {
-    #[cfg(target_os = "linux")]
-    {
-        // ext4, XFS, Btrfs, ZFS, F2FS, tmpfs and overlayfs.
-        const LOCAL: [u32; 7] =
-            [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010, 0x0102_1994, 0x794C_7630];
-        if LOCAL.contains(&(rustix::fs::statfs(folder)?.f_type as u32)) {
-            return Ok(String::new());
-        }
+    if location(folder)? == Location::Local {
+        return Ok(String::new());
     }
-    let mut scope = fs::read("/proc/sys/kernel/random/boot_id")
-        .unwrap_or_else(|_| rustix::system::uname().nodename().to_bytes().to_vec());
+    let mut scope =
+        boot_id().unwrap_or_else(|| rustix::system::uname().nodename().to_bytes().to_vec());
     scope.extend(folder.metadata()?.dev().to_le_bytes());
     Ok(format!("-{}", hex(&digest(&scope)[..8])))
 }

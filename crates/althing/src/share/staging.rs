@@ -144,10 +144,10 @@ impl Staging {
 
     /// Makes the content durable.
     pub(super) fn sync(&self, content: &Content) -> Result<(), Error> {
-        #[cfg(target_os = "linux")]
-        if content.manifest.layout.entries().len() > SYNCS_MAX {
-            let synced = rustix::fs::syncfs(&self.lock);
-            return synced.map_err(|error| failed("write", &self.folder, error.into()));
+        if content.manifest.layout.entries().len() > SYNCS_MAX
+            && let Some(synced) = althing_os::disk::sync_file_system(&self.lock)
+        {
+            return synced.map_err(|error| failed("write", &self.folder, error));
         }
         content.files_and_folders().try_for_each(|(entry, _)| sync(&self.root().path(entry)))
     }

@@ -80,7 +80,7 @@ fn parse_link(text: &str) -> Result<String, String> {
 
 /// Returns whether a program for opening the URL has started.
 fn open_browser(url: &str) -> bool {
-    let usual = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
+    let usual = althing_os::URL_OPENER;
     let mut command = Command::new(std::env::var_os("BROWSER").unwrap_or_else(|| usual.into()));
     command.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command.spawn().is_ok()

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use althing_node::client::{Limits, TokenSettings};
 use althing_node::{MemberAddress, Node, NodeError, Sockets, recommended_client_threads};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use althing_os::process::raise_file_limit;
 use tokio::time::timeout;
 
 pub(crate) use self::data_folder::{
@@ -140,11 +140,8 @@ pub(crate) fn node_settings(settings: Settings, tokens: TokenSettings) -> althin
 /// this process, at most `wanted`. Some file descriptors are reserved for the log and other uses.
 pub(crate) fn raise_file_limit_and_cap_connections(wanted: usize, nodes: usize) -> usize {
     const RESERVED_FILES: u64 = 256;
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    // Keep the current limit if it cannot be raised.
-    let files = setrlimit(Resource::Nofile, raised).map_or(limit.current, |()| limit.maximum);
-    let share = files.unwrap_or(u64::MAX).saturating_sub(RESERVED_FILES) / nodes as u64;
+    let share =
+        raise_file_limit().unwrap_or(u64::MAX).saturating_sub(RESERVED_FILES) / nodes as u64;
     let possible = usize::try_from(share).unwrap_or(usize::MAX).max(1);
     if possible < wanted {
         tracing::warn!(

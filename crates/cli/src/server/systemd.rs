@@ -1,11 +1,10 @@
 //! Tells systemd that a node is ready (`sd_notify(3)`). Does nothing without `NOTIFY_SOCKET`.
 
-use std::ffi::OsStr;
-use std::io;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
 use althing_node::Handle;
+use althing_os::socket::unix_address;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -54,18 +53,9 @@ fn notify_ready() {
     let send = || {
         let sender = UnixDatagram::unbound()?;
         sender.set_write_timeout(Some(Duration::from_secs(1)))?;
-        sender.send_to_addr(b"READY=1\n", &address(&socket)?)
+        sender.send_to_addr(b"READY=1\n", &unix_address(&socket)?)
     };
     if let Err(error) = send() {
         tracing::warn!("cannot notify systemd at {}: {error}", socket.display());
     }
-}
-
-fn address(socket: &OsStr) -> io::Result<SocketAddr> {
-    #[cfg(target_os = "linux")]
-    if let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@") {
-        use std::os::linux::net::SocketAddrExt as _;
-        return SocketAddr::from_abstract_name(name);
-    }
-    SocketAddr::from_pathname(socket)
 }

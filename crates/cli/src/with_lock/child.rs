@@ -5,15 +5,16 @@ use std::fs::File;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
+use althing_os::process::{is_group_running, signal_group};
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, getpgrp, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, getpgrp, kill_process};
 use rustix::termios::tcgetpgrp;
 use tokio::process::Child;
 
 use super::parent_death;
 use crate::failure::{Failure, Kind};
 use crate::output::{Format, warn};
-use crate::process_group::{self, Watchdog};
+use crate::process_group::Watchdog;
 use crate::signals::{exit_status_code, is_shutdown};
 use althing::clock;
 
@@ -71,7 +72,7 @@ impl ChildCommand {
         let status = self.child.wait().await.expect("waiting for an own child succeeds");
         let waits = self.has_group && (self.is_signalled || status.code().is_none());
         let mut pause = POLL_INTERVAL;
-        while waits && process_group::is_running(self.id) {
+        while waits && is_group_running(self.id) {
             tokio::time::sleep(pause).await;
             if pause < POLL_INTERVAL_MAX && pause * 2 >= POLL_INTERVAL_MAX {
                 warn(&format!("the command has exited; waiting for its process group {}", self.id));
@@ -106,7 +107,7 @@ impl ChildCommand {
             _ = self.child.wait() => {}
             () = clock::wait_until(deadline) => {}
         }
-        while self.has_group && clock::now() < deadline && process_group::is_running(self.id) {
+        while self.has_group && clock::now() < deadline && is_group_running(self.id) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         if self.send_signal(Signal::KILL) {
@@ -126,7 +127,7 @@ impl ChildCommand {
     /// Sends `signal` to the command or its group. Returns `false` if permission is denied.
     fn send_signal(&self, signal: Signal) -> bool {
         let sent = if self.has_group {
-            kill_process_group(self.id, signal)
+            signal_group(self.id, signal)
         } else if self.child.id().is_some() {
             kill_process(self.id, signal)
         } else {
@@ -179,10 +180,9 @@ mod tests {
         wait.expect("the command is killed");
         let child =
             std::fs::read_to_string(&marker).expect("the marker holds the grandchild's process ID");
-        let stat = format!("/proc/{}/stat", child.trim());
+        let child = child.trim().parse().ok().and_then(Pid::from_raw).expect("a process ID");
         let gone = async {
-            // A killed process stays a zombie until its new parent reaps it.
-            while std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
+            while althing_os::process::is_running(child) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };

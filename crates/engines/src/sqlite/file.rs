@@ -7,6 +7,7 @@ use std::sync::mpsc::{Receiver, SyncSender};
 use std::time::{Duration, Instant};
 
 use althing_engine_api::{Error, ErrorKind};
+use althing_os::disk::{self, Location};
 use rusqlite::{Connection, ErrorCode, Transaction, TransactionBehavior};
 use tokio::sync::{mpsc, oneshot};
 
@@ -271,31 +272,7 @@ pub(super) fn shutting_down_error() -> Error {
     Error::new(ErrorKind::Unknown, "the process is shutting down")
 }
 
-/// Returns whether the file is on a known network file system. Always `false` outside Linux.
+/// Returns whether the file is on a known network file system.
 pub(super) fn is_on_network_fs(path: &Path) -> bool {
-    /// Linux magic numbers of NFS, three SMB variants, 9P, AFS, Ceph, Lustre, GFS2, OCFS2, Coda and
-    /// NCP. FUSE is missing because it also serves local file systems.
-    const NETWORK_FILE_SYSTEMS: [u32; 12] = [
-        0x6969,
-        0x517b,
-        0xff53_4d42,
-        0xfe53_4d42,
-        0x0102_1997,
-        0x5346_414f,
-        0x00c3_6400,
-        0x0bd0_0bd0,
-        0x0116_1970,
-        0x7461_636f,
-        0x7375_7245,
-        0x564c,
-    ];
-    #[cfg(target_os = "linux")]
-    let is_on_network_fs = rustix::fs::statfs(path)
-        .is_ok_and(|found| NETWORK_FILE_SYSTEMS.contains(&(found.f_type as u32)));
-    #[cfg(not(target_os = "linux"))]
-    let is_on_network_fs = {
-        let _ = (path, NETWORK_FILE_SYSTEMS);
-        false
-    };
-    is_on_network_fs
+    disk::location(path).is_ok_and(|found| found == Location::Network)
 }

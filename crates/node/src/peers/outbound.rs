@@ -351,9 +351,7 @@ pub(super) fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     let keepalive = TcpKeepalive::new().with_time(TCP_TIMEOUT).with_interval(TCP_TIMEOUT / 5);
     socket.set_tcp_keepalive(&keepalive)?;
-    #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(TCP_TIMEOUT))?;
-    Ok(())
+    althing_os::socket::limit_unacknowledged_time(&socket, TCP_TIMEOUT)
 }
 
 /// Sends queued frames until the connection closes, and returns the reason.

@@ -1,8 +1,9 @@
 //! Notices a change in a copy, which a task of root or another program can make despite its mode.
 
-use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+
+use althing_os::disk::FolderWatch;
 
 use super::cache::walk;
 
@@ -13,8 +14,8 @@ pub(crate) struct ChangeWatch {
     /// It is that folder, or the one above it.
     root: PathBuf,
     state: State,
-    /// It becomes readable at the first change. Without it, each look reads all entries.
-    events: Option<OwnedFd>,
+    /// Without it, each look reads all entries.
+    events: Option<FolderWatch>,
 }
 
 /// The number of entries, and the time and place of the last change.
@@ -27,7 +28,7 @@ impl ChangeWatch {
 
     /// Returns `true` at once if nothing has happened. Otherwise [`Self::last_change`] tells.
     pub(crate) fn is_quiet(&self) -> bool {
-        self.events.as_ref().is_some_and(|it| rustix::io::ioctl_fionread(it) == Ok(0))
+        self.events.as_ref().is_some_and(FolderWatch::is_quiet)
     }
 
     pub(crate) fn last_change(&self) -> Option<PathBuf> {
@@ -48,19 +49,8 @@ fn state(root: &Path) -> State {
     (count, last)
 }
 
-#[cfg(target_os = "linux")]
-fn watch(folder: &Path) -> Option<OwnedFd> {
-    use rustix::fs::inotify::{CreateFlags, WatchFlags as On, add_watch, init};
-    let events = init(CreateFlags::CLOEXEC).ok()?;
-    let changes = On::MODIFY | On::CLOSE_WRITE | On::CREATE | On::DELETE | On::MOVE | On::MOVE_SELF;
-    let add = |path: &Path, found: &std::fs::Metadata| match found.is_dir() {
-        true => Ok(add_watch(&events, path, changes).map(drop)?),
-        false => Ok(()),
-    };
-    walk(folder, add).ok().map(|()| events)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn watch(_: &Path) -> Option<OwnedFd> {
-    None
+fn watch(folder: &Path) -> Option<FolderWatch> {
+    let events = FolderWatch::new()?;
+    walk(folder, |path, found| if found.is_dir() { events.add(path) } else { Ok(()) }).ok()?;
+    Some(events)
 }

@@ -216,6 +216,7 @@ fn shown(bytes: &[u8]) -> &Path {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn hostile_inputs_arrive_as_data_in_every_form_or_are_refused() {
     let (folder, mut random) = (Folder::new(), StdRng::seed_from_u64(46_656));
     let rounds = if std::env::var_os("ALTHING_SOAK").is_some() { 40 } else { 1 };
@@ -248,6 +249,7 @@ fn hostile_inputs_arrive_as_data_in_every_form_or_are_refused() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn a_batch_repeats_the_words_of_a_script_as_it_does_those_of_a_command() {
     let (folder, mut random) = (Folder::new(), StdRng::seed_from_u64(7776));
     for (shell, form) in ["dash", "bash"].into_iter().flat_map(|it| STARTS.map(|form| (it, form))) {
@@ -375,6 +377,7 @@ fn columns_and_batches_become_words() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn a_shown_command_does_in_a_shell_what_the_expanded_one_does() {
     let (folder, mut random) = (Folder::new(), StdRng::seed_from_u64(216));
     for (script, _) in (0..5).flat_map(|_| SCRIPTS.iter().chain(&BASH_SCRIPTS)) {
