@@ -214,6 +214,8 @@ pub(super) fn connect(path: &Path) -> rusqlite::Result<Connection> {
         }
     }
     connection.pragma_update(None, "synchronous", "normal")?;
+    // On macOS, only this makes the disk store the pages before their log is overwritten.
+    connection.pragma_update(None, "checkpoint_fullfsync", true)?;
     // The savepoint of a large batch would otherwise copy its pages to a temporary file.
     connection.pragma_update(None, "temp_store", "memory")?;
     connection.pragma_update(None, "foreign_keys", true)?;
@@ -275,4 +277,11 @@ pub(super) fn shutting_down_error() -> Error {
 /// Returns whether the file is on a known network file system.
 pub(super) fn is_on_network_fs(path: &Path) -> bool {
     disk::location(path).is_ok_and(|found| found == Location::Network)
+}
+
+#[test]
+fn a_checkpoint_flushes_the_cache_of_the_disk() {
+    let connection = connect(Path::new(":memory:")).expect("it opens");
+    let is_set = connection.pragma_query_value(None, "checkpoint_fullfsync", |row| row.get(0));
+    assert_eq!(is_set, Ok(true));
 }

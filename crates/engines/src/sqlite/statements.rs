@@ -19,7 +19,9 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Statements>, Error> 
     let path = super::path_of(url)?;
     let opened = spawn_blocking(move || {
         let connection = Connection::open(path)?;
-        connection.busy_timeout(REQUEST_TIMEOUT).map(|()| connection)
+        connection.busy_timeout(REQUEST_TIMEOUT)?;
+        // The file can also hold an engine's tables, and any connection can run a checkpoint.
+        connection.pragma_update(None, "checkpoint_fullfsync", true).map(|()| connection)
     });
     let connection = opened.await.map_err(|_| shutting_down_error())?.map_err(query_error)?;
     Ok(Arc::new(Shared(Arc::new(Mutex::new(connection)))))
