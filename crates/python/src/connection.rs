@@ -181,12 +181,13 @@ fn prepare(scheme: &str) -> Result<(), Error> {
 }
 
 fn prepare_sqlite() -> Result<(), Error> {
-    #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
+    #[cfg(all(any(target_os = "linux", target_os = "macos"), target_pointer_width = "64"))]
     if crate::file_locks::install() {
         return Ok(());
     }
     let message = "on this system, Althing and `sqlite3` would damage a file that both have open";
-    Err(Error::new(ErrorKind::Unsupported, message).with_hint("use 64-bit Linux or another engine"))
+    let hint = "use 64-bit Linux, macOS with a writable local TMPDIR, or another engine";
+    Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint))
 }
 
 fn closed_error() -> Error {

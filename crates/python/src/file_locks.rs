@@ -28,15 +28,27 @@ use rusqlite::ffi;
 use crate::fork;
 use crate::process::lock;
 
+const EXCLUSIVE: c_short = libc::F_WRLCK as _;
+const UNLOCKED: c_short = libc::F_UNLCK as _;
+
+/// SQLite calls this as a variadic function, which stable Rust cannot define. Except on Apple's Arm
+/// processors, such a call passes its third argument in the usual register.
+const FCNTL: *const () = cfg_select! {
+    all(target_os = "macos", target_arch = "aarch64") => fcntl_from_stack as *const (),
+    _ => fcntl as *const (),
+};
+
 /// Replaces the system calls once, and returns whether that has worked. Call it before SQLite opens
 /// a file.
 pub(crate) fn install() -> bool {
     static IS_INSTALLED: LazyLock<bool> = LazyLock::new(|| {
-        let calls = [
-            (c"open", open as *const ()),
-            (c"close", close as *const ()),
-            (c"fcntl", fcntl as *const ()),
-        ];
+        // Apple has long left these locks undocumented. On Linux, only the tests try them first.
+        let must_try = cfg!(any(target_os = "macos", debug_assertions));
+        if must_try && !try_locks().unwrap_or(false) {
+            return false;
+        }
+        let calls =
+            [(c"open", open as *const ()), (c"close", close as *const ()), (c"fcntl", FCNTL)];
         // SAFETY: No connection exists yet, and each function has the signature with which SQLite
         // calls it. The fork handlers stay valid, because Python never unloads a module.
         unsafe {
@@ -49,6 +61,27 @@ pub(crate) fn install() -> bool {
         }
     });
     *IS_INSTALLED
+}
+
+/// Returns whether a lock that is taken as SQLite does and a POSIX lock of this process exclude
+/// each other, also after another descriptor of the file is closed.
+fn try_locks() -> io::Result<bool> {
+    type Variadic = unsafe extern "C" fn(RawFd, c_int, ...) -> c_int;
+    // SAFETY: The function is made to be called in this way.
+    let replaced = unsafe { mem::transmute::<*const (), Variadic>(FCNTL) };
+    let set = |call: Variadic, file: &File, kind| {
+        let mut range = whole_file(kind);
+        // SAFETY: This command takes a `flock`.
+        unsafe { call(file.as_raw_fd(), libc::F_SETLK, &raw mut range) == 0 }
+    };
+    let ours = tempfile::NamedTempFile::new()?;
+    let theirs = ours.reopen()?;
+    let takes_turns = set(libc::fcntl, &theirs, EXCLUSIVE)
+        && !set(replaced, ours.as_file(), EXCLUSIVE)
+        && set(libc::fcntl, &theirs, UNLOCKED)
+        && set(replaced, ours.as_file(), EXCLUSIVE);
+    drop(ours.reopen()?);
+    Ok(takes_turns && !set(libc::fcntl, &theirs, EXCLUSIVE))
 }
 
 /// The descriptors that SQLite uses, and the kept ones: at most one per file and access mode.
@@ -66,8 +99,7 @@ unsafe extern "C" fn open(path: *const c_char, flags: c_int, mode: c_int) -> Raw
     // SAFETY: SQLite passes a C string.
     let opened = open_shared(unsafe { CStr::from_ptr(path) }, flags, mode);
     opened.unwrap_or_else(|error| {
-        // SAFETY: This is the calling thread's `errno`.
-        unsafe { *libc::__errno_location() = error.raw_os_error().unwrap_or(libc::EIO) };
+        errno::set_errno(errno::Errno(error.raw_os_error().unwrap_or(libc::EIO)));
         -1
     })
 }
@@ -126,7 +158,7 @@ unsafe extern "C" fn close(closed: RawFd) -> c_int {
     };
     descriptor.users = descriptor.users.saturating_sub(1);
     if descriptor.users == 0 {
-        lock_whole(&descriptor.file, libc::F_UNLCK);
+        lock_whole(&descriptor.file, UNLOCKED);
         close_unused(&mut descriptors);
     }
     0
@@ -138,7 +170,7 @@ fn close_unused(descriptors: &mut Vec<Descriptor>) {
     // The exclusive lock lasts until the descriptor is closed, so no one can get a lock in between.
     descriptors.retain(|it| {
         let is_deleted = || it.file.metadata().is_ok_and(|found| found.nlink() == 0);
-        it.users > 0 || !(is_deleted() || lock_whole(&it.file, libc::F_WRLCK))
+        it.users > 0 || !(is_deleted() || lock_whole(&it.file, EXCLUSIVE))
     });
 }
 
@@ -152,16 +184,35 @@ fn forget_foreign(descriptors: &mut Vec<Descriptor>) {
 }
 
 /// Locks or unlocks every byte without waiting, and returns whether that has worked.
-fn lock_whole(file: &File, kind: c_int) -> bool {
-    // SAFETY: All zeros are a valid `flock`, whose range is the whole file.
-    let mut range: libc::flock = unsafe { mem::zeroed() };
-    range.l_type = kind as c_short;
+fn lock_whole(file: &File, kind: c_short) -> bool {
+    let mut range = whole_file(kind);
     // SAFETY: This command takes a `flock`.
     unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_SETLK, &raw mut range) == 0 }
 }
 
-/// SQLite calls this as a variadic function. On 64-bit Linux, that passes a third argument in the
-/// same register. It is a pointer only for the commands that lock.
+fn whole_file(kind: c_short) -> libc::flock {
+    // SAFETY: All zeros are a valid `flock`, whose range is the whole file.
+    libc::flock { l_type: kind, ..unsafe { mem::zeroed() } }
+}
+
+/// Apple puts the first variadic argument where a ninth one is: on the stack, after the registers.
+#[cfg(all(target_os = "macos", target_arch = "aarch64"))]
+unsafe extern "C" fn fcntl_from_stack(
+    descriptor: RawFd,
+    command: c_int,
+    _x2: mem::MaybeUninit<usize>,
+    _x3: mem::MaybeUninit<usize>,
+    _x4: mem::MaybeUninit<usize>,
+    _x5: mem::MaybeUninit<usize>,
+    _x6: mem::MaybeUninit<usize>,
+    _x7: mem::MaybeUninit<usize>,
+    range: *mut libc::flock,
+) -> c_int {
+    // SAFETY: The arguments are SQLite's own.
+    unsafe { fcntl(descriptor, command, range) }
+}
+
+/// The third argument is a pointer only for the commands that lock.
 unsafe extern "C" fn fcntl(descriptor: RawFd, command: c_int, range: *mut libc::flock) -> c_int {
     let command = match command {
         libc::F_GETLK => libc::F_OFD_GETLK,

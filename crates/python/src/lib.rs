@@ -9,7 +9,7 @@ mod call;
 mod claim;
 mod connection;
 mod convert;
-#[cfg(all(target_os = "linux", target_pointer_width = "64"))]
+#[cfg(all(any(target_os = "linux", target_os = "macos"), target_pointer_width = "64"))]
 mod file_locks;
 mod fork;
 mod gossip;
