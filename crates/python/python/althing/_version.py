@@ -10,7 +10,6 @@ import inspect
 import os
 import symtable
 import sys
-import time
 import tokenize
 import warnings
 from collections.abc import Callable, Iterator
@@ -23,6 +22,7 @@ from typing import Any, TypeAlias
 
 from ._imports import imported_by, sources_of
 from ._source import globals_read
+from ._system import start_time
 
 Variables: TypeAlias = dict[str, Any]
 
@@ -307,13 +307,4 @@ def _hash(value: object) -> str:
     return hashlib.sha256(ascii(value).encode()).hexdigest()[:16]
 
 
-def _start_time() -> float:
-    """Returns a time shortly before this process began, or zero if the system does not tell."""
-    with suppress(OSError, AttributeError):
-        ticks = int(Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[19])
-        age = time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
-        return time.time() - age - 0.05
-    return 0
-
-
-_STARTED = _start_time()
+_STARTED = start_time()

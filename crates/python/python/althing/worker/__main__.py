@@ -10,6 +10,7 @@ from importlib import import_module
 from types import FunctionType
 from typing import Any
 
+from .._system import usable_cores
 from ..errors import Error, InvalidInput
 from ..tasks import Task, Tasks
 from ._runner import Runner
@@ -50,7 +51,7 @@ def _parser() -> argparse.ArgumentParser:
     add = parser.add_argument
     add("modules", nargs="+", metavar="MODULE", help="a module with tasks, such as shop.tasks")
     add("--queue", help="the queue to work for, if the modules have several")
-    cores = len(os.sched_getaffinity(0))
+    cores = usable_cores()
     add("--processes", type=count, default=cores, metavar="COUNT", help="default: one per core")
     text = "`async def` tasks that one process runs at a time (default: %(default)s)"
     add("--concurrency", type=count, default=100, metavar="COUNT", help=text)

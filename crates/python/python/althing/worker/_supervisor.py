@@ -1,7 +1,6 @@
 """Keeps the worker's processes running, sends the scheduled tasks, and stops them all."""
 
 import math
-import os
 import signal
 import subprocess
 import threading
@@ -10,6 +9,7 @@ from contextlib import suppress
 
 from .. import _althing
 from .._base import log
+from .._system import kill_group
 from ..errors import Aborted, Error, InvalidInput
 from ..tasks import Tasks
 
@@ -35,8 +35,7 @@ class _Child:
 
     def kill_all(self) -> None:
         """Kills it with the programs of its tasks, which would run beside the next attempts."""
-        with suppress(ProcessLookupError):
-            os.killpg(self.process.pid, signal.SIGKILL)
+        kill_group(self.process.pid)
 
 
 class Supervisor:
