@@ -21,6 +21,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 BUILD = "cargo build --profile dist --package althing-cli --package althing-python"
 MODULE = "althing/_althing.abi3.so"
+OLDEST_MACOS = "11.0"
 
 
 # A subscript would tie the build to one version's number of type parameters.
@@ -43,7 +44,7 @@ class Cargo(BuildHookInterface):  # type: ignore[type-arg]
         build_data["shared_scripts"][command] = "althing"
         if notices := os.environ.get("ALTHING_WHEEL_NOTICES"):
             build_data["extra_metadata"][notices] = Path(notices).name
-        platform = os.environ.get("ALTHING_WHEEL_PLATFORM", sysconfig.get_platform())
+        platform = os.environ.get("ALTHING_WHEEL_PLATFORM", _platform())
         build_data["tag"] = f"cp311-abi3-{platform.replace('-', '_').replace('.', '_')}"
         build_data["pure_python"] = False
 
@@ -59,7 +60,10 @@ def _build(root: str) -> tuple[str, str]:
         if not shutil.which(program):
             sys.exit(f"building Althing needs `{program}` (install {source}, or use a built wheel)")
     command += ["--locked", "--message-format", "json-render-diagnostics"]
-    ran = subprocess.run(command, cwd=root, stdout=subprocess.PIPE, text=True)
+    variables = dict(os.environ)
+    if sys.platform == "darwin":
+        variables["MACOSX_DEPLOYMENT_TARGET"] = OLDEST_MACOS
+    ran = subprocess.run(command, cwd=root, env=variables, stdout=subprocess.PIPE, text=True)
     if ran.returncode:
         sys.exit("cargo has failed to build Althing (its errors are above)")
     messages = [json.loads(line) for line in ran.stdout.splitlines() if line.startswith("{")]
@@ -71,7 +75,16 @@ def _build(root: str) -> tuple[str, str]:
     return files["_althing", "cdylib"], files["althing", "bin"]
 
 
+def _platform() -> str:
+    if sys.platform == "darwin":
+        # Python's own can name two processors, or a minor version that pip does not accept.
+        return f"macosx-{OLDEST_MACOS}-{os.uname().machine}"
+    return sysconfig.get_platform()
+
+
 def _stripped(file: str, folder: str) -> str:
     copy = os.path.join(folder, os.path.basename(file))
-    subprocess.run(["strip", file, "-o", copy], check=True)
+    # Apple's own `strip` renews the signature. Without `-x`, it refuses a library.
+    strip = ["/usr/bin/strip", "-x"] if sys.platform == "darwin" else ["strip"]
+    subprocess.run([*strip, "-o", copy, file], check=True)
     return copy
