@@ -1,6 +1,7 @@
 //! Release packages: a tar archive and a Debian package with the binary, man pages, completions,
 //! systemd unit, alerts and dashboard.
 
+use std::env::consts::{ARCH, OS};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -54,10 +55,10 @@ fn build_packages(root: &Path, program: &Path, dist: &Path) -> Result<Vec<PathBu
     let tree = dist.join(format!("althing-{VERSION}"));
     stage_files(root, program, &tree)?;
     let mut made = vec![build_tarball(&tree, dist)?];
-    if crate::command::find_in_path("dpkg-deb").is_some() {
+    if OS == "linux" && crate::command::find_in_path("dpkg-deb").is_some() {
         made.push(build_deb(&tree, dist)?);
     } else {
-        println!("no Debian package: dpkg-deb is not installed");
+        println!("no Debian package: that needs Linux with dpkg-deb");
     }
     fs::remove_dir_all(&tree).context("cannot remove the staging folder")?;
     Ok(made)
@@ -107,9 +108,18 @@ fn stage_files(root: &Path, program: &Path, tree: &Path) -> Result<()> {
 }
 
 fn build_tarball(tree: &Path, dist: &Path) -> Result<PathBuf> {
-    let file = dist.join(format!("althing-{VERSION}-{}.tar.gz", std::env::consts::ARCH));
-    let (mut tar, folder) = (Command::new("tar"), tree.strip_prefix(dist)?);
-    tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--sort=name", "--file"]);
+    let system = if OS == "macos" { "macos-" } else { "" };
+    let file = dist.join(format!("althing-{VERSION}-{system}{ARCH}.tar.gz"));
+    let folder = tree.strip_prefix(dist)?;
+    let mut tar = Command::new(if OS == "macos" { "/usr/bin/tar" } else { "tar" });
+    tar.args(["--create", "--gzip"]);
+    if OS == "macos" {
+        // Apple's tar would add the extended attributes of each file, also as a second file.
+        tar.env("COPYFILE_DISABLE", "1").args(["--uid=0", "--gid=0", "--no-xattrs"]);
+    } else {
+        tar.args(["--owner=0", "--group=0", "--sort=name"]);
+    }
+    tar.arg("--file");
     ensure!(succeeds(tar.arg(&file).arg("--directory").arg(dist).arg(folder))?, "tar failed");
     Ok(file)
 }
@@ -137,6 +147,8 @@ fn build_deb(tree: &Path, dist: &Path) -> Result<PathBuf> {
     write(&about.join("prerm"), PRERM.as_bytes(), 0o755)?;
     let file = dist.join(format!("althing_{VERSION}_{architecture}.deb"));
     let mut build = Command::new("dpkg-deb");
+    // Ubuntu would choose zstd, which Debian reads only since version 12.
+    build.arg("-Zxz");
     build.args(["--root-owner-group", "--build"]).arg(tree).arg(&file).stdout(Stdio::null());
     ensure!(succeeds(&mut build)?, "dpkg-deb failed");
     Ok(file)

@@ -17,6 +17,7 @@ mod layering;
 mod mutants;
 mod notices;
 mod picture;
+mod platforms;
 mod python;
 mod test;
 mod tidy;
@@ -46,6 +47,7 @@ usage: cargo xtask <task>
                                  the committed page for a release
   console                        take the screenshots of the console, and put some in docs/
   picture                        take the README's picture of `althing run`; needs tmux
+  platforms                      lint for macOS, and test the core on emulated Arm Linux
   dist                           build the release archive and the Debian package
   wheel                          build the Python package, with the command in it
 
@@ -70,6 +72,7 @@ fn main() -> ExitCode {
         Some("lab") if arguments[1..] == ["--commit"] => lab::commit(&root()),
         Some("console") if arguments.len() == 1 => console::screenshots(&root()),
         Some("picture") if arguments.len() == 1 => picture::run(&root()),
+        Some("platforms") if arguments.len() == 1 => platforms::run(&root()),
         Some("dist") if arguments.len() == 1 => dist::run(&root()),
         Some("wheel") if arguments.len() == 1 => python::release(&root()),
         Some("help" | "--help" | "-h") => {

@@ -1,6 +1,6 @@
 //! Checks and builds the Python package. Its tools come from PyPI, into the target folder.
 
-use std::env::consts::ARCH;
+use std::env::consts::{ARCH, OS};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,7 +18,7 @@ const TOOLS: [&str; 16] = [
     "eventlet==0.41.4",
     "gevent==26.9.0",
     "gunicorn==27.0.1",
-    "hatchling==1.33.0",
+    HATCHLING,
     "mypy==2.5.0",
     "psycopg[binary]==3.3.11",
     "psycopg2-binary==2.9.13",
@@ -30,11 +30,14 @@ const TOOLS: [&str; 16] = [
     "sqlalchemy==2.1.10",
     "uwsgi==2.0.31",
 ];
+const HATCHLING: &str = "hatchling==1.33.0";
 /// The packages that link against an older glibc than the one of this machine.
 const RELEASE_TOOLS: [&str; 2] = ["cargo-zigbuild==0.24.1", "ziglang==0.17.1"];
 
 /// The minor version of the oldest glibc on which a release runs.
 pub(crate) const GLIBC: u32 = 28;
+/// The oldest macOS on which a release runs, as in `build_hook.py`.
+const OLDEST_MACOS: &str = "11.0";
 /// The features of the packaged command. With its own OpenSSL it needs no library of the system.
 pub(crate) const COMMAND_FEATURES: &str = "althing-cli/kafka-tls-vendored";
 
@@ -53,9 +56,16 @@ pub(crate) fn check(root: &Path) -> Result<bool> {
     Ok(run("ruff", &["check"])? & run("ruff", &["format", "--check"])? & run("mypy", &[])?)
 }
 
+/// Runs mypy as on the system whose `sys.platform` is `platform`. Returns whether it passes.
+pub(crate) fn check_types_for(root: &Path, platform: &str) -> Result<bool> {
+    let tools = install_tools(root).context("cannot install the Python tools")?;
+    let cache = target_dir(root).join(format!("python/mypy-{platform}"));
+    succeeds(tool(root, &tools, "mypy").args(["--platform", platform]).env("MYPY_CACHE_DIR", cache))
+}
+
 /// Builds the release wheel, and prints its path.
 pub(crate) fn release(root: &Path) -> Result<bool> {
-    let tools = install_tools(root).context("cannot install the Python tools")?;
+    let tools = install(root, "hatchling", &[HATCHLING]).context("cannot install hatchling")?;
     println!("{}", build_release(root, &tools)?.display());
     Ok(true)
 }
@@ -63,6 +73,11 @@ pub(crate) fn release(root: &Path) -> Result<bool> {
 /// Installs the tools that check, build and test the package, unless they are there.
 pub(crate) fn install_tools(root: &Path) -> Result<PathBuf> {
     install(root, "tools", &TOOLS)
+}
+
+/// Installs Zig and `cargo-zigbuild`, unless they are there.
+pub(crate) fn install_zig(root: &Path) -> Result<PathBuf> {
+    install(root, "zig", &RELEASE_TOOLS).context("cannot install Zig's linker")
 }
 
 /// Builds a wheel for the tests. It has the layout of the release, and builds much sooner.
@@ -73,51 +88,78 @@ pub(crate) fn build_debug(root: &Path, tools: &Path, features: &str) -> Result<P
     build_wheel(root, python.env("ALTHING_WHEEL_BUILD", build), "python/debug")
 }
 
-/// The build of the command and the extension module for [`GLIBC`].
+/// The build of the command and the extension module for [`GLIBC`] or [`OLDEST_MACOS`].
 struct Portable {
-    /// The environment with the linker.
-    zig: PathBuf,
+    linker: Linker,
     target: String,
     lab_page: PathBuf,
 }
 
+enum Linker {
+    Apple,
+    /// With its virtual environment.
+    Zig(PathBuf),
+}
+
 impl Portable {
     fn new(root: &Path) -> Result<Self> {
-        let zig = install(root, "zig", &RELEASE_TOOLS).context("cannot install Zig's linker")?;
-        let target = format!("{ARCH}-unknown-linux-gnu");
-        Ok(Self { zig, target, lab_page: crate::lab::build(root)? })
+        let linker = if OS == "macos" { Linker::Apple } else { Linker::Zig(install_zig(root)?) };
+        let target = match linker {
+            Linker::Apple => format!("{ARCH}-apple-darwin"),
+            Linker::Zig(_) => format!("{ARCH}-unknown-linux-gnu"),
+        };
+        Ok(Self { linker, target, lab_page: crate::lab::build(root)? })
+    }
+
+    fn program(&self) -> &'static str {
+        match self.linker {
+            Linker::Apple => "cargo",
+            Linker::Zig(_) => "cargo-zigbuild",
+        }
     }
 
     /// Cargo picks features by the packages. With both, the archive and the wheel share one build.
     fn arguments(&self) -> String {
+        let build = match self.linker {
+            Linker::Apple => format!("build --target {}", self.target),
+            Linker::Zig(_) => format!("zigbuild --target {}.2.{GLIBC}", self.target),
+        };
         format!(
-            "zigbuild --profile dist --package althing-cli --package althing-python \
-             --features {COMMAND_FEATURES} --target {}.2.{GLIBC}",
-            self.target
+            "{build} --profile dist --package althing-cli --package althing-python \
+             --features {COMMAND_FEATURES}"
         )
     }
 
     fn command(&self, root: &Path, program: impl AsRef<Path>) -> Command {
-        let mut command = tool(root, &self.zig, program);
-        command.env("ALTHING_LAB_PAGE", &self.lab_page);
+        let mut command = match &self.linker {
+            Linker::Apple => without_package_variables(Command::new(program.as_ref())),
+            Linker::Zig(environment) => tool(root, environment, program),
+        };
+        match self.linker {
+            Linker::Apple => command.env("MACOSX_DEPLOYMENT_TARGET", OLDEST_MACOS),
+            Linker::Zig(_) => {
+                command.env("ALTHING_WHEEL_PLATFORM", format!("manylinux_2_{GLIBC}_{ARCH}"))
+            }
+        };
+        command.current_dir(root).env("ALTHING_LAB_PAGE", &self.lab_page);
         command
     }
 }
 
-/// Builds the command for [`GLIBC`], and returns it.
+/// Builds the command of a release, and returns it.
 pub(crate) fn build_portable_command(root: &Path) -> Result<PathBuf> {
     let portable = Portable::new(root)?;
-    let mut build = portable.command(root, "cargo-zigbuild");
+    let mut build = portable.command(root, portable.program());
     run(&mut nice(build.args(portable.arguments().split(' ')).arg("--locked")))?;
     Ok(target_dir(root).join(portable.target).join("dist/althing"))
 }
 
 pub(crate) fn build_release(root: &Path, tools: &Path) -> Result<PathBuf> {
-    let (portable, licenses) = (Portable::new(root)?, target_dir(root).join(notices::FILE));
+    let portable = Portable::new(root)?;
+    let licenses = target_dir(root).join(notices::FILE);
     fs::write(&licenses, notices::text(root)?)?;
     let mut python = portable.command(root, tools.join("bin/python"));
-    python.env("ALTHING_WHEEL_BUILD", format!("cargo-zigbuild {}", portable.arguments()));
-    python.env("ALTHING_WHEEL_PLATFORM", format!("manylinux_2_{GLIBC}_{ARCH}"));
+    python.env("ALTHING_WHEEL_BUILD", format!("{} {}", portable.program(), portable.arguments()));
     let wheel = build_wheel(root, python.env("ALTHING_WHEEL_NOTICES", licenses), "wheels")?;
     println!("the wheel has {} bytes", wheel.metadata()?.len());
     Ok(wheel)
