@@ -1,4 +1,5 @@
 //! On Linux, most of these run the code for both systems.
+#![allow(unused_qualifications, reason = "on macOS, both paths name the same function")]
 
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::CommandExt as _;
