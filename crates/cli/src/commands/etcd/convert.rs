@@ -58,7 +58,7 @@ pub(super) fn server_with_problems(values: &Values, purpose: Purpose) -> (Server
     let (mut addresses, mut log_level) = (ListenAddresses::default(), "info");
     let parse_origins = |text: &str| text.parse().map_err(|error| format!("{error}"));
     let steps = [
-        configure_consensus(&mut node),
+        configure_consensus(values, &mut node),
         configure_network(values, &mut node, &mut warnings).map(|it| addresses = it),
         configure_store(values, &mut node),
         configure_limits(values, &mut node),
@@ -79,10 +79,11 @@ pub(super) fn server_with_problems(values: &Values, purpose: Purpose) -> (Server
     (Server { node, addresses, log_level, warnings }, problems)
 }
 
-fn configure_consensus(node: &mut Settings) -> Result<(), Failure> {
-    if let Some(protocol) = input::non_blank_env_variable("ALTHING_CONSENSUS") {
+fn configure_consensus(values: &Values, node: &mut Settings) -> Result<(), Failure> {
+    let protocol = input::normalize(&values.consensus);
+    if !protocol.is_empty() {
         let invalid = |cause| Failure::usage("invalid value of ALTHING_CONSENSUS").cause(cause);
-        node.consensus = input::normalize(&protocol).parse().map_err(invalid)?;
+        node.consensus = protocol.parse().map_err(invalid)?;
     }
     Ok(())
 }

@@ -27,6 +27,8 @@ pub(super) struct Values {
     unused: Vec<Unused>,
     /// Whether `--check` was given, which is no flag of etcd.
     pub(super) is_check: bool,
+    /// The value of `ALTHING_CONSENSUS`, for which etcd has no setting.
+    pub(super) consensus: String,
 }
 
 #[derive(Debug)]
@@ -56,6 +58,9 @@ impl Values {
         };
         for (variable, text) in environment {
             let variable = variable.to_string_lossy().into_owned();
+            if variable == "ALTHING_CONSENSUS" {
+                values.consensus = text.to_string_lossy().into_owned();
+            }
             let spelled = variable.to_lowercase().replace('_', "-");
             let Some(name) = spelled.strip_prefix("etcd-").map(str::to_owned) else { continue };
             // etcd reads no variable with a prefix in lower case.
