@@ -101,13 +101,14 @@ impl CaseContext {
 /// Connects to an engine, and retries while its server starts.
 ///
 /// # Panics
-/// Panics on a permanent error, or after [`TEST_TIMEOUT`].
+/// Panics on a permanent error, or after three times [`TEST_TIMEOUT`]. A broker can take that long
+/// on a busy machine.
 pub async fn connect(url: &str) -> Althing {
     let start = Instant::now();
     loop {
         match Althing::connect(url).await {
             Ok(althing) => return althing,
-            Err(error) if start.elapsed() < TEST_TIMEOUT && is_startup_error(&error) => {
+            Err(error) if start.elapsed() < 3 * TEST_TIMEOUT && is_startup_error(&error) => {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
             Err(error) => panic!("{error}: {:?}", error.source()),

@@ -33,11 +33,10 @@ pub(super) fn run_all(build: &Build<'_>, jobs: Vec<Job>, options: &Options, tall
         // A suite runs many cases at once.
         for _ in 0..cores.div_ceil(2) {
             scope.spawn(|| lane(&[&suites, &singles]));
-            scope.spawn(|| lane(&[&singles, &suites]));
             scope.spawn(|| lane(&[&computing]));
         }
         for _ in 0..cores {
-            scope.spawn(|| lane(&[&singles, &computing]));
+            scope.spawn(|| lane(&[&singles, &suites, &computing]));
         }
         if options.check && !timed("checking", check) {
             tally.fail("cargo xtask check", "see its output above");

@@ -9,6 +9,9 @@ use tokio::time::timeout;
 use crate::suite::does_not_apply;
 use crate::{CaseContext, TEST_TIMEOUT};
 
+/// Outlasts a case, because nothing renews it.
+const LONG_LEASE: Duration = Duration::from_secs(30);
+
 fn claim(resource: &Resource, lease: &Lease, access: Access) -> Claim {
     let id = ClaimId::new(rand::random());
     let (resource, lease) = (resource.clone(), lease.clone());
@@ -31,7 +34,7 @@ fn expected_blockers(context: &CaseContext, own: Token, them: Token) -> Vec<Toke
 pub(super) async fn entering_twice_creates_one_member(context: CaseContext) {
     let engine = context.connect().await.engine().clone();
     let resource = Resource::new(Kind::Lock, &context.name("lock")).expect("a name");
-    let lease = engine.grant(context.lease()).await.expect("a lease");
+    let lease = engine.grant(LONG_LEASE).await.expect("a lease");
     for waits in [true, false] {
         let claim = Claim { waits, ..claim(&resource, &lease, Access::Exclusive) };
         let first = enter(&*engine, &claim).await;
@@ -47,7 +50,7 @@ pub(super) async fn entering_twice_creates_one_member(context: CaseContext) {
 pub(super) async fn a_no_wait_claim_does_not_join_the_queue(context: CaseContext) {
     let engine = context.connect().await.engine().clone();
     let resource = Resource::new(Kind::Lock, &context.name("lock")).expect("a name");
-    let lease = engine.grant(context.lease()).await.expect("a lease");
+    let lease = engine.grant(LONG_LEASE).await.expect("a lease");
     enter(&*engine, &claim(&resource, &lease, Access::Exclusive)).await;
     let refused = Claim { waits: false, ..claim(&resource, &lease, Access::Exclusive) };
     assert_eq!(engine.enter(&refused).await.expect("a response"), None);
@@ -60,8 +63,8 @@ pub(super) async fn a_no_wait_claim_does_not_join_the_queue(context: CaseContext
 pub(super) async fn a_waiter_with_an_expired_lease_is_not_admitted(context: CaseContext) {
     let engine = context.connect().await.engine().clone();
     let resource = Resource::new(Kind::Lock, &context.name("lock")).expect("a name");
-    let holder_lease = engine.grant(Duration::from_secs(30)).await.expect("a lease");
-    let waiter_lease = engine.grant(Duration::from_secs(30)).await.expect("a lease");
+    let holder_lease = engine.grant(LONG_LEASE).await.expect("a lease");
+    let waiter_lease = engine.grant(LONG_LEASE).await.expect("a lease");
     let holder = claim(&resource, &holder_lease, Access::Exclusive);
     let waiter = claim(&resource, &waiter_lease, Access::Exclusive);
     let (token, _) = enter(&*engine, &holder).await;
@@ -100,7 +103,7 @@ pub(super) async fn blockers_are_correct_in_a_long_queue(context: CaseContext) {
     }
     let engine = context.connect().await.engine().clone();
     let resource = Resource::new(Kind::ReadWriteLock, &context.name("lock")).expect("a name");
-    let lease = engine.grant(Duration::from_secs(30)).await.expect("a lease");
+    let lease = engine.grant(LONG_LEASE).await.expect("a lease");
     let (writer, _) = enter(&*engine, &claim(&resource, &lease, Access::Exclusive)).await;
     let mut last = writer;
     for _ in 0..READERS {

@@ -33,7 +33,9 @@ mod kafka {
 /// Makes a trial of each case, on servers of its own.
 macro_rules! trials {
     ($($prefix:literal, $needs:literal, $start:expr, $module:ident: $($case:ident)*;)*) => {
-        vec![$($(trial(concat!($prefix, "::", stringify!($case)), $needs, $start, $module::$case),)*)*]
+        vec![$($(
+            trial(concat!($prefix, "::", stringify!($case)), $needs, $start, $module::$case),
+        )*)*]
     };
 }
 
