@@ -29,6 +29,7 @@ jobs:
           - test --soak --part 7/8
           - test --soak --part 8/8
           - compat
+          - features
           - platforms
     runs-on: ubuntu-latest
     timeout-minutes: 240

@@ -25,15 +25,16 @@ pub(crate) fn lint_all(root: &Path) -> Result<bool> {
     Ok(lint(root, &["--all-targets", &all(root)?])? & succeeds(&mut fuzzers)?)
 }
 
-/// Lints the command as `cargo install` builds it, and the library with one engine. A soak lints
-/// the library with each feature alone.
+/// Lints the command as `cargo install` builds it, and the library with one engine.
 pub(crate) fn lint_few(root: &Path) -> Result<bool> {
-    let mut passed = lint(root, &["--package", "althing-cli"])?;
-    let features = list(root)?;
-    let of_library = features.iter().filter_map(|feature| feature.strip_prefix("althing/"));
-    let is_chosen = |feature: &&str| *feature == "redis" || althing_testbed::is_soak();
-    for feature in of_library.filter(is_chosen).chain([""]) {
-        passed &= lint(root, &["--package", "althing", "--features", feature])?;
+    Ok(lint(root, &["--package", "althing-cli"])? & lint_library(root, "redis")?)
+}
+
+/// Lints the library without a feature, and with each feature alone.
+pub(crate) fn lint_each(root: &Path) -> Result<bool> {
+    let mut passed = lint_library(root, "")?;
+    for feature in list(root)?.iter().filter_map(|feature| feature.strip_prefix("althing/")) {
+        passed &= lint_library(root, feature)?;
     }
     Ok(passed)
 }
@@ -48,6 +49,10 @@ pub(crate) fn check_shared_build(root: &Path) -> Result<bool> {
         println!("the tests add a feature to {row}; add their dependency to xtask/features");
     }
     Ok(of_run.is_subset(&of_test))
+}
+
+fn lint_library(root: &Path, feature: &str) -> Result<bool> {
+    lint(root, &["--package", "althing", "--features", feature])
 }
 
 fn lint(root: &Path, arguments: &[&str]) -> Result<bool> {

@@ -40,6 +40,7 @@ usage: cargo xtask <task>
                                  --part K/N only the Kth of N parts
                                  --python   only the tests of the Python package
   compat                         compare crates, Python package and flags with the last release
+  features                       lint the library with each feature alone
   mutants                        plant every bug of the catalogue; each must be found
   bench [ARGS]                   compare the server with etcd, and write docs/benchmarks/server.md
                                  with ARGS, only print the results; --help lists them
@@ -65,6 +66,7 @@ fn main() -> ExitCode {
             Err(message) => return usage_error(&message),
         },
         Some("compat") if arguments.len() == 1 => compat::run(&root()),
+        Some("features") if arguments.len() == 1 => features::lint_each(&root()),
         Some("mutants") if arguments.len() == 1 => mutants::run(&root()),
         Some("bench") => bench::run(&root(), &arguments[1..]),
         Some("lab") if arguments.len() == 1 => lab::run(&root(), false),

@@ -21,6 +21,7 @@ use anyhow::{Result, ensure};
 pub(crate) use options::Options;
 
 use crate::command::timed;
+use crate::compat;
 use crate::install::Installer;
 use plan::Plan;
 use program::Build;
@@ -55,6 +56,14 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     );
     if !(options.no_skip && tally.has_skips()) {
         schedule::run_all(&build, jobs, options, &tally);
+        // It replaces the command in the target folder, so no test may run beside it.
+        if options.soak && options.is_whole() {
+            match compat::run(root) {
+                Ok(true) => {}
+                Ok(false) => tally.fail("cargo xtask compat", "see its output above"),
+                Err(error) => tally.fail("cargo xtask compat", &format!("{error:#}")),
+            }
+        }
     }
     Ok(tally.report(options.no_skip))
 }

@@ -61,6 +61,7 @@ pub fn variants() -> impl Iterator<Item = Setup> {
 
 /// Finds the program `name`. If it is missing, reports the suite as skipped, also in the file named
 /// by `ALTHING_SKIPPED`, and names the Debian `package` to install.
+#[expect(deprecated, reason = "it is released, like the function that it calls")]
 pub fn tool(name: &str, package: &str) -> Option<PathBuf> {
     althing_testbed::tool(&althing_testbed::test_binary_name(), name, package)
 }
