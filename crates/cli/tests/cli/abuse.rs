@@ -57,6 +57,7 @@ fn connect(server: &Server, printed: &[u8]) -> TcpStream {
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn thousands_of_idle_connections_are_tolerated() {
     let count = raise_file_limit(10_000);
     let mut cluster = Cluster::start(1, &[]);
@@ -69,6 +70,7 @@ fn thousands_of_idle_connections_are_tolerated() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn idle_connections_at_the_limit_do_not_block_new_clients() {
     const COUNT: usize = 3000;
     let mut cluster = Cluster::plan(1, &[]);
@@ -90,6 +92,7 @@ fn idle_connections_at_the_limit_do_not_block_new_clients() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn unfinished_bodies_share_a_memory_budget() {
     const COUNT: usize = 300;
     let mut cluster = Cluster::start(1, &[]);
@@ -128,6 +131,7 @@ fn unfinished_bodies_share_a_memory_budget() {
 
 /// Clients request large ranges and never read the responses.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 async fn unread_responses_share_a_memory_budget() {
     const KEYS: usize = 16;
     const ANSWERS: usize = 128;
@@ -172,6 +176,7 @@ async fn unread_responses_share_a_memory_budget() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn deep_nesting_is_rejected() {
     let mut cluster = Cluster::start(1, &[]);
     let server = &mut cluster.servers[0];
@@ -216,6 +221,7 @@ fn deep_nesting_is_rejected() {
 
 /// Rapid reset: the client cancels each request immediately, at no cost to itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 async fn rapidly_cancelled_requests_are_tolerated() {
     const CONNECTIONS: usize = 4;
     const REQUESTS: usize = 5000;
@@ -245,6 +251,7 @@ async fn rapidly_cancelled_requests_are_tolerated() {
 
 /// A thousand watchers share one connection, each with a large unread message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 async fn a_crowd_of_watchers_that_read_nothing_is_bounded() {
     const WATCHERS: usize = 1000;
     const VALUE: usize = 1400 << 10;
@@ -283,6 +290,7 @@ async fn a_crowd_of_watchers_that_read_nothing_is_bounded() {
 
 /// The watchers never read, and their pending events total one gibibyte.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 async fn a_gibibyte_that_no_watcher_reads_costs_no_memory() {
     const WATCHERS: usize = 32;
     const PUTS: usize = 64;

@@ -192,6 +192,7 @@ fn offline_commands_contact_no_server() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn an_interrupted_computation_prints_its_partial_result() {
     use rustix::process::Signal;
     for (command, count, signal) in [
@@ -214,6 +215,7 @@ fn an_interrupted_computation_prints_its_partial_result() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn help_on_a_full_disk_is_a_failure() {
     let full = std::fs::File::create("/dev/full").expect("the device exists");
     assert_eq!(althing().arg("--help").stdout(full).status().expect("it runs").code(), Some(1));

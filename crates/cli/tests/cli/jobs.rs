@@ -318,6 +318,7 @@ fn a_command_can_clean_up_after_a_time_limit_a_halt_or_a_stop() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn a_failing_command_is_tried_again_and_starts_keep_their_distance() {
     let site = Site::new();
     let script = "date +%s%3N >> {}; test $(wc -l < {}) -ge 3 && echo done";
@@ -332,6 +333,7 @@ fn a_failing_command_is_tried_again_and_starts_keep_their_distance() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn a_worker_that_cannot_run_a_job_says_why_and_fails_no_task() {
     let site = Site::new();
     site.run_script(

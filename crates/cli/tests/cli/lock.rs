@@ -7,7 +7,7 @@ use althing_etcd_api::etcdserverpb::LeaseGrantRequest;
 use althing_etcd_api::etcdserverpb::lease_client::LeaseClient;
 use althing_etcd_api::v3lockpb::lock_client::LockClient;
 use althing_etcd_api::v3lockpb::{LockRequest, UnlockRequest};
-use rustix::process::{Pid, Signal, test_kill_process};
+use rustix::process::{Pid, Signal};
 use serde_json::json;
 
 use crate::support::{Background, System, code, on_althing_and_etcd, wait_until};
@@ -58,10 +58,7 @@ impl Holder {
 }
 
 fn is_gone(process: Pid) -> bool {
-    test_kill_process(process).is_err()
-        // A zombie counts as gone.
-        || std::fs::read_to_string(format!("/proc/{}/stat", process.as_raw_nonzero()))
-            .is_ok_and(|stat| stat.contains(") Z "))
+    !althing_os::process::is_running(process)
 }
 
 /// Returns the length of the lock's wait queue, including the holder.

@@ -92,6 +92,7 @@ fn a_handler_dies_with_its_consumer_and_the_message_returns() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn neither_a_stop_nor_a_look_makes_a_message_dead() {
     let site = Site::new();
     site.prints("queue send mail healthy");
@@ -128,6 +129,7 @@ fn a_message_that_kills_a_consumer_with_several_slots_dies_alone() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn a_failed_attempt_is_logged_and_leaves_no_process() {
     let site = Site::new();
     site.prints("queue send mail body --id order-7");

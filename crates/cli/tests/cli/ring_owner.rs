@@ -282,6 +282,7 @@ fn hostile_arguments_and_files_get_an_error() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn an_output_that_cannot_be_written_is_a_failure_and_one_that_is_closed_is_none() {
     let nodes = ["ring", "owner", "--nodes", "a:1"];
     let folder = tempfile::tempdir().expect("a temporary folder");

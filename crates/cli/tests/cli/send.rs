@@ -29,6 +29,7 @@ fn prints(mut command: Command) -> String {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn a_detached_job_outlives_its_submitter_its_files_and_a_restart_of_its_worker() {
     let site = site_with_app();
     site.prints("run first --detach -- true ::: a");
@@ -108,6 +109,7 @@ fn a_source_that_changes_before_any_worker_has_it_fails_the_run() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn the_cache_drops_the_copy_that_was_used_least_recently() {
     let site = Site::new();
     site.bash("for name in a b c; do head -c 400000 /dev/urandom > $name; done");
@@ -134,6 +136,7 @@ fn the_cache_drops_the_copy_that_was_used_least_recently() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn a_job_that_is_held_back_leaves_the_room_to_the_earlier_one() {
     let site = Site::new();
     site.bash("for name in a b; do head -c 400000 /dev/urandom > $name; done");

@@ -33,6 +33,7 @@ pub(super) fn damage(site: &Site, name: &str) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn a_folder_arrives_whole_and_replaces_another_only_on_request() {
     let site = Site::new();
     site.bash(
@@ -79,6 +80,7 @@ fn receivers_serve_each_other_after_kills_a_pause_and_damage() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn a_source_that_changes_fails_by_name_and_the_fetch_continues_later() {
     let site = Site::new();
     let bytes = random_file(&site, "model");

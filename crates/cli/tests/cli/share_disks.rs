@@ -89,6 +89,7 @@ fn an_empty_version_wipes_a_copy_only_on_request() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn access_never_widens() {
     let site = Site::new();
     let modes_after = |change| {

@@ -52,6 +52,8 @@ pub const EVERYDAY: &[Need] = &[
     new("nats-current", "nats-server", Go("v2.15.1", &NATS_MODULES)),
     new("lab", "lab.html", Lab).on(&["nodejs"]),
     new("ipv6", "", Machine(|| TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok())),
+    // With `/proc`, GNU's tools and a current bash.
+    new("linux", "", Machine(|| cfg!(target_os = "linux"))),
     new("namespaces", "", Machine(|| can_unshare(&["--map-root-user", "--mount", "--net"]))),
     new("root", "", Machine(|| can_unshare(&["--mount", "--net"]))),
     new("planted-bugs", "", Run),

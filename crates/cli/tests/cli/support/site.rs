@@ -68,6 +68,7 @@ impl Site {
 
 /// Waits until the process with this ID is gone, or is a zombie.
 pub fn wait_until_exited(process: &str) {
-    let state = || std::fs::read_to_string(format!("/proc/{process}/stat")).ok();
-    wait_until("the process exits", || state().is_none_or(|state| state.contains(") Z ")));
+    let id = process.trim().parse().ok().and_then(rustix::process::Pid::from_raw);
+    let id = id.expect("a process ID");
+    wait_until("the process exits", || !althing_os::process::is_running(id));
 }
