@@ -71,6 +71,11 @@ fn test_on_arm_linux(root: &Path) -> Result<bool> {
         // With this, a program that a test starts is emulated too.
         test.env("QEMU_EXECVE", &emulator);
         test.args(["--config", &runner, "--no-fail-fast"]).args(tests.split(' '));
+        // An unoptimized standard library is too slow in the emulator.
+        test.arg("--release").env("CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS", "true");
+        test.env("CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS", "true");
+        // That test starts this machine's rustc, which the emulator cannot run.
+        test.args(["--", "--skip", "old_program_runs_without_default_features"]);
         has_passed &= succeeds(&mut test)?;
     }
     Ok(has_passed)
