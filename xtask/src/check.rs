@@ -86,6 +86,8 @@ fn check_links(root: &Path) -> Result<bool> {
         Err(error) => return Ok(may_skip(&error)),
     };
     lychee.current_dir(root).args(["--offline", "--include-fragments", "--no-progress"]);
+    // The help has such a pattern in plain text.
+    lychee.args(["--exclude", "HOST:PORT"]);
     succeeds(lychee.args(["*.md", "*/*.md", "crates/*/*.md", "docs/*/**/*.md"]))
 }
 
