@@ -157,5 +157,10 @@ pub(crate) fn system_folders() -> Vec<PathBuf> {
     let postgres = versions.map(|version| version.path().join("bin"));
     let newest = postgres.filter(|folder| folder.join("postgres").is_file()).max();
     let others = ["/usr/sbin", "/usr/share/java", "/usr/lib/galera", "/usr/include"];
-    std::env::split_paths(&path).chain(newest).chain(others.map(PathBuf::from)).collect()
+    // `PATH` can have links to only some of PostgreSQL's programs.
+    newest
+        .into_iter()
+        .chain(std::env::split_paths(&path))
+        .chain(others.map(PathBuf::from))
+        .collect()
 }
