@@ -84,11 +84,12 @@ async fn use_other_primitives(althing: &Althing) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs etcd, etcdctl"]
+#[ignore = "needs etcd, etcd-3.7, etcdctl"]
 async fn etcd_and_althing_need_readwrite_on_the_prefix() {
     let etcdctl = program("etcdctl");
     let ours = ["raft", "paxos"].into_iter().map(servers::althing);
-    for server in servers::etcd().into_iter().chain(servers::etcd_3_7()).chain(ours) {
+    let theirs = [servers::etcd, servers::etcd_3_7].into_iter();
+    for server in theirs.map(|start| start().expect("it is installed")).chain(ours) {
         // The user may not inspect this lease.
         let other = connect(&server.url()).await.lock("other");
         let _held = other.acquire().lease(10 * TEST_TIMEOUT).await.expect("the lock is free");
