@@ -130,6 +130,7 @@ def test_a_node_that_has_lost_its_name_raises() -> None:
         script(source, a.address, "b") as process,
     ):
         line(process)
+        eventually(lambda: len(a.members(all=True)) == 2)
         os.kill(process.pid, signal.SIGSTOP)
         eventually(lambda: a.members(all=True)[1].status == "failed")
         with gossip.join("b", "127.0.0.1:0", seeds=a.address, probe_interval=0.2):
