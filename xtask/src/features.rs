@@ -20,7 +20,7 @@ pub(crate) fn all(root: &Path) -> Result<String> {
 pub(crate) fn lint_all(root: &Path) -> Result<bool> {
     let mut fuzzers = cargo(&root.join("fuzz/libfuzzer"), &["clippy", "--quiet", "--target-dir"]);
     // Nothing is linked, so the library need not exist.
-    fuzzers.env("CUSTOM_LIBFUZZER_PATH", "libfuzzer.a");
+    fuzzers.env("CUSTOM_LIBFUZZER_PATH", "./libfuzzer.a");
     fuzzers.arg(target_dir(root)).args(["--", "-D", "warnings"]);
     Ok(lint(root, &["--all-targets", &all(root)?])? & succeeds(&mut fuzzers)?)
 }
