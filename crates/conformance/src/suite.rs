@@ -27,7 +27,7 @@ pub struct Setup {
     /// Whether the tables of the manual must have a row with its name.
     pub(crate) is_documented: bool,
     /// Follows the names that the cases store, on a server that outlives the run.
-    suffix: String,
+    pub(crate) suffix: String,
     start: Arc<dyn Fn() -> Option<Deployment> + Send + Sync>,
 }
 
@@ -81,7 +81,9 @@ impl Setup {
 
     /// Returns the name under which a case stores its locks or its queue.
     pub(crate) fn stored_name(&self, case: &str) -> &'static str {
-        format!("{case}{}", self.suffix).leak()
+        // The suffix replaces the end, because some names are as long as that of a job can be.
+        let kept = case.len() - self.suffix.len();
+        format!("{case:.kept$}{}", self.suffix).leak()
     }
 }
 

@@ -94,11 +94,13 @@ pub(super) async fn invalid_messages_and_names_are_rejected(context: Context) {
     // Names that differ only in case or punctuation are different queues.
     let longest = "n".repeat(GroupName::BYTES_MAX);
     let names = [("a.b", "c"), ("a", "b.c"), ("a_b", "c"), ("A.b", "c"), (&longest, &longest)];
-    for (name, group) in names {
+    let kept = GroupName::BYTES_MAX - context.suffix.len();
+    let names = names.map(|(name, group)| (format!("{name:.kept$}{}", context.suffix), group));
+    for (name, group) in &names {
         althing.queue(name).group(group).create().await.expect("the name is valid");
-        send(&althing.queue(name), [name]).await;
+        send(&althing.queue(name), [name.as_str()]).await;
     }
-    for (name, group) in names {
+    for (name, group) in &names {
         let queue = althing.queue(name).group(group);
         context.expect_counts(&queue, Counts { ready: 1, ..Counts::default() }).await;
     }

@@ -169,7 +169,7 @@ fn trial(
     let servers = servers.clone();
     suite::trial(format!("{}{name}", setup.prefix), &[setup.needs, needs], move || {
         let url = servers.lock().url();
-        let context = runtime().block_on(Context::new(url, servers.setup.stored_name(name)));
+        let context = runtime().block_on(Context::new(url, &servers.setup, name));
         case(context, &servers);
     })
 }
@@ -183,16 +183,19 @@ fn finish(limit: Duration, case: impl Future<Output = ()>) {
 struct Context {
     url: String,
     name: &'static str,
+    /// Ends any other name, so that no earlier run has used it.
+    suffix: String,
     guarantees: QueueGuarantees,
     has_processes: bool,
 }
 
 impl Context {
-    async fn new(url: String, name: &'static str) -> Self {
+    async fn new(url: String, setup: &Setup, case: &str) -> Self {
+        let name = setup.stored_name(case);
         let althing = connect(&url).await;
         let has_processes = althing.guarantees().reach > althing::engine::Reach::Process;
         let guarantees = althing.queue(name).guarantees().await.expect("the queues open").clone();
-        Self { url, name, guarantees, has_processes }
+        Self { url, name, suffix: setup.suffix.clone(), guarantees, has_processes }
     }
 
     async fn connect(&self) -> Althing {
