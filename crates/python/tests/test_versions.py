@@ -33,6 +33,8 @@ def unrelated(): return 9000
 """,
     "rates.py": "TAX = 3000\nFEES = []\nFEES.append(5000)\n",
 }
+# Only a differing hash names the function. That check also works between machines.
+ANOTHER_FUNCTION = "another version of `"
 MAIN = [sys.executable, "-B", "main.py"]
 
 
@@ -54,7 +56,7 @@ def test_a_worker_runs_no_other_version(function: str, result: int, tmp_path: Pa
         assert submit(tmp_path, function) == f"{{{result}}}\n"
         for raised in (1000 if function == "total" else 2000, 3000, 5000):
             write(tmp_path, raised)
-            assert "another version" in submit(tmp_path, function)
+            assert ANOTHER_FUNCTION in submit(tmp_path, function)
         write(tmp_path, 9000)
         assert submit(tmp_path, function) == f"{{{result}}}\n"
 
@@ -103,7 +105,9 @@ def test_code_that_a_function_reaches_indirectly_counts(way: str, tmp_path: Path
         assert submit(tmp_path, "shop.total") == "{1000}\n"
         for name, text in files.items():
             (tmp_path / name).write_text(text.replace("1000", "1001"))
-        assert "another version" in submit(tmp_path, "shop.total")
+        only_edits_show = way in ("dynamic", "global", "subclass")
+        expected = "another version of /" if only_edits_show else ANOTHER_FUNCTION
+        assert expected in submit(tmp_path, "shop.total")
 
 
 def test_a_late_import_counts_as_it_is_loaded(tmp_path: Path) -> None:

@@ -64,9 +64,10 @@ class Functions:
                 hint = "import it from one module in both programs"
                 raise InvalidInput(f"the worker has `{name}` of {own}, not of {wanted} ({hint})")
             edited = self._edits.before(call.get("loaded", 0))
-            if edited or not own.has_version_of(wanted):
+            has_version = own.has_version_of(wanted)
+            if edited or not has_version:
                 hint = "restart the worker and the submitter with the same code"
-                code = edited or f"`{name}` of {own}"
+                code = edited if has_version else f"`{name}` of {own}"
                 reason = f"the worker has another version of {code} ({hint})"
                 # Without the submitter's slots, a call that is handed back could wait forever.
                 raise LeftToOthers(reason) if call.get("has_slots") else InvalidInput(reason)
