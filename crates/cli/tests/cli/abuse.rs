@@ -7,7 +7,6 @@ use std::time::Duration;
 use althing_etcd_api::{SmallBufferCodec, etcdserverpb as pb};
 use pb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio_stream::StreamExt as _;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Endpoint;
@@ -38,15 +37,6 @@ fn assert_served(server: &Server, when: &str) {
     assert!(matches!(put, Some((200, _))), "{when}: {put:?}");
 }
 
-/// Raises the open-file limit. Returns how many of the `wanted` connections it allows.
-fn raise_file_limit(wanted: u64) -> usize {
-    const OTHER_FILES: u64 = 200;
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    let files = maximum.unwrap_or(wanted + OTHER_FILES);
-    setrlimit(Resource::Nofile, Rlimit { current: Some(files), maximum }).expect("a soft limit");
-    wanted.min(files - OTHER_FILES) as usize
-}
-
 fn connect(server: &Server, printed: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", server.client)).expect("the server listens");
     stream.write_all(printed).expect("the write succeeds");
@@ -58,8 +48,10 @@ const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
-fn thousands_of_idle_connections_are_tolerated() {
-    let count = raise_file_limit(10_000);
+fn ten_thousand_idle_connections_are_tolerated() {
+    let count = 10_000;
+    let files = althing_os::process::raise_file_limit().unwrap_or(u64::MAX);
+    assert!(files > count as u64 + 500, "the open-file limit is too low (ulimit -Hn)");
     let mut cluster = Cluster::start(1, &[]);
     let server = &mut cluster.servers[0];
     let heads = [&b""[..], b"GET /version HTTP/1.1\r\n", HTTP2_PREFACE];
