@@ -86,6 +86,8 @@ async fn a_variable_of_libpq_takes_effect_or_stops_the_command() {
         ("PGCHANNELBINDING", "prefer", true),
         ("PGCHANNELBINDING", "require", false),
         ("PGGSSENCMODE", "disable", true),
+        ("PGREQUIRESSL", "1", false),
+        ("PGREQUIRESSL", "no", true),
         ("PGSSLCRL", "revoked.pem", false),
     ] {
         let mut command = crate::support::althing();

@@ -30,10 +30,9 @@ const SYSTEM_CA_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
 /// libpq's variables for checks that the driver lacks, each with the values that ask for nothing.
-const UNSUPPORTED_VARIABLES: [(&str, &[&str]); 6] = [
+const UNSUPPORTED_VARIABLES: [(&str, &[&str]); 5] = [
     ("PGGSSENCMODE", &["disable", "prefer"]),
     ("PGREQUIREAUTH", &[]),
-    ("PGREQUIRESSL", &["0"]),
     ("PGSSLCRL", &[]),
     ("PGSSLCRLDIR", &[]),
     ("PGSSLMINPROTOCOLVERSION", &["TLSv1", "TLSv1.1", "TLSv1.2"]),
@@ -69,7 +68,11 @@ impl Tls {
         };
         let file = setting("sslrootcert", "PGSSLROOTCERT");
         let is_system = file.as_deref() == Some("system");
-        let default = if is_system { Mode::VerifyFull } else { Mode::Prefer };
+        let default = match std::env::var("PGREQUIRESSL") {
+            _ if is_system => Mode::VerifyFull,
+            Ok(value) if value.starts_with('1') => Mode::Require,
+            _ => Mode::Prefer,
+        };
         let mut mode =
             setting("sslmode", "PGSSLMODE").as_deref().map_or(Ok(default), Mode::parse)?;
         if is_system && mode != Mode::VerifyFull {
