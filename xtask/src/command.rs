@@ -6,6 +6,7 @@ use std::time::Instant;
 
 pub(crate) use althing_testbed::without_package_variables;
 use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
 
 /// Returns a command that runs, in `root`, the cargo that started this program.
 pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
@@ -42,6 +43,26 @@ pub(crate) fn run_quietly(command: &mut Command) -> Result<()> {
     let has_succeeded = succeeds(command.stdin(Stdio::null()).stdout(Stdio::null()))?;
     ensure!(has_succeeded, "{} failed", command.get_program().display());
     Ok(())
+}
+
+/// Returns what `command` prints. Its errors are shown.
+pub(crate) fn bytes_of(command: &mut Command) -> Result<Vec<u8>> {
+    let output = command.stderr(Stdio::inherit()).output();
+    let program = command.get_program().display();
+    let output = output.with_context(|| format!("cannot start {program}"))?;
+    ensure!(output.status.success(), "{program} failed");
+    Ok(output.stdout)
+}
+
+/// Like [`bytes_of`], for text.
+pub(crate) fn text_of(command: &mut Command) -> Result<String> {
+    Ok(String::from_utf8(bytes_of(command)?)?)
+}
+
+/// Returns cargo's description of the workspace in `root`, without the dependencies.
+pub(crate) fn metadata(root: &Path) -> Result<Value> {
+    let json = bytes_of(&mut cargo(root, &["metadata", "--no-deps", "--format-version=1"]))?;
+    Ok(serde_json::from_slice(&json)?)
 }
 
 /// Calls `work`, and prints how long that part of the run takes.

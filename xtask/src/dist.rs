@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::command::{succeeds, target_dir};
+use crate::command::{bytes_of, succeeds, target_dir, text_of};
 use crate::notices;
 use crate::python::{GLIBC, build_portable_command};
 
@@ -100,9 +100,8 @@ fn stage_files(root: &Path, program: &Path, tree: &Path) -> Result<()> {
         ("zsh", "usr/share/zsh/vendor-completions/_althing"),
         ("fish", "usr/share/fish/vendor_completions.d/althing.fish"),
     ] {
-        let output = Command::new(program).args(["completions", shell]).output()?;
-        ensure!(output.status.success(), "no completions for {shell}");
-        write(&tree.join(to), &output.stdout, 0o644)?;
+        let script = bytes_of(Command::new(program).args(["completions", shell]))?;
+        write(&tree.join(to), &script, 0o644)?;
     }
     Ok(())
 }
@@ -125,8 +124,8 @@ fn build_tarball(tree: &Path, dist: &Path) -> Result<PathBuf> {
 }
 
 fn build_deb(tree: &Path, dist: &Path) -> Result<PathBuf> {
-    let output = Command::new("dpkg").arg("--print-architecture").output()?;
-    let architecture = String::from_utf8(output.stdout)?.trim().to_owned();
+    let architecture = text_of(Command::new("dpkg").arg("--print-architecture"))?;
+    let architecture = architecture.trim();
     let control = format!(
         "Package: althing\nVersion: {VERSION}\nArchitecture: {architecture}\n\
          Maintainer: The Althing developers <althing@localhost>\n\

@@ -2,15 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::Stdio;
 
-use anyhow::{Context as _, Result, ensure};
-use serde_json::Value;
+use anyhow::{Context as _, Result};
 
-use crate::command::{cargo, succeeds, target_dir};
+use crate::command::{cargo, metadata, succeeds, target_dir, text_of};
 
 /// This feature only compiles OpenSSL, which takes minutes. The release wheel has it.
-const VENDORED: &str = "kafka-tls-vendored";
+pub(crate) const VENDORED: &str = "kafka-tls-vendored";
 
 /// Returns the option that enables every feature of every crate.
 pub(crate) fn all(root: &Path) -> Result<String> {
@@ -41,7 +39,9 @@ pub(crate) fn lint_each(root: &Path) -> Result<bool> {
 
 /// Checks that `cargo test` gives no dependency a feature that `cargo run` does not.
 pub(crate) fn check_shared_build(root: &Path) -> Result<bool> {
-    let tree = |edges| output(root, &["tree", "-e", edges, "--prefix=none", "--format={p} {f}"]);
+    let tree = |edges| {
+        text_of(&mut cargo(root, &["tree", "-e", edges, "--prefix=none", "--format={p} {f}"]))
+    };
     let rows = |text: String| BTreeSet::from_iter(text.lines().map(|row| row.replace(" (*)", "")));
     let of_run = rows(tree("normal,no-proc-macro")?);
     let of_test = rows(tree("normal,dev,no-proc-macro")?);
@@ -66,8 +66,7 @@ fn lint(root: &Path, arguments: &[&str]) -> Result<bool> {
 
 /// Returns each feature as `CRATE/FEATURE`.
 fn list(root: &Path) -> Result<Vec<String>> {
-    let metadata = output(root, &["metadata", "--no-deps", "--format-version", "1"])?;
-    let metadata: Value = serde_json::from_str(&metadata)?;
+    let metadata = metadata(root)?;
     let mut list = Vec::new();
     for package in metadata["packages"].as_array().context("no packages")? {
         let name = package["name"].as_str().context("a package has no name")?;
@@ -76,10 +75,4 @@ fn list(root: &Path) -> Result<Vec<String>> {
         list.extend(wanted.map(|feature| format!("{name}/{feature}")));
     }
     Ok(list)
-}
-
-fn output(root: &Path, arguments: &[&str]) -> Result<String> {
-    let output = cargo(root, arguments).stderr(Stdio::inherit()).output()?;
-    ensure!(output.status.success(), "cargo {} failed", arguments[0]);
-    Ok(String::from_utf8(output.stdout)?)
 }

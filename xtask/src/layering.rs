@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use crate::command::cargo;
+use crate::command::metadata;
 
 /// Rows of `(lower, upper)`. Each upper crate may depend on each lower crate, and transitively on
 /// their lower crates. A row allows no dependency between crates on the same side.
@@ -58,12 +58,7 @@ const TOOL_CRATES: &[&str] = &["althing-bench", "althing-fuzz", "xtask", "xtask-
 
 /// Prints the dependencies that violate the layering. Returns whether there are none.
 pub(crate) fn check(root: &Path) -> Result<bool> {
-    let output = cargo(root, &["metadata", "--no-deps", "--format-version", "1"])
-        .stderr(std::process::Stdio::inherit())
-        .output()
-        .context("cannot run cargo metadata")?;
-    ensure!(output.status.success(), "cargo metadata failed");
-    let dependency_graph = dependency_graph(&serde_json::from_slice(&output.stdout)?)?;
+    let dependency_graph = dependency_graph(&metadata(root)?)?;
     let violations = violations(&dependency_graph);
     for violation in &violations {
         println!("{violation}");

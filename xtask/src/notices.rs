@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::process::Stdio;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use crate::command::cargo;
+use crate::command::{cargo, text_of};
 use crate::console::VENDORED;
 use crate::python::COMMAND_FEATURES;
 
@@ -27,9 +26,7 @@ const LIBRARIES: [(&str, &str); 4] = [
 pub(crate) fn text(root: &Path) -> Result<String> {
     let print = |arguments: &str| {
         let arguments: Vec<_> = arguments.split(' ').chain(["-F", COMMAND_FEATURES]).collect();
-        let output = cargo(root, &arguments).stderr(Stdio::inherit()).output()?;
-        ensure!(output.status.success(), "cargo {} failed", arguments[0]);
-        Ok(String::from_utf8(output.stdout)?)
+        text_of(&mut cargo(root, &arguments))
     };
     let used = print("tree --locked -p althing-cli -p althing-python -e normal --prefix none")?;
     let metadata = print("metadata --locked --format-version 1 --filter-platform host-tuple")?;

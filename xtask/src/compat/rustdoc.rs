@@ -2,18 +2,17 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
-use crate::command::{cargo, run_quietly};
+use crate::command::{cargo, metadata, run_quietly, text_of};
+use crate::features::VENDORED;
 
 /// cargo-semver-checks needs private and hidden items to tell what a user can construct.
 const FLAGS: &str = "-Z unstable-options --output-format=json --document-private-items \
                      --document-hidden-items --cap-lints=allow";
-/// This feature compiles OpenSSL, and adds no item.
-const UNDESCRIBED_FEATURE: &str = "kafka-tls-vendored";
 
 pub(super) struct Library {
     pub(super) name: String,
@@ -30,8 +29,7 @@ impl Library {
 
 /// Returns the libraries below `crates`.
 pub(super) fn libraries(checkout: &Path) -> Result<Vec<Library>> {
-    let metadata = output(&mut cargo(checkout, &["metadata", "--no-deps", "--format-version=1"]))?;
-    let metadata: Value = serde_json::from_str(&metadata)?;
+    let metadata = metadata(checkout)?;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let crates = Path::new(&text(&metadata["workspace_root"])).join("crates");
     let mut libraries = Vec::new();
@@ -57,13 +55,13 @@ pub(super) fn describe(checkout: &Path, libraries: &[Library], target: &Path) ->
     forget_other_checkout(checkout, target)?;
     let mut doc = cargo(checkout, &["doc", "--quiet", "--locked", "--no-deps", "--lib"]);
     for Library { name, features, .. } in libraries {
-        let features = features.iter().filter(|feature| *feature != UNDESCRIBED_FEATURE);
+        let features = features.iter().filter(|feature| *feature != VENDORED);
         doc.args(["--package", name]);
         doc.args(features.map(|feature| format!("--features={name}/{feature}")));
     }
     // Nothing is linked, so this replaces the build script that compiles librdkafka for minutes.
-    let host = output(Command::new("rustc").args(["--print", "host-tuple"]))?;
-    doc.arg(format!("--config=target.{host}.rdkafka.rustc-link-lib=[]"));
+    let host = text_of(Command::new("rustc").args(["--print", "host-tuple"]))?;
+    doc.arg(format!("--config=target.{}.rdkafka.rustc-link-lib=[]", host.trim()));
     // A stable rustdoc writes JSON only with this variable.
     doc.env("RUSTC_BOOTSTRAP", "1").env("RUSTDOCFLAGS", FLAGS);
     doc.env("CARGO_TARGET_DIR", target).env("CARGO_INCREMENTAL", "0");
@@ -73,7 +71,7 @@ pub(super) fn describe(checkout: &Path, libraries: &[Library], target: &Path) ->
 
 /// Returns rustdoc's version, which decides the format of the files.
 pub(super) fn version() -> Result<String> {
-    output(Command::new("rustdoc").arg("--version"))
+    Ok(text_of(Command::new("rustdoc").arg("--version"))?.trim().to_owned())
 }
 
 pub(super) fn elements(array: &Value) -> impl Iterator<Item = &Value> {
@@ -90,14 +88,6 @@ fn forget_other_checkout(checkout: &Path, target: &Path) -> Result<()> {
         run_quietly(clean.env("CARGO_TARGET_DIR", target))?;
     }
     Ok(fs::write(record, name)?)
-}
-
-fn output(command: &mut Command) -> Result<String> {
-    let output = command.stderr(Stdio::inherit()).output();
-    let program = command.get_program().display();
-    let output = output.with_context(|| format!("cannot start {program}"))?;
-    ensure!(output.status.success(), "{program} failed");
-    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
 #[test]

@@ -4,13 +4,13 @@ mod rules;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
-use crate::command::{cargo, may_skip, run_quietly, succeeds, target_dir};
+use crate::command::{bytes_of, cargo, may_skip, run_quietly, succeeds, target_dir, text_of};
 use crate::install::from_npm;
 
 /// The npm packages that bundle, check and test the page and the console.
@@ -59,7 +59,7 @@ pub(crate) fn commit(root: &Path) -> Result<bool> {
     let folder = root.join("crates/cli/lab");
     fs::write(folder.join("lab.html.gz"), gzip(&build(root)?)?)?;
     let mut example = cargo(root, &["run", "--quiet", "--locked", "--package", "althing-lab"]);
-    fs::write(folder.join("fingerprint"), output(example.args(["--example", "fingerprint"]))?)?;
+    fs::write(folder.join("fingerprint"), bytes_of(example.args(["--example", "fingerprint"]))?)?;
     Ok(true)
 }
 
@@ -73,9 +73,7 @@ pub(crate) fn build(root: &Path) -> Result<PathBuf> {
         let mut esbuild = Command::new(tools.join("esbuild"));
         esbuild.args([file, "--bundle", "--format=esm", "--charset=utf8", "--log-level=warning"]);
         esbuild.arg("--minify");
-        Ok::<_, anyhow::Error>(String::from_utf8(output(
-            esbuild.current_dir(root.join("web/lab")),
-        )?)?)
+        text_of(esbuild.current_dir(root.join("web/lab")))
     };
     let mut page = fs::read_to_string(root.join("web/lab/index.html"))?;
     for (name, content) in [
@@ -117,8 +115,7 @@ fn path_remappings() -> Result<Vec<String>> {
     let registries = home.join("registry/src").read_dir().into_iter().flatten().flatten();
     let mut folders: Vec<_> = registries.map(|it| (it.path(), "crates".to_owned())).collect();
     // With `rust-src` installed, the standard library has local paths too.
-    let ask =
-        |flag| output(Command::new("rustc").arg(flag)).and_then(|it| Ok(String::from_utf8(it)?));
+    let ask = |flag| text_of(Command::new("rustc").arg(flag));
     let version = ask("-vV")?;
     let commit =
         version.lines().find_map(|it| it.strip_prefix("commit-hash: ")).unwrap_or_default();
@@ -138,13 +135,5 @@ pub(crate) fn install_tools(root: &Path) -> Result<PathBuf> {
 }
 
 fn gzip(file: &Path) -> Result<Vec<u8>> {
-    output(Command::new("gzip").args(["--best", "--no-name", "--stdout"]).arg(file))
-}
-
-fn output(command: &mut Command) -> Result<Vec<u8>> {
-    let program = command.get_program().to_string_lossy().into_owned();
-    let output = command.stderr(Stdio::inherit()).output();
-    let output = output.with_context(|| format!("cannot start {program}"))?;
-    ensure!(output.status.success(), "{program} failed");
-    Ok(output.stdout)
+    bytes_of(Command::new("gzip").args(["--best", "--no-name", "--stdout"]).arg(file))
 }

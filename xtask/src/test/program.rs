@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use althing_testbed::{need, without_package_variables};
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use serde_json::Value;
 
 use super::tally::{Verdict, verdicts};
-use crate::command::cargo;
+use crate::command::{cargo, text_of};
 
 /// Programs whose tests share servers. Their harness is `crates/conformance/src/suite.rs`.
 const SUITES: [&str; 3] = ["conformance/locks", "conformance/queues", "conformance/transactions"];
@@ -49,7 +49,7 @@ impl Build<'_> {
 
     /// Runs a `cargo test --no-run`, and returns its programs.
     pub(super) fn programs(&self, command: &mut Command) -> Result<Vec<Program>> {
-        let messages = output_of(command.arg("--message-format=json-render-diagnostics"))?;
+        let messages = text_of(command.arg("--message-format=json-render-diagnostics"))?;
         let mut programs: Vec<_> = messages.lines().filter_map(Program::of_message).collect();
         programs.sort_by(|one, other| one.name.cmp(&other.name));
         for program in &mut programs {
@@ -58,7 +58,7 @@ impl Build<'_> {
         // The suites start the command, which cargo builds only for its own tests.
         let has = |name| programs.iter().any(|program| program.name.starts_with(name));
         if has("conformance/") && !has("cli/cli") {
-            output_of(&mut self.cargo("build --bin althing"))?;
+            text_of(&mut self.cargo("build --bin althing"))?;
         }
         Ok(programs)
     }
@@ -111,7 +111,7 @@ impl Program {
             return Ok(());
         }
         // A list has no reasons. A run of the ignored tests prints them, and does nothing else.
-        for (test, verdict) in verdicts(&output_of(&mut self.command_for(&ignored))?) {
+        for (test, verdict) in verdicts(&text_of(&mut self.command_for(&ignored))?) {
             match verdict {
                 Verdict::Ignored(reason) if let Some(names) = reason.strip_prefix("needs ") => {
                     self.tests.insert(test.to_owned(), with_their_bases(names.split(", ")));
@@ -123,19 +123,11 @@ impl Program {
     }
 
     fn names(&self, options: &[&str]) -> Result<Vec<String>> {
-        let list = output_of(self.command().args(["--list", "--format=terse"]).args(options))?;
+        let list = text_of(self.command().args(["--list", "--format=terse"]).args(options))?;
         Ok(list.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
     }
 }
 
 fn with_their_bases<'a>(names: impl Iterator<Item = &'a str>) -> Needs {
     names.map(need).flat_map(|need| need.runs_on.iter().copied().chain([need.name])).collect()
-}
-
-fn output_of(command: &mut Command) -> Result<String> {
-    let program = command.get_program().to_string_lossy().into_owned();
-    let output = command.stderr(Stdio::inherit()).output();
-    let output = output.with_context(|| format!("cannot start {program}"))?;
-    ensure!(output.status.success(), "{program} failed");
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
