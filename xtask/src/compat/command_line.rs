@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use althing_testbed::{clean_command, need};
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use super::help::{ANY_VALUE, Help};
-use super::{RELEASE, Verdict, report};
+use super::{RELEASE, report};
 use crate::command::{cargo, run_quietly, target_dir};
 use crate::install::Installer;
 
@@ -32,11 +32,9 @@ const UNLISTED: [(&str, &str); 15] = [
 /// This command has its own parser and help.
 const ETCD: &str = "althing etcd";
 
-pub(super) fn compare(root: &Path) -> Result<Verdict> {
+pub(super) fn compare(root: &Path) -> Result<bool> {
     let release = need(&format!("althing-{RELEASE}"));
-    if let Err(reason) = Installer::new(root).provide(release) {
-        return Ok(Verdict::NotRun(anyhow!(reason)));
-    }
+    Installer::new(root).provide(release).map_err(anyhow::Error::msg)?;
     let target = target_dir(root);
     let released = release.find_in(&target, release.file);
     let released = released.with_context(|| format!("{} lacks `althing`", release.variable()))?;

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail};
 
 use super::reexports::Paths;
 use super::rustdoc::{self, Library};
-use super::{Verdict, release_folder, report};
+use super::{release_folder, report};
 use crate::command::{cargo, run_quietly, target_dir};
 use crate::install::install_once;
 
@@ -17,11 +17,8 @@ const CHECKER: &str = "cargo-semver-checks@0.51.0";
 /// The checker's exit code for a break. Any other failure is its own.
 const EXIT_BROKEN: i32 = 100;
 
-pub(super) fn compare(root: &Path, release: &Path) -> Result<Verdict> {
-    let checker = match install_checker(root) {
-        Ok(checker) => checker,
-        Err(error) => return Ok(Verdict::NotRun(error)),
-    };
+pub(super) fn compare(root: &Path, release: &Path) -> Result<bool> {
+    let checker = install_checker(root)?;
     let target = target_dir(root).join("compat/build");
     let released = rustdoc::libraries(release)?;
     let released_files = release_folder(root).join("rustdoc");

@@ -12,21 +12,14 @@ mod rustdoc;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
-use crate::command::{may_skip, succeeds, target_dir, timed};
+use crate::command::{succeeds, target_dir, timed};
 use crate::install::{export, from_pypi, install_once};
 
 /// The commit of the last release. `command_line::UNLISTED` describes it too.
 const RELEASE: &str = "595b72c4";
 const GRIFFE: &str = "griffe==2.5.0";
-
-enum Verdict {
-    Compatible,
-    Broken,
-    /// A tool is missing, for this reason.
-    NotRun(anyhow::Error),
-}
 
 /// Runs every comparison, and continues after a break. Returns whether all passed.
 ///
@@ -34,7 +27,7 @@ enum Verdict {
 pub(crate) fn run(root: &Path) -> Result<bool> {
     let release = release_folder(root).join("source");
     install_once(&release, &[RELEASE], || export(root, RELEASE, &release))?;
-    let parts: [(&str, &dyn Fn() -> Result<Verdict>); 3] = [
+    let parts: [(&str, &dyn Fn() -> Result<bool>); 3] = [
         ("python", &|| compare_python(root, &release)),
         ("commands", &|| command_line::compare(root)),
         ("libraries", &|| libraries::compare(root, &release)),
@@ -42,27 +35,25 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
     let mut has_passed = true;
     let mut summary = Vec::new();
     for (name, compare) in parts {
-        let (word, is_allowed) = match timed(name, compare)? {
-            Verdict::Compatible => ("ok", true),
-            Verdict::Broken => ("FAILED", false),
-            Verdict::NotRun(reason) => ("NOT RUN", may_skip(&reason)),
+        let word = match timed(name, compare) {
+            Ok(true) => "ok".to_owned(),
+            Ok(false) => "FAILED".to_owned(),
+            Err(error) => format!("NOT RUN ({error:#})"),
         };
-        has_passed &= is_allowed;
+        has_passed &= word == "ok";
         summary.push(format!("{name} {word}"));
     }
     println!("compat with {RELEASE}: {}", summary.join(", "));
     Ok(has_passed)
 }
 
-fn compare_python(root: &Path, release: &Path) -> Result<Verdict> {
+fn compare_python(root: &Path, release: &Path) -> Result<bool> {
     let environment = target_dir(root).join("python/griffe");
-    if let Err(error) = from_pypi(&environment, &[GRIFFE]) {
-        return Ok(Verdict::NotRun(error.context("cannot install griffe")));
-    }
+    from_pypi(&environment, &[GRIFFE]).context("cannot install griffe")?;
     let mut python = Command::new(environment.join("bin/python"));
     python.arg(root.join("xtask/src/compat/python_api.py"));
     python.args([release, root].map(|checkout| checkout.join("crates/python/python")));
-    Ok(if succeeds(&mut python)? { Verdict::Compatible } else { Verdict::Broken })
+    succeeds(&mut python)
 }
 
 /// Returns the folder that keeps the release's files between runs.
@@ -70,9 +61,10 @@ fn release_folder(root: &Path) -> PathBuf {
     target_dir(root).join("compat").join(RELEASE)
 }
 
-fn report(breaks: &[String]) -> Verdict {
+/// Prints the breaks. Returns whether there are none.
+fn report(breaks: &[String]) -> bool {
     for description in breaks {
         println!("BROKEN: {description}");
     }
-    if breaks.is_empty() { Verdict::Compatible } else { Verdict::Broken }
+    breaks.is_empty()
 }
