@@ -1,7 +1,7 @@
 //! Starts real servers on loopback, with their data in a temporary folder.
 
+mod account;
 mod cluster;
-
 mod etcd;
 mod galera;
 mod kafka;
@@ -78,17 +78,4 @@ fn certificate() -> Option<TempDir> {
         .output();
     assert!(made.as_ref().is_ok_and(|made| made.status.success()), "{made:?}");
     Some(folder)
-}
-
-/// Returns the user and group ID of the account `name`, for a server that refuses to run as root.
-/// Returns `None` if this process is not root.
-pub(crate) fn account_ids_if_root(name: &str) -> Option<(u32, u32)> {
-    if !rustix::process::geteuid().is_root() {
-        return None;
-    }
-    let accounts = std::fs::read_to_string("/etc/passwd").expect("/etc/passwd is readable");
-    let account = accounts.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(":x:"));
-    let mut numbers = account.expect("the server's package created its account").split(':');
-    let mut number = || numbers.next()?.parse().ok();
-    Some((number().expect("a user"), number().expect("a group")))
 }

@@ -1,13 +1,12 @@
-//! Starts MariaDB from Debian's package, or MySQL.
+//! Starts MariaDB or MySQL.
 
-use std::os::unix::fs::chown;
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::{account_ids_if_root, need};
+use super::account::MARIADB;
+use super::need;
 use crate::operator::Product;
 use crate::{Deployment, Node, free_port};
 
@@ -27,29 +26,24 @@ pub fn mysql_with(options: &[&str]) -> Option<Deployment> {
 pub fn mysql_on(parent: &Path, options: &[&str]) -> Option<Deployment> {
     let install = need("mariadb").find("mariadb-install-db")?;
     let program = need("mariadb").find("mariadbd")?;
-    let folder = TempDir::new_in(parent).expect("a temporary folder");
-    // The server refuses to run as root.
-    let account = account_ids_if_root("mysql");
-    if let Some((user, group)) = account {
-        chown(folder.path(), Some(user), Some(group)).expect("root has permission");
-    }
+    let folder = MARIADB.folder_in(parent);
+    let installed = install.canonicalize().expect("the program exists");
+    let base = installed.ancestors().nth(2).expect("the program is in `bin`");
     let command = |program| {
-        let mut command = Command::new(program);
-        if let Some((user, group)) = account {
-            command.uid(user).gid(group);
-        }
+        let mut command = MARIADB.command(program);
         let data = folder.path().join("data");
         command.arg("--no-defaults").arg(format!("--datadir={}", data.display()));
+        command.arg(format!("--basedir={}", base.display()));
         // A starting server deletes other servers' files in a shared tmpdir.
         command.arg(format!("--tmpdir={}", folder.path().display()));
         command
     };
-    let made = command(install)
+    let made = command(&install)
         .args(["--auth-root-authentication-method=normal", "--skip-test-db"])
         .output()
         .expect("mariadb-install-db runs");
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    let mut server = command(program);
+    let mut server = command(&program);
     server.args(LIMITS).arg("--innodb-log-file-size=16M").args(options);
     Some(start(folder, "mariadb", server, ""))
 }

@@ -1,12 +1,12 @@
 //! Starts PostgreSQL and PgBouncer.
 
-use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::{account_ids_if_root, need};
+use super::account::POSTGRES;
+use super::need;
 use crate::operator::Product;
 use crate::{Deployment, Node, free_port};
 
@@ -29,8 +29,8 @@ pub fn postgres_with(settings: &[&str]) -> Option<Deployment> {
 /// Like [`postgres_with`], with the data in a temporary folder below `parent`.
 pub fn postgres_on(parent: &Path, settings: &[&str]) -> Option<Deployment> {
     need("postgres").find("initdb")?;
-    let folder = postgres_owned_temp_folder_in(parent);
-    let mut command = unprivileged_command(&program("initdb"));
+    let folder = POSTGRES.folder_in(parent);
+    let mut command = POSTGRES.command(&program("initdb"));
     let options = ["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8"];
     run(command.args(options).arg("--locale=C").arg("-D").arg(data_folder(&folder)));
     Some(start(folder, settings))
@@ -38,9 +38,9 @@ pub fn postgres_on(parent: &Path, settings: &[&str]) -> Option<Deployment> {
 
 /// Starts a read-only streaming standby of `primary`.
 pub fn postgres_standby(primary: &Deployment) -> Deployment {
-    let folder = postgres_owned_temp_folder();
+    let folder = POSTGRES.folder_in(&std::env::temp_dir());
     let address = &primary.addresses()[0];
-    let mut command = unprivileged_command(&program("pg_basebackup"));
+    let mut command = POSTGRES.command(&program("pg_basebackup"));
     let options = ["--write-recovery-conf", "--checkpoint=fast", "--no-sync", "--pgdata"];
     run(command.args(options).arg(data_folder(&folder)).args(["--dbname", &url(address)]));
     start(folder, &[])
@@ -50,7 +50,7 @@ pub fn postgres_standby(primary: &Deployment) -> Deployment {
 /// configuration line.
 pub fn pgbouncer(deployment: &Deployment, setting: &str) -> Option<Deployment> {
     let program = need("pgbouncer").find("pgbouncer")?;
-    let folder = postgres_owned_temp_folder();
+    let folder = POSTGRES.folder_in(&std::env::temp_dir());
     let port = free_port();
     let address = &deployment.addresses()[0];
     let (host, target) = address.rsplit_once(':').expect("an address");
@@ -64,7 +64,7 @@ pub fn pgbouncer(deployment: &Deployment, setting: &str) -> Option<Deployment> {
         users.display()
     );
     std::fs::write(&settings, text).expect("the file is written");
-    let mut server = unprivileged_command(&program);
+    let mut server = POSTGRES.command(&program);
     server.arg(&settings);
     let node = Node::new(folder.path(), "pgbouncer", format!("127.0.0.1:{port}"), server);
     Some(Deployment::start(folder, vec![node], |addresses| url(&addresses[0])))
@@ -76,7 +76,7 @@ fn url(address: &str) -> String {
 
 fn start(folder: TempDir, settings: &[&str]) -> Deployment {
     let port = free_port();
-    let mut server = unprivileged_command(Path::new("/bin/sh"));
+    let mut server = POSTGRES.command(Path::new("/bin/sh"));
     server
         .args(["-c", WAIT_FOR_OLD_BACKENDS_SCRIPT])
         .arg(data_folder(&folder))
@@ -103,34 +103,6 @@ fn data_folder(folder: &TempDir) -> PathBuf {
 
 /// Returns a temporary folder owned by the account that the servers run as, because they refuse to
 /// run as root.
-fn postgres_owned_temp_folder() -> TempDir {
-    postgres_owned_temp_folder_in(&std::env::temp_dir())
-}
-
-fn postgres_owned_temp_folder_in(parent: &Path) -> TempDir {
-    let folder = TempDir::new_in(parent).expect("a temporary folder");
-    if let Some((user, group)) = account_ids_if_root("postgres") {
-        chown(folder.path(), Some(user), Some(group)).expect("root has permission");
-    }
-    folder
-}
-
-fn unprivileged_command(program: &Path) -> Command {
-    let mut command = Command::new(program);
-    if let Some((user, group)) = account_ids_if_root("postgres") {
-        command = Command::new("setpriv");
-        command.args([format!("--reuid={user}"), format!("--regid={group}")]);
-        if std::env::var_os(need("postgres").variable()).is_some() {
-            // Another version lies in root's target folder, which the account cannot read.
-            command.args(["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]);
-            command.arg("--securebits=+no_setuid_fixup");
-        }
-        command.arg("--clear-groups").arg(program);
-    }
-    command.current_dir("/");
-    command
-}
-
 fn run(command: &mut Command) {
     let done = command.output().expect("it is installed");
     assert!(done.status.success(), "{command:?}: {}", String::from_utf8_lossy(&done.stderr));
