@@ -1,13 +1,10 @@
 //! Installs Debian's packages, without starting or enabling their services.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::install_once;
+use super::write_script;
 use crate::command::{find_in_path, run_quietly};
 
 /// The programs with which a package starts and enables its service, and what runs in their place.
@@ -40,9 +37,7 @@ pub(super) fn install(packages: &[&str]) -> Result<()> {
     println!("installing {names} with apt-get; no service starts");
     let tools = tempfile::tempdir()?;
     for (name, script) in SERVICE_TOOLS {
-        let file = tools.path().join(name);
-        fs::write(&file, format!("#!/bin/sh\n{script}\n"))?;
-        fs::set_permissions(file, fs::Permissions::from_mode(0o755))?;
+        write_script(&tools.path().join(name), script)?;
     }
     // A shell would pass over a script that it cannot run, and find the real tool.
     run_quietly(&mut Command::new(tools.path().join("invoke-rc.d")))?;
@@ -54,30 +49,13 @@ pub(super) fn install(packages: &[&str]) -> Result<()> {
     run_quietly(&mut apt).or_else(|_| update().and_then(|()| run_quietly(&mut apt)))
 }
 
-/// Unpacks files of Debian's pool, each with its checksum, into `folder`.
-pub(super) fn unpack_from_pool(folder: &Path, packages: &[(&str, &str)]) -> Result<()> {
-    let files: Vec<&str> = packages.iter().map(|(file, _)| *file).collect();
-    install_once(folder, &files, || {
-        ensure!(cfg!(target_arch = "x86_64"), "the packages are for x86-64");
-        let found = mirror().or_else(|| update().ok().and_then(|()| mirror()));
-        let mirror = found.context("apt has no package list of a Debian mirror")?;
-        fs::create_dir_all(folder)?;
-        for (file, checksum) in packages {
-            let package = folder.join("package.deb");
-            // apt's downloader uses apt's proxy and credentials, and verifies the checksum.
-            let mut download = Command::new("/usr/lib/apt/apt-helper");
-            download.args(["-o", "APT::Sandbox::User=root", "download-file"]);
-            download.arg(format!("{mirror}/pool/main/{file}")).arg(&package);
-            run_quietly(download.arg(format!("SHA256:{checksum}")))?;
-            run_quietly(Command::new("dpkg-deb").arg("--extract").arg(&package).arg(folder))?;
-            fs::remove_file(&package)?;
-        }
-        Ok(())
-    })
+/// Returns the URL of apt's main Debian archive, which has the other releases too.
+pub(super) fn mirror() -> Result<String> {
+    let found = listed_mirror().or_else(|| update().ok().and_then(|()| listed_mirror()));
+    found.context("apt has no package list of a Debian mirror")
 }
 
-/// Returns the URL of apt's main Debian archive. Its pool holds the packages of all releases.
-fn mirror() -> Option<String> {
+fn listed_mirror() -> Option<String> {
     let mut apt = Command::new("apt-get");
     apt.args(["indextargets", "--format", "$(REPO_URI)", "Label: Debian"]);
     let urls = String::from_utf8(apt.output().ok()?.stdout).ok()?;

@@ -1,11 +1,13 @@
 //! Installs what tests need, from the sources in `crates/testbed/src/needs/catalog.rs`.
 
 mod apt;
+mod debian_release;
 mod other_builds;
 mod registries;
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use althing_testbed::need;
@@ -88,7 +90,7 @@ impl<'a> Installer<'a> {
         match wanted.source {
             Source::System(_) if self.folder_of(wanted).is_some() => Ok(()),
             Source::System(packages) => apt::install(packages),
-            Source::DebianPool(packages) => apt::unpack_from_pool(folder, packages),
+            Source::Debian(release, packages) => debian_release::unpack(folder, release, packages),
             Source::Conda(packages) => from_conda(folder, packages),
             Source::Go(version, modules) => registries::from_go(folder, version, modules),
             Source::Maven(artifacts) => {
@@ -127,6 +129,11 @@ pub(crate) fn install_once(
     println!("installing {wanted} in {}", folder.display());
     install()?;
     fs::write(&complete, wanted).with_context(|| format!("cannot write {}", complete.display()))
+}
+
+fn write_script(file: &Path, script: &str) -> Result<()> {
+    fs::write(file, format!("#!/bin/sh\n{script}\n"))?;
+    Ok(fs::set_permissions(file, fs::Permissions::from_mode(0o755))?)
 }
 
 #[cfg(test)]

@@ -61,9 +61,11 @@ pub(super) fn from_go(folder: &Path, version: &str, programs: &[(&str, &str)]) -
 }
 
 /// Puts the jars of `artifacts` and of their dependencies into `libs`, without versions.
+/// It leaves out an artifact that ends with `:test`.
 pub(super) fn from_maven(folder: &Path, artifacts: &[&str]) -> Result<()> {
     let element = |artifact: &str| -> String {
-        let parts = ["groupId", "artifactId", "version"].into_iter().zip(artifact.split(':'));
+        let parts =
+            ["groupId", "artifactId", "version", "scope"].into_iter().zip(artifact.split(':'));
         parts.map(|(name, value)| format!("<{name}>{value}</{name}>")).collect()
     };
     let dependency = |artifact: &&str| format!("<dependency>{}</dependency>", element(artifact));
@@ -78,6 +80,7 @@ pub(super) fn from_maven(folder: &Path, artifacts: &[&str]) -> Result<()> {
         fs::write(folder.join("pom.xml"), project)?;
         let mut copy = Command::new("mvn");
         copy.current_dir(folder).args(["--batch-mode", "--quiet", MAVEN_GOAL]);
+        copy.arg("-DincludeScope=runtime");
         run_quietly(copy.args(["-DoutputDirectory=libs", "-Dmdep.stripVersion=true"]))
     })
 }

@@ -19,7 +19,11 @@ const REPEATED_ON_PAXOS: &str = "bootstrap catch_up coordination corruption elec
 
 /// The oldest and newest versions of each engine, and the groups of the suites that a soak runs on
 /// them. Such a need is named after the one that it replaces.
-const VERSIONS: [(&str, &[&str]); 9] = [
+const VERSIONS: [(&str, &[&str]); 12] = [
+    ("kafka-3.9", &["kafka"]),
+    // Queues refuse it.
+    ("mariadb-10.5", &["conformance/locks mariadb", "conformance/transactions mariadb"]),
+    ("mariadb-11.8", &["mariadb", "outbox"]),
     ("mysql-8.0", &["mysql", "outbox"]),
     ("postgres-12", &["postgres", "mariadb"]),
     ("postgres-14", &["postgres_advisory"]),
@@ -151,7 +155,9 @@ fn variants(program: &Program, group: &str, needs: &Needs) -> Vec<Variant> {
     }
     for (version, groups) in VERSIONS {
         let uses_it = needs.contains(without_version(version));
-        if program.is_suite() && groups.contains(&group) && uses_it {
+        let with_suite = format!("{} {group}", program.name);
+        let is_listed = groups.contains(&group) || groups.contains(&with_suite.as_str());
+        if program.is_suite() && is_listed && uses_it {
             variants.push(Variant::Version(version));
         }
     }

@@ -4,7 +4,7 @@ use std::net::{Ipv6Addr, TcpListener};
 use std::process::Command;
 
 use super::Source::{
-    Conda, DebianPool, Go, Lab, Machine, Maven, Npm, PlantedCommand, PyPi, Release, Run, System,
+    Conda, Debian, Go, Lab, Machine, Maven, Npm, PlantedCommand, PyPi, Release, Run, System,
 };
 use super::{Need, Source};
 
@@ -37,8 +37,8 @@ pub const EVERYDAY: &[Need] = &[
     new("systemd", "systemd-analyze", System(&["systemd"])),
     new("valgrind", "valgrind", System(&["valgrind"])),
     new("zookeeper", "zookeeper.jar", System(&["zookeeper"])).on(&["java"]),
-    new("etcd-3.5", "etcd", DebianPool(&ETCD_PACKAGES)),
-    new("nats", "nats-server", DebianPool(&NATS_PACKAGES)),
+    new("etcd-3.5", "etcd", Debian("trixie", &["etcd-server", "etcd-client"])),
+    new("nats", "nats-server", Debian("trixie", &["nats-server"])),
     new("jetcd", "jetcd-core.jar", Maven(&["io.etcd:jetcd-core:0.8.7"])).on(&["java"]),
     new("kafka", "kafka_2.13.jar", Maven(&KAFKA_ARTIFACTS)).on(&["java", "openssl-headers"]),
     new("kubernetes", "kube-apiserver", Conda(&KUBERNETES_PACKAGES)),
@@ -66,8 +66,11 @@ pub const IN_A_SOAK: &[Need] = &[
     new("althing-e89c7d97", "althing", Release("e89c7d97")),
     new("althing-595b72c4", "althing", Release("595b72c4")),
     new("althing-planted", "althing", PlantedCommand),
+    new("kafka-3.9", "kafka_2.13.jar", Maven(&KAFKA_3_9_ARTIFACTS)),
+    new("mariadb-10.5", "mariadbd", Debian("bullseye", &["mariadb-server"])),
+    new("mariadb-11.8", "mariadbd", Debian("trixie", &["mariadb-server"])),
     new("mysql-8.0", "mysqld", Conda(&["mysql-server=8.0"])),
-    new("postgres-12", "postgres", Conda(&["postgresql=12"])),
+    new("postgres-12", "postgres", Conda(&["postgresql=12", "tzdata"])),
     new("postgres-14", "postgres", Conda(&["postgresql=14"])),
     new("postgres-18", "postgres", Conda(&["postgresql=18"])),
     new("rabbitmq-4.1", "rabbitmq-server", Conda(&["rabbitmq-server=4.1"])),
@@ -78,16 +81,6 @@ pub const IN_A_SOAK: &[Need] = &[
     new("zookeeper-3.9", "zookeeper.jar", Maven(&ZOOKEEPER_3_9_ARTIFACTS)),
 ];
 
-const ETCD_PACKAGES: [(&str, &str); 2] = [
-    (
-        "e/etcd/etcd-server_3.5.16-4_amd64.deb",
-        "0875921bb0d023f2af9b8e15cdfbe417a03e65731345fb832c40f9c2dd72967b",
-    ),
-    (
-        "e/etcd/etcd-client_3.5.16-4_amd64.deb",
-        "7eb67e305ba2ce523a5a0b29bf88750ded3f724769c7111a83382b7909f9977b",
-    ),
-];
 const ETCD_MODULES: [(&str, &str); 3] = [
     ("etcd", "go.etcd.io/etcd/server/v3"),
     ("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
@@ -99,12 +92,14 @@ const KAFKA_ARTIFACTS: [&str; 3] = [
     "org.apache.kafka:kafka-tools:4.4.0",
     "org.slf4j:slf4j-simple:1.7.36",
 ];
+const KAFKA_3_9_ARTIFACTS: [&str; 3] = [
+    "org.apache.kafka:kafka_2.13:3.9.2",
+    "org.slf4j:slf4j-simple:1.7.36",
+    // Only ZooKeeper uses it, and its jar has the name of one that the broker needs.
+    "io.dropwizard.metrics:metrics-core:4.1.12.1:test",
+];
 const KUBERNETES_PACKAGES: [&str; 2] = ["kubernetes-server=1.34", "kubernetes-client=1.34"];
 const NATS_MODULES: [(&str, &str); 1] = [("nats-server", "github.com/nats-io/nats-server/v2")];
-const NATS_PACKAGES: [(&str, &str); 1] = [(
-    "n/nats-server/nats-server_2.10.27-1+b2_amd64.deb",
-    "6d913ac987b78734c08537c2adeb1526cf735f216173a9170d94b185fcfe6f8a",
-)];
 const PYTHON_CLIENTS: [&str; 4] =
     ["etcd3gw==2.7.0", "aetcd==1.0.0", "nats-py==2.17.0", "pika==1.5.2"];
 /// The server leaves two libraries to its distribution.

@@ -33,8 +33,8 @@ pub struct Need {
 pub enum Source {
     /// A program of the system, with its packages on Debian.
     System(&'static [&'static str]),
-    /// Packages of another release of Debian: paths in the pool, with their SHA-256 checksums.
-    DebianPool(&'static [(&'static str, &'static str)]),
+    /// Another release of Debian, and packages of it.
+    Debian(&'static str, &'static [&'static str]),
     /// Packages of conda-forge.
     Conda(&'static [&'static str]),
     /// A version, and programs with their Go modules.
@@ -129,9 +129,7 @@ impl Need {
         let folders = match (std::env::var_os(self.variable()), &self.source) {
             (Some(folder), _) => vec![folder.into()],
             (None, Source::System(_)) => system_folders(),
-            (None, _) => {
-                ["bin", "usr/bin", "usr/sbin", "libs", ""].map(|inner| own.join(inner)).into()
-            }
+            (None, _) => ["bin", "libs", ""].map(|inner| own.join(inner)).into(),
         };
         folders.into_iter().map(|folder| folder.join(file)).find(|path| path.exists())
     }
