@@ -21,7 +21,7 @@ pub use disk::SmallDisk;
 pub use member::Member;
 pub use needs::{is_soak, need, program};
 pub use node::Node;
-pub use port::free_port;
+pub use port::{free_port, free_port_with_bus};
 pub use process::Process;
 #[expect(deprecated, reason = "the released names stay")]
 pub use released::{

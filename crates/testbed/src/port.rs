@@ -9,6 +9,8 @@ use std::sync::{Mutex, PoisonError};
 const FIRST_PORT: u16 = 10_000;
 const BLOCK_COUNT: u16 = 400;
 const BLOCK_LENGTH: u16 = 50;
+/// Their buses lie between the last block and the ephemeral range.
+const BLOCKS_WITH_BUS: Range<u16> = 200..255;
 /// A process gives up its oldest block beyond this number, because each costs a file descriptor.
 const HELD_MAX: usize = 40;
 
@@ -23,7 +25,17 @@ struct Block {
 /// while its server is down.
 pub fn free_port() -> u16 {
     static HELD: Mutex<VecDeque<Block>> = Mutex::new(VecDeque::new());
-    let mut held = HELD.lock().unwrap_or_else(PoisonError::into_inner);
+    take(&HELD, 0..BLOCK_COUNT)
+}
+
+/// Like [`free_port`], and no test gets the port 10,000 above it. Redis has its cluster bus there.
+pub fn free_port_with_bus() -> u16 {
+    static HELD: Mutex<VecDeque<Block>> = Mutex::new(VecDeque::new());
+    take(&HELD, BLOCKS_WITH_BUS)
+}
+
+fn take(held: &Mutex<VecDeque<Block>>, blocks: Range<u16>) -> u16 {
+    let mut held = held.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
         let is_free = |port: &u16| listen(*port).is_some();
         if let Some(port) = held.front_mut().and_then(|block| block.unused.find(is_free)) {
@@ -31,7 +43,8 @@ pub fn free_port() -> u16 {
         }
         let own = (std::process::id() % u32::from(BLOCK_COUNT)) as u16;
         let last = held.front().map_or(own, |block| block.number);
-        let next = (1..=BLOCK_COUNT).find_map(|step| claim((last + step) % BLOCK_COUNT));
+        let numbers = (1..=BLOCK_COUNT).map(|step| (last + step) % BLOCK_COUNT);
+        let next = numbers.filter(|number| blocks.contains(number)).find_map(claim);
         held.push_front(next.expect("a block of ports is free"));
         held.truncate(HELD_MAX);
     }

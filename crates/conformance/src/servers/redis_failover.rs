@@ -3,6 +3,8 @@
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
+use althing_testbed::free_port_with_bus;
+
 use super::RedisSetup;
 use crate::{Deployment, TEST_TIMEOUT, free_port};
 
@@ -55,38 +57,40 @@ impl RedisSetup {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let patience_ms = self.patience.as_millis().to_string();
         let nodes = [(); 6].map(|()| {
-            let bus = free_port().to_string();
-            let mut arguments = vec!["--cluster-enabled", "yes", "--cluster-port", &bus];
+            let mut arguments = vec!["--cluster-enabled", "yes"];
             arguments.extend(["--cluster-node-timeout", &patience_ms]);
             // `CLUSTER SLOTS` omits a replica that has received nothing.
             arguments.extend(["--repl-ping-replica-period", "1"]);
-            (self.server(folder.path(), free_port(), &arguments), bus.clone())
+            self.server(folder.path(), free_port_with_bus(), &arguments)
         });
-        let (nodes, buses): (Vec<_>, Vec<_>) = nodes.into_iter().unzip();
         let setup = self.clone();
         let url = move |it: &[String]| setup.url("+cluster", &it.join(","), &["replicas=1"]);
-        let deployment = Deployment::start(folder, nodes, url).naming_ports();
-        self.form_cluster(&deployment.addresses(), &buses);
+        let deployment = Deployment::start(folder, nodes.into(), url).naming_ports();
+        self.form_cluster(&deployment.addresses());
         deployment
     }
 
     /// `redis-cli --cluster create` would assign the replicas at random.
-    fn form_cluster(&self, addresses: &[String], buses: &[String]) {
-        let slots = [["0", "5460"], ["5461", "10922"], ["10923", "16383"]];
+    fn form_cluster(&self, addresses: &[String]) {
+        let slots = [0..=5460, 5461..=10922, 10923..=16383];
         for (index, address) in addresses.iter().enumerate() {
             self.wait_for(
                 address,
                 &["CLUSTER", "SET-CONFIG-EPOCH", &format!("{}", index + 1)],
                 "OK",
             );
-            if let Some([first, last]) = slots.get(index) {
-                self.wait_for(address, &["CLUSTER", "ADDSLOTSRANGE", first, last], "OK");
+            if let Some(slots) = slots.get(index) {
+                // Redis 6 takes no range.
+                let slots = Vec::from_iter(slots.clone().map(|slot| slot.to_string()));
+                let mut words = vec!["CLUSTER", "ADDSLOTS"];
+                words.extend(slots.iter().map(String::as_str));
+                self.wait_for(address, &words, "OK");
             }
         }
         for (index, address) in addresses.iter().enumerate() {
-            for (other, bus) in addresses.iter().zip(buses).take(index) {
+            for other in &addresses[..index] {
                 let (host, port) = other.split_once(':').expect("host:port");
-                self.wait_for(address, &["CLUSTER", "MEET", host, port, bus], "OK");
+                self.wait_for(address, &["CLUSTER", "MEET", host, port], "OK");
             }
         }
         for (primary, replica) in addresses.iter().zip(&addresses[3..]) {
