@@ -2,13 +2,16 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::process::ExitCode;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock};
 
 use libtest_mimic::{Arguments, Completion, Trial};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
-use crate::Deployment;
 use crate::queue::Engine;
+use crate::runner::runtime;
+use crate::{Deployment, connect};
 
 /// Names a server that the contributor has started.
 const URL_VARIABLE: &str = "ALTHING_TEST_URL";
@@ -137,15 +140,35 @@ struct Ignored(String);
 pub(crate) struct SharedServers {
     pub(crate) setup: Setup,
     deployment: Mutex<Option<Deployment>>,
+    /// Spares the other cases the wait for servers that do not come up.
+    has_failed: AtomicBool,
 }
 
 impl SharedServers {
     pub(crate) fn new(setup: &Setup) -> Arc<Self> {
-        Arc::new(Self { setup: setup.clone(), deployment: Mutex::default() })
+        Arc::new(Self {
+            setup: setup.clone(),
+            deployment: Mutex::default(),
+            has_failed: false.into(),
+        })
     }
 
     pub(crate) fn lock(&self) -> MappedMutexGuard<'_, Deployment> {
         let deployment = self.deployment.lock();
-        MutexGuard::map(deployment, |started| started.get_or_insert_with(|| self.setup.start()))
+        MutexGuard::map(deployment, |started| started.get_or_insert_with(|| self.start()))
+    }
+
+    fn start(&self) -> Deployment {
+        assert!(!self.has_failed.load(Relaxed), "the servers did not start for an earlier case");
+        let started = catch_unwind(AssertUnwindSafe(|| {
+            // A panic while the deployment is at hand prints the logs of its servers.
+            let deployment = self.setup.start();
+            runtime().block_on(async { drop(connect(&deployment.url()).await) });
+            deployment
+        }));
+        started.unwrap_or_else(|panic| {
+            self.has_failed.store(!panic.is::<Ignored>(), Relaxed);
+            resume_unwind(panic)
+        })
     }
 }
