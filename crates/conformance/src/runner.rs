@@ -73,7 +73,10 @@ fn run_on(setup: &Setup) -> bool {
             table::assert_row_up_to_date(&shared.setup.name, context_of(&url, "").guarantees());
         })
     });
-    suite::run(PARALLEL_CASES, cases.chain(incidents).chain(faults).chain(row).collect())
+    let has_passed = suite::run(PARALLEL_CASES, cases.chain(faults).chain(row).collect());
+    drop((shared, faulty));
+    // Each starts servers of its own, which would starve the short leases of the other cases.
+    has_passed & suite::run(PARALLEL_CASES, incidents.collect())
 }
 
 fn context_of(url: &str, case: &'static str) -> CaseContext {

@@ -246,6 +246,7 @@ pub(super) async fn a_failed_release_is_retried(context: CaseContext) {
     loop {
         let (leaves, renewals) = (faulty.leave_count(), faulty.renewal_count());
         while faulty.renewal_count() < renewals + 2 {
+            assert!(start.elapsed() < TEST_TIMEOUT, "the lease is no longer renewed");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         if faulty.leave_count() == leaves {
