@@ -23,6 +23,8 @@ const VARIABLE: &str = "ALTHING_QUEUE_CHILD";
 pub(super) const BATCH: u64 = 5;
 /// The number of keys that a producer uses.
 pub(super) const KEYS: u64 = 40;
+/// The number of waiting messages above which a producer slows down.
+const BACKLOG: u64 = 500;
 
 /// The lines that children append.
 #[derive(Debug)]
@@ -57,7 +59,11 @@ impl Report {
             if let Some(line) = self.lines(word).get(count - 1) {
                 return line.clone();
             }
-            assert!(start.elapsed() < TEST_TIMEOUT, "no child reports `{word}`");
+            assert!(
+                start.elapsed() < TEST_TIMEOUT,
+                "no child reports `{word}`; failures: {:?}",
+                self.lines("fails")
+            );
             sleep(Duration::from_millis(10)).await;
         }
     }
@@ -129,6 +135,10 @@ async fn produce(queue: &Queue, path: &Path, report: &impl Fn(String)) -> Result
         queue.send_all(numbered(batch * BATCH, has_keys)).await?;
         report("sent".to_owned());
         sleep(Duration::from_millis(20)).await;
+        // On a slow machine, a growing backlog would look like consumers that have stopped.
+        if batch % 5 == 0 && batch * BATCH > lines(path, "applied").len() as u64 + BACKLOG {
+            sleep(Duration::from_secs(2)).await;
+        }
     }
     Ok(())
 }

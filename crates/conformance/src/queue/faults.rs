@@ -142,6 +142,8 @@ pub(super) async fn a_hundred_kills_lose_nothing(context: Context, servers: &mut
             let node = &mut nodes[rand::random_range(0..nodes.len())];
             node.kill();
             node.start();
+            // The time that the server takes to start does not count against the producer.
+            drop(crate::connect(&context.url).await);
             report.wait_for("sent", report.lines("sent").len() + 3).await;
         } else {
             let child = rand::random_range(0..roles.len());
