@@ -76,7 +76,8 @@ fn main() -> ExitCode {
     }
     suite::exit_code([
         run_on("mariadb", "mariadb", servers::mysql),
-        run_on("mysql", "mysql, soak", servers::oracle_mysql),
+        // One case starts a MariaDB with other settings.
+        run_on("mysql", "mariadb, mysql, soak", servers::oracle_mysql),
     ])
 }
 
