@@ -1,6 +1,6 @@
 //! Unpacks packages of another release of Debian into a folder, with their libraries.
 //!
-//! It needs no root, runs no script of a package, and leaves the state of the system's apt as it is.
+//! It needs no root, runs no script of a package, and does not change the system.
 
 use std::env::consts::ARCH;
 use std::fs;
