@@ -5,6 +5,7 @@ mod embedded;
 mod etcd_clients;
 mod forgotten_names;
 mod full_disk;
+mod manual;
 mod mysql_server;
 mod postgres_queues;
 mod postgres_server;
