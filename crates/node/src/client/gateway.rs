@@ -28,8 +28,7 @@ use tonic::{Code, Status};
 use super::blocking::run_blocking;
 use super::credentials::Credentials;
 use super::json::parse;
-use super::response_memory::LargeResponseMarker;
-use super::{Api, MESSAGE_BYTES_MAX, json_stream};
+use super::{Api, MESSAGE_BYTES_MAX, json_stream, response_size};
 
 /// Builds the route for a unary method of [`Api`].
 macro_rules! unary {
@@ -208,7 +207,7 @@ where
     let code = refused.map_or(StatusCode::OK, |status| http_status(status.code()));
     let lines = tokio_stream::iter(first).chain(responses).then(|response| async {
         let line = match response {
-            Ok(response) if LargeResponseMarker::is_large(&response) => {
+            Ok(response) if response_size::is_large(&response) => {
                 run_blocking(|| move || result_line(&response)).await.flatten()
             }
             response => response.and_then(|response| result_line(&response)),
@@ -267,9 +266,9 @@ trait JsonMessage: Send {
     fn to_json(&self) -> Result<Vec<u8>, Status>;
 }
 
-impl<A: Message + Serialize> JsonMessage for A {
+impl<A: Message + Serialize + 'static> JsonMessage for A {
     fn is_large(&self) -> bool {
-        LargeResponseMarker::is_large(self)
+        response_size::is_large(self)
     }
 
     fn to_json(&self) -> Result<Vec<u8>, Status> {

@@ -10,10 +10,10 @@ use prost::Message;
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status};
 
-use super::Api;
 use super::credentials::Credentials;
 use super::range_stream::RangeChunks;
 use super::response_memory::LargeResponseMarker;
+use super::{Api, response_size};
 
 /// Implements a gRPC service. Each listed method calls the `Api` handler of its name, and `with`
 /// names another function that wraps the response. The methods with streams follow in full.
@@ -41,8 +41,8 @@ macro_rules! service {
 pub(super) use service;
 
 /// Wraps a message in a response, and marks a large one for encoding on a blocking thread.
-fn response_marked_if_large<T: Message>(message: T) -> Response<T> {
-    let is_large = LargeResponseMarker::is_large(&message);
+fn response_marked_if_large<T: Message + 'static>(message: T) -> Response<T> {
+    let is_large = response_size::is_large(&message);
     let mut response = Response::new(message);
     if is_large {
         response.extensions_mut().insert(LargeResponseMarker);

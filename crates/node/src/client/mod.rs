@@ -40,6 +40,7 @@ mod rate_limiter;
 mod require_leader;
 mod response;
 mod response_memory;
+mod response_size;
 mod rewind;
 mod scrape;
 mod services;

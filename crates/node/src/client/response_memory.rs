@@ -11,7 +11,6 @@ use http::Response;
 use http::header::CONTENT_TYPE;
 use http::response::Parts;
 use http_body::{Body as _, Frame, SizeHint};
-use prost::Message;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 use tonic::Status;
@@ -187,13 +186,6 @@ impl Drop for InFlightRequest {
 pub(super) struct LargeResponseMarker;
 
 impl LargeResponseMarker {
-    /// From this size in bytes, encoding takes longer than the thread switch.
-    const BYTES_MIN: usize = 64 << 10;
-
-    pub(super) fn is_large(message: &impl Message) -> bool {
-        message.encoded_len() >= Self::BYTES_MIN
-    }
-
     /// Encodes the response's message on a blocking thread.
     pub(super) async fn encode_off_thread(response: Response<Body>) -> Response<Body> {
         let write =
