@@ -255,11 +255,20 @@ fn sighup_is_forwarded_unless_it_is_ignored(system: System) {
 fn a_command_that_has_stopped_can_be_ended(system: System) {
     let says = "echo $$; echo $ALTHING_LOCK_TOKEN; echo $ALTHING_LOCK_LEASE";
     let mut holder = Holder::start(&system, "10m", &format!("{says}; kill -STOP $$"));
-    let stat = format!("/proc/{}/stat", holder.command.as_raw_nonzero());
-    wait_until("it has stopped", || read(Path::new(&stat)).contains(") T "));
+    wait_until("it has stopped", || is_stopped(holder.command));
     holder.lock.signal(Signal::TERM);
     assert_eq!(holder.lock.ended().0, Some(143));
     system.prints(&["lock", "job", "--no-wait", "--", "true"]);
+}
+
+/// macOS has no `/proc`, and a small Linux has no `ps`.
+fn is_stopped(process: Pid) -> bool {
+    let id = process.as_raw_nonzero().to_string();
+    if cfg!(target_os = "linux") {
+        return read(Path::new(&format!("/proc/{id}/stat"))).contains(") T ");
+    }
+    let listed = althing_testbed::clean_command("ps").args(["-o", "stat=", "-p", &id]).output();
+    listed.expect("ps runs").stdout.trim_ascii().starts_with(b"T")
 }
 
 fn without_a_command_the_lock_is_held_until_ctrl_c(system: System) {
