@@ -65,6 +65,7 @@ fn apply_rules(files: &[File]) -> Vec<Finding> {
             findings.extend(rust::check(file));
         }
     }
+    findings.extend(rust::check_unit_tests(files));
     findings.extend(modules::check(files));
     findings.extend(documents::check(files));
     findings

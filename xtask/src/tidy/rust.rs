@@ -34,6 +34,31 @@ pub(crate) fn check(file: &File) -> Vec<Finding> {
     findings
 }
 
+/// Finds unit tests in a crate whose manifest turns them off. Cargo would not mention them.
+pub(crate) fn check_unit_tests(files: &[File]) -> Vec<Finding> {
+    let manifests = files.iter().filter(|file| file.text.contains("\ntest = false\n"));
+    let mut findings = Vec::new();
+    for folder in manifests.filter_map(|file| file.path.strip_suffix("Cargo.toml")) {
+        let sources = format!("{folder}src/");
+        for file in files.iter().filter(|file| file.path.starts_with(&sources)) {
+            if file.text.contains("#[test]") || file.text.contains("#[tokio::test") {
+                let message = "this crate runs no unit test; move the test to its tests/ folder";
+                findings.push(Finding::new(&file.path, 0, message));
+            }
+        }
+    }
+    findings
+}
+
+#[test]
+fn a_unit_test_that_never_runs_fails() {
+    let found = |manifest| {
+        let files = [super::file("a/Cargo.toml", manifest), super::file("a/src/b.rs", "#[test]")];
+        check_unit_tests(&files).len()
+    };
+    assert_eq!(["[lib]\ntest = false\n", "[lib]\ndoctest = false\n"].map(found), [1, 0]);
+}
+
 #[test]
 fn a_long_file_a_missing_header_and_a_long_line_fail() {
     let found = |text: String| check(&super::file("crates/a/src/b.rs", &text)).len();
