@@ -163,7 +163,8 @@ test("every page is accessible, and fits on its screen", async (context) => {
       const widest = "Math.max(document.documentElement.scrollWidth, sidebar.scrollWidth)";
       assert.ok(await page.evaluate(`${widest} <= innerWidth`), name);
       await page.evaluate(tool("axe-core").source);
-      const { violations } = await page.evaluate("axe.run({ preload: false })");
+      const check = "axe.run({ preload: false, resultTypes: ['violations'] })";
+      const { violations } = await page.evaluate(check);
       const faults = violations.map((it) => `${it.id}: ${it.nodes[0].html}`);
       assert.deepEqual(faults, [], `${name} on ${screen}`);
     }

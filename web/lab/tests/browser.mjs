@@ -10,7 +10,8 @@ export const PAGE = process.env.ALTHING_LAB_PAGE;
 export const tool = createRequire(join(dirname(PAGE), "tools/index.js"));
 
 export function launch() {
-  const found = () => execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" });
+  const search = "command -v chromium-headless-shell || command -v chromium";
+  const found = () => execFileSync("sh", ["-c", search], { encoding: "utf8" });
   const executablePath = process.env.CHROMIUM ?? found().trim();
   return tool("playwright-core").chromium.launch({ executablePath, args: ["--disable-gpu"] });
 }

@@ -423,7 +423,7 @@ for (const [name, options] of Object.entries({
     ]) {
       await reader.go(`scene=${link}`);
       await page.evaluate(tool("axe-core").source);
-      const { violations } = await page.evaluate("axe.run()");
+      const { violations } = await page.evaluate("axe.run({ resultTypes: ['violations'] })");
       assert.deepEqual(
         violations.map((it) => `${it.id}: ${it.nodes[0].html}`),
         [],

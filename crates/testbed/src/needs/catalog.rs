@@ -12,7 +12,7 @@ use super::{Need, Source};
 pub const EVERYDAY: &[Need] = &[
     new("acl", "setfacl", System(&["acl"])),
     new("bindfs", "bindfs", System(&["bindfs"])),
-    new("chromium", "chromium", System(&["chromium"])),
+    new("chromium", "chromium-headless-shell", System(&["chromium-headless-shell"])),
     new("curl", "curl", System(&["curl"])),
     new("etcd", "etcd", System(&["etcd-server"])),
     new("etcdctl", "etcdctl", System(&["etcd-client"])),
