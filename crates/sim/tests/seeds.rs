@@ -330,7 +330,7 @@ fn a_panic_is_reported_as_a_violation() {
 /// Stands for the tests that only a build with that feature has.
 #[cfg(not(feature = "planted-bugs"))]
 #[test]
-#[ignore = "needs planted-bugs"]
+#[ignore = "needs planted-bugs, soak"]
 fn planted_bugs_are_found() {
     panic!("the test needs `--features althing-sim/planted-bugs`");
 }
