@@ -167,9 +167,9 @@ fn node(number: u64) -> NodeId {
     NodeId::new(number).expect("not zero")
 }
 
-/// Returns the maximum number of states to explore. A million take up to 400 MB.
+/// Returns the maximum number of states to explore.
 fn states_max() -> usize {
-    if std::env::var_os("ALTHING_SOAK").is_some() { 4_000_000 } else { 100_000 }
+    if std::env::var_os("ALTHING_SOAK").is_some() { 20_000_000 } else { 100_000 }
 }
 
 /// The order in which states are explored.

@@ -254,9 +254,9 @@ fn is_reachability_goal(property: &str) -> bool {
     property.starts_with("a value")
 }
 
-/// Returns the maximum number of states to explore. A soak test explores ten times as many.
+/// Returns the maximum number of states to explore. A soak test has no limit.
 fn states_max() -> usize {
-    if std::env::var_os("ALTHING_SOAK").is_some() { 4_000_000 } else { 400_000 }
+    if std::env::var_os("ALTHING_SOAK").is_some() { usize::MAX } else { 400_000 }
 }
 
 #[test]

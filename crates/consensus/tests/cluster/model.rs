@@ -207,9 +207,9 @@ impl<P: Protocol> Model for Group<P> {
     }
 }
 
-/// Returns the maximum number of states to explore. A soak test explores ten times as many.
+/// Returns the maximum number of states to explore. A soak test explores 100 times as many.
 fn states_max(usual: usize) -> usize {
-    if std::env::var_os("ALTHING_SOAK").is_some() { usual * 10 } else { usual }
+    if std::env::var_os("ALTHING_SOAK").is_some() { usual * 100 } else { usual }
 }
 
 const SAFE: &str = "no invariant is broken";
