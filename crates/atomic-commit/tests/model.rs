@@ -2,6 +2,9 @@
 //! crashes, restarts and spurious timeouts. The checks run the library's own state machines.
 //! `ALTHING_SOAK=1` explores more states.
 
+#[path = "../../consensus/tests/search/mod.rs"]
+mod search;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -10,6 +13,8 @@ use althing_atomic_commit::three_phase::{Site, Termination};
 use althing_atomic_commit::{Decision, Party, Step, Vote, paxos_commit, two_phase};
 use althing_core::{Majority, NodeId};
 use stateright::{Checker, HasDiscoveries, Model, Property};
+
+use crate::search::{Explored, breadth_first};
 
 /// The faults that the parties must tolerate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +55,7 @@ enum Action<M> {
 
 impl<P: Party, R, M> State<P, R, M>
 where
-    P: Party<Record = R, Message = M>,
+    P: Party<Record = R, Message = M> + Clone + Eq,
     R: Clone,
     M: Ord,
 {
@@ -61,6 +66,17 @@ where
         self.sent.extend(step.written().into_iter().map(|(to, message)| (node, to, message)));
         let decision = self.parties[&node].decision();
         self.decided.extend(decision.map(|decision| (node, decision)));
+    }
+
+    /// Returns whether a delivery changes nothing. That is common, and needs no copy of the state.
+    fn ignores(&self, from: NodeId, to: NodeId, message: M) -> bool {
+        let mut party = self.parties[&to].clone();
+        let step = party.receive(from, message);
+        let is_sent = |(next, message)| self.sent.contains(&(to, next, message));
+        party == self.parties[&to]
+            && party.decision().is_none_or(|decision| self.decided.contains(&(to, decision)))
+            && step.state().is_none()
+            && step.written().into_iter().all(is_sent)
     }
 
     fn has_decided(&self, wanted: Decision) -> bool {
@@ -109,6 +125,12 @@ where
     }
 
     fn next_state(&self, last: &Self::State, action: Self::Action) -> Option<Self::State> {
+        if self.fault_model == FaultModel::Unreliable
+            && let Action::Deliver(from, to, message) = &action
+            && last.ignores(*from, *to, message.clone())
+        {
+            return None;
+        }
         let mut state = last.clone();
         match action {
             Action::Deliver(from, to, message) => {
@@ -188,28 +210,22 @@ where
     P::Record: Clone + Debug + Eq + Hash + Send + Sync + 'static,
     P::Message: Clone + Debug + Ord + Hash + Send + Sync + 'static,
 {
-    let checker = transaction.checker().target_state_count(states_max());
-    let checker = checker.finish_when(HasDiscoveries::AnyFailures);
-    let (found, states, properties) = match search {
-        Search::BreadthFirst => report(&checker.spawn_bfs().join()),
-        Search::DepthFirst => report(&checker.spawn_dfs().join()),
+    let properties = transaction.properties().into_iter().map(|property| property.name);
+    let Explored { unique_states, discoveries: found } = match search {
+        Search::BreadthFirst => breadth_first(&transaction, states_max()),
+        Search::DepthFirst => {
+            let checker = transaction.checker().target_state_count(states_max());
+            let checker = checker.finish_when(HasDiscoveries::AnyFailures).spawn_dfs().join();
+            let discoveries = checker.discoveries().into_keys().collect();
+            Explored { unique_states: checker.unique_state_count(), discoveries }
+        }
     };
-    println!("{name}: {states} states");
+    println!("{name}: {unique_states} states");
     let is_broken = |name: &&str| match name.starts_with("reached") {
         true => search == Search::BreadthFirst && !found.contains(name),
         false => found.contains(name),
     };
-    properties.into_iter().filter(is_broken).collect()
-}
-
-/// Returns the discovered properties, the number of states, and all properties.
-fn report<M: Model>(checker: &impl Checker<M>) -> (Vec<&'static str>, usize, Vec<&'static str>)
-where
-    M::State: Clone + Hash + PartialEq,
-    M::Action: Clone + PartialEq,
-{
-    let names = checker.model().properties().into_iter().map(|property| property.name);
-    (checker.discoveries().into_keys().collect(), checker.state_count(), names.collect())
+    properties.filter(is_broken).collect()
 }
 
 #[test]

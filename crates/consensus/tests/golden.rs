@@ -6,6 +6,7 @@
 //! the papers explain.
 
 mod cluster;
+mod search;
 
 use std::fs;
 use std::panic::catch_unwind;

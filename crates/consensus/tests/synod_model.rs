@@ -1,6 +1,8 @@
 //! Model checks of single-decree Paxos with lost, duplicated and reordered messages. A chosen value
 //! must never contradict an earlier one.
 
+mod search;
+
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fmt::Debug;
@@ -11,7 +13,9 @@ use althing_consensus::paxos::synod::{
     Accept, Accepted, Acceptor, Bug, Change, Decide, Learner, Prepare, Promise, Proposer, Refused,
 };
 use althing_core::{Ballot, Majority, NodeId, Quorum as _};
-use stateright::{Checker, HasDiscoveries, Model, Property};
+use stateright::{Checker, Model, Property};
+
+use crate::search::breadth_first;
 
 fn node(number: u64) -> NodeId {
     NodeId::new(number).expect("not zero")
@@ -142,18 +146,30 @@ where
     }
 
     fn next_state(&self, last: &Self::State, action: Self::Action) -> Option<Self::State> {
-        let mut state = last.clone();
-        match action {
+        let mut state = match action {
             Action::Attempt(position) => {
+                let mut state = last.clone();
                 let change = self.plans[position][state.attempts[position]].clone();
                 state.attempts[position] += 1;
                 let Prepare(ballot) = state.proposers[position].prepare(change).written();
                 state.sent.insert(Message::Prepare(ballot));
+                state
             }
-            Action::ToAcceptor(to, message) => state.deliver_to_acceptor(to, message),
-            Action::ToProposer(to, message) => state.deliver_to_proposer(to, message),
-        }
-        (state != *last).then_some(state)
+            Action::ToAcceptor(to, message) => {
+                let (acceptor, response) = last.ask_acceptor(to, message)?;
+                let mut state = last.after(acceptor != last.acceptors[to], Some(response))?;
+                state.acceptors[to] = acceptor;
+                state
+            }
+            Action::ToProposer(to, message) => {
+                let (proposer, accept) = last.ask_proposer(to, message);
+                let mut state = last.after(proposer != last.proposers[to], accept)?;
+                state.proposers[to] = proposer;
+                state
+            }
+        };
+        state.send_free_responses();
+        Some(state)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -176,9 +192,36 @@ where
     }
 }
 
-impl<V: Clone + Ord + Hash, C: Change<V>> State<V, C> {
-    fn deliver_to_acceptor(&mut self, to: usize, message: Message<V>) {
-        let acceptor = &mut self.acceptors[to];
+impl<V: Clone + Ord + Hash, C: Change<V> + Clone> State<V, C> {
+    /// Returns a copy in which `message` is sent, unless the step has no effect.
+    fn after(&self, changes_node: bool, message: Option<Message<V>>) -> Option<Self> {
+        let message = message.filter(|message| !self.sent.contains(message));
+        let mut state = (changes_node || message.is_some()).then(|| self.clone())?;
+        state.sent.extend(message);
+        Some(state)
+    }
+
+    /// Sends each promise and refusal that leaves its acceptor unchanged. No behaviour is lost,
+    /// because a message need not arrive, and no property reads these. Otherwise each subset of
+    /// them is a state.
+    fn send_free_responses(&mut self) {
+        let mut free = Vec::new();
+        for (to, before) in self.acceptors.iter().enumerate() {
+            for message in &self.sent {
+                if let Some((after, response)) = self.ask_acceptor(to, message.clone())
+                    && after == *before
+                    && !matches!(response, Message::Accepted { .. })
+                {
+                    free.push(response);
+                }
+            }
+        }
+        self.sent.extend(free);
+    }
+
+    /// Returns an acceptor as it is after a request, and its response.
+    fn ask_acceptor(&self, to: usize, message: Message<V>) -> Option<(Acceptor<V>, Message<V>)> {
+        let mut acceptor = self.acceptors[to].clone();
         let from = node(to as u64 + 1);
         let response = match message {
             Message::Prepare(ballot) => match acceptor.prepare(Prepare(ballot)) {
@@ -196,25 +239,30 @@ impl<V: Clone + Ord + Hash, C: Change<V>> State<V, C> {
                 }
                 Err(Refused { ballot, promised }) => Message::Refused { ballot, promised },
             },
-            _ => return,
+            _ => return None,
         };
-        self.sent.insert(response);
+        Some((acceptor, response))
     }
 
-    fn deliver_to_proposer(&mut self, to: usize, message: Message<V>) {
-        match message {
+    /// Returns a proposer as it is after a response, and its next request.
+    fn ask_proposer(
+        &self,
+        to: usize,
+        message: Message<V>,
+    ) -> (Proposer<V, Majority, C>, Option<Message<V>>) {
+        let mut proposer = self.proposers[to].clone();
+        let accept = match message {
             Message::Promise { from, ballot, accepted } => {
                 let accepted = accepted.map(|(ballot, value)| Accept { ballot, value });
-                let promise = Promise { ballot, accepted };
-                if let Ok(Some(accept)) = self.proposers[to].on_promise(from, promise) {
-                    self.sent.insert(Message::Accept(accept.ballot, accept.value));
-                }
+                proposer.on_promise(from, Promise { ballot, accepted }).ok().flatten()
             }
             Message::Refused { ballot, promised } => {
-                self.proposers[to].on_refused(Refused { ballot, promised });
+                proposer.on_refused(Refused { ballot, promised });
+                None
             }
-            _ => {}
-        }
+            _ => None,
+        };
+        (proposer, accept.map(|accept| Message::Accept(accept.ballot, accept.value)))
     }
 }
 
@@ -239,15 +287,14 @@ fn decide(attempts: [&[char]; 2], bug: Option<Bug>) -> Group<char, Decide<char>>
 /// Explores up to `states_max` states. Returns their number and the violated properties.
 fn explore<V, C>(group: Group<V, C>, states_max: usize) -> (usize, Vec<&'static str>)
 where
-    V: Clone + Debug + Ord + Hash + Send + Sync + 'static,
-    C: Change<V> + Clone + Debug + Eq + Hash + Send + Sync + 'static,
+    V: Clone + Debug + Ord + Hash + 'static,
+    C: Change<V> + Clone + Debug + Eq + Hash + 'static,
 {
-    let checker = group.checker().target_state_count(states_max);
-    let checker = checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    let explored = breadth_first(&group, states_max);
     let (wanted, broken): (Vec<_>, Vec<_>) =
-        checker.discoveries().into_keys().partition(|name| is_reachability_goal(name));
+        explored.discoveries.into_iter().partition(|name| is_reachability_goal(name));
     assert!(!wanted.is_empty() || !broken.is_empty(), "nothing is ever chosen");
-    (checker.unique_state_count(), broken)
+    (explored.unique_states, broken)
 }
 
 fn is_reachability_goal(property: &str) -> bool {
@@ -270,6 +317,19 @@ fn only_one_value_is_chosen_in_whatever_order_messages_come() {
 }
 
 #[test]
+fn the_search_agrees_with_stateright() {
+    let group = || decide([&['a'], &['b']], None);
+    let theirs = group().checker().spawn_bfs().join();
+    let ours = breadth_first(&group(), usize::MAX);
+    assert_eq!(ours.unique_states, theirs.unique_state_count());
+    assert_eq!(ours.discoveries, theirs.discoveries().into_keys().collect());
+
+    let (_, broken) =
+        explore(Group { invariant: |chosen| chosen.len() < 2, ..group() }, usize::MAX);
+    assert_eq!(broken, ["the chosen values are consistent"]);
+}
+
+#[test]
 fn a_register_never_goes_back() {
     let cas = |version, value| Operation::CompareAndSet { version, value: Some(value) };
     let plans = vec![vec![cas(0, 'a')], vec![Operation::Set(Some('b')), Operation::Read]];
@@ -284,7 +344,7 @@ fn a_register_never_goes_back() {
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn every_planted_bug_is_found() {
-    use stateright::UniformChooser;
+    use stateright::{HasDiscoveries, UniformChooser};
 
     for bug in [Bug::IgnoresAccepted, Bug::TakesLeast, Bug::CountsNoQuorum, Bug::MixesBallots] {
         let group = decide([&['a', 'a'], &['b', 'b']], Some(bug));

@@ -8,9 +8,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use althing_consensus::paxos::PaxosRules;
 use althing_consensus::raft::RaftRules;
-use stateright::{Checker, CheckerBuilder, HasDiscoveries, Model, Property, UniformChooser};
+use stateright::{Checker, HasDiscoveries, Model, Property, UniformChooser};
 
 use super::*;
+use crate::search::{breadth_first, fingerprint};
 
 /// The group size and the budget for each kind of event.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +33,8 @@ struct Plan {
 #[derive(Clone)]
 struct GroupState<P: Protocol> {
     cluster: Cluster<P>,
+    /// The fingerprint of each member. It is costly, and a step changes only one member.
+    fingerprints: BTreeMap<NodeId, u64>,
     timeouts: Vec<usize>,
     proposals: usize,
     duplicates: usize,
@@ -75,11 +78,20 @@ impl<P: Protocol> GroupState<P> {
         }
         let timeouts = plan.timeouts.to_vec();
         let Plan { proposals, duplicates, crashes, .. } = *plan;
-        Self { cluster, timeouts, proposals, duplicates, crashes, is_broken: false }
+        let members = cluster.members.iter();
+        let fingerprints = members.map(|(id, member)| (*id, fingerprint(&member.dump()))).collect();
+        Self { cluster, fingerprints, timeouts, proposals, duplicates, crashes, is_broken: false }
     }
 
     fn take(&mut self, step: Step) {
         let cluster = &mut self.cluster;
+        let actor = match step {
+            Step::Deliver(at) | Step::Duplicate(at) => cluster.network.in_flight()[at].to,
+            Step::Timeout(node)
+            | Step::Propose(node)
+            | Step::Persist(node)
+            | Step::Restart(node) => node,
+        };
         match step {
             Step::Deliver(at) => {
                 let envelope = cluster.network.take_at(at);
@@ -114,6 +126,7 @@ impl<P: Protocol> GroupState<P> {
                 member.start(&options);
             }
         }
+        self.fingerprints.insert(actor, fingerprint(&cluster.members[&actor].dump()));
     }
 
     fn steps(&self, steps: &mut Vec<Step>) {
@@ -145,9 +158,8 @@ impl<P: Protocol> GroupState<P> {
         let mut in_flight: Vec<String> =
             self.cluster.network.in_flight().iter().map(ToString::to_string).collect();
         in_flight.sort_unstable();
-        let members: Vec<String> = self.cluster.members.values().map(Member::dump).collect();
-        let left = (self.timeouts.clone(), self.proposals, self.duplicates, self.crashes);
-        (in_flight, members, left, self.is_broken)
+        let left = (&self.timeouts, self.proposals, self.duplicates, self.crashes);
+        (in_flight, &self.fingerprints, left, self.is_broken)
     }
 }
 
@@ -170,12 +182,6 @@ impl<P: Protocol> fmt::Debug for GroupState<P> {
 }
 
 struct Group<P: Protocol>(Plan, PhantomData<fn() -> P>);
-
-impl<P: Protocol> Group<P> {
-    fn checker_of(plan: Plan) -> CheckerBuilder<Self> {
-        Self(plan, PhantomData).checker()
-    }
-}
 
 impl<P: Protocol> Model for Group<P> {
     type State = GroupState<P>;
@@ -217,18 +223,17 @@ const LED: &str = "an epoch has a leader";
 
 /// Explores up to `limit` states breadth first. Returns the number of unique states.
 fn explore<P: Protocol>(plan: Plan, limit: usize) -> usize {
-    let checker = Group::<P>::checker_of(plan).target_state_count(limit);
-    let checker = checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
-    let found: Vec<_> = checker.discoveries().into_keys().collect();
+    let explored = breadth_first(&Group::<P>(plan, PhantomData), limit);
+    let found = explored.discoveries;
     assert!(!found.contains(&SAFE), "{plan:?}");
     assert!(found.contains(&LED), "no leader was ever elected: {plan:?}");
-    checker.unique_state_count()
+    explored.unique_states
 }
 
 /// Follows seeded random paths until `limit` states were seen or an invariant is violated. Returns
 /// the number of states and whether there was a violation.
 fn walk<P: Protocol>(plan: Plan, limit: usize) -> (usize, bool) {
-    let checker = Group::<P>::checker_of(plan).target_state_count(limit);
+    let checker = Group::<P>(plan, PhantomData).checker().target_state_count(limit);
     let checker = checker.finish_when(HasDiscoveries::AnyFailures);
     let checker = checker.spawn_simulation(1, UniformChooser).join();
     let is_broken = checker.discoveries().contains_key(SAFE);
@@ -250,23 +255,41 @@ const LOG: Plan = Plan { proposals: 2, duplicates: 1, crashes: 0, slow: None, ..
 /// Repeated elections on all nodes, and one crash.
 const REELECTIONS: Plan = Plan { timeouts: &[2, 2, 1], duplicates: 0, crashes: 1, ..LOG };
 
-fn check_safety<P: Protocol>() {
-    for plan in [ELECTION, LOG, REELECTIONS] {
-        let explored = explore::<P>(plan, states_max(60_000));
-        let (walked, is_broken) = walk::<P>(plan, states_max(60_000));
-        println!("{}: {explored} states breadth first, {walked} at random: {plan:?}", P::NAME);
-        assert!(!is_broken, "{plan:?}");
-    }
+fn check_safety<P: Protocol>(plan: Plan) {
+    let explored = explore::<P>(plan, states_max(60_000));
+    let (walked, is_broken) = walk::<P>(plan, states_max(60_000));
+    println!("{}: {explored} states breadth first, {walked} at random: {plan:?}", P::NAME);
+    assert!(!is_broken, "{plan:?}");
 }
 
 #[test]
-fn raft_is_safe_in_all_explored_orders() {
-    check_safety::<RaftRules>();
+fn raft_is_safe_in_all_explored_orders_of_an_election() {
+    check_safety::<RaftRules>(ELECTION);
 }
 
 #[test]
-fn multi_paxos_is_safe_in_all_explored_orders() {
-    check_safety::<PaxosRules>();
+fn raft_is_safe_in_all_explored_orders_of_replication() {
+    check_safety::<RaftRules>(LOG);
+}
+
+#[test]
+fn raft_is_safe_in_all_explored_orders_of_repeated_elections() {
+    check_safety::<RaftRules>(REELECTIONS);
+}
+
+#[test]
+fn multi_paxos_is_safe_in_all_explored_orders_of_an_election() {
+    check_safety::<PaxosRules>(ELECTION);
+}
+
+#[test]
+fn multi_paxos_is_safe_in_all_explored_orders_of_replication() {
+    check_safety::<PaxosRules>(LOG);
+}
+
+#[test]
+fn multi_paxos_is_safe_in_all_explored_orders_of_repeated_elections() {
+    check_safety::<PaxosRules>(REELECTIONS);
 }
 
 /// Uses random paths, because most bugs are too deep for an exhaustive search.
