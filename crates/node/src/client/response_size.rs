@@ -8,11 +8,16 @@ use prost::Message;
 
 /// From this size in bytes, encoding takes longer than the thread switch.
 const LARGE_BYTES_MIN: usize = 64 << 10;
-/// A response with more items is not measured. That visits each item, and would delay heartbeats.
-const MEASURED_ITEMS_MAX: usize = 8192;
+/// Encoding this many items takes about a millisecond.
+const INLINE_ITEMS_MAX: usize = 8192;
 
 pub(super) fn is_large(response: &(impl Message + 'static)) -> bool {
-    count_items(response) > MEASURED_ITEMS_MAX || response.encoded_len() >= LARGE_BYTES_MIN
+    has_many_items(response) || response.encoded_len() >= LARGE_BYTES_MIN
+}
+
+/// Returns whether even measuring the response, which visits each item, would delay heartbeats.
+pub(super) fn has_many_items(response: &(impl Message + 'static)) -> bool {
+    count_items(response) > INLINE_ITEMS_MAX
 }
 
 /// Returns the length of the response's lists that grow with the keyspace.
@@ -25,6 +30,10 @@ fn count_items(response: &dyn Any) -> usize {
         responses.iter().map(count_items_of_operation).sum()
     } else if let Some(pb::WatchResponse { events, .. }) = response.downcast_ref() {
         events.len()
+    } else if let Some(pb::LeaseTimeToLiveResponse { keys, .. }) = response.downcast_ref() {
+        keys.len()
+    } else if let Some(pb::LeaseLeasesResponse { leases, .. }) = response.downcast_ref() {
+        leases.len()
     } else {
         0
     }
@@ -53,9 +62,11 @@ mod tests {
     /// An empty item has two bytes, so only the count can make these responses large.
     #[test]
     fn a_response_with_many_items_is_large_without_being_measured() {
-        for (count, expected) in [(MEASURED_ITEMS_MAX, false), (MEASURED_ITEMS_MAX + 1, true)] {
+        for (count, expected) in [(INLINE_ITEMS_MAX, false), (INLINE_ITEMS_MAX + 1, true)] {
             let pairs = vec![KeyValue::default(); count];
             let events = vec![Event::default(); count];
+            let keys = vec![bytes::Bytes::new(); count];
+            let leases = vec![pb::LeaseStatus::default(); count];
             let range = pb::RangeResponse { kvs: pairs.clone(), ..Default::default() };
             let delete = pb::DeleteRangeResponse { prev_kvs: pairs, ..Default::default() };
             let found = [
@@ -64,8 +75,10 @@ mod tests {
                 is_large(&txn(Response::ResponseRange(range))),
                 is_large(&txn(Response::ResponseTxn(txn(Response::ResponseDeleteRange(delete))))),
                 is_large(&pb::WatchResponse { events, ..Default::default() }),
+                is_large(&pb::LeaseTimeToLiveResponse { keys, ..Default::default() }),
+                is_large(&pb::LeaseLeasesResponse { leases, ..Default::default() }),
             ];
-            assert_eq!(found, [expected; 5]);
+            assert_eq!(found, [expected; 7]);
         }
     }
 

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 
-use althing_etcd_api::etcdserverpb::WatchResponse;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
@@ -22,13 +21,7 @@ use tonic::{Response, Status};
 use super::WatchResponseStream;
 use super::grpc::WatchMessage;
 use crate::client::blocking::run_blocking;
-
-/// Encoding this many events takes about a millisecond.
-const INLINE_EVENTS_MAX: usize = 8192;
-
-pub(super) fn needs_off_thread_encoding(response: &WatchResponse) -> bool {
-    response.events.len() > INLINE_EVENTS_MAX
-}
+use crate::client::response_size::has_many_items;
 
 /// A response extension that is set while the next message is large.
 #[derive(Clone, Default)]
@@ -44,7 +37,7 @@ impl OffThreadEncodingHint {
         let messages = stream::poll_fn(move |context| {
             if held.is_none() {
                 held = ready!(responses.poll_next_unpin(context));
-                if matches!(&held, Some(Ok(it)) if needs_off_thread_encoding(&it.response)) {
+                if matches!(&held, Some(Ok(it)) if has_many_items(&it.response)) {
                     is_large.store(true, Ordering::Relaxed);
                     context.waker().wake_by_ref();
                     return Poll::Pending;

@@ -25,13 +25,13 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
 pub(super) use self::encoding::OffThreadEncodingHint;
-use self::encoding::needs_off_thread_encoding;
 use self::grpc::WatchMessage;
 pub(super) use self::grpc::serve as serve_grpc;
 pub(super) use self::shared_batch::RecentBatches;
 use self::watcher::{EventBatch, Events, WatchOptions, Watcher};
 use super::blocking::run_blocking;
 use super::credentials::Credentials;
+use super::response_size::has_many_items;
 use super::{Api, REQUEST_BYTES_MAX, status};
 use crate::metrics::Method;
 use crate::watches::Mailbox;
@@ -327,7 +327,7 @@ impl WatchStreamState {
                 sent.add(events.len() as u64);
                 let response = pb::WatchResponse { events, ..response };
                 let parts = match fragments {
-                    true if needs_off_thread_encoding(&response) => {
+                    true if has_many_items(&response) => {
                         run_blocking(|| move || split_into_fragments(response)).await?
                     }
                     true => split_into_fragments(response),
