@@ -4,10 +4,11 @@ use std::path::Path;
 
 #[test]
 fn every_test_that_the_page_names_exists() {
-    let page = include_str!("../../../../docs/engines.md");
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let page = std::fs::read_to_string(package.join("../../docs/engines.md")).expect("the page");
     let mut all = String::new();
     for folder in ["src", "tests"] {
-        sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder), &mut all);
+        sources(&package.join(folder), &mut all);
     }
     let named = page.split('`').skip(1).step_by(2).filter(|word| word.matches('_').count() > 2);
     let mut count = 0;
