@@ -23,6 +23,9 @@ struct Block {
 
 /// Returns a loopback port that is not in use. No other test gets it, not even in another process
 /// while its server is down.
+///
+/// This also raises the process's limit of open files. Tests of servers hold thousands of sockets,
+/// and a shell allows 1,024 on Linux and 256 on macOS.
 pub fn free_port() -> u16 {
     static HELD: Mutex<VecDeque<Block>> = Mutex::new(VecDeque::new());
     take(&HELD, 0..BLOCK_COUNT)
@@ -35,6 +38,7 @@ pub fn free_port_with_bus() -> u16 {
 }
 
 fn take(held: &Mutex<VecDeque<Block>>, blocks: Range<u16>) -> u16 {
+    althing_os::process::raise_file_limit();
     let mut held = held.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
         let is_free = |port: &u16| listen(*port).is_some();
