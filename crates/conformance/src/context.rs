@@ -111,7 +111,10 @@ pub async fn connect(url: &str) -> Althing {
             Err(error) if start.elapsed() < 3 * TEST_TIMEOUT && is_startup_error(&error) => {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
-            Err(error) => panic!("{error}: {:?}", error.source()),
+            Err(error) => {
+                let cause = error.source().map(|cause| format!(": {cause:?}")).unwrap_or_default();
+                panic!("no connection after {:.0?}: {error}{cause}", start.elapsed());
+            }
         }
     }
 }

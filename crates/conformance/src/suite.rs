@@ -124,6 +124,11 @@ pub fn run(threads: usize, mut trials: Vec<Trial>) -> bool {
 
 /// Takes all results, also after a failure. Returns the exit code of the test program.
 pub fn exit_code(results: impl IntoIterator<Item = bool>) -> ExitCode {
+    let wants_given = ARGUMENTS.filter.as_ref().is_some_and(|name| name.starts_with("given::"));
+    if wants_given && Setup::given().is_none() {
+        eprintln!("error: the tests `given::` need the URL of your server in {URL_VARIABLE}");
+        return ExitCode::FAILURE;
+    }
     let failures = results.into_iter().filter(|has_passed| !has_passed).count();
     if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
