@@ -35,6 +35,7 @@ usage: cargo xtask <task>
                                  not run; a FILTER is a part of a test's name, and ARGS choose
                                  the crates as for `cargo test`
                                  --check    also run `check`, while tests wait for servers
+                                 --list     only print the names of the chosen tests
                                  --no-skip  a skipped test is a failure (the default under CI)
                                  --soak     also the long tests, and other versions of the engines
                                  --part K/N only the Kth of N parts
@@ -61,6 +62,7 @@ fn main() -> ExitCode {
     let result = match arguments.first().map(String::as_str) {
         Some("check") if arguments.len() == 1 => check::run(&root()),
         Some("tidy") if arguments.len() == 1 => check::run_tidy(&root()),
+        Some("test") if arguments[1..] == ["--help"] => return help(),
         Some("test") => match test::Options::parse(&arguments[1..]) {
             Ok(options) => test::run(&root(), &options),
             Err(message) => return usage_error(&message),
@@ -77,10 +79,7 @@ fn main() -> ExitCode {
         Some("platforms") if arguments.len() == 1 => platforms::run(&root()),
         Some("dist") if arguments.len() == 1 => dist::run(&root()),
         Some("wheel") if arguments.len() == 1 => python::release(&root()),
-        Some("help" | "--help" | "-h") => {
-            print!("{USAGE}");
-            return ExitCode::SUCCESS;
-        }
+        Some("help" | "--help" | "-h") => return help(),
         Some(other) => return usage_error(&format!("unknown task `{other}`")),
         None => return usage_error("no task given"),
     };
@@ -92,6 +91,11 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn help() -> ExitCode {
+    print!("{USAGE}");
+    ExitCode::SUCCESS
 }
 
 fn usage_error(message: &str) -> ExitCode {

@@ -1,6 +1,7 @@
 //! Runs the tests of one process, with a time limit for each.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use tempfile::NamedTempFile;
 
 use super::plan::Variant;
 use super::program::{Build, Needs, Program};
-use super::pytest;
 use super::tally::{Outcome, Tally, verdicts};
+use super::{interrupt, pytest};
 use crate::command::nice;
 
 /// The time after which a test counts as hung.
@@ -112,11 +113,20 @@ impl Job {
         tally: &Tally,
     ) -> Result<()> {
         command.envs(self.folders.clone());
+        // These are settings for the caller's own databases.
+        if !self.name.ends_with(" given") {
+            for (name, _) in std::env::vars_os() {
+                if ["PG", "MYSQL_"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
+                    command.env_remove(name);
+                }
+            }
+        }
         if self.only_computes() {
             command = nice(&command);
         }
         let limit = if is_soak || self.only_computes() { LONG_LIMIT } else { LIMIT };
-        tally.record(&self.name, self.test_count(), &supervise(&mut command, limit)?);
+        let outcome = supervise(&mut command, limit, interrupt::is_requested)?;
+        tally.record(&self.name, self.test_count(), &outcome);
         Ok(())
     }
 }
@@ -135,8 +145,16 @@ fn run_planted(build: &Build<'_>, tally: &Tally) -> Result<()> {
     Ok(())
 }
 
-/// Runs a test program, and kills it if no test ends for the time `limit`.
-fn supervise(command: &mut Command, limit: Duration) -> Result<Outcome> {
+/// Runs a test program, and kills it on an interrupt or if no test ends for the time `limit`.
+fn supervise(
+    command: &mut Command,
+    limit: Duration,
+    is_interrupted: impl Fn() -> bool,
+) -> Result<Outcome> {
+    // A killed program cannot remove its files. Some of its servers run as other users.
+    let temporary = tempfile::tempdir().context("cannot create a temporary folder")?;
+    fs::set_permissions(&temporary, fs::Permissions::from_mode(0o1777))?;
+    command.env("TMPDIR", temporary.path());
     // The output goes to a file, because a leaked child process could keep a pipe open forever.
     let log = NamedTempFile::new().context("cannot create the test output file")?;
     let read = || fs::read(&log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
@@ -150,6 +168,10 @@ fn supervise(command: &mut Command, limit: Duration) -> Result<Outcome> {
     let failure = loop {
         if let Some(status) = child.try_wait()? {
             break (!status.success()).then(|| status.to_string());
+        }
+        if is_interrupted() {
+            kill_tree(&mut child)?;
+            break Some("interrupted".to_owned());
         }
         if Instant::now() > deadline {
             let before = std::mem::replace(&mut ended, verdicts(&read()?).len());
@@ -191,11 +213,25 @@ mod tests {
     #[test]
     fn a_program_that_fails_or_hangs_is_a_failure() {
         let failure = |script, limit| {
-            supervise(Command::new("sh").args(["-c", script]), limit).expect("it starts").failure
+            supervise(Command::new("sh").args(["-c", script]), limit, || false)
+                .expect("it starts")
+                .failure
         };
         assert_eq!(failure("true", LIMIT), None);
         assert!(failure("false", LIMIT).is_some());
         let hung = failure("exec sleep 600", Duration::from_millis(10));
         assert!(hung.is_some_and(|reason| reason.starts_with("killed")));
+    }
+
+    #[test]
+    fn an_interrupted_program_is_killed_and_leaves_no_file() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let started = folder.path().join("started");
+        let script = r#"mktemp "$TMPDIR/XXXXXX" && touch "$0" && exec sleep 600"#;
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script]).arg(&started);
+        let outcome = supervise(&mut shell, LIMIT, || started.exists()).expect("it starts");
+        assert_eq!(outcome.failure.as_deref(), Some("interrupted"));
+        assert!(!PathBuf::from(outcome.output.trim()).exists());
     }
 }

@@ -3,6 +3,7 @@
 //! [`program`] lists the tests with their needs, [`plan`] makes jobs of them, [`schedule`] runs the
 //! jobs side by side, and [`tally`] reports what ran and what did not.
 
+mod interrupt;
 mod job;
 mod options;
 mod plan;
@@ -11,6 +12,7 @@ mod pytest;
 mod schedule;
 mod tally;
 
+use std::io::Write as _;
 use std::path::Path;
 use std::thread;
 
@@ -41,6 +43,11 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
         }
         timed("building the tests", || Plan::new(&build, options))
     })?;
+    if options.list {
+        // A reader such as `head` may stop early.
+        let _ = plan.names.iter().try_for_each(|name| writeln!(std::io::stdout(), "{name}"));
+        return Ok(true);
+    }
     installer.provide_all(&plan.needs());
     build.has_kafka |= plan.has_need("kafka") && installer.provide(need("kafka")).is_ok();
     // The planted command takes the place of the real one in the target folder.
@@ -48,16 +55,16 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
         plan = Plan::new(&build, options)?;
     }
 
-    let tally = Tally::new(plan.left_to_soak);
+    let tally = Tally::new(plan.left_to_soak.len());
     let jobs = plan.into_runnable(&mut installer, &tally);
-    ensure!(
-        !jobs.is_empty() || tally.has_skips(),
-        "no test matches; check the filters, or add --soak for the long tests"
-    );
+    ensure!(!jobs.is_empty() || tally.has_skips(), "no test is chosen; `--list` shows the tests");
     if !(options.no_skip && tally.has_skips()) {
+        interrupt::listen()?;
         schedule::run_all(&build, jobs, options, &tally);
-        // It replaces the command in the target folder, so no test may run beside it.
-        if options.soak && options.is_whole() {
+        if interrupt::is_requested() {
+            tally.fail("the run", "a signal has interrupted it");
+        } else if options.soak && options.is_whole() {
+            // It replaces the command in the target folder, so no test may run beside it.
             match compat::run(root) {
                 Ok(true) => {}
                 Ok(false) => tally.fail("cargo xtask compat", "see its output above"),

@@ -1,5 +1,7 @@
 //! The command line of `cargo xtask test`.
 
+use anyhow::{Result, ensure};
+
 use crate::command::is_env_flag_set;
 
 /// The options of `cargo test` whose value can be a separate word.
@@ -9,6 +11,7 @@ const CARGO_OPTIONS_WITH_VALUE: &str =
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Options {
     pub(super) check: bool,
+    pub(super) list: bool,
     pub(super) no_skip: bool,
     pub(super) soak: bool,
     pub(super) only_python: bool,
@@ -23,7 +26,7 @@ impl Options {
     pub(crate) fn parse(arguments: &[String]) -> Result<Self, String> {
         let mut options = Self {
             no_skip: is_env_flag_set("CI"),
-            soak: althing_testbed::is_soak(),
+            soak: is_env_flag_set("ALTHING_SOAK"),
             ..Self::default()
         };
         let mut words = arguments.iter().cloned();
@@ -32,7 +35,8 @@ impl Options {
             match word.as_str() {
                 _ if !word.starts_with('-') => options.filters.push(word),
                 "--" if is_for_cargo => {
-                    return Err("options of a test program need plain `cargo test`".to_owned());
+                    let command = "cargo test NAME -- --include-ignored OPTION";
+                    return Err(format!("options of a test program need `{command}`"));
                 }
                 _ if is_for_cargo => {
                     let has_value = CARGO_OPTIONS_WITH_VALUE.split(' ').any(|name| name == word);
@@ -41,6 +45,7 @@ impl Options {
                 }
                 "--" => is_for_cargo = true,
                 "--check" => options.check = true,
+                "--list" => options.list = true,
                 "--no-skip" => options.no_skip = true,
                 "--soak" => options.soak = true,
                 "--python" => options.only_python = true,
@@ -54,22 +59,34 @@ impl Options {
         Ok(options)
     }
 
-    /// Returns whether nothing narrows the choice of tests.
+    /// Returns whether all tests run.
     pub(super) fn is_whole(&self) -> bool {
         let has_choice = !self.filters.is_empty() || !self.cargo_arguments.is_empty();
-        !(has_choice || self.only_python || self.part.is_some())
+        !(has_choice || self.list || self.only_python || self.part.is_some())
     }
 
-    /// Returns whether a filter matches, which needs each of its words in `name`.
     pub(super) fn chooses(&self, name: &str) -> bool {
-        let matches = |filter: &String| filter.split(' ').all(|word| name.contains(word));
-        self.filters.is_empty() || self.filters.iter().any(matches)
+        self.filters.is_empty() || self.filters.iter().any(|filter| matches(filter, name))
+    }
+
+    /// Fails if a filter chooses nothing, because the run would pass without the tests it means.
+    pub(super) fn check_filters(&self, chosen: &[String], left_to_soak: &[String]) -> Result<()> {
+        for filter in &self.filters {
+            let is_among = |names: &[String]| names.iter().any(|name| matches(filter, name));
+            let hint = if is_among(left_to_soak) { "add --soak" } else { "--list shows the names" };
+            ensure!(is_among(chosen), "`{filter}` chooses no test; {hint}");
+        }
+        Ok(())
     }
 
     /// Returns whether the job at this position belongs to the chosen part.
     pub(super) fn is_in_part(&self, position: usize) -> bool {
         self.part.is_none_or(|(number, count)| position % count + 1 == number)
     }
+}
+
+fn matches(filter: &str, name: &str) -> bool {
+    filter.split(' ').all(|word| name.contains(word))
 }
 
 fn parse_part(text: &str) -> Option<(usize, usize)> {
@@ -93,6 +110,17 @@ mod tests {
         assert_eq!(options.cargo_arguments, ["-p", "xtask", "--lib"]);
         assert!(options.soak && options.chooses("a::two") && !options.chooses("xtask"));
         assert!(parse("--sake").expect_err("unknown").contains("--sake"));
+    }
+
+    #[test]
+    fn each_filter_must_choose_a_test() {
+        let check = |line| {
+            let result = parse(line)?.check_filters(&["a::short".into()], &["a::long".into()]);
+            result.map_err(|error| error.to_string())
+        };
+        assert_eq!(check("short a::"), Ok(()));
+        assert_eq!(check("short long"), Err("`long` chooses no test; add --soak".into()));
+        assert!(check("short typo").is_err_and(|error| error.contains("--list")));
     }
 
     #[test]

@@ -46,17 +46,19 @@ pub(super) enum Variant {
 /// The chosen jobs.
 pub(super) struct Plan {
     jobs: Vec<Job>,
-    /// The number of chosen tests that only a soak runs.
-    pub(super) left_to_soak: usize,
+    /// The names of the chosen tests, in all parts.
+    pub(super) names: Vec<String>,
+    /// The names of the tests that only a soak would choose.
+    pub(super) left_to_soak: Vec<String>,
 }
 
 impl Plan {
     /// Builds the test programs, and chooses among their tests.
     pub(super) fn new(build: &Build<'_>, options: &Options) -> Result<Self> {
-        let mut plan = Self { jobs: Vec::new(), left_to_soak: 0 };
+        let mut plan = Self { jobs: Vec::new(), names: Vec::new(), left_to_soak: Vec::new() };
         let has = |flag: &str| build.arguments.iter().any(|word| word.starts_with(flag));
         if options.only_python || build.arguments.is_empty() && options.chooses("python") {
-            plan.jobs.push(Job::new("python", Work::Python));
+            plan.add_whole("python", Work::Python);
         }
         if !options.only_python && !has("--doc") {
             for program in build.programs(build.cargo("test --no-run").args(build.arguments))? {
@@ -65,8 +67,9 @@ impl Plan {
         }
         let has_targets = ["--test", "--lib", "--bin", "--example", "--all-targets"].map(has);
         if !options.only_python && !has_targets.contains(&true) && options.chooses("doctests") {
-            plan.jobs.push(Job::new("doctests", Work::Doctests));
+            plan.add_whole("doctests", Work::Doctests);
         }
+        options.check_filters(&plan.names, &plan.left_to_soak)?;
         let mut positions = 0..;
         plan.jobs.retain(|_| positions.next().is_some_and(|next| options.is_in_part(next)));
         Ok(plan)
@@ -106,6 +109,11 @@ impl Plan {
         runnable
     }
 
+    fn add_whole(&mut self, name: &str, work: Work) {
+        self.names.push(name.to_owned());
+        self.jobs.push(Job::new(name, work));
+    }
+
     /// Gives each test a job. Tests of a suite share one if they have the same group and needs.
     fn add(&mut self, program: &Arc<Program>, options: &Options) {
         let mut jobs: BTreeMap<_, Vec<String>> = BTreeMap::new();
@@ -116,13 +124,15 @@ impl Plan {
                 if let Variant::Version(version) = variant {
                     needs.extend([version, "soak"]);
                 }
-                if !options.chooses(&variant.name(program, test)) {
+                let full_name = variant.name(program, test);
+                if !options.chooses(&full_name) {
                     continue;
                 }
                 if needs.remove("soak") && !options.soak {
-                    self.left_to_soak += 1;
+                    self.left_to_soak.push(full_name);
                     continue;
                 }
+                self.names.push(full_name);
                 let name = variant.name(program, if program.is_suite() { group } else { test });
                 jobs.entry((variant, name, needs)).or_default().push(test.clone());
             }

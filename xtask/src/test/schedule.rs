@@ -5,10 +5,10 @@ use std::num::NonZero;
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
-use super::Options;
 use super::job::Job;
 use super::program::Build;
 use super::tally::Tally;
+use super::{Options, interrupt};
 use crate::command::{cargo, nice, succeeds, timed};
 
 type Queue = Mutex<VecDeque<Job>>;
@@ -20,7 +20,9 @@ pub(super) fn run_all(build: &Build<'_>, jobs: Vec<Job>, options: &Options, tall
     let [computing, suites, singles] = [computing, suites, singles].map(Queue::new);
     let next = |queue: &Queue| queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
     let lane = |queues: &[&Queue]| {
-        while let Some(job) = queues.iter().find_map(|queue| next(queue)) {
+        while !interrupt::is_requested()
+            && let Some(job) = queues.iter().find_map(|queue| next(queue))
+        {
             if let Err(error) = job.run(build, options.soak, tally) {
                 tally.fail(&job.name, &format!("{error:#}"));
             }
