@@ -31,6 +31,8 @@ const lesson = new Lesson({
   changed: draw,
 });
 let isSavingAddress = false;
+/** The address that the page has last opened or saved. */
+let knownHash = "";
 /**
  * The chapter of the browser's present history entry, or `null` while it opens.
  * @type {object | null}
@@ -117,12 +119,16 @@ function addressOf(isEmbedded = lesson.isEmbedded) {
 function saveAddress() {
   isSavingAddress = false;
   if (!lesson.isReady || lesson.error) return;
+  // The reader has followed a link, whose event is still to come.
+  if (location.hash !== knownHash) return;
   if (addressChapter === lesson.chapter) history.replaceState(null, "", addressOf());
   else history.pushState(null, "", addressOf());
   addressChapter = lesson.chapter;
+  knownHash = location.hash;
 }
 
 function openAddress() {
+  knownHash = location.hash;
   const address = parse(location.hash);
   setLanguage(address.language ? (/^zh/i.test(address.language) ? "zh" : "en") : language);
   [lesson.isEmbedded, addressChapter] = [address.isEmbedded, null];

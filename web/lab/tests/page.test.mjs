@@ -343,6 +343,25 @@ browse("a long link leaves the page free, and can be cancelled", "", async (read
   assert.equal(await reader.link(), "seed=1");
 });
 
+browse("saving the address does not undo a link just followed", "", async (reader, page) => {
+  await page.addInitScript(() => {
+    const start = setTimeout;
+    globalThis.timers = [];
+    globalThis.setTimeout = (call, delay) => {
+      globalThis.timers.push(call);
+      return start(call, delay);
+    };
+  });
+  await reader.go("seed=1");
+  const hash = await page.evaluate(() => {
+    location.hash = "seed=2";
+    for (const call of globalThis.timers.splice(0)) call();
+    return location.hash;
+  });
+  assert.equal(hash, "#seed=2");
+  await page.waitForURL(/#seed=2.*&lang=en$/);
+});
+
 browse("the parts of a link come in any order, and a wrong one is named", "", async (reader) => {
   await reader.go("scene=raft&do=9.kill.9&at=20");
   assert.equal(await reader.count("#skipped"), 1);
