@@ -36,7 +36,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: rustup toolchain install
-      - run: cargo test --locked --no-fail-fast
+      # A shell on macOS starts with this limit.
+      - run: ulimit -Sn 256 && cargo test --locked --no-fail-fast
 
   pip-install:
     strategy:

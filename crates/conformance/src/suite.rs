@@ -116,6 +116,8 @@ pub fn trial(name: String, needs: &[&str], case: impl FnOnce() + Send + 'static)
 
 /// Runs the selected tests, at most `threads` at a time. Returns whether none fails.
 pub fn run(threads: usize, mut trials: Vec<Trial>) -> bool {
+    // Cases on SQLite take no port, and together open more than the 256 files of a shell on macOS.
+    althing_os::process::raise_file_limit();
     trials.retain(|trial| !ARGUMENTS.is_filtered_out(trial));
     let threads = ARGUMENTS.test_threads.map_or(threads, |wanted| wanted.min(threads));
     let arguments = Arguments { test_threads: Some(threads), ..ARGUMENTS.clone() };
