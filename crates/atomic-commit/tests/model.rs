@@ -277,20 +277,23 @@ fn three_phase_commit_without_quorum_is_atomic_only_under_fail_stop() {
 }
 
 #[test]
-fn paxos_commit_is_atomic_whatever_happens() {
-    for second in [true, false] {
-        let votes = [(node(1), true), (node(2), second)];
-        for (acceptors, search) in
-            [(&[11][..], Search::BreadthFirst), (&[11, 12, 13], Search::DepthFirst)]
-        {
-            let acceptors: Vec<NodeId> = acceptors.iter().copied().map(node).collect();
-            let parties = paxos_commit::Role::all_parties(&[21, 22].map(node), &acceptors, &votes);
-            let name = format!("Paxos Commit, acceptors: {}", acceptors.len());
-            assert_eq!(
-                explore(&name, Transaction::new(parties, second), search),
-                [""; 0],
-                "{name}"
-            );
-        }
+fn paxos_commit_is_atomic_whatever_happens_after_two_yes_votes() {
+    check_paxos_commit(true);
+}
+
+#[test]
+fn paxos_commit_is_atomic_whatever_happens_after_a_no_vote() {
+    check_paxos_commit(false);
+}
+
+fn check_paxos_commit(second: bool) {
+    let votes = [(node(1), true), (node(2), second)];
+    for (acceptors, search) in
+        [(&[11][..], Search::BreadthFirst), (&[11, 12, 13], Search::DepthFirst)]
+    {
+        let acceptors: Vec<NodeId> = acceptors.iter().copied().map(node).collect();
+        let parties = paxos_commit::Role::all_parties(&[21, 22].map(node), &acceptors, &votes);
+        let name = format!("Paxos Commit, acceptors: {}", acceptors.len());
+        assert_eq!(explore(&name, Transaction::new(parties, second), search), [""; 0], "{name}");
     }
 }
