@@ -143,6 +143,10 @@ where
                 Message::Accepted { .. } => {}
             }
         }
+        // Stateright cannot replay a random path on which it has drawn an action without effect.
+        if self.bug.is_some() {
+            actions.retain(|action| self.next_state(state, action.clone()).is_some());
+        }
     }
 
     fn next_state(&self, last: &Self::State, action: Self::Action) -> Option<Self::State> {
