@@ -270,8 +270,16 @@ pub(super) async fn the_loss_of_one_server_is_survived(
             .expect("the release succeeds");
         held.check().expect("the lock stays held");
         deployment.nodes()[position].start();
-        // Let the restarted server catch up before the next one is killed.
-        tokio::time::sleep(Duration::from_secs(2)).await;
+        let url = deployment.url_through(&deployment.addresses()[position..=position]);
+        wait_until_rejoined(&context, &url).await;
     }
     held.release().await.expect("the lock was never lost");
+}
+
+/// Takes a lock through one server. Until that works, a second loss would leave no majority.
+async fn wait_until_rejoined(context: &CaseContext, url: &str) {
+    let althing = connect(url).await;
+    let acquire = althing.lock(&context.name("rejoined")).acquire().wait(TEST_TIMEOUT);
+    let guard = acquire.await.expect("the restarted server serves clients");
+    guard.release().await.expect("the release succeeds");
 }
