@@ -1,4 +1,4 @@
-//! Runs the tests in `web/lab/tests` on the built page, with the native hashes of 100 seeds.
+//! Runs the tests in `web/lab/tests` on the built page.
 
 use std::process::Command;
 
@@ -8,23 +8,42 @@ use althing_testbed::{need, program};
 #[test]
 #[ignore = "needs chromium, lab, nodejs"]
 fn the_page_works_in_a_browser() {
-    let page = program("lab");
-    let node = need("nodejs").path("node");
-    let chromium = program("chromium");
-    let hashes = (1..=100).map(|seed| {
-        let (consensus, name) =
-            if seed % 2 == 0 { (Consensus::Raft, "raft") } else { (Consensus::Paxos, "paxos") };
-        let hash = run(seed, &Options { consensus, ..Options::default() }).trace_hash;
-        format!("seed={seed}&protocol={name} {hash:016x}")
-    });
-    let output = Command::new(node)
-        .args(["--test", "captions.test.mjs", "page.test.mjs", "stories.test.mjs"])
+    assert_passes(node_test("page.test.mjs").env("CHROMIUM", program("chromium")));
+}
+
+#[test]
+#[ignore = "needs lab, nodejs"]
+fn the_captions_are_true() {
+    assert_passes(&mut node_test("captions.test.mjs"));
+}
+
+#[test]
+#[ignore = "needs lab, nodejs"]
+fn the_stories_are_true_and_seeds_have_their_native_hashes() {
+    let hashes = Vec::from_iter((1..=100).map(native_hash));
+    assert_passes(node_test("stories.test.mjs").env("ALTHING_LAB_HASHES", hashes.join("\n")));
+}
+
+/// Returns the query of a seed's page, and the hash of its trace.
+fn native_hash(seed: u64) -> String {
+    let (consensus, name) = match seed % 2 {
+        0 => (Consensus::Raft, "raft"),
+        _ => (Consensus::Paxos, "paxos"),
+    };
+    let hash = run(seed, &Options { consensus, ..Options::default() }).trace_hash;
+    format!("seed={seed}&protocol={name} {hash:016x}")
+}
+
+fn node_test(file: &str) -> Command {
+    let mut node = Command::new(need("nodejs").path("node"));
+    node.args(["--test", file])
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../web/lab/tests"))
-        .env("ALTHING_LAB_PAGE", page)
-        .env("ALTHING_LAB_HASHES", hashes.collect::<Vec<_>>().join("\n"))
-        .env("CHROMIUM", chromium)
-        .output()
-        .expect("node starts");
+        .env("ALTHING_LAB_PAGE", program("lab"));
+    node
+}
+
+fn assert_passes(node: &mut Command) {
+    let output = node.output().expect("node starts");
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
 }
