@@ -56,6 +56,9 @@ impl Options {
                 other => return Err(format!("`test` has no option `{other}`")),
             }
         }
+        if options.list && options.part.is_some() {
+            return Err("`--list` shows the tests of all parts; leave out `--part`".to_owned());
+        }
         Ok(options)
     }
 
@@ -102,6 +105,11 @@ mod tests {
 
     fn parse(line: &str) -> Result<Options, String> {
         Options::parse(&Vec::from_iter(line.split(' ').map(str::to_owned)))
+    }
+
+    #[test]
+    fn the_list_of_one_part_is_refused() {
+        assert!(parse("--list --part 1/2").is_err_and(|error| error.contains("leave out")));
     }
 
     #[test]
