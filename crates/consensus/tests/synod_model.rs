@@ -47,7 +47,8 @@ struct State<V, C> {
     proposers: Vec<Proposer<V, Majority, C>>,
     attempts: Vec<usize>,
     acceptors: Vec<Acceptor<V>>,
-    sent: BTreeSet<Message<V>>,
+    /// Sorted, and without repeats. Copying a tree for each state is slower.
+    sent: Vec<Message<V>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -120,7 +121,7 @@ where
             proposers: (1..=self.plans.len() as u64).map(proposer).collect(),
             attempts: vec![0; self.plans.len()],
             acceptors: vec![Acceptor::default(); 3],
-            sent: BTreeSet::new(),
+            sent: Vec::new(),
         }]
     }
 
@@ -150,19 +151,20 @@ where
     }
 
     fn next_state(&self, last: &Self::State, action: Self::Action) -> Option<Self::State> {
-        let mut state = match action {
+        let state = match action {
             Action::Attempt(position) => {
                 let mut state = last.clone();
                 let change = self.plans[position][state.attempts[position]].clone();
                 state.attempts[position] += 1;
                 let Prepare(ballot) = state.proposers[position].prepare(change).written();
-                state.sent.insert(Message::Prepare(ballot));
+                state.send(Message::Prepare(ballot));
                 state
             }
             Action::ToAcceptor(to, message) => {
                 let (acceptor, response) = last.ask_acceptor(to, message)?;
                 let mut state = last.after(acceptor != last.acceptors[to], Some(response))?;
                 state.acceptors[to] = acceptor;
+                state.send_free_responses(to, &last.sent);
                 state
             }
             Action::ToProposer(to, message) => {
@@ -172,7 +174,6 @@ where
                 state
             }
         };
-        state.send_free_responses();
         Some(state)
     }
 
@@ -199,28 +200,35 @@ where
 impl<V: Clone + Ord + Hash, C: Change<V> + Clone> State<V, C> {
     /// Returns a copy in which `message` is sent, unless the step has no effect.
     fn after(&self, changes_node: bool, message: Option<Message<V>>) -> Option<Self> {
-        let message = message.filter(|message| !self.sent.contains(message));
+        let message = message.filter(|message| self.sent.binary_search(message).is_err());
         let mut state = (changes_node || message.is_some()).then(|| self.clone())?;
-        state.sent.extend(message);
+        if let Some(message) = message {
+            state.send(message);
+        }
         Some(state)
     }
 
-    /// Sends each promise and refusal that leaves its acceptor unchanged. No behaviour is lost,
+    fn send(&mut self, message: Message<V>) {
+        let Err(position) = self.sent.binary_search(&message) else { return };
+        self.sent.insert(position, message.clone());
+        for to in 0..self.acceptors.len() {
+            self.send_free_responses(to, std::slice::from_ref(&message));
+        }
+    }
+
+    /// Sends each promise and refusal that leaves the acceptor unchanged. No behaviour is lost,
     /// because a message need not arrive, and no property reads these. Otherwise each subset of
     /// them is a state.
-    fn send_free_responses(&mut self) {
-        let mut free = Vec::new();
-        for (to, before) in self.acceptors.iter().enumerate() {
-            for message in &self.sent {
-                if let Some((after, response)) = self.ask_acceptor(to, message.clone())
-                    && after == *before
-                    && !matches!(response, Message::Accepted { .. })
-                {
-                    free.push(response);
-                }
+    fn send_free_responses(&mut self, to: usize, messages: &[Message<V>]) {
+        for message in messages {
+            if matches!(message, Message::Prepare(_) | Message::Accept(..))
+                && let Some((after, response)) = self.ask_acceptor(to, message.clone())
+                && after == self.acceptors[to]
+                && !matches!(response, Message::Accepted { .. })
+            {
+                self.send(response);
             }
         }
-        self.sent.extend(free);
     }
 
     /// Returns an acceptor as it is after a request, and its response.
