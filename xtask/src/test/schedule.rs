@@ -35,7 +35,10 @@ pub(super) fn run_all(build: &Build<'_>, jobs: Vec<Job>, options: &Options, tall
         // A suite runs many cases at once.
         for _ in 0..cores.div_ceil(2) {
             scope.spawn(|| lane(&[&suites, &singles]));
-            scope.spawn(|| lane(&[&computing]));
+            // Beside the other tests, a soak's long searches would starve until their time limit.
+            if !options.soak {
+                scope.spawn(|| lane(&[&computing]));
+            }
         }
         for _ in 0..cores {
             scope.spawn(|| lane(&[&singles, &suites, &computing]));
