@@ -255,7 +255,7 @@ impl Althing {
     /// # Errors
     /// The name is invalid, or the engine fails the request.
     pub async fn list_members(&self, kind: Kind, name: &str) -> Result<Vec<Member>, Error> {
-        self.client.engine().members(&Resource::new(kind, name)?).await
+        self.client.members(&Resource::new(kind, name)?).await
     }
 
     /// Former name of [`Self::list_members`].

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
-use crate::engine::{Engine, Kind, Resource, Weakness};
+use crate::engine::{Engine, Kind, Member, Resource, Weakness};
 use crate::locks::owner::{self, Owners};
+use crate::locks::removals::Removals;
 use crate::locks::session_pool::SessionPool;
 use crate::queue::engine::MessageQueues;
 use crate::{Error, ErrorKind};
@@ -17,6 +18,7 @@ use crate::{Error, ErrorKind};
 pub(crate) struct Client {
     sessions: SessionPool,
     owners: Owners,
+    removals: Removals,
     /// It contains the process ID, so it cannot be a `static`, which a forked child inherits.
     default_owner: Arc<[u8]>,
     /// The runtime for background releases.
@@ -34,6 +36,7 @@ impl Client {
         Self {
             sessions: SessionPool::new(engine),
             owners: Owners::default(),
+            removals: Removals::default(),
             default_owner: owner::default_name(),
             runtime: Handle::current(),
             accepted,
@@ -53,12 +56,25 @@ impl Client {
         &self.owners
     }
 
+    pub(crate) fn removals(&self) -> &Removals {
+        &self.removals
+    }
+
     pub(crate) fn default_owner(&self) -> &Arc<[u8]> {
         &self.default_owner
     }
 
     pub(crate) fn runtime(&self) -> &Handle {
         &self.runtime
+    }
+
+    /// Returns the holders and waiters of `resource`, without the claims that this client dropped.
+    pub(crate) async fn members(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
+        let removals = self.removals.unfinished(resource);
+        let members = self.engine().members(resource).await?;
+        let Some(removals) = removals.filter(|_| !members.is_empty()) else { return Ok(members) };
+        removals.wait().await;
+        self.engine().members(resource).await
     }
 
     /// Returns the engine's message queues, after checking their weaknesses.

@@ -199,7 +199,9 @@ impl Acquire {
         last_error: &LastError,
     ) -> Result<Guard, Error> {
         let waits = self.wait_policy != WaitPolicy::NoWait;
-        let (mut is_second_try, mut failures) = (false, 0);
+        let mut is_second_try = false;
+        let mut failures = 0;
+        let mut removals = if waits { None } else { self.client.removals().unfinished(resource) };
         loop {
             let session = match self.client.sessions().get_or_open(self.settings).await {
                 Ok(session) => session,
@@ -219,6 +221,10 @@ impl Acquire {
                 Ok(token) => return Ok(Guard::new(active_claim, token)),
                 Err(error) => error,
             };
+            if let Some(removals) = removals.take_if(|_| error.is_busy()) {
+                removals.wait().boxed().await;
+                continue;
+            }
             if !error.is_lost() || !waits && is_second_try {
                 return Err(error);
             }

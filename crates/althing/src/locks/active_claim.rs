@@ -329,7 +329,9 @@ impl Drop for ActiveClaim {
         let may_arrive = self.leave_was_sent || update_may_arrive;
         let home = client.runtime().clone();
         session.track_pending_release(&own.claim);
+        let removal = client.removals().begin(&own.claim.line);
         background::spawn(&home, async move {
+            let _removal = removal;
             let claim = &own.claim;
             if let Some(pending_enter) = pending_enter {
                 // The request may use timers of its original runtime, so skip it if that has

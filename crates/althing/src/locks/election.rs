@@ -49,7 +49,7 @@ impl Election {
     /// The name is invalid, or the engine fails the request.
     pub async fn leader(&self) -> Result<Option<Member>, Error> {
         let resource = self.resource.clone()?;
-        Ok(self.client.engine().members(&resource).await?.into_iter().next())
+        Ok(self.client.members(&resource).await?.into_iter().next())
     }
 
     /// Returns an observer of leader changes, without campaigning.

@@ -46,7 +46,7 @@ impl Group {
     /// The name is invalid, or the engine fails the request.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         let resource = self.resource.clone()?;
-        self.client.engine().members(&resource).await
+        self.client.members(&resource).await
     }
 
     /// Returns a watch on the members, without joining.

@@ -14,6 +14,7 @@ mod own_claims;
 pub(crate) mod owner;
 mod payload_updates;
 mod reconcile;
+pub(crate) mod removals;
 mod session;
 pub(crate) mod session_pool;
 mod watch;
