@@ -279,6 +279,30 @@ def test_the_asyncio_twin(redis_url: str, name: str) -> None:
     assert count == [10]
 
 
+def test_a_cancellation_during_a_write_ends_the_wait_for_a_key(redis_url: str, name: str) -> None:
+    class Cancelling(aio_redis.Connection):
+        async def _send_packed_command(self, command: Any) -> None:
+            await super()._send_packed_command(command)
+            if waiters and name.encode() in b"".join(command):
+                waiters.pop().cancel()
+
+    async def main() -> None:
+        async with aio_redis.Redis.from_url(redis_url, socket_timeout=TIMEOUT) as redis:
+            lock = aio_compat.redis_lock(redis, name, with_key=True)
+            redis.connection_pool.connection_class = Cancelling
+            async with AsyncLock(redis, name):
+                assert not await lock.acquire(blocking=False)
+                assert not await lock.acquire(blocking_timeout=0.3)
+                waiters.append(asyncio.create_task(lock.acquire(blocking_timeout=TIMEOUT)))
+                with pytest.raises(asyncio.CancelledError):
+                    await waiters[0]
+            assert await lock.acquire(blocking_timeout=TIMEOUT)
+            await lock.release()
+
+    waiters: list[asyncio.Task[bool]] = []
+    asyncio.run(main())
+
+
 def test_an_interrupted_acquire_leaves_no_key(redis: Redis, redis_url: str, name: str) -> None:
     class Interrupted(Redis):
         def set(self, *args: Any, **kwargs: Any) -> Any:
