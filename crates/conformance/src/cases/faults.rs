@@ -270,7 +270,9 @@ pub(super) async fn the_loss_of_one_server_is_survived(
             .expect("the release succeeds");
         held.check().expect("the lock stays held");
         deployment.nodes()[position].start();
-        let url = deployment.url_through(&deployment.addresses()[position..=position]);
+        // A deployment's URL can need as many addresses as it has servers.
+        let addresses = deployment.addresses();
+        let url = deployment.url_through(&vec![addresses[position].clone(); addresses.len()]);
         wait_until_rejoined(&context, &url).await;
     }
     held.release().await.expect("the lock was never lost");
