@@ -96,10 +96,9 @@ impl Subscription for Consumer {
     async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
         self.delivered.lock().extend(receipts.iter().map(|it| (it.handle, clock::now())));
         let lease = self.lease.load(Ordering::Relaxed);
-        let state = match self.leases.renew(lease).await? {
-            true => self.group.state(Vec::new()).await?,
-            false => None,
-        };
+        // Their order does not matter: no consumer takes over the claims of a live lease.
+        let (is_live, state) = tokio::join!(self.leases.renew(lease), self.group.state(Vec::new()));
+        let state = if is_live? { state? } else { None };
         let head = state.map(|(head, ..)| head).unwrap_or_default();
         Ok(receipts
             .iter()
