@@ -113,7 +113,7 @@ pub fn run_if_child() -> Option<ExitCode> {
             let ended = match role {
                 "produce" => produce(&queue, Path::new(path), &report).await,
                 "apply" => apply(consumer.clone().attempts(1000), &report).await,
-                "crash" => crash(consumer.clone().attempts(2), lease, &report).await,
+                "crash" => crash(consumer.clone().attempts(2), &report).await,
                 _ => hold(consumer.clone().attempts(2), &report).await,
             };
             // An error comes from a server that was killed.
@@ -153,11 +153,7 @@ async fn apply(consumer: ConsumerBuilder, report: &impl Fn(String)) -> Result<()
 }
 
 /// Kills this process at the message `killer`. Until a crash, the others are running then.
-async fn crash(
-    consumer: ConsumerBuilder,
-    lease: Duration,
-    report: &impl Fn(String),
-) -> Result<(), Error> {
+async fn crash(consumer: ConsumerBuilder, report: &impl Fn(String)) -> Result<(), Error> {
     let handler = async |delivery: &Delivery| {
         sleep(Duration::from_millis(500)).await;
         if text(delivery) == "killer" {
@@ -165,7 +161,7 @@ async fn crash(
             let _ = kill_process(getpid(), Signal::KILL);
         }
         if delivery.attempt() <= 2 {
-            sleep(lease * 3 / 2).await;
+            sleep(Duration::from_secs(3)).await;
         }
         Ok::<_, Error>(())
     };

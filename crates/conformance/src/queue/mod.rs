@@ -34,12 +34,6 @@ use crate::{Deployment, Node, TEST_TIMEOUT, connect};
 /// How long a case waits for something that must not happen.
 const BRIEFLY: Duration = Duration::from_millis(700);
 
-/// The short lease of a case that has the servers to itself.
-const LEASE_ALONE: Duration = Duration::from_secs(2);
-/// The short lease of the cases that share the servers. On etcd, a claim and its first renewal take
-/// four round trips, which must fit in 70% of it.
-const LEASE_SHARED: Duration = Duration::from_secs(4);
-
 /// The name of an engine, and the function that starts it. If that returns `None`, its cases are
 /// ignored.
 pub type Engine = (&'static str, fn() -> Option<Deployment>);
@@ -156,7 +150,6 @@ pub fn run_on(setup: &Setup) -> bool {
     let fault = |&(name, case): &FaultCase, needs| {
         trial(name, needs, &servers, move |context, servers| {
             let limit = if is_soak() { 15 } else { 5 } * TEST_TIMEOUT;
-            let context = Context { lease: LEASE_ALONE, ..context };
             finish(limit, case(context, &mut servers.lock()));
         })
     };
@@ -194,7 +187,6 @@ struct Context {
     suffix: String,
     guarantees: QueueGuarantees,
     has_processes: bool,
-    lease: Duration,
 }
 
 impl Context {
@@ -203,14 +195,7 @@ impl Context {
         let althing = connect(&url).await;
         let has_processes = althing.guarantees().reach > althing::engine::Reach::Process;
         let guarantees = althing.queue(name).guarantees().await.expect("the queues open").clone();
-        Self {
-            url,
-            name,
-            suffix: setup.suffix.clone(),
-            guarantees,
-            has_processes,
-            lease: LEASE_SHARED,
-        }
+        Self { url, name, suffix: setup.suffix.clone(), guarantees, has_processes }
     }
 
     async fn connect(&self) -> Althing {
@@ -224,7 +209,7 @@ impl Context {
 
     /// Returns the shortest lease that is reliable on a busy server.
     fn short_lease(&self) -> Duration {
-        self.guarantees.lease.0.max(self.lease)
+        self.guarantees.lease.0.max(Duration::from_secs(2))
     }
 
     fn supports(&self, feature: Feature) -> bool {
