@@ -19,17 +19,6 @@ pub fn clean_command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Returns a command for a version of etcdctl that waits as long as a test does.
-///
-/// By default it gives a login two seconds, in which a busy machine may not hash the password.
-pub fn etcdctl_command(program: impl AsRef<OsStr>) -> Command {
-    let seconds = crate::TEST_TIMEOUT.as_secs();
-    let mut command = clean_command(program);
-    command.env("ETCDCTL_API", "3");
-    command.args([format!("--dial-timeout={seconds}s"), format!("--command-timeout={seconds}s")]);
-    command
-}
-
 /// Removes the variables that cargo sets for this program. Some build scripts track them, so
 /// passing them on would cause needless rebuilds.
 pub fn without_package_variables(mut command: Command) -> Command {

@@ -16,7 +16,7 @@ mod released;
 
 use std::time::Duration;
 
-pub use command::{clean_command, etcdctl_command, without_package_variables};
+pub use command::{clean_command, without_package_variables};
 pub use disk::SmallDisk;
 pub use member::Member;
 pub use needs::{is_soak, need, program};

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use althing_testbed::{etcdctl_command, need, program};
+use althing_testbed::{clean_command, need, program};
 use serde_json::Value;
 
 use crate::support::{self, Background, Cluster, Server, wait_until};
@@ -33,8 +33,8 @@ impl<'a> Etcdctl<'a> {
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = etcdctl_command(self.program);
-        command.args(["--endpoints", &self.endpoint]).args(arguments);
+        let mut command = clean_command(self.program);
+        command.env("ETCDCTL_API", "3").args(["--endpoints", &self.endpoint]).args(arguments);
         command
     }
 

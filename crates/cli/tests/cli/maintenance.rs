@@ -1,7 +1,7 @@
 //! Maintenance commands against real servers: compaction, health and alarms.
 
 use althing_etcd_api::{etcdserverpb as pb, v3electionpb};
-use althing_testbed::{etcdctl_command, program};
+use althing_testbed::{clean_command, program};
 use serde_json::json;
 
 use crate::support::{self, Cluster, System, code, on_althing_and_etcd, run};
@@ -101,7 +101,8 @@ fn an_alarm_is_seen_by_probes_and_disarmed_by_etcdctl() {
         let (status, _) = support::http_get(server.client, "/livez").expect("a response");
         assert_eq!(status, 200, "a restart would not help");
     }
-    let output = etcdctl_command(etcdctl)
+    let output = clean_command(etcdctl)
+        .env("ETCDCTL_API", "3")
         .args(["--endpoints", &endpoints, "alarm", "disarm"])
         .output()
         .expect("etcdctl runs");

@@ -7,7 +7,7 @@ use std::process::Output;
 
 use althing_etcd_api::etcdserverpb::SnapshotRequest;
 use althing_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use althing_testbed::{etcdctl_command, program};
+use althing_testbed::{clean_command, program};
 use serde_json::{Value, json};
 
 use crate::support::{Cluster, Server, althing, code, http, prints, run, stderr, wait_until};
@@ -204,7 +204,8 @@ fn etcdctl_and_the_gateway_save_the_same_backup() {
         assert_eq!(code(&output), Some(0), "{output:?}");
     }
     let by_etcdctl = folder.path().join("etcdctl");
-    let output = etcdctl_command(etcdctl)
+    let output = clean_command(etcdctl)
+        .env("ETCDCTL_API", "3")
         .args(["--endpoints", &server.endpoint(), "snapshot", "save"])
         .arg(&by_etcdctl)
         .output()

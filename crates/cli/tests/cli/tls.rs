@@ -8,7 +8,7 @@ use std::process::Output;
 
 use althing_etcd_api::etcdserverpb as pb;
 use althing_etcd_api::etcdserverpb::kv_client::KvClient;
-use althing_testbed::{clean_command, etcdctl_command, free_port, program};
+use althing_testbed::{clean_command, free_port, program};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -259,7 +259,8 @@ fn other_clients_speak_tls_too() {
     let plain = certificates.curl(&curl, &url.replace("https", "http"), &[]);
     assert!(plain.contains("HTTP request to an HTTPS server"), "{plain}");
 
-    let output = etcdctl_command(etcdctl)
+    let output = clean_command(etcdctl)
+        .env("ETCDCTL_API", "3")
         .args(["--endpoints", &format!("https://{endpoint}")])
         .args(["--cacert", &certificates.text("ca.crt")])
         .args(["--cert", &certificates.text("app.crt"), "--key", &certificates.text("app.key")])

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use althing::{Althing, ErrorKind};
 use althing_conformance::{TEST_TIMEOUT, free_port};
-use althing_testbed::{etcdctl_command, program};
+use althing_testbed::{clean_command, program};
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
 
@@ -66,8 +66,8 @@ async fn a_removed_member_reports_its_removal() {
     let opened = try_join_all([&a, &b, &c].map(|url| Althing::connect(url))).await;
     let [_a, _b, third] = opened.expect("they find each other").try_into().expect("three");
     let run = |arguments: &[&str]| {
-        let mut command = etcdctl_command(&etcdctl);
-        command.args(["--endpoints", &clients]).args(arguments);
+        let mut command = clean_command(&etcdctl);
+        command.env("ETCDCTL_API", "3").args(["--endpoints", &clients]).args(arguments);
         let output = command.output().expect("the program starts");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).expect("text")

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use althing::{Althing, ErrorKind, Write};
 use althing_conformance::{Deployment, TEST_TIMEOUT, retry, servers};
-use althing_testbed::{Member, Process, clean_command, etcdctl_command, program};
+use althing_testbed::{Member, Process, clean_command, program};
 use rustix::process::Signal;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
@@ -31,9 +31,9 @@ impl Etcd {
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = etcdctl_command(&self.etcdctl);
+        let mut command = clean_command(&self.etcdctl);
         let endpoints = self.deployment.addresses().join(",");
-        command.args(["--endpoints", &endpoints]).args(arguments);
+        command.env("ETCDCTL_API", "3").args(["--endpoints", &endpoints]).args(arguments);
         command.stdin(Stdio::null());
         command
     }

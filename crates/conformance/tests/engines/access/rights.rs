@@ -8,7 +8,7 @@ use althing::engine::Kind;
 use althing::{Althing, Write};
 use althing_conformance::bank::retry;
 use althing_conformance::{Deployment, Proxy, TEST_TIMEOUT, connect, servers};
-use althing_testbed::{etcdctl_command, program};
+use althing_testbed::{clean_command, program};
 use tokio::time::{sleep, timeout};
 use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Permission};
 
@@ -95,8 +95,8 @@ async fn etcd_and_althing_need_readwrite_on_the_prefix() {
         let _held = other.acquire().lease(10 * TEST_TIMEOUT).await.expect("the lock is free");
         let users = ["user add root:pw", "user grant-role root root", "user add app:pw"];
         for line in users.into_iter().chain(documented("etcdctl").lines()).chain(["auth enable"]) {
-            let mut command = etcdctl_command(&etcdctl);
-            command.args(["--endpoints", &server.addresses()[0]]);
+            let mut command = clean_command(&etcdctl);
+            command.args(["--endpoints", &server.addresses()[0], "--command-timeout=60s"]);
             let done = command.args(line.trim_start_matches("etcdctl ").split(' ')).output();
             assert!(done.as_ref().is_ok_and(|done| done.status.success()), "{line}: {done:?}");
         }
