@@ -7,6 +7,7 @@ use tokio::time::sleep;
 
 use super::engine::{ClaimOptions, ConsumerSettings, Feature, MessageQueues, Subscription};
 use super::inventory::{Inventory, State};
+use super::renewals::Renewer;
 use super::retry::Failures;
 use super::rules::Rules;
 use super::telemetry;
@@ -36,6 +37,7 @@ pub(super) struct Source {
 /// A subscription, and how it was made.
 pub(super) struct Subscribed {
     pub(super) engine: Arc<dyn Subscription>,
+    pub(super) renewer: Renewer,
     /// Whether the engine allows one attempt more than the consumer.
     isolates: bool,
 }
@@ -55,7 +57,9 @@ impl Source {
         let (rules, isolates) = self.inventory.with(|state| (state.rules, must_isolate(state)));
         let attempts_max = self.options(rules, isolates).attempts_max;
         let settings = ConsumerSettings { attempts_max, ..settings.clone() };
-        Ok(Subscribed { engine: self.queues.subscribe(name, &settings).await?, isolates })
+        let engine = self.queues.subscribe(name, &settings).await?;
+        let renewer = Renewer::new(self.inventory.clone(), engine.clone());
+        Ok(Subscribed { engine, renewer, isolates })
     }
 
     /// Like [`Self::subscribe`], until it succeeds.
@@ -74,7 +78,7 @@ impl Source {
     ///
     /// A claim is never cancelled, because its messages would wait for their lease.
     pub(super) async fn claim(&self, subscribed: &Subscribed, wait: Duration) {
-        let (inventory, Subscribed { engine, isolates }) = (&self.inventory, subscribed);
+        let (inventory, Subscribed { engine, isolates, .. }) = (&self.inventory, subscribed);
         let prefetch_max = inventory.settings.prefetch_max;
         let (mut failures, mut checked, mut is_stale) = (Failures::default(), clock::now(), false);
         loop {
@@ -129,7 +133,7 @@ impl Source {
     /// Buffers the messages of one claim, and returns their number.
     async fn claim_once(
         &self,
-        Subscribed { engine, isolates }: &Subscribed,
+        Subscribed { engine, renewer, isolates }: &Subscribed,
         limit: usize,
         wait: Duration,
         options: ClaimOptions,
@@ -146,7 +150,8 @@ impl Source {
             let name = &inventory.name;
             tracing::warn!("a message of {name} was in a crash; its last attempt runs alone");
         }
-        let (count, term) = (messages.len(), Term::new(start, inventory.settings.lease));
+        let count = messages.len();
+        let term = renewer.first_term(&messages, Term::new(start, inventory.settings.lease)).await;
         inventory.update(|state| state.end_claim(messages, limit, term, (attempts_max, *isolates)));
         claimed.map(|_| count)
     }

@@ -27,6 +27,7 @@ mod hold;
 mod ids;
 mod inventory;
 pub(crate) mod operating;
+mod renewals;
 pub(crate) mod retry;
 mod rules;
 mod tasks;

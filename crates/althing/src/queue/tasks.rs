@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::claims::{Source, Subscribed};
 use super::engine::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Subscription};
 use super::inventory::{Inventory, QueuedOutcome, State};
+use super::renewals::Renewer;
 use super::retry::Failures;
 use super::{Queue, telemetry};
-use crate::term::Term;
 use crate::{Error, ErrorKind, clock};
 
 /// Maximum wait within one claim, and maximum interval between two looks at the leases.
@@ -25,14 +25,14 @@ pub(super) async fn run(
     linger: Duration,
 ) {
     let inventory = &*source.inventory;
-    let tick = TICK_MAX.min(inventory.settings.lease / 8);
+    let tick = (inventory.settings.lease / 8).clamp(Duration::from_millis(1), TICK_MAX);
     let over = || inventory.wait_until(|state| state.is_over().then_some(()));
     loop {
         let engine = &*subscribed.engine;
         tokio::select! {
             () = over() => {}
             () = source.claim(&subscribed, tick) => {}
-            () = renew(inventory, engine, tick) => {}
+            () = renew(inventory, &subscribed.renewer, tick) => {}
             () = settle(inventory, engine, linger) => {}
             () = telemetry::sample_counts(&queue) => {}
         }
@@ -46,33 +46,20 @@ pub(super) async fn run(
     inventory.update(|state| state.is_finished = true);
 }
 
-/// Renews each lease after a quarter of its time, so short work needs no renewal.
-async fn renew(inventory: &Inventory, engine: &dyn Subscription, tick: Duration) {
-    let lease = inventory.settings.lease;
+/// Takes back the messages that are overdue or stale, and renews the leases.
+async fn renew(inventory: &Inventory, renewer: &Renewer, tick: Duration) {
+    // The time that a slow renewal takes counts as the pause before the next.
+    let mut ticks = interval(tick);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        sleep(tick).await;
-        let now = clock::now();
+        ticks.tick().await;
         for (receipt, deadline) in inventory.with(|state| state.deadlines.take_overdue()) {
             let outcome = deadline.report(&inventory.name);
             inventory.update(|state| state.take_back(receipt, outcome));
         }
-        if inventory.with(|state| state.holds.is_empty()) {
-            continue;
-        }
-        let (receipts, holds): (Vec<_>, Vec<_>) = inventory.update(|state| {
-            state.release_stale();
-            let due = state.holds.iter().filter(|(_, hold)| hold.needs_renewal(now));
-            due.map(|(receipt, hold)| (*receipt, hold.clone())).unzip()
-        });
-        let batches = receipts.chunks(BATCH_MESSAGES_MAX).zip(holds.chunks(BATCH_MESSAGES_MAX));
-        for (receipts, holds) in batches {
-            let start = clock::now();
-            match engine.renew(receipts).await {
-                Ok(kept) => holds.iter().zip(kept).for_each(|(hold, is_kept)| {
-                    hold.renew(is_kept.then(|| Term::new(start, lease)));
-                }),
-                Err(error) => tracing::debug!(%error, "cannot renew the leases of messages"),
-            }
+        if inventory.with(|state| !state.holds.is_empty()) {
+            inventory.update(State::release_stale);
+            renewer.renew_due().await;
         }
     }
 }
