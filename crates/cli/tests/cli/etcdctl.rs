@@ -2,7 +2,7 @@
 //!
 //! The endpoints have a scheme, because etcdctl 3.4 then sends the whole URL as `:authority`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use althing_testbed::{clean_command, need, program};
@@ -15,10 +15,13 @@ struct Etcdctl<'a> {
     endpoint: String,
 }
 
+fn versions() -> [PathBuf; 3] {
+    [program("etcdctl"), need("etcd-3.5").path("etcdctl"), need("etcd-3.7").path("etcdctl")]
+}
+
 /// Runs `test` with each version of etcdctl at the same time.
 fn with_each_version(test: impl Fn(&Path) + Sync) {
-    let programs =
-        [program("etcdctl"), need("etcd-3.5").path("etcdctl"), need("etcd-3.7").path("etcdctl")];
+    let programs = versions();
     std::thread::scope(|scope| {
         for program in &programs {
             let thread = std::thread::Builder::new().name(program.display().to_string());
@@ -186,7 +189,8 @@ fn requests_as_users(ctl: &Etcdctl<'_>) {
 #[test]
 #[ignore = "needs etcd-3.5, etcd-3.7, etcdctl"]
 fn etcdctl_manages_users_and_authenticates_on_each_node() {
-    with_each_version(|program| {
+    // Each login hashes a password within etcdctl's timeout, so the versions take turns.
+    for program in &versions() {
         let cluster = Cluster::start(3, &[]);
         let ctl = |server: &Server| Etcdctl::new(program, server);
         manages_users(&ctl(&cluster.servers[0]));
@@ -212,7 +216,7 @@ fn etcdctl_manages_users_and_authenticates_on_each_node() {
             first.prints(&[&root[..], rest].concat(), printed);
         }
         first.prints(&["get", "a/1"], "a/1\none");
-    });
+    }
 }
 
 #[test]
