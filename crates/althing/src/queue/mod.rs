@@ -48,7 +48,7 @@ pub use engine::{
     State,
 };
 
-use self::engine::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Listing, MessageQueues, Purge};
+use self::engine::{BATCH_MESSAGES_MAX, Listing, MessageQueues, Purge};
 use self::ids::GeneratedId;
 use crate::client::Client;
 use crate::{Error, clock};
@@ -128,6 +128,7 @@ impl Queue {
     ) -> Result<Sent, Error> {
         let (queues, name) = self.open().await?;
         let (mut sent, mut batch, mut bytes) = (Sent::default(), Vec::new(), 0);
+        let bytes_max = queues.send_bytes_max();
         for message in messages {
             let mut message = message.into();
             // A received message that is sent again would count as its own duplicate.
@@ -136,7 +137,7 @@ impl Queue {
             if message.id.is_none() {
                 message.id = Some(sent.generated.insert(GeneratedId::after(sent.generated)).text());
             }
-            if batch.len() == BATCH_MESSAGES_MAX || bytes + message.size() > BATCH_BYTES_MAX {
+            if batch.len() == BATCH_MESSAGES_MAX || bytes + message.size() > bytes_max {
                 send_batch(queues, name, std::mem::take(&mut batch), &mut sent).await?;
                 bytes = 0;
             }

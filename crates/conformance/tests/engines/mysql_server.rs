@@ -251,3 +251,14 @@ async fn mysql_accepts_a_resent_batch_for_many_groups() {
     }
     assert_eq!(queue.group("group-0").counts().await.expect("the counts").sent, 1000);
 }
+
+/// A busy MariaDB needs longer than a request may take for a batch of the usual 4 MiB.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
+async fn large_messages_go_to_mariadb_in_small_batches() {
+    let (deployment, _) = start(&["--max-allowed-packet=2M"]).await;
+    let althing = connect(&deployment.url()).await;
+    let queue = althing.queue("large");
+    queue.send_all(vec![Message::new(vec![7; 400_000]); 9]).await.expect("each request fits");
+    assert_eq!(queue.counts().await.expect("the queue exists").ready, 9);
+}

@@ -63,6 +63,11 @@ pub trait MessageQueues: fmt::Debug + Send + Sync + 'static {
     /// [`Error::stored`] names those that the engine knows of.
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error>;
 
+    /// Returns the size at which a sender ends a batch, which is at most [`BATCH_BYTES_MAX`].
+    fn send_bytes_max(&self) -> usize {
+        BATCH_BYTES_MAX
+    }
+
     /// Creates the group if necessary, and returns one more consumer of it.
     async fn subscribe(
         &self,

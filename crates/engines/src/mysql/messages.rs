@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use althing_engine_api::queue::MessageQueues;
+use althing_engine_api::queue::{BATCH_BYTES_MAX, MessageQueues};
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 
@@ -14,6 +14,10 @@ use crate::sql::message_requests::Request;
 use crate::sql::messages::{self, LocalWakeups, MessageRoutines};
 use crate::sql::migrations::Part;
 use crate::sql::{Lane, Pool, Row, Value};
+
+/// MariaDB converts a procedure's argument to text at each mention in a statement. A larger batch
+/// locks its group for seconds on a busy server, and times out.
+const MARIADB_SEND_BYTES_MAX: usize = 1 << 20;
 
 /// Creates or migrates the tables and procedures.
 pub(super) async fn open(server: &StoredProcedures) -> Result<Arc<dyn MessageQueues>, Error> {
@@ -26,13 +30,16 @@ pub(super) async fn open(server: &StoredProcedures) -> Result<Arc<dyn MessageQue
     }
     migrations::run(pool, prefix, &migrations::series(Part::Queues)).await?;
     let pool = pool.driver().for_galera_queues(prefix).map_or_else(|| pool.clone(), Pool::new);
-    Ok(messages::open(Procedures { pool, prefix: prefix.clone() }, LocalWakeups::default()))
+    let is_mariadb = guarantees.engine.starts_with("MariaDB ");
+    let procedures = Procedures { pool, prefix: prefix.clone(), is_mariadb };
+    Ok(messages::open(procedures, LocalWakeups::default()))
 }
 
 #[derive(Debug)]
 struct Procedures {
     pool: Arc<Pool<MySql>>,
     prefix: String,
+    is_mariadb: bool,
 }
 
 #[async_trait]
@@ -49,6 +56,10 @@ impl MessageRoutines for Procedures {
         let version = if is_changed { "_2" } else { "" };
         let query = format!("CALL {}_{routine}{version}({placeholders})", self.prefix);
         self.pool.query(query, arguments, Lane::of(routine)).await
+    }
+
+    fn send_bytes_max(&self) -> usize {
+        if self.is_mariadb { MARIADB_SEND_BYTES_MAX } else { BATCH_BYTES_MAX }
     }
 }
 

@@ -23,8 +23,9 @@ use std::time::{Duration, SystemTime};
 use althing_engine_api::Error;
 use althing_engine_api::engine::Wakes;
 use althing_engine_api::queue::{
-    BATCH_MESSAGES_MAX, ConsumerSettings, Control, Counts, GroupName, Listing, Message,
-    MessageQueues, Peeked, Policy, Purge, QueueGuarantees, Record, Stage, State, Subscription,
+    BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ConsumerSettings, Control, Counts, GroupName, Listing,
+    Message, MessageQueues, Peeked, Policy, Purge, QueueGuarantees, Record, Stage, State,
+    Subscription,
 };
 use async_trait::async_trait;
 
@@ -40,6 +41,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[async_trait]
 pub(crate) trait MessageRoutines: fmt::Debug + Send + Sync + 'static {
     async fn call(&self, request: Request) -> Result<Vec<Row>, Error>;
+
+    /// See [`MessageQueues::send_bytes_max`].
+    fn send_bytes_max(&self) -> usize {
+        BATCH_BYTES_MAX
+    }
 }
 
 impl dyn MessageRoutines {
@@ -155,6 +161,10 @@ impl MessageQueues for Queues {
         let rows = self.routines.call(request).await?;
         self.wakeups.announce(queue).await;
         Ok(repeated + first_count(&rows)?)
+    }
+
+    fn send_bytes_max(&self) -> usize {
+        self.routines.send_bytes_max()
     }
 
     async fn subscribe(
