@@ -74,7 +74,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_slow_claim_that_is_still_held_gets_a_new_term() -> Result<(), Error> {
-        let althing = Althing::connect("memory:").await?;
+        let althing = Althing::connect("mem:").await?;
         let queue = althing.queue("slow");
         queue.send_all(["a", "b"]).await?;
         let (queues, name) = queue.open().await?;
