@@ -78,7 +78,7 @@ impl Kv {
     }
 
     /// Returns one page of the names that follow `root` in keys, each with its revision.
-    #[cfg(any(feature = "jobs", feature = "schedules", feature = "services", feature = "share"))]
+    #[cfg(any(feature = "jobs", feature = "services", feature = "share"))]
     pub(crate) async fn list_names(
         &self,
         root: &str,

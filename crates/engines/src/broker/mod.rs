@@ -11,7 +11,9 @@ mod window;
 pub(crate) use crate::hash::hash;
 pub(crate) use engine::engine;
 pub(crate) use envelope::Envelope;
-pub(crate) use waves::{Answers, Waves};
+#[cfg(any(feature = "amqp", feature = "nats"))]
+pub(crate) use waves::Answers;
+pub(crate) use waves::Waves;
 pub(crate) use window::{Entry, Window};
 
 use std::time::{Duration, SystemTime};
