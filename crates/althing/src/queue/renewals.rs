@@ -1,6 +1,7 @@
 //! Renews the leases of a consumer's messages.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::Mutex;
 
@@ -34,7 +35,7 @@ impl Renewer {
         self.renew_due_and(claimed).await.unwrap_or(term)
     }
 
-    /// Returns the new term of `claimed`, if the engine has renewed all of them.
+    /// Returns the new term of `claimed`, or `None` if the engine has not answered for all of them.
     async fn renew_due_and(&self, claimed: &[Claimed]) -> Option<Term> {
         let engine = self.engine.lock().await;
         let lease = self.inventory.settings.lease;
@@ -44,7 +45,7 @@ impl Renewer {
             due.map(|(receipt, hold)| (*receipt, Some(hold.clone()))).collect()
         });
         due.extend(claimed.iter().map(|it| (it.receipt, None)));
-        let mut claimed_kept = 0;
+        let mut claimed_kept = Vec::new();
         for batch in due.chunks(BATCH_MESSAGES_MAX) {
             let receipts: Vec<_> = batch.iter().map(|(receipt, _)| *receipt).collect();
             let term = Term::new(clock::now(), lease);
@@ -55,18 +56,20 @@ impl Renewer {
             for ((_, hold), is_kept) in batch.iter().zip(kept) {
                 match hold {
                     Some(hold) => hold.renew(is_kept.then_some(term)),
-                    None => claimed_kept += usize::from(is_kept),
+                    None => claimed_kept.push(is_kept),
                 }
             }
         }
-        (claimed_kept == claimed.len()).then(|| Term::new(now, lease))
+        if claimed_kept.contains(&false) {
+            // An expired term sends the whole claim back, at no cost in attempts.
+            return Some(Term::new(Duration::ZERO, Duration::ZERO));
+        }
+        (claimed_kept.len() == claimed.len()).then(|| Term::new(now, lease))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::queue::engine::{ConsumerSettings, Outcome};
     use crate::queue::rules::Rules;
@@ -93,6 +96,8 @@ mod tests {
         assert!(renewer.first_term(&claimed, used_up).await.ends_at() >= fresh.ends_at());
         engine.settle(&[(claimed[1].receipt, Outcome::Release)]).await?;
         assert_eq!(renewer.first_term(&claimed, used_up).await, used_up);
+        let half_used = Term::new(Duration::ZERO, clock::now() * 2);
+        assert!(renewer.first_term(&claimed, half_used).await.stop_at() <= clock::now());
         Ok(())
     }
 }
