@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -28,6 +29,8 @@ type Replacements = OnceLock<Vec<(String, String)>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Forwarding,
+    /// Forwards each response after this time.
+    Slow(Duration),
     /// Forwards this number of further messages, in either direction, and then cuts.
     CutAfter(u32),
     /// Connections stay open, but no data is forwarded.
@@ -90,6 +93,11 @@ impl Proxy {
     /// Sends new connections to another server.
     pub fn redirect(&self, target: &str) {
         self.target.send_replace(target.into());
+    }
+
+    /// Delays each response.
+    pub fn slow_down(&self, delay: Duration) {
+        self.state.send_replace(State::Slow(delay));
     }
 
     /// Holds back all data without closing connections.
@@ -205,10 +213,16 @@ async fn forward(
             }
         }
         let is_open = |state: &State| match state {
-            State::Forwarding | State::CutAfter(_) => true,
+            State::Forwarding | State::Slow(_) | State::CutAfter(_) => true,
             State::Mute => is_request,
             State::Stalled | State::Cut => false,
         };
+        let current = *state.borrow();
+        if let State::Slow(delay) = current
+            && !is_request
+        {
+            tokio::time::sleep(delay).await;
+        }
         state.send_if_modified(State::count_message);
         if state.subscribe().wait_for(is_open).await.is_err()
             || to.write_all(&buffer[..length]).await.is_err()

@@ -480,3 +480,28 @@ fn responses_are_not_bound_by_the_output_limit_of_subscribers() {
         assert_eq!(kv.list("key").await.expect("the whole response").len(), 8);
     });
 }
+
+#[test]
+#[ignore = "needs redis"]
+fn a_distant_server_keeps_its_connection() {
+    on_redis(&[], async |deployment| {
+        let address = &deployment.addresses()[0];
+        let proxy = Proxy::open(address).await;
+        let url = deployment.url().replace(address, &proxy.address().to_string());
+        let kv = try_open(&url).await.expect("the server is ready").kv();
+        let newest_client =
+            || command(deployment, &["CLIENT", "ID"]).parse::<u64>().expect("an ID");
+        // The check of the role and the script together take longer than a stall.
+        proxy.slow_down(Duration::from_millis(520));
+        // A busy machine can cause a real stall.
+        loop {
+            let before = newest_client();
+            for _ in 0..4 {
+                kv.get("key").await.expect("the server answers");
+            }
+            if newest_client() == before + 1 {
+                break;
+            }
+        }
+    });
+}

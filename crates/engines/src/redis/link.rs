@@ -44,14 +44,20 @@ impl Link {
         }
     }
 
-    /// Returns the script's result, and the number of replicas that have its writes.
-    pub(super) async fn run(self, call: &Call<'_>) -> RedisResult<(Value, RedisResult<u32>)> {
+    /// Returns the script's result, and the number of replicas that have its writes. It calls
+    /// `responded` between its round trips, which together can last as long as a stall.
+    pub(super) async fn run(
+        self,
+        call: &Call<'_>,
+        responded: impl Fn(),
+    ) -> RedisResult<(Value, RedisResult<u32>)> {
         match self {
             Self::Single(mut connection, state) => {
-                if !call.accepts_replica {
-                    state.role.require_primary(&mut connection).await?;
+                if !call.accepts_replica && state.role.require_primary(&mut connection).await? {
+                    responded();
                 }
                 let result = call.invocation.invoke_async(&mut connection).await?;
+                responded();
                 Ok((result, state.acknowledgements.wait(&mut connection, call.replicas).await))
             }
             Self::Cluster(mut connection) => cluster::run(&mut connection, call).await,

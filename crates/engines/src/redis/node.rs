@@ -189,14 +189,15 @@ impl Node {
 
     /// Sends one command.
     pub(super) async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Error> {
-        self.send(ConnectionPurpose::Commands, None, |link| link.query(command)).await
+        self.send(ConnectionPurpose::Commands, None, |open| open.link.query(command)).await
     }
 
     /// Runs a script, and waits until enough replicas have its writes.
     pub(super) async fn run<T: FromRedisValue>(&self, call: &Call<'_>) -> Result<T, Error> {
         let part = self.part(call.root);
-        let (result, acknowledged) =
-            self.send(ConnectionPurpose::Commands, part, |link| link.run(call)).await?;
+        let run =
+            |open: Connection| open.link.clone().run(call, move || open.record_response(part));
+        let (result, acknowledged) = self.send(ConnectionPurpose::Commands, part, run).await?;
         if !acknowledged.as_ref().is_ok_and(|count| *count >= call.replicas) {
             self.lacks_replicas.lock().insert(part);
             return Err(failure::unreplicated_error(self, acknowledged, call.replicas));
@@ -208,7 +209,7 @@ impl Node {
 
     /// Subscribes to the listener's channels and unsubscribes from unused ones.
     pub(super) async fn subscribe(&self, listener: &Listener) -> Result<(), Error> {
-        let subscribe = |link: Link| async move {
+        let subscribe = |Connection { link, .. }| async move {
             let (unsubscribe, other) = (self.events.pubsub.take_unused(), link.clone());
             let leave = async {
                 other.unsubscribe(unsubscribe.channels()).await?;
@@ -230,11 +231,11 @@ impl Node {
         &self,
         purpose: ConnectionPurpose,
         part: Part,
-        request: impl FnOnce(Link) -> Response,
+        request: impl FnOnce(Connection) -> Response,
     ) -> Result<T, Error> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let connection = self.connection(purpose).await?;
-        let mut response = pin!(request(connection.link.clone()));
+        let mut response = pin!(request(connection.clone()));
         let outcome = tokio::select! {
             biased;
             response = &mut response => Ok(response),

@@ -14,13 +14,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct RoleCheck(Mutex<Option<Instant>>);
 
 impl RoleCheck {
-    /// Fails on any replica as a write fails on a read-only one.
+    /// Fails on any replica as a write fails on a read-only one. Returns whether it has asked.
     pub(super) async fn require_primary(
         &self,
         connection: &mut MultiplexedConnection,
-    ) -> RedisResult<()> {
+    ) -> RedisResult<bool> {
         if self.0.lock().is_some_and(|checked| checked.elapsed() < CHECK_INTERVAL) {
-            return Ok(());
+            return Ok(false);
         }
         let sent = Instant::now();
         let info: InfoDict = redis::cmd("INFO").arg("replication").query_async(connection).await?;
@@ -29,6 +29,6 @@ impl RoleCheck {
             return Err(make_extension_error("READONLY".to_owned(), Some(detail)));
         }
         *self.0.lock() = Some(sent);
-        Ok(())
+        Ok(true)
     }
 }
