@@ -1,6 +1,6 @@
 //! Renews the leases of a consumer's messages.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use tokio::sync::Mutex;
@@ -14,11 +14,12 @@ use crate::term::Term;
 pub(super) struct Renewer {
     inventory: Arc<Inventory>,
     engine: Mutex<Arc<dyn Subscription>>,
+    slowness_warning: Once,
 }
 
 impl Renewer {
     pub(super) fn new(inventory: Arc<Inventory>, engine: Arc<dyn Subscription>) -> Self {
-        Self { inventory, engine: Mutex::new(engine) }
+        Self { inventory, engine: Mutex::new(engine), slowness_warning: Once::new() }
     }
 
     /// Renews each lease after a quarter of its time, so short work needs no renewal.
@@ -32,6 +33,14 @@ impl Renewer {
         if claimed.is_empty() || clock::now() <= term.renew_at() {
             return term;
         }
+        self.slowness_warning.call_once(|| {
+            tracing::warn!(
+                queue = %self.inventory.name,
+                lease = ?self.inventory.settings.lease,
+                "a claim took over a quarter of its lease; if the engine stays this slow, use a \
+                 longer lease, or attempts can be lost"
+            );
+        });
         self.renew_due_and(claimed).await.unwrap_or(term)
     }
 
