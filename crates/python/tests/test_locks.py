@@ -236,3 +236,12 @@ def test_a_lock_decorates_a_function(althing_client: Client) -> None:
 
     asyncio.run(main())
     assert not lock.locked()
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_no_request_overtakes_the_release_of_a_dropped_guard(url: str, name: str) -> None:
+    with althing.connect(url) as client:
+        lock = client.lock(name)
+        for _ in range(40):
+            lock.hold()
+            assert not lock.locked()

@@ -282,6 +282,8 @@ impl ActiveClaim {
         let may_arrive = std::mem::replace(&mut self.leave_was_sent, true)
             || self.enter_may_arrive
             || update_may_arrive;
+        // The caller may be a task that nobody awaits.
+        let _removal = self.client.removals().begin(&self.own.claim.line);
         let left = leave_with_retries(&self.session, &self.own.claim, may_arrive).await;
         // After an error, `drop` tries again.
         if left.is_ok() {

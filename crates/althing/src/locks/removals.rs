@@ -1,4 +1,4 @@
-//! Tracks the dropped claims that a client removes in the background.
+//! Tracks the claims that a client is removing.
 //!
 //! A later request can overtake a removal, and find a free lock held by the client's own claim.
 
