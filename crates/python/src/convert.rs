@@ -24,8 +24,15 @@ pub(crate) fn raise(error: Error) -> PyErr {
     };
     let causes = std::iter::successors(error.source(), |&cause| cause.source());
     let notes = causes.map(|cause| format!("cause: {cause}"));
+    let text = match error.stored().len() {
+        0 => error.to_string(),
+        count => format!("{error}; {count} of the messages are stored"),
+    };
     let create = |py: Python<'_>| {
-        let exception = py.import("althing.errors")?.call_method1(class, (error.to_string(),))?;
+        let exception = py.import("althing.errors")?.call_method1(class, (text,))?;
+        if !error.stored().is_empty() {
+            exception.setattr("stored", error.stored())?;
+        }
         for note in notes {
             exception.call_method1("add_note", (note,))?;
         }

@@ -276,3 +276,10 @@ def test_an_operator_looks_at_messages_and_steers_them(client: Client, name: str
     queue.resume()
     with queue.get(TIMEOUT) as delivery:
         assert delivery.message.id == "b"
+
+
+def test_an_error_of_put_all_names_what_is_stored(client: Client, name: str) -> None:
+    queue = client.queue(name)
+    with pytest.raises(althing.InvalidInput, match="1000 of the messages are stored") as raised:
+        queue.put_all([b"a"] * 1200 + [bytes(2 << 20)])
+    assert list(raised.value.stored) == list(range(queue.counts().ready))

@@ -1,8 +1,13 @@
 """The exceptions. Each class shows whether the operation took effect."""
 
+from collections.abc import Sequence
+
 
 class Error(Exception):
     """The base of all exceptions of this package."""
+
+    stored: Sequence[int] = ()
+    """The positions of the messages that `put_all` has stored. The class concerns the others."""
 
 
 class InvalidInput(Error, ValueError):
