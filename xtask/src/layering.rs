@@ -39,7 +39,7 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
     (&["althing-os"], &["althing-storage", "althing-engine-api", "althing-testbed"]),
     (&["althing-testbed"], &["althing-ring", "althing-sim"]),
     (&["althing-sim"], &["althing-lab"]),
-    (&["althing-etcd-api"], &["althing-node", "althing-etcd-client"]),
+    (&["althing-etcd-api", "althing-tls"], &["althing-node", "althing-etcd-client"]),
     (&["althing-etcd-api", "althing-keyspace"], &["althing-etcd-file"]),
     (&["althing-etcd-file"], &["althing-node"]),
     (&["althing-node", "althing-etcd-client", "althing-engine-api"], &["althing-engines"]),

@@ -100,7 +100,7 @@ fn acceptor(chain: &str, key: &str) -> Result<TlsAcceptor, Error> {
         invalid("--tls-key has no private key in PEM")
             .with_hint("check or decrypt it with `openssl pkey`")
     })?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = althing_tls::provider();
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .and_then(|it| it.with_no_client_auth().with_single_cert(chain, key))

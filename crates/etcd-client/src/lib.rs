@@ -24,7 +24,6 @@ mod rotation;
 mod status;
 mod streams;
 mod tls;
-mod verifier;
 
 #[cfg(test)]
 mod tests;

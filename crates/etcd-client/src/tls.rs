@@ -3,10 +3,10 @@
 use std::error::Error as StdError;
 use std::sync::Arc;
 
+use althing_tls::{Authorities, Verifier};
 use tonic::transport::{self, Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use crate::error::root_cause;
-use crate::verifier::Verifier;
 
 /// The TLS settings of a client, as PEM text. Not `Debug`, because it holds a private key.
 pub struct Tls {
@@ -24,7 +24,8 @@ pub(crate) struct TlsConfig {
 
 impl Tls {
     pub(crate) fn into_config(self) -> TlsConfig {
-        let verifier = self.ca.as_deref().and_then(Verifier::new).map(Arc::new);
+        let authorities = self.ca.as_deref().and_then(Authorities::from_bundle);
+        let verifier = authorities.map(Verifier::new).map(Arc::new);
         let config = match self.ca {
             Some(_) if verifier.is_some() => ClientTlsConfig::new(),
             // tonic reports what is wrong with the file.

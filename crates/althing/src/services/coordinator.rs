@@ -66,10 +66,7 @@ impl Coordinator {
     /// Creates a coordinator that stores its state in this engine. On a system without CA
     /// certificates it can call only `http://` services.
     pub fn new(althing: &Althing) -> Self {
-        if rustls::crypto::CryptoProvider::get_default().is_none() {
-            // Another thread may have just installed a provider. Any provider works.
-            let _ = rustls::crypto::ring::default_provider().install_default();
-        }
+        althing_tls::ensure_default_provider();
         let builder = || {
             reqwest::Client::builder()
                 .timeout(Self::CALL_TIMEOUT)

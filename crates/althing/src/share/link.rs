@@ -8,10 +8,9 @@ use std::sync::Arc;
 
 use althing_core::codec::{Reader, Writer};
 use althing_swarm::{Digest, Message, SILENCE_MAX};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme};
+use althing_tls::{Verifier, provider};
+use rustls::pki_types::{PrivatePkcs8KeyDer, ServerName};
+use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
@@ -69,7 +68,7 @@ impl Link {
             .with_protocol_versions(&[&rustls::version::TLS13])
             .expect("the provider supports TLS 1.3")
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Pinned(peer.fingerprint, provider())))
+            .with_custom_certificate_verifier(Arc::new(Verifier::pinned(peer.fingerprint)))
             .with_no_client_auth();
         let name = ServerName::try_from(SERVER_NAME).expect("it is a name");
         let handshake = TlsConnector::from(Arc::new(config)).connect(name, socket);
@@ -139,53 +138,6 @@ pub(super) fn unexpected() -> io::Error {
 
 async fn limited<T>(call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     tokio::time::timeout(SILENCE_MAX, call).await?
-}
-
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
-
-/// Accepts the one certificate with this fingerprint, from a server that has its key.
-#[derive(Debug)]
-struct Pinned(Digest, Arc<CryptoProvider>);
-
-impl ServerCertVerifier for Pinned {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        match digest(certificate) == self.0 {
-            true => Ok(ServerCertVerified::assertion()),
-            false => Err(rustls::Error::General("another program has that address".to_owned())),
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Err(rustls::PeerIncompatible::Tls12NotOffered.into())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.1.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.1.signature_verification_algorithms.supported_schemes()
-    }
 }
 
 #[cfg(test)]

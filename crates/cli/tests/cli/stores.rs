@@ -88,7 +88,8 @@ async fn a_variable_of_libpq_takes_effect_or_stops_the_command() {
         ("PGGSSENCMODE", "disable", true),
         ("PGREQUIRESSL", "1", false),
         ("PGREQUIRESSL", "no", true),
-        ("PGSSLCRL", "revoked.pem", false),
+        ("PGREQUIREAUTH", "scram-sha-256", false),
+        ("PGSSLCRL", "without-a-root-certificate.pem", true),
     ] {
         let mut command = crate::support::althing();
         command.args(["lock", "a", "--engine", &server.url(), "--", "true"]).env(variable, value);

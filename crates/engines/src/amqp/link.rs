@@ -137,6 +137,7 @@ fn tls_config(url: &mut EngineUrl) -> Result<OwnedTLSConfig, Error> {
         (None, None) => None,
         _ => return Err(Error::new(ErrorKind::Input, "the URL needs both `cert` and `key`")),
     };
+    althing_tls::ensure_default_provider();
     Ok(OwnedTLSConfig { identity, cert_chain })
 }
 

@@ -51,6 +51,7 @@ impl Tls {
             Self::Preferred(tls) | Self::Required(tls) if server.socket().is_none() => tls,
             _ => return connect(None).await,
         };
+        althing_tls::ensure_default_provider();
         match connect(Some(tls.clone())).await {
             Err(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer))
                 if matches!(self, Self::Preferred(_)) =>

@@ -62,6 +62,8 @@ impl Connector {
     }
 
     async fn connect(&self) -> Result<Link, Error> {
+        // The server can ask for TLS.
+        althing_tls::ensure_default_provider();
         let broken = watch::Sender::new(false);
         let signal = broken.clone();
         let mut options = ConnectOptions::new()

@@ -5,17 +5,10 @@ use std::sync::Arc;
 
 use althing_engine_api::EngineUrl;
 use althing_engine_api::{Error, ErrorKind};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{
-    WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
-};
+use althing_tls::{Authorities, Verifier};
+use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
-};
+use rustls::{CertificateError, ClientConfig};
 use tokio_postgres::config::{Host, SslMode};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::tls::MakeTlsConnect;
@@ -30,13 +23,8 @@ const SYSTEM_CA_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
 /// libpq's variables for checks that the driver lacks, each with the values that ask for nothing.
-const UNSUPPORTED_VARIABLES: [(&str, &[&str]); 5] = [
-    ("PGGSSENCMODE", &["disable", "prefer"]),
-    ("PGREQUIREAUTH", &[]),
-    ("PGSSLCRL", &[]),
-    ("PGSSLCRLDIR", &[]),
-    ("PGSSLMINPROTOCOLVERSION", &["TLSv1", "TLSv1.1", "TLSv1.2"]),
-];
+const UNSUPPORTED_VARIABLES: [(&str, &[&str]); 2] =
+    [("PGGSSENCMODE", &["disable", "prefer"]), ("PGREQUIREAUTH", &[])];
 
 pub(super) type Stream = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
 
@@ -67,6 +55,9 @@ impl Tls {
             Some(value.trim().to_owned()).filter(|value| !value.is_empty())
         };
         let file = setting("sslrootcert", "PGSSLROOTCERT");
+        let lists = setting("sslcrl", "PGSSLCRL");
+        let list_folder = setting("sslcrldir", "PGSSLCRLDIR");
+        let version_min = setting("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION");
         let is_system = file.as_deref() == Some("system");
         let default = match std::env::var("PGREQUIRESSL") {
             _ if is_system => Mode::VerifyFull,
@@ -86,15 +77,28 @@ impl Tls {
         if configs.iter().all(is_socket) {
             mode = Mode::Disable;
         }
-        let provider = ring::default_provider();
-        let verifier = Verifier {
-            roots: root_certificate_file(mode, file)?.as_deref().map(Roots::read).transpose()?,
-            checks_name: mode == Mode::VerifyFull,
-            algorithms: provider.signature_verification_algorithms,
+        let mut authorities = root_certificate_file(mode, file)?.map(read_roots).transpose()?;
+        if let Some(authorities) = &mut authorities {
+            revoke(authorities, lists, list_folder)?;
+        }
+        let verifier = match authorities {
+            Some(authorities) if mode == Mode::VerifyFull => Verifier::new(authorities),
+            Some(authorities) => Verifier::any_name(authorities),
+            None => Verifier::any_server(),
         };
-        let mut client = ClientConfig::builder_with_provider(Arc::new(provider))
-            .with_safe_default_protocol_versions()
-            .expect("the provider supports the default TLS versions")
+        let versions = match version_min.unwrap_or_default().to_ascii_lowercase().as_str() {
+            "" | "tlsv1" | "tlsv1.1" | "tlsv1.2" => rustls::DEFAULT_VERSIONS,
+            "tlsv1.3" => &[&rustls::version::TLS13],
+            _ => {
+                let message = "invalid value for `ssl_min_protocol_version`";
+                return Err(
+                    Error::new(ErrorKind::Input, message).with_hint("use TLSv1.2 or TLSv1.3")
+                );
+            }
+        };
+        let mut client = ClientConfig::builder_with_provider(althing_tls::provider())
+            .with_protocol_versions(versions)
+            .map_err(|error| Error::new(ErrorKind::Input, "cannot set up TLS").with_source(error))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
             .with_no_client_auth();
@@ -191,80 +195,46 @@ fn root_certificate_file(mode: Mode, named: Option<String>) -> Result<Option<Str
     })
 }
 
-#[derive(Debug)]
-struct Roots {
-    certificates: Vec<CertificateDer<'static>>,
-    store: RootCertStore,
+fn read_roots(file: String) -> Result<Authorities, Error> {
+    let text = pem::read(&file, "sslrootcert", "CERTIFICATE")?;
+    Authorities::from_bundle(text.as_bytes()).ok_or_else(|| {
+        Error::new(ErrorKind::Input, format!("the certificates in `{file}` cannot be read"))
+    })
 }
 
-impl Roots {
-    fn read(file: &str) -> Result<Self, Error> {
-        let text = pem::read(file, "sslrootcert", "CERTIFICATE")?;
-        let parsed = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
-        let certificates = parsed.unwrap_or_default();
-        let mut store = RootCertStore::empty();
-        store.add_parsable_certificates(certificates.iter().cloned());
-        if store.is_empty() {
-            let message = format!("the certificates in `{file}` cannot be read");
-            return Err(Error::new(ErrorKind::Input, message));
+/// Applies the revocation lists of a file, and of a folder that `openssl rehash` has prepared.
+fn revoke(
+    authorities: &mut Authorities,
+    file: Option<String>,
+    folder: Option<String>,
+) -> Result<(), Error> {
+    let unreadable = |path: &str| {
+        Error::new(ErrorKind::Input, format!("the revocation lists in `{path}` cannot be read"))
+    };
+    // libpq accepts a name under which there is no list yet.
+    let exists = |path: &String| {
+        let is_missing = matches!(Path::new(path).try_exists(), Ok(false));
+        if is_missing {
+            tracing::warn!(path, "there is no revocation list, so no certificate is revoked");
         }
-        Ok(Self { certificates, store })
-    }
-}
-
-/// Verifies a server certificate as strictly as `sslmode` requires.
-#[derive(Debug)]
-struct Verifier {
-    roots: Option<Roots>,
-    checks_name: bool,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let Some(Roots { certificates, store }) = &self.roots else {
-            return Ok(ServerCertVerified::assertion());
-        };
-        let (parsed, all) = (ParsedCertificate::try_from(certificate)?, self.algorithms.all);
-        match verify_server_cert_signed_by_trust_anchor(&parsed, store, intermediates, now, all) {
-            // `openssl req -x509` marks a self-signed certificate as a CA. libpq accepts it as its
-            // own root. rustls rejects it with this error, after checking the validity period.
-            Err(rustls::Error::InvalidCertificate(CertificateError::Other(_)))
-                if certificates.iter().any(|root| root == certificate) => {}
-            verified => verified?,
+        !is_missing
+    };
+    let mut files = Vec::from_iter(file.filter(exists));
+    if let Some(folder) = folder.filter(exists) {
+        let failed = |error| unreadable(&folder).with_source(error);
+        for entry in std::fs::read_dir(&folder).map_err(failed)? {
+            let path = entry.map_err(failed)?.path().display().to_string();
+            if path.rsplit_once(".r").is_some_and(|(_, number)| number.parse::<u32>().is_ok()) {
+                files.push(path);
+            }
         }
-        if self.checks_name {
-            verify_server_name(&parsed, name)?;
+    }
+    for file in files {
+        let text = pem::read(&file, "sslcrl", "CRL")?;
+        for list in CertificateRevocationListDer::pem_slice_iter(text.as_bytes()) {
+            let list = list.map_err(|_| unreadable(&file))?;
+            authorities.revoke(&list).map_err(|_| unreadable(&file))?;
         }
-        Ok(ServerCertVerified::assertion())
     }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signed, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signed, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+    Ok(())
 }

@@ -159,8 +159,7 @@ fn take_tls(url: &mut EngineUrl) -> Result<Option<TlsCertificates>, Error> {
         _ => return Err(input_error("the URL needs both `cert` and `key`")),
     };
     if uses_tls {
-        // This keeps a crypto provider that the program has already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        althing_tls::ensure_default_provider();
     }
     Ok(uses_tls.then_some(TlsCertificates { client_tls, root_cert }))
 }

@@ -9,7 +9,6 @@ mod refusal;
 mod reload;
 #[cfg(test)]
 mod tests;
-mod verifier;
 
 use std::path::PathBuf;
 use std::sync::Arc;

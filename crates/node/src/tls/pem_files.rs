@@ -3,18 +3,17 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::client::WebPkiServerVerifier;
+use althing_tls::{Authorities, Verifier};
 use rustls::client::danger::ServerCertVerifier;
+use rustls::server::VerifierBuilderError;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
 
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 
-use super::verifier::Verifier;
 use super::{TlsFiles, TlsPolicy, server_name};
 use crate::pem::{self, PemError};
 
@@ -105,7 +104,7 @@ impl PemFiles {
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions");
         let builder = match self.authorities {
-            Some(_) => builder.with_client_cert_verifier(self.client_verifier()?),
+            Some(_) => builder.with_client_cert_verifier(self.verifier()?),
             None => builder.with_no_client_auth(),
         };
         let mut config = builder
@@ -118,7 +117,7 @@ impl PemFiles {
     /// Builds the configuration for dialing peers. It verifies the peer's name against the CAs and
     /// presents this node's certificate.
     pub(super) fn peer_client_config(&self) -> Result<ClientConfig, TlsError> {
-        let verifier = self.server_verifier()?;
+        let verifier = self.verifier()?;
         let builder = ClientConfig::builder_with_provider(self.policy.crypto_provider()?);
         let builder = builder
             .with_safe_default_protocol_versions()
@@ -134,11 +133,11 @@ impl PemFiles {
     pub(super) fn peer_refusal(&self, address: &str) -> Result<Option<rustls::Error>, TlsError> {
         let (chain, now) = (self.chain()?, UnixTime::now());
         let (leaf, rest) = chain.split_first().expect("a file has a certificate");
-        let (as_client, as_server) = (self.client_verifier()?, self.server_verifier()?);
+        let verifier = self.verifier()?;
         let as_server = server_name(address)
             .map_err(|_| rustls::CertificateError::NotValidForName.into())
-            .and_then(|name| as_server.verify_server_cert(leaf, rest, &name, &[], now));
-        Ok(as_server.and_then(|_| as_client.verify_client_cert(leaf, rest, now)).err())
+            .and_then(|name| verifier.verify_server_cert(leaf, rest, &name, &[], now));
+        Ok(as_server.and_then(|_| verifier.verify_client_cert(leaf, rest, now)).err())
     }
 
     /// Returns the certificate's expiry in Unix seconds, or `None` if it cannot be parsed.
@@ -176,50 +175,24 @@ impl PemFiles {
         }
     }
 
-    fn client_verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-        Ok(self.verifier(|roots| {
-            WebPkiClientVerifier::builder_with_provider(roots, crypto_provider()).build()
-        })?)
-    }
-
-    fn server_verifier(&self) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
-        Ok(self.verifier(|roots| {
-            WebPkiServerVerifier::builder_with_provider(roots, crypto_provider()).build()
-        })?)
-    }
-
-    fn verifier<V: ?Sized>(
-        &self,
-        build: impl FnOnce(Arc<RootCertStore>) -> Result<Arc<V>, VerifierBuilderError>,
-    ) -> Result<Arc<Verifier<V>>, TlsError> {
+    fn verifier(&self) -> Result<Arc<Verifier>, TlsError> {
         let (Some(pem), Some(path)) = (&self.authorities, &self.files.authorities) else {
             return Err(TlsError::NoAuthorities);
         };
-        let trusted = certificates(pem, path)?;
-        let inner = build(Arc::new(roots(&trusted, path)?)).expect("there is at least one root");
-        Verifier::new(inner, trusted, &self.revocation_lists()?).map(Arc::new).map_err(|error| {
+        let mut authorities = Authorities::new(certificates(pem, path)?)
+            .map_err(|error| TlsError::Authority { path: path.to_owned(), error })?;
+        for list in self.revocation_lists()? {
             let path = self.files.revoked.clone().unwrap_or_default();
-            TlsError::Revoked { path, error: error.into() }
-        })
+            authorities
+                .revoke(&list)
+                .map_err(|error| TlsError::Revoked { path, error: error.into() })?;
+        }
+        Ok(Arc::new(Verifier::new(authorities)))
     }
-}
-
-fn crypto_provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     std::fs::read(path).map_err(|error| TlsError::Read { path: pem::redacted_path(path), error })
-}
-
-fn roots(trusted: &[CertificateDer<'static>], path: &Path) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in trusted {
-        roots
-            .add(certificate.clone())
-            .map_err(|error| TlsError::Authority { path: path.to_owned(), error })?;
-    }
-    Ok(roots)
 }
 
 fn certificates(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {

@@ -24,7 +24,7 @@ pub struct TlsPolicy {
 impl TlsPolicy {
     /// Returns a provider with the allowed suites. rustls disables a version that has none.
     pub(super) fn crypto_provider(&self) -> Result<Arc<CryptoProvider>, TlsError> {
-        let mut provider = rustls::crypto::ring::default_provider();
+        let mut provider = Arc::unwrap_or_clone(althing_tls::provider());
         provider.cipher_suites.retain(|suite| self.allows(*suite));
         if provider.cipher_suites.is_empty() {
             return Err(TlsError::NoCipherSuite);

@@ -28,6 +28,25 @@ fn certificates() -> TempDir {
     folder
 }
 
+/// Writes the list `empty.crl`, and `lists/server.crl` with the server's certificate.
+fn write_revocation_lists(folder: &std::path::Path) {
+    let settings = "[ca]\ndefault_ca=own\n[own]\ndatabase=index\ndefault_md=sha256\n\
+                    default_crl_days=2\ncertificate=ca.pem\nprivate_key=ca.key\n";
+    std::fs::write(folder.join("ca.cnf"), settings).expect("a write");
+    std::fs::write(folder.join("index"), "").expect("a write");
+    std::fs::create_dir(folder.join("lists")).expect("a new folder");
+    for arguments in [
+        "ca -config ca.cnf -gencrl -out empty.crl",
+        "ca -config ca.cnf -revoke server.pem",
+        "ca -config ca.cnf -gencrl -out lists/server.crl",
+        "rehash lists",
+    ] {
+        let mut command = clean_command(program("openssl"));
+        let made = command.current_dir(folder).args(arguments.split(' ')).output();
+        assert!(made.as_ref().is_ok_and(|made| made.status.success()), "{made:?}");
+    }
+}
+
 #[tokio::test]
 #[ignore = "needs openssl, postgres"]
 async fn postgres_modes_verify_as_libpq_does() {
@@ -83,6 +102,22 @@ async fn postgres_modes_verify_as_libpq_does() {
     assert_eq!(lock_once(&missing).await, Err(Input), "the second attempt has the cause");
     let system = format!("postgres://tls@{address}/postgres?sslrootcert=system");
     lock_once(&system).await.expect_err("no public authority signed it");
+    write_revocation_lists(folder.path());
+    administer(&server, "ALTER SYSTEM SET ssl_max_protocol_version = 'TLSv1.2'").await;
+    present("server", "ca").await;
+    for (option, is_accepted) in [
+        (format!("sslcrl={path}/empty.crl"), true),
+        (format!("sslcrl={path}/missing.crl"), true),
+        (format!("sslcrl={path}/lists/server.crl"), false),
+        (format!("sslcrldir={path}/lists"), false),
+        ("ssl_min_protocol_version=TLSv1.2".to_owned(), true),
+        ("ssl_min_protocol_version=TLSv1.3".to_owned(), false),
+    ] {
+        let url = format!("postgres://tls@{address}/postgres?sslrootcert={path}/ca.pem&{option}");
+        assert_eq!(lock_once(&url).await.is_ok(), is_accepted, "{url}");
+        let psql = clean_command("psql").args([&url, "-Xwc", "SELECT"]).output().expect("psql");
+        assert_eq!(psql.status.success(), is_accepted, "{url}: {psql:?}");
+    }
     // A self-signed certificate is its own root.
     present("other", "other").await;
 }

@@ -1,0 +1,27 @@
+//! The certificate checks and the crypto provider of every TLS connection.
+//!
+//! This crate is an implementation detail: programs depend on `althing`.
+
+#[cfg(feature = "verify")]
+mod authorities;
+#[cfg(feature = "verify")]
+mod verifier;
+
+use std::sync::Arc;
+
+use rustls::crypto::{CryptoProvider, ring};
+
+#[cfg(feature = "verify")]
+pub use self::{authorities::Authorities, verifier::Verifier};
+
+/// Returns the provider that the program has installed, or else `ring`.
+pub fn provider() -> Arc<CryptoProvider> {
+    CryptoProvider::get_default().cloned().unwrap_or_else(|| ring::default_provider().into())
+}
+
+/// Installs [`provider`] for a driver that takes the default of the process. Without a default,
+/// rustls panics in a program that has two providers.
+pub fn ensure_default_provider() {
+    // This fails if there is a default, and any provider works.
+    let _ = ring::default_provider().install_default();
+}
