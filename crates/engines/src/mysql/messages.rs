@@ -1,4 +1,4 @@
-//! Installs and calls the procedures of message queues, which are in `messages*.sql`.
+//! Installs and calls the procedures of message queues, which are in `queues/routines.sql`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

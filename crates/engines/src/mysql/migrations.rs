@@ -15,12 +15,18 @@ use crate::sql::outbox::Dialect;
 use crate::sql::{Driver as _, Pool, REQUEST_TIMEOUT};
 
 const LOCKS: &[Migration] = &[
-    Migration { version: 2, statements: include_str!("schema.sql") },
-    Migration { version: 3, statements: include_str!("schema_3.sql") },
+    Migration { version: 2, statements: include_str!("locks/tables_2.sql") },
+    Migration { version: 3, statements: include_str!("locks/routines.sql") },
 ];
 const QUEUES: &[Migration] = &[
-    Migration { version: 1, statements: include_str!("messages.sql") },
-    Migration { version: 2, statements: include_str!("messages_2.sql") },
+    Migration { version: 1, statements: include_str!("queues/tables_1.sql") },
+    Migration {
+        version: 2,
+        statements: concat!(
+            include_str!("queues/tables_2.sql"),
+            include_str!("queues/routines.sql")
+        ),
+    },
 ];
 
 /// Maximum wait for the migrations of another client.

@@ -1,4 +1,4 @@
-//! Installs and calls the functions of message queues, which are in `messages*.sql`.
+//! Installs and calls the functions of message queues, which are in `queues/routines.sql`.
 
 use std::sync::Arc;
 

@@ -12,12 +12,18 @@ use crate::sql::migrations::{Migration, Part, Series, Tokens, if_busy};
 use crate::sql::outbox::Dialect;
 
 const LOCKS: &[Migration] = &[
-    Migration { version: 5, statements: include_str!("schema.sql") },
-    Migration { version: 6, statements: include_str!("schema_6.sql") },
+    Migration { version: 5, statements: include_str!("locks/tables_5.sql") },
+    Migration { version: 6, statements: include_str!("locks/routines.sql") },
 ];
 const QUEUES: &[Migration] = &[
-    Migration { version: 1, statements: include_str!("messages.sql") },
-    Migration { version: 2, statements: include_str!("messages_2.sql") },
+    Migration { version: 1, statements: include_str!("queues/tables_1.sql") },
+    Migration {
+        version: 2,
+        statements: concat!(
+            include_str!("queues/tables_2.sql"),
+            include_str!("queues/routines.sql")
+        ),
+    },
 ];
 
 /// Leaves the planner only index scans, and plans each query once per session. Without `jit = off`,

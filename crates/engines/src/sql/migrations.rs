@@ -2,9 +2,12 @@
 //!
 //! A database has version N of a part if it has the routine `PREFIX_schema_N`, or
 //! `PREFIX_queue_schema_N`. Each client looks for the version that it was built with, and runs the
-//! missing migrations under a lock. A migration follows these rules:
+//! missing migrations under a lock.
 //!
-//! - It is never edited after a release, and ends by creating its version's routine.
+//! Each part has a folder. `tables_N.sql` is the change of tables that version N has made, and is
+//! never edited after a release. `routines.sql` has all current routines. It ends the latest
+//! migration, and ends with the routines that mark the versions. A migration follows these rules:
+//!
 //! - It keeps older clients working. It drops no table, column or version routine, and a routine
 //!   with other arguments or another meaning gets a new name.
 //! - It can be repeated after an interruption, because MySQL commits each statement.

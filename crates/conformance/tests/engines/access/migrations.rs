@@ -85,7 +85,7 @@ async fn version_1_keeps_its_messages_and_its_clients_on_postgres() {
     let deployment = servers::postgres().expect("it is installed");
     let rows = OLD_ROWS.replace("{size}", "").replace("{four}", "");
     let claim = "SELECT * FROM althing_queue_claim('mail', 'default', 9, 60000000, 5)";
-    let tables = include_str!("../../../../engines/src/postgres/messages.sql");
+    let tables = include_str!("released/postgres_queues_1.sql");
     upgrades(&deployment, Dialect::Postgres, [tables, &rows, claim].map(str::to_owned)).await;
 }
 
@@ -96,7 +96,7 @@ async fn version_1_keeps_its_messages_and_its_clients_on_mariadb() {
     let rows = OLD_ROWS.replace("{size}", ", size").replace("{four}", ", 4")
         + "INSERT INTO althing_queue_results VALUES (1, 1, 1, TRUE)";
     let claim = "CALL althing_queue_claim('mail', 'default', 9, 60000000, 5)";
-    let tables = include_str!("../../../../engines/src/mysql/messages.sql");
+    let tables = include_str!("released/mysql_queues_1.sql");
     upgrades(&deployment, Dialect::MySql, [tables, &rows, claim].map(str::to_owned)).await;
 }
 

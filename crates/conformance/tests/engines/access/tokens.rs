@@ -14,7 +14,7 @@ async fn draw(althing: &Althing) -> Token {
 #[ignore = "needs postgres"]
 async fn tokens_grow_after_a_logical_upgrade_of_postgres() {
     let server = servers::postgres().expect("it is installed");
-    let released = include_str!("../../../../engines/src/postgres/schema.sql");
+    let released = include_str!("released/postgres_locks_5.sql");
     let user = "CREATE ROLE app LOGIN; GRANT USAGE ON althing_numbers TO app;
         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO app;
         ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC";
@@ -36,7 +36,7 @@ async fn tokens_grow_after_a_dump_of_only_the_schema_of_mariadb() {
     let server = servers::mysql().expect("it is installed");
     let user = "CREATE USER app; GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON app.* TO app";
     administer(&server, user).await;
-    let statements = include_str!("../../../../engines/src/mysql/schema.sql");
+    let statements = include_str!("released/mysql_locks_2.sql");
     let migrations = vec![Migration { version: 2, statements }];
     let released = Series { dialect: Dialect::MySql, part: Part::Locks, migrations };
     released.run(&mut server.url().parse().expect("a URL")).await.expect("it is installed");

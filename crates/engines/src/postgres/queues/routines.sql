@@ -1,0 +1,585 @@
+-- Althing's message queues. Every change is a single function call.
+--
+-- A session keeps its query plans while a table grows from empty to millions of rows. Each query
+-- therefore has one possible plan: the functions turn off scans of whole tables, there are no
+-- joins, and all indexes of the messages but the primary key are partial.
+
+-- Starts a change and locks a group. Returns NULL if the group does not exist.
+CREATE OR REPLACE FUNCTION {prefix}_queue_lock(of_queue text, of_name text)
+RETURNS {prefix}_queue_groups LANGUAGE plpgsql AS $$
+DECLARE
+  locked {prefix}_queue_groups;
+BEGIN
+  PERFORM {prefix}_begin(NULL);
+  SELECT * INTO locked FROM {prefix}_queue_groups
+   WHERE queue = of_queue AND name = of_name FOR UPDATE;
+  RETURN locked;
+END $$;
+
+-- Returns the oldest unfinished message of a key.
+CREATE OR REPLACE FUNCTION {prefix}_queue_first(of_group bigint, of_key text) RETURNS SETOF bigint
+LANGUAGE sql STABLE AS $$
+  SELECT handle FROM {prefix}_queue_messages
+   WHERE group_id = of_group AND key = of_key AND state < 'dead' ORDER BY position LIMIT 1 $$;
+
+-- Offers the next message of each key whose current one has finished.
+CREATE OR REPLACE FUNCTION {prefix}_queue_unblock(of_group bigint, keys text[]) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+  UPDATE {prefix}_queue_messages SET state = 'waiting' WHERE handle = ANY (ARRAY(
+    SELECT (SELECT * FROM {prefix}_queue_first(of_group, freed))
+      FROM unnest(keys) freed WHERE freed IS NOT NULL));
+END $$;
+
+CREATE OR REPLACE FUNCTION {prefix}_queue_create(of_queue text, of_name text) RETURNS void
+LANGUAGE plpgsql {settings} AS $$
+BEGIN
+  PERFORM {prefix}_begin(NULL);
+  INSERT INTO {prefix}_queue_groups (queue, name) VALUES (of_queue, of_name) ON CONFLICT DO NOTHING;
+END $$;
+
+CREATE OR REPLACE FUNCTION {prefix}_queue_detach(of_queue text, of_name text) RETURNS void
+LANGUAGE plpgsql {settings} AS $$
+BEGIN
+  PERFORM {prefix}_begin(NULL);
+  UPDATE {prefix}_queue_groups SET queue = NULL WHERE queue = of_queue AND name = of_name;
+END $$;
+
+-- Deletes some rows of a detached group. Returns no row if there is no such group.
+CREATE OR REPLACE FUNCTION {prefix}_queue_sweep() RETURNS SETOF bigint
+LANGUAGE plpgsql {settings} AS $$
+DECLARE
+  detached bigint;
+BEGIN
+  PERFORM {prefix}_begin(NULL);
+  SELECT id INTO detached FROM {prefix}_queue_groups WHERE queue IS NULL LIMIT 1 FOR UPDATE;
+  IF FOUND THEN
+    DELETE FROM {prefix}_queue_messages WHERE handle = ANY (ARRAY(
+      SELECT handle FROM {prefix}_queue_messages WHERE group_id = detached AND due IS NOT NULL
+       UNION ALL
+      SELECT handle FROM {prefix}_queue_messages WHERE group_id = detached AND state = 'dead'
+       LIMIT {rows_max}));
+    IF NOT FOUND THEN
+      DELETE FROM {prefix}_queue_groups WHERE id = detached;
+    END IF;
+    RETURN NEXT detached;
+  END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION {prefix}_queue_names() RETURNS TABLE (of_queue text, of_name text)
+LANGUAGE sql AS $$ SELECT queue, name FROM {prefix}_queue_groups WHERE queue IS NOT NULL $$;
+
+-- Returns for each ID the message that has it, after deleting those whose retention has ended.
+CREATE OR REPLACE FUNCTION {prefix}_queue_known(of_group bigint, ids text[]) RETURNS bigint[]
+LANGUAGE plpgsql AS $$
+DECLARE
+  known bigint[];
+BEGIN
+  LOOP
+    known := ARRAY(SELECT (SELECT handle FROM {prefix}_queue_messages
+                            WHERE group_id = of_group AND id = given) FROM unnest(ids) given);
+    -- The cast keeps the index on `due` out of the plan.
+    DELETE FROM {prefix}_queue_messages
+     WHERE handle = ANY (known) AND state = 'done' AND (due <= clock_timestamp())::int = 1;
+    EXIT WHEN NOT FOUND;
+  END LOOP;
+  RETURN known;
+END $$;
+
+-- Returns the number of messages that every group knew. The IDs are distinct: `repeated` counts
+-- those that the client has dropped. `is_plain` means that there is no key and no chosen ID.
+CREATE OR REPLACE FUNCTION {prefix}_queue_send(
+  of_queue text, repeated bigint, is_plain boolean,
+  delays bigint[], bodies bytea[], all_headers text[], ids text[], keys text[]
+) RETURNS bigint LANGUAGE plpgsql {settings} AS $$
+DECLARE
+  target record;
+  moment timestamptz;
+  known bigint[];
+  dropped bigint[];
+  stored bigint;
+BEGIN
+  PERFORM {prefix}_begin(NULL);
+  LOOP
+    FOR target IN
+      SELECT id, sent FROM {prefix}_queue_groups WHERE queue = of_queue ORDER BY name FOR UPDATE
+    LOOP
+      moment := clock_timestamp();
+      IF is_plain THEN
+        INSERT INTO {prefix}_queue_messages
+               (group_id, position, ready_at, due, state, id, unindexed_id, headers, body)
+        SELECT target.id, target.sent + n, moment + delay * interval '1 microsecond',
+               moment + delay * interval '1 microsecond', 'waiting',
+               CASE WHEN delay > 0 THEN id END, CASE WHEN delay = 0 THEN id END, headers, body
+          FROM unnest(delays, bodies, all_headers, ids)
+               WITH ORDINALITY given (delay, body, headers, id, n);
+        GET DIAGNOSTICS stored = ROW_COUNT;
+      ELSE
+        known := {prefix}_queue_known(target.id, ids);
+        INSERT INTO {prefix}_queue_messages
+               (group_id, position, ready_at, due, state, id, key, headers, body)
+        SELECT target.id, target.sent + row_number() OVER (ORDER BY n), ready, ready,
+               CASE WHEN key IS NULL THEN 'waiting'::{prefix}_queue_state
+                    WHEN turn > 1 THEN 'blocked'
+                    WHEN (SELECT * FROM {prefix}_queue_first(target.id, key)) IS NULL THEN 'waiting'
+                    ELSE 'blocked' END,
+               id, key, headers, body
+          FROM (SELECT *, moment + delay * interval '1 microsecond' AS ready,
+                       row_number() OVER (PARTITION BY key COLLATE "C" ORDER BY n) AS turn
+                  FROM unnest(delays, bodies, all_headers, ids, keys, known)
+                       WITH ORDINALITY given (delay, body, headers, id, key, earlier, n)
+                 WHERE earlier IS NULL) fresh;
+        GET DIAGNOSTICS stored = ROW_COUNT;
+        dropped := ARRAY(SELECT CASE WHEN here IS NOT NULL THEN elsewhere END
+                           FROM unnest(known, coalesce(dropped, known)) given (here, elsewhere));
+      END IF;
+      UPDATE {prefix}_queue_groups
+         SET sent = sent + stored, duplicates = duplicates + repeated + cardinality(delays) - stored
+       WHERE id = target.id;
+    END LOOP;
+    EXIT WHEN FOUND;
+    PERFORM {prefix}_queue_create(of_queue, 'default');
+  END LOOP;
+  RETURN coalesce(cardinality(array_remove(dropped, NULL)), 0);
+END $$;
+
+-- Returns the receipts that were held. The kinds are 0 done, 1 done with a result, 2 retry,
+-- 3 release and 4 dead.
+CREATE OR REPLACE FUNCTION {prefix}_queue_settle(
+  of_queue text, of_name text, retention bigint,
+  handles bigint[], tokens bigint[], kinds bigint[], delays bigint[], reasons text[],
+  results bytea[]
+) RETURNS TABLE (held bigint, held_token bigint) LANGUAGE plpgsql {settings} AS $$
+DECLARE
+  locked {prefix}_queue_groups := {prefix}_queue_lock(of_queue, of_name);
+  moment timestamptz := clock_timestamp();
+  kept_until timestamptz := moment + retention * interval '1 microsecond';
+  given record;
+  ended bigint[];
+  its_key text;
+  keys text[] := '{}';
+BEGIN
+  -- The messages of one claim share their token.
+  FOR given IN SELECT token, array_agg(handle) AS handles
+                 FROM unnest(handles, tokens, kinds) it (handle, token, kind)
+                WHERE kind = 0 GROUP BY token LOOP
+    WITH deleted AS (
+      DELETE FROM {prefix}_queue_messages
+       WHERE handle = ANY (given.handles) AND token = given.token AND state = 'leased'
+         AND group_id = locked.id AND coalesce(starts_with(id, '{generated}'), true)
+      RETURNING handle, key)
+    SELECT coalesce(array_agg(handle), '{}'), keys || array_agg(key) FILTER (WHERE key IS NOT NULL)
+      INTO ended, keys FROM deleted;
+    IF cardinality(ended) < cardinality(given.handles) THEN
+      WITH kept AS (
+        UPDATE {prefix}_queue_messages SET state = 'done', due = kept_until, headers = '', body = ''
+         WHERE handle = ANY (given.handles) AND token = given.token AND state = 'leased'
+           AND group_id = locked.id RETURNING handle, key)
+      SELECT ended || array_agg(handle), keys || array_agg(key) FILTER (WHERE key IS NOT NULL)
+        INTO ended, keys FROM kept;
+    END IF;
+    locked.done := locked.done + cardinality(ended);
+    RETURN QUERY SELECT unnest(ended), given.token;
+  END LOOP;
+  FOR given IN SELECT *, moment + delay * interval '1 microsecond' AS ready
+                 FROM unnest(handles, tokens, kinds, delays, reasons, results)
+                      it (handle, token, kind, delay, reason, result)
+                WHERE kind <> 0 LOOP
+    UPDATE {prefix}_queue_messages
+       SET state = CASE given.kind WHEN 1 THEN 'done'::{prefix}_queue_state WHEN 4 THEN 'dead'
+                                   ELSE 'waiting' END,
+           due = CASE given.kind WHEN 1 THEN kept_until WHEN 2 THEN given.ready
+                                 WHEN 3 THEN ready_at END,
+           ready_at = CASE given.kind WHEN 2 THEN given.ready WHEN 4 THEN moment ELSE ready_at END,
+           attempts = attempts - (given.kind = 3)::int,
+           completion = CASE WHEN given.kind IN (1, 4) THEN locked.completions + 1 END,
+           reason = given.reason, result = given.result,
+           id = coalesce(id, CASE WHEN given.kind <> 3 THEN unindexed_id END)
+     WHERE handle = given.handle AND token = given.token AND state = 'leased'
+       AND group_id = locked.id RETURNING handle, token, key INTO held, held_token, its_key;
+    CONTINUE WHEN NOT FOUND;
+    RETURN NEXT;
+    CONTINUE WHEN given.kind IN (2, 3);
+    keys := keys || its_key;
+    locked.completions := locked.completions + 1;
+    locked.done := locked.done + (given.kind = 1)::int;
+    locked.dead := locked.dead + (given.kind = 4)::int;
+  END LOOP;
+  IF keys <> '{}' THEN
+    PERFORM {prefix}_queue_unblock(locked.id, keys);
+  END IF;
+  UPDATE {prefix}_queue_groups
+     SET done = locked.done, dead = locked.dead, completions = locked.completions
+   WHERE id = locked.id;
+END $$;
+
+CREATE OR REPLACE FUNCTION {prefix}_queue_read(of_token bigint, handles bigint[]) RETURNS TABLE (
+  its_handle bigint, its_token bigint, attempt bigint,
+  its_id text, its_key text, its_headers text, its_body bytea
+) LANGUAGE sql {settings} AS $$
+  SELECT handle, token, attempts, coalesce(id, unindexed_id), key, headers, body
+    FROM {prefix}_queue_messages
+   WHERE handle = ANY (handles) AND token = of_token ORDER BY ready_at, position $$;
+
+-- Returns the receipts that are held. The group's lock prevents a deadlock with a settlement.
+CREATE OR REPLACE FUNCTION {prefix}_queue_renew(
+  of_queue text, of_name text, lasts bigint, handles bigint[], tokens bigint[]
+) RETURNS TABLE (held bigint, held_token bigint) LANGUAGE plpgsql {settings} AS $$
+DECLARE
+  locked {prefix}_queue_groups := {prefix}_queue_lock(of_queue, of_name);
+  ends timestamptz := clock_timestamp() + lasts * interval '1 microsecond';
+  given record;
+BEGIN
+  FOR given IN SELECT token, array_agg(handle) AS handles
+                 FROM unnest(handles, tokens) it (handle, token) GROUP BY token LOOP
+    RETURN QUERY UPDATE {prefix}_queue_messages SET due = ends
+      WHERE handle = ANY (given.handles) AND token = given.token AND state = 'leased'
+        AND group_id = locked.id RETURNING handle, token;
+  END LOOP;
+END $$;
+
+-- Deletes some done messages whose retention has ended, and returns their number.
+CREATE OR REPLACE FUNCTION {prefix}_queue_forget(of_queue text, of_name text) RETURNS bigint
+LANGUAGE plpgsql {settings} AS $$
+DECLARE
+  moment timestamptz := clock_timestamp();
+  deleted bigint;
+BEGIN
+  DELETE FROM {prefix}_queue_messages WHERE handle = ANY (ARRAY(
+    SELECT handle FROM {prefix}_queue_messages
+     WHERE group_id = (SELECT id FROM {prefix}_queue_groups
+                        WHERE queue = of_queue AND name = of_name)
+       AND state = 'done' AND due <= moment LIMIT {rows_max} FOR UPDATE SKIP LOCKED));
+  GET DIAGNOSTICS deleted = ROW_COUNT;
+  RETURN deleted;
+END $$;
+
+CREATE OR REPLACE FUNCTION {prefix}_queue_counts(of_queue text, of_name text) RETURNS TABLE (
+  sent bigint, done bigint, dead bigint, purged bigint, duplicates bigint, leased bigint,
+  delayed bigint, oldest bigint
+) LANGUAGE plpgsql {settings} AS $$
+DECLARE
+  moment timestamptz := clock_timestamp();
+BEGIN
+  RETURN QUERY
+  SELECT it.sent, it.done, it.dead, it.purged, it.duplicates,
+         (SELECT count(*) FROM {prefix}_queue_messages
+           WHERE group_id = it.id AND state = 'leased' AND due > moment),
+         (SELECT count(*) FROM {prefix}_queue_messages
+           WHERE group_id = it.id AND state = 'waiting' AND due > moment)
+         + (SELECT count(*) FROM {prefix}_queue_messages
+             WHERE group_id = it.id AND state = 'blocked' AND due > moment),
+         (extract(epoch FROM moment - least(
+           (SELECT due FROM {prefix}_queue_messages
+             WHERE group_id = it.id AND state = 'blocked' AND due <= moment ORDER BY due LIMIT 1),
+           (SELECT due FROM {prefix}_queue_messages
+             WHERE group_id = it.id AND state = 'waiting' AND due <= moment ORDER BY due LIMIT 1),
+           (SELECT due FROM {prefix}_queue_messages
+             WHERE group_id = it.id AND state = 'leased' AND due <= moment ORDER BY due LIMIT 1)
+         )) * 1000000)::bigint
+    FROM {prefix}_queue_groups it WHERE queue = of_queue AND name = of_name;
+END $$;
+
+CREATE OR REPLACE FUNCTION {prefix}_queue_list(
+  of_queue text, of_name text, listing text, after bigint, wanted bigint
+) RETURNS TABLE (
+  place bigint, attempt bigint, its_id text, its_key text, its_headers text, its_body bytea,
+  its_reason text, its_result bytea
+) LANGUAGE plpgsql {settings} AS $$
+DECLARE
+  of_group bigint := (SELECT id FROM {prefix}_queue_groups
+                       WHERE queue = of_queue AND name = of_name);
+BEGIN
+  RETURN QUERY
+  SELECT number, attempts, id, key, headers, body, reason, result FROM (
+    SELECT *, sum(octet_length(body) + octet_length(headers) + coalesce(octet_length(id), 0)
+                  + coalesce(octet_length(key), 0) + coalesce(octet_length(result), 0))
+              OVER (ORDER BY number) AS total FROM (
+      (SELECT position AS number, * FROM {prefix}_queue_messages
+        WHERE listing = 'dead' AND group_id = of_group AND state = 'dead' AND position > after
+        ORDER BY position LIMIT wanted)
+      UNION ALL
+      (SELECT position, * FROM {prefix}_queue_messages
+        WHERE listing = 'position' AND group_id = of_group AND completion IS NOT NULL
+          AND position > after ORDER BY position LIMIT wanted)
+      UNION ALL
+      (SELECT completion, * FROM {prefix}_queue_messages
+        WHERE listing = 'completion' AND group_id = of_group AND completion > after
+        ORDER BY completion LIMIT wanted)) listed) measured
+   WHERE total <= {bytes_max};
+END $$;
+
+-- Replays the dead message `of_id` or, if that is empty, some after a position. Returns their
+-- number and the last position.
+CREATE OR REPLACE FUNCTION {prefix}_queue_replay(
+  of_queue text, of_name text, of_id text, after bigint, OUT replayed bigint, OUT last bigint
+) LANGUAGE plpgsql {settings} AS $$
+DECLARE
+  locked {prefix}_queue_groups := {prefix}_queue_lock(of_queue, of_name);
+  moment timestamptz := clock_timestamp();
+  it record;
+BEGIN
+  replayed := 0;
+  FOR it IN (SELECT handle, key, state, position FROM {prefix}_queue_messages
+              WHERE of_id = '' AND group_id = locked.id AND state = 'dead' AND position > after
+              ORDER BY position LIMIT {rows_max})
+            UNION ALL
+            SELECT handle, key, state, position FROM {prefix}_queue_messages
+             WHERE group_id = locked.id AND id = of_id LOOP
+    CONTINUE WHEN it.state <> 'dead';
+    UPDATE {prefix}_queue_messages
+       SET state = CASE WHEN (SELECT * FROM {prefix}_queue_first(locked.id, it.key)) IS NULL
+                        THEN 'waiting'::{prefix}_queue_state ELSE 'blocked' END,
+           ready_at = moment, due = moment, attempts = 0, completion = NULL, reason = NULL,
+           result = NULL
+     WHERE handle = it.handle;
+    replayed := replayed + 1;
+    last := it.position;
+  END LOOP;
+  UPDATE {prefix}_queue_groups SET dead = dead - replayed WHERE id = locked.id;
+END $$;
+
+-- Deletes some dead or unfinished messages up to a position, and returns their number. Blocked
+-- messages go first, so that none is offered. Leased ones go last, because claims continue.
+CREATE OR REPLACE FUNCTION {prefix}_queue_purge(
+  of_queue text, of_name text, is_dead boolean, last bigint
+) RETURNS bigint LANGUAGE plpgsql {settings} AS $$
+DECLARE
+  locked {prefix}_queue_groups := {prefix}_queue_lock(of_queue, of_name);
+  of_state {prefix}_queue_state;
+  total bigint := 0;
+  keys text[];
+BEGIN
+  FOREACH of_state IN ARRAY
+    CASE WHEN is_dead THEN '{dead}' ELSE '{blocked,waiting,leased}' END::{prefix}_queue_state[]
+  LOOP
+    WITH deleted AS (
+      DELETE FROM {prefix}_queue_messages WHERE handle = ANY (ARRAY(
+        SELECT handle FROM {prefix}_queue_messages
+         WHERE is_dead AND group_id = locked.id AND state = 'dead' AND position <= last
+         UNION ALL
+        SELECT handle FROM {prefix}_queue_messages
+         WHERE group_id = locked.id AND state = of_state AND due IS NOT NULL AND position <= last
+         LIMIT {rows_max} - total)) RETURNING key)
+    SELECT total + count(*), keys || array_agg(key) FILTER (WHERE of_state IN ('waiting', 'leased'))
+      INTO total, keys FROM deleted;
+  END LOOP;
+  PERFORM {prefix}_queue_unblock(locked.id, keys);
+  UPDATE {prefix}_queue_groups SET purged = purged + total, dead = dead - total * is_dead::int
+   WHERE id = locked.id;
+  RETURN total;
+END $$;
+
+-- The row of a claim without messages. It tells whether a retention has ended, and the time until
+-- the first delay or lease ends after `since`.
+CREATE OR REPLACE FUNCTION {prefix}_queue_outlook(
+  of_group bigint, moment timestamptz, since timestamptz
+) RETURNS TABLE (
+  its_handle bigint, its_token bigint, attempt bigint,
+  its_id text, its_key text, its_headers text, its_body bytea
+) LANGUAGE sql STABLE AS $$
+  SELECT 0::bigint,
+         (SELECT count(*) FROM (SELECT FROM {prefix}_queue_messages
+           WHERE group_id = of_group AND state = 'done' AND due <= moment LIMIT 1) expired),
+         (extract(epoch FROM least(
+           (SELECT due FROM {prefix}_queue_messages
+             WHERE group_id = of_group AND state = 'waiting' AND due > since ORDER BY due LIMIT 1),
+           (SELECT due FROM {prefix}_queue_messages
+             WHERE group_id = of_group AND state = 'leased' AND due > since ORDER BY due LIMIT 1)
+         ) - moment) * 1000000)::bigint,
+         NULL::text, NULL::text, '', ''::bytea $$;
+
+-- Leases expired messages or, if there are none, waiting ones. `running_max` is 0 without a limit.
+-- Messages whose lease has expired on their last attempt are set aside first, in a call of their
+-- own, which returns them with the token 0.
+--
+-- The server sends the rows before it commits. If they did not fit into the socket's buffers, a
+-- stopped client would keep them locked. A large claim therefore returns NULL for the contents, and
+-- the client fetches them with {prefix}_queue_read.
+CREATE OR REPLACE FUNCTION {prefix}_queue_take(
+  of_queue text, of_name text, wanted bigint, lasts bigint, attempts_max bigint, running_max bigint
+) RETURNS TABLE (
+  its_handle bigint, its_token bigint, attempt bigint,
+  its_id text, its_key text, its_headers text, its_body bytea
+) LANGUAGE plpgsql {settings} AS $$
+DECLARE
+  of_group bigint;
+  is_stopped boolean;
+  moment timestamptz;
+  from_state {prefix}_queue_state := 'leased';
+  picked record;
+  expired record;
+  buried bigint[];
+  is_small boolean;
+BEGIN
+  PERFORM {prefix}_begin(NULL);
+  IF running_max > 0 THEN
+    PERFORM {prefix}_queue_lock(of_queue, of_name);
+  END IF;
+  SELECT id, is_paused INTO of_group, is_stopped FROM {prefix}_queue_groups
+   WHERE queue = of_queue AND name = of_name;
+  moment := clock_timestamp();
+  IF running_max > 0 THEN
+    SELECT least(wanted, running_max - count(*)) INTO wanted FROM {prefix}_queue_messages
+     WHERE group_id = of_group AND state = 'leased' AND due > moment;
+  END IF;
+  IF is_stopped OR wanted <= 0 THEN
+    RETURN QUERY SELECT * FROM {prefix}_queue_outlook(of_group, moment, moment);
+    RETURN;
+  END IF;
+  SELECT max(attempts) AS attempts INTO picked
+    FROM (SELECT attempts FROM {prefix}_queue_messages
+           WHERE group_id = of_group AND state = 'leased' AND due <= moment
+           ORDER BY due, position LIMIT wanted) expired;
+  IF picked.attempts >= attempts_max THEN
+    PERFORM {prefix}_queue_lock(of_queue, of_name);
+    SELECT array_agg(handle) AS handles, array_agg(token) AS tokens, array_agg(4::bigint) AS kinds,
+           array_agg('{expired_reason}'::text) AS reasons INTO expired
+      FROM (SELECT handle, token, attempts FROM {prefix}_queue_messages
+             WHERE group_id = of_group AND state = 'leased' AND due <= moment
+             ORDER BY due, position LIMIT {rows_max}) oldest
+     WHERE attempts >= attempts_max;
+    buried := ARRAY(SELECT held FROM {prefix}_queue_settle(of_queue, of_name, 0, expired.handles,
+                      expired.tokens, expired.kinds, NULL, expired.reasons, NULL));
+    RETURN QUERY SELECT handle, 0::bigint, attempts, id::text, NULL::text, '', ''::bytea
+                   FROM {prefix}_queue_messages WHERE handle = ANY (buried);
+    RETURN;
+  ELSIF picked.attempts IS NULL THEN
+    from_state := 'waiting';
+  END IF;
+  LOOP
+    SELECT array_agg(ctid) AS rows, max(token) AS token, sum(size)::bigint AS size INTO picked
+      FROM (SELECT ctid, token, octet_length(body) + octet_length(headers)
+                   + coalesce(octet_length(id), 0) + coalesce(octet_length(key), 0) AS size
+              FROM {prefix}_queue_messages
+             WHERE group_id = of_group AND state = from_state AND due <= moment
+               AND (from_state = 'waiting' OR attempts < attempts_max)
+             ORDER BY due, position LIMIT wanted FOR UPDATE SKIP LOCKED) oldest;
+    IF picked.rows IS NULL AND from_state = 'waiting' THEN
+      RETURN QUERY SELECT * FROM {prefix}_queue_outlook(of_group, moment, '-infinity');
+      RETURN;
+    ELSIF picked.rows IS NULL THEN
+      from_state := 'waiting';
+    ELSE
+      EXIT WHEN picked.size <= {bytes_max} OR wanted = 1;
+      wanted := greatest(1, cardinality(picked.rows)::bigint * {bytes_max} / picked.size);
+    END IF;
+  END LOOP;
+  is_small := picked.size <= 100000;
+  its_token := greatest(picked.token + 1, (extract(epoch FROM moment) * 1000000)::bigint);
+  moment := clock_timestamp() + lasts * interval '1 microsecond';
+  RETURN QUERY
+  WITH leased AS (
+    UPDATE {prefix}_queue_messages
+       SET state = 'leased', due = moment, token = its_token, attempts = attempts + 1
+     WHERE ctid = ANY (picked.rows)
+    RETURNING handle, attempts, coalesce(id, unindexed_id) AS id, key, headers, body, ready_at,
+              position)
+  SELECT handle, its_token, attempts, CASE WHEN is_small THEN id END,
+         CASE WHEN is_small THEN key END, CASE WHEN is_small THEN headers END,
+         CASE WHEN is_small THEN body END
+    FROM leased ORDER BY ready_at, position;
+END $$;
+
+-- The claim of older clients, so that a pause stops them too.
+CREATE OR REPLACE FUNCTION {prefix}_queue_claim(
+  of_queue text, of_name text, wanted bigint, lasts bigint, attempts_max bigint
+) RETURNS TABLE (
+  its_handle bigint, its_token bigint, attempt bigint,
+  its_id text, its_key text, its_headers text, its_body bytea
+) LANGUAGE sql AS $$
+  SELECT * FROM {prefix}_queue_take(of_queue, of_name, wanted, lasts, attempts_max, 0)
+   WHERE its_handle > 0 AND its_token > 0 $$;
+
+-- Lists the messages of a stage after a time in microseconds and a position.
+CREATE OR REPLACE FUNCTION {prefix}_queue_peek(
+  of_queue text, of_name text, stage text, after_time bigint, after bigint, wanted bigint
+) RETURNS TABLE (
+  place bigint, its_time bigint, attempt bigint, its_id text, its_key text, its_headers text,
+  its_body bytea, its_reason text, is_blocked bigint
+) LANGUAGE plpgsql {settings} AS $$
+DECLARE
+  of_group bigint := (SELECT id FROM {prefix}_queue_groups
+                       WHERE queue = of_queue AND name = of_name);
+  moment timestamptz := clock_timestamp();
+  since timestamptz := 'epoch'::timestamptz + after_time * interval '1 microsecond';
+  until timestamptz := CASE stage WHEN 'ready' THEN moment ELSE 'infinity' END;
+  states {prefix}_queue_state[] := CASE stage WHEN 'ready' THEN '{blocked,waiting,leased}'
+    WHEN 'delayed' THEN '{blocked,waiting}' WHEN 'leased' THEN '{leased}' ELSE '{}' END;
+BEGIN
+  IF stage IN ('delayed', 'leased') AND since <= moment THEN
+    since := moment + interval '1 microsecond';
+    after := 0;
+  END IF;
+  RETURN QUERY
+  SELECT position, CASE WHEN due IS NOT NULL OR micros > token THEN micros END,
+         attempts, coalesce(id, unindexed_id), key, headers, body, reason,
+         (state = 'blocked')::int::bigint FROM (
+    SELECT *, (extract(epoch FROM coalesce(due, ready_at)) * 1000000)::bigint AS micros,
+           sum(octet_length(body) + octet_length(headers) + coalesce(octet_length(id), 0)
+               + coalesce(octet_length(key), 0)) OVER (ORDER BY due, position) AS total FROM (
+      SELECT found.* FROM unnest(states) of_state, LATERAL (
+        SELECT * FROM {prefix}_queue_messages
+         WHERE group_id = of_group AND state = of_state AND due <= until
+           AND (due, position) > (since, after) ORDER BY due, position LIMIT wanted) found
+      UNION ALL
+      (SELECT * FROM {prefix}_queue_messages
+        WHERE stage = 'dead' AND group_id = of_group AND state = 'dead' AND position > after
+        ORDER BY position LIMIT wanted)
+      ORDER BY due, position LIMIT wanted) listed) measured
+   WHERE total <= {bytes_max};
+END $$;
+
+-- Deletes the unfinished or dead message with an ID, and returns their number.
+CREATE OR REPLACE FUNCTION {prefix}_queue_cancel(of_queue text, of_name text, of_id text)
+RETURNS bigint LANGUAGE plpgsql {settings} AS $$
+DECLARE
+  locked {prefix}_queue_groups;
+  sought bigint;
+  deleted record;
+BEGIN
+  SELECT * INTO locked FROM {prefix}_queue_groups WHERE queue = of_queue AND name = of_name;
+  -- One statement sees each message in one state, and stops at the first match. It holds no lock,
+  -- because it can read all ready messages.
+  SELECT handle INTO sought FROM (
+    SELECT handle FROM {prefix}_queue_messages WHERE group_id = locked.id AND id = of_id
+     UNION ALL
+    SELECT handle FROM {prefix}_queue_messages
+     WHERE starts_with(of_id, '{generated}') AND group_id = locked.id
+       AND state IN ('waiting', 'leased') AND due IS NOT NULL AND unindexed_id = of_id
+     LIMIT 1) matching;
+  locked := {prefix}_queue_lock(of_queue, of_name);
+  DELETE FROM {prefix}_queue_messages WHERE handle = sought AND state <> 'done'
+    RETURNING state, key INTO deleted;
+  IF NOT FOUND THEN
+    RETURN 0;
+  ELSIF deleted.state IN ('waiting', 'leased') THEN
+    PERFORM {prefix}_queue_unblock(locked.id, ARRAY[deleted.key]);
+  END IF;
+  UPDATE {prefix}_queue_groups SET purged = purged + 1, dead = dead - (deleted.state = 'dead')::int
+   WHERE id = locked.id;
+  RETURN 1;
+END $$;
+
+CREATE OR REPLACE FUNCTION {prefix}_queue_control(of_queue text, of_name text)
+RETURNS TABLE (paused bigint, its_policy text) LANGUAGE sql AS $$
+  SELECT is_paused::int::bigint, policy FROM {prefix}_queue_groups
+   WHERE queue = of_queue AND name = of_name $$;
+
+CREATE OR REPLACE FUNCTION {prefix}_queue_pause(of_queue text, of_name text, paused boolean)
+RETURNS SETOF bigint LANGUAGE sql AS $$
+  SELECT {prefix}_begin(NULL);
+  UPDATE {prefix}_queue_groups SET is_paused = paused WHERE queue = of_queue AND name = of_name
+    RETURNING id $$;
+
+CREATE OR REPLACE FUNCTION {prefix}_queue_set_policy(of_queue text, of_name text, encoded text)
+RETURNS SETOF bigint LANGUAGE sql AS $$
+  SELECT {prefix}_begin(NULL);
+  UPDATE {prefix}_queue_groups SET policy = encoded WHERE queue = of_queue AND name = of_name
+    RETURNING id $$;
+
+-- Marks the queues' schema as complete and at version 1.
+CREATE OR REPLACE FUNCTION {prefix}_queue_schema_1() RETURNS void LANGUAGE sql AS $$ SELECT $$;
+
+-- Marks the queues' schema as complete and at version 2.
+CREATE OR REPLACE FUNCTION {prefix}_queue_schema_2() RETURNS void LANGUAGE sql AS $$ SELECT $$;
