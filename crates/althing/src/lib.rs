@@ -7,6 +7,7 @@ mod background;
 mod client;
 mod last_error;
 mod locks;
+mod machine;
 mod observe;
 #[cfg(any(feature = "gossip", feature = "share"))]
 mod route;

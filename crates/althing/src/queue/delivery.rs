@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::deadlines::Deadline;
-use super::engine::{Claimed, Feature, GroupName, Message, Outcome};
+use super::engine::{AttemptRecord, Claimed, Feature, GroupName, Message, Outcome};
 use super::hold::Hold;
-use super::inventory::Inventory;
+use super::inventory::{Inventory, QueuedOutcome};
 use super::rules::{Failure, Rules, overdue_reason, storable_reason};
 use super::telemetry;
 use crate::{Error, ErrorKind, Token, clock};
@@ -30,6 +30,19 @@ pub struct Delivery {
     rules: Rules,
     received: Duration,
     releases_on_drop: bool,
+    /// Whether a retry costs an attempt.
+    is_counted: bool,
+    pub(crate) labels: Labels,
+}
+
+/// What a worker adds to the record of an attempt.
+#[derive(Debug, Default)]
+pub(crate) struct Labels {
+    pub(crate) task: Option<Arc<str>>,
+    /// Replaces the host name.
+    pub(crate) machine: Option<Arc<str>>,
+    /// Follows the reason of a failure, such as a traceback.
+    pub(crate) detail: Option<String>,
 }
 
 impl Delivery {
@@ -46,6 +59,8 @@ impl Delivery {
             rules: Rules { time_limit: None, ..rules },
             received: clock::now(),
             releases_on_drop: false,
+            is_counted: true,
+            labels: Labels::default(),
         };
         delivery.set_time_limit(rules.time_limit);
         delivery
@@ -146,6 +161,16 @@ impl Delivery {
         self.end(|it| it.failure(Some(delay), &reason))
     }
 
+    /// Gives the message back after `delay`, without counting an attempt. It keeps blocking its
+    /// key, and [`Queue::peek`](super::Queue::peek) shows the reason.
+    pub fn postpone(mut self, delay: Duration, reason: impl fmt::Display) -> Settled {
+        self.is_counted = false;
+        self.end(|it| {
+            it.record(Some(&reason));
+            Outcome::Retry { delay: delay.clamp(Duration::from_millis(1), Message::DELAY_MAX) }
+        })
+    }
+
     /// Makes the message dead now, because another attempt cannot succeed.
     pub fn reject(mut self, reason: impl fmt::Display) -> Settled {
         self.end(|it| it.failure(None, &reason))
@@ -194,7 +219,26 @@ impl Delivery {
         })
     }
 
+    /// Stores the record of this attempt with its message.
+    pub(crate) fn record(&self, error: Option<&dyn fmt::Display>) {
+        if !self.inventory.is_logging {
+            return;
+        }
+        let Labels { task, machine, detail } = &self.labels;
+        let machine = machine.as_deref().map_or_else(crate::machine::name, str::to_owned);
+        let worker = format!("{machine}:{}", std::process::id());
+        let start = std::time::SystemTime::now() - clock::since(self.received);
+        let mut record = AttemptRecord::new(self.attempt(), worker, start);
+        record.task = task.as_deref().map(str::to_owned);
+        record.error = error.map(|error| match detail {
+            Some(detail) => format!("{error:#}\n{detail}"),
+            None => format!("{error:#}"),
+        });
+        self.inventory.queue_record(self.claimed.receipt, record);
+    }
+
     fn failure(&self, delay: Option<Duration>, reason: &dyn fmt::Display) -> Outcome {
+        self.record(Some(reason));
         let (id, delay) = (self.message().id.as_deref(), delay.filter(|_| !self.is_last_attempt()));
         let queue = self.inventory.is_logging.then_some(&self.inventory.name);
         Failure { id, attempt: self.attempt(), reason, delay }.report(queue)
@@ -212,7 +256,12 @@ impl Delivery {
         if self.leave_deadlines() {
             let outcome = outcome(self);
             telemetry::record_process(&self.inventory.name, self.received, &outcome);
-            self.inventory.queue_outcome(self.claimed.receipt, hold, outcome, sender);
+            self.inventory.queue_outcome(QueuedOutcome {
+                request: (self.claimed.receipt, outcome),
+                is_counted: self.is_counted,
+                hold,
+                response: Some(sender),
+            });
         } else {
             let reason = overdue_reason(self.rules.time_limit.unwrap_or_default());
             let _ = sender.send(Err(Error::new(ErrorKind::Lost, reason)));

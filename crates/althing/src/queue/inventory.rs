@@ -30,7 +30,9 @@ use tokio::sync::{Notify, oneshot};
 
 use super::Delivery;
 use super::deadlines::Deadlines;
-use super::engine::{Claimed, ConsumerSettings, GroupName, Outcome, QueueGuarantees, Receipt};
+use super::engine::{
+    AttemptRecord, Claimed, ConsumerSettings, GroupName, Outcome, QueueGuarantees, Receipt,
+};
 use super::hold::Hold;
 use super::rules::Rules;
 use crate::term::Term;
@@ -46,7 +48,7 @@ const BUFFERED_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Inventory {
     pub(super) name: GroupName,
     pub(super) settings: ConsumerSettings,
-    /// Whether it logs failed attempts.
+    /// Whether it logs and records failed attempts.
     pub(super) is_logging: bool,
     pub(super) guarantees: QueueGuarantees,
     state: Mutex<State>,
@@ -62,6 +64,8 @@ pub(super) struct State {
     pub(super) deadlines: Deadlines,
     buffer: VecDeque<Buffered>,
     pub(super) outcomes: VecDeque<QueuedOutcome>,
+    /// The records to store before the outcomes. Each message is in `holds`.
+    pub(super) records: BTreeMap<Receipt, AttemptRecord>,
     /// The number of calls of `receive` that wait.
     receivers: usize,
     /// The number of messages to claim ahead, or zero to claim only for waiting receivers.
@@ -114,6 +118,8 @@ struct Buffered {
 #[derive(Debug)]
 pub(super) struct QueuedOutcome {
     pub(super) request: (Receipt, Outcome),
+    /// Whether a retry costs an attempt.
+    pub(super) is_counted: bool,
     pub(super) hold: Arc<Hold>,
     pub(super) response: Option<oneshot::Sender<Result<(), Error>>>,
 }
@@ -175,16 +181,17 @@ impl Inventory {
         !self.state.lock().buffer.is_empty()
     }
 
-    pub(super) fn queue_outcome(
-        &self,
-        receipt: Receipt,
-        hold: Arc<Hold>,
-        outcome: Outcome,
-        response: oneshot::Sender<Result<(), Error>>,
-    ) {
+    pub(super) fn queue_record(&self, receipt: Receipt, record: AttemptRecord) {
+        self.update(|state| {
+            if state.holds.contains_key(&receipt) {
+                state.records.insert(receipt, record);
+            }
+        });
+    }
+
+    pub(super) fn queue_outcome(&self, outcome: QueuedOutcome) {
         let mut state = self.state.lock();
-        let (request, response) = ((receipt, outcome), Some(response));
-        state.outcomes.push_back(QueuedOutcome { request, hold, response });
+        state.outcomes.push_back(outcome);
         if !state.is_settling && state.outcomes.len() == 1 {
             self.changed.notify_waiters();
         }
@@ -346,6 +353,7 @@ impl State {
         let Some(hold) = self.holds.get(&receipt).cloned() else { return };
         self.outcomes.push_back(QueuedOutcome {
             request: (receipt, outcome),
+            is_counted: true,
             hold,
             response: None,
         });
@@ -369,7 +377,7 @@ impl State {
     fn release(&mut self, Buffered { claimed, hold, is_last_attempt, .. }: Buffered) {
         self.endangered.extend(is_last_attempt.then_some(claimed.receipt));
         let request = (claimed.receipt, Outcome::Release);
-        self.outcomes.push_back(QueuedOutcome { request, hold, response: None });
+        self.outcomes.push_back(QueuedOutcome { request, is_counted: true, hold, response: None });
     }
 
     /// Returns whether a closed consumer has no request left to make, except for its deliveries.

@@ -44,8 +44,8 @@ pub use builder::ConsumerBuilder;
 pub use consumer::Consumer;
 pub use delivery::{Delivery, Settled};
 pub use engine::{
-    Control, Counts, Feature, GroupName, Message, Peeked, Policy, QueueGuarantees, Record, Stage,
-    State,
+    AttemptRecord, Control, Counts, Feature, GroupName, Message, Peeked, Policy, QueueGuarantees,
+    Record, Stage, State,
 };
 
 use self::engine::{BATCH_MESSAGES_MAX, Listing, MessageQueues, Purge};

@@ -84,7 +84,8 @@ pub(super) fn overdue_reason(limit: Duration) -> String {
 
 /// Cuts a reason to the size that engines store, and removes NUL, which databases reject in text.
 pub(super) fn storable_reason(reason: &dyn fmt::Display) -> String {
-    let mut reason = reason.to_string().replace('\0', "");
+    // In this form, the errors of anyhow and eyre print their causes.
+    let mut reason = format!("{reason:#}").replace('\0', "");
     reason.truncate(reason.floor_char_boundary(Outcome::REASON_BYTES_MAX));
     reason
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::claims::{Source, Subscribed};
-use super::engine::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Subscription};
+use super::engine::{AttemptRecord, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Receipt, Subscription};
 use super::inventory::{Inventory, QueuedOutcome, State};
 use super::renewals::Renewer;
 use super::retry::Failures;
@@ -16,6 +16,10 @@ use crate::{Error, ErrorKind, clock};
 const TICK_MAX: Duration = Duration::from_millis(250);
 /// A request with this many outcomes is worth its sync without a pause.
 const LINGER_OUTCOMES_MAX: usize = 100;
+/// Maximum number of records in one request.
+const RECORDS_MAX: usize = 100;
+
+type Records = Vec<(Receipt, AttemptRecord)>;
 
 /// Runs until the consumer is closed and all its deliveries have ended.
 pub(super) async fn run(
@@ -67,13 +71,15 @@ async fn renew(inventory: &Inventory, renewer: &Renewer, tick: Duration) {
 /// Stores all waiting outcomes in one request at a time.
 async fn settle(inventory: &Inventory, engine: &dyn Subscription, linger: Duration) {
     loop {
-        let batch = inventory.wait_until(next_batch).await;
+        let (records, batch) = inventory.wait_until(next_batch).await;
+        store_records(engine, &records).await;
+        let Some(is_counted) = batch.first().map(|it| it.is_counted) else { continue };
         let deadline = batch.iter().map(|it| it.hold.ends_at()).max().unwrap_or_default();
         let (requests, responses): (Vec<_>, Vec<_>) =
             batch.into_iter().map(|it| (it.request, (it.hold, it.response))).unzip();
         let (start, mut failures, mut unknown) = (clock::now(), Failures::default(), None);
         let result = loop {
-            match engine.settle(&requests).await {
+            match engine.settle_with(&requests, is_counted).await {
                 Err(error) if failures.may_retry(&error) && clock::now() < deadline => {
                     failures.pause("cannot store outcomes", &error).await;
                     unknown =
@@ -103,15 +109,29 @@ async fn settle(inventory: &Inventory, engine: &dyn Subscription, linger: Durati
     }
 }
 
-fn next_batch(state: &mut State) -> Option<Vec<QueuedOutcome>> {
+/// Tries once, because the outcomes wait.
+async fn store_records(engine: &dyn Subscription, records: &Records) {
+    for batch in records.chunks(RECORDS_MAX) {
+        if let Err(error) = engine.record_attempts(batch).await {
+            return tracing::debug!(%error, "cannot store the records of attempts");
+        }
+    }
+}
+
+fn next_batch(state: &mut State) -> Option<(Records, Vec<QueuedOutcome>)> {
+    // One request has only counted outcomes, or none. The kind of the oldest goes first.
+    let is_counted = state.outcomes.front().is_none_or(|it| it.is_counted);
+    state.outcomes.make_contiguous().sort_by_key(|it| it.is_counted != is_counted);
     let mut bytes = 0;
     let fitting = state.outcomes.iter().take(BATCH_MESSAGES_MAX).take_while(|outcome| {
         bytes += outcome.request.1.size();
-        bytes <= BATCH_BYTES_MAX
+        bytes <= BATCH_BYTES_MAX && outcome.is_counted == is_counted
     });
     let count = fitting.count().max(1).min(state.outcomes.len());
     state.is_settling = count > 0;
-    state.is_settling.then(|| state.outcomes.drain(..count).collect())
+    let records = Vec::from_iter(std::mem::take(&mut state.records));
+    (state.is_settling || !records.is_empty())
+        .then(|| (records, state.outcomes.drain(..count).collect()))
 }
 
 fn lost_error() -> Error {

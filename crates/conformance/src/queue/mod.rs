@@ -75,6 +75,8 @@ const CASES: &[Case] = cases! {
         a_generated_id_names_a_message_and_drops_none
         peeking_lists_each_message_in_its_state
         a_cancelled_message_is_gone_and_frees_its_key
+        a_postponed_message_keeps_its_attempts
+        a_failed_attempt_leaves_a_record
         a_paused_group_delivers_nothing
         a_missing_name_is_an_error_with_the_nearest;
     schedules:

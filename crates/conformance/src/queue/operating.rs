@@ -163,3 +163,40 @@ pub(super) async fn a_missing_name_is_an_error_with_the_nearest(context: Context
         }
     }
 }
+
+pub(super) async fn a_postponed_message_keeps_its_attempts(context: Context) {
+    let queue = context.queue().await;
+    let consumer = start(queue.consumer().attempts(1)).await;
+    let keyed = context.supports(Feature::OrderByKey).then(|| Message::new("keyed").key("key"));
+    for message in keyed.into_iter().chain([Message::new("plain")]) {
+        send(&queue, [message]).await;
+        let mut delivery = receive(&consumer).await;
+        for _ in 0..2 {
+            let token = delivery.token();
+            let postponed_at = std::time::Instant::now();
+            delivery.postpone(BRIEFLY, "not yet").await.expect("it is held");
+            delivery = receive(&consumer).await;
+            assert!(postponed_at.elapsed() > BRIEFLY / 2 && delivery.token() > token);
+            assert_eq!(delivery.attempt(), 1);
+        }
+        delivery.done().await.expect("it is held");
+    }
+}
+
+pub(super) async fn a_failed_attempt_leaves_a_record(context: Context) {
+    let queue = context.queue().await;
+    let message = Message::new("body").id("one").header("name", "é");
+    let consumer = start(queue.consumer().attempts(2)).await;
+    send(&queue, [message.clone()]).await;
+    for error in ["first: 1", "second: é\n  at line 2"] {
+        let delivery = receive(&consumer).await;
+        assert_eq!(*delivery.message(), message);
+        delivery.retry_after(Duration::ZERO, error).await.expect("it is held");
+    }
+    context.expect_counts(&queue, Counts { dead: 1, ..Counts::default() }).await;
+    let dead = queue.peek_page(Stage::Dead, None, 9).await.expect("listed").remove(0);
+    assert_eq!(dead.message, message);
+    let record = dead.attempt.map(|record| (record.number, record.error));
+    let expected = (2, Some("second: é\n  at line 2".to_owned()));
+    assert_eq!(record, context.supports(Feature::Peek).then_some(expected));
+}

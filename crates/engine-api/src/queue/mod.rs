@@ -13,12 +13,14 @@
 //! An engine only answers requests. The `althing` crate validates messages, batches requests,
 //! renews leases, computes back-off and retries after errors, for all engines.
 
+mod attempt;
 mod control;
 mod group;
 mod guarantees;
 mod message;
 mod peek;
 
+pub use attempt::AttemptRecord;
 pub use control::{Control, Policy};
 pub use group::{Counts, GroupName, Listing, Purge, Record, State};
 pub use guarantees::{Feature, QueueGuarantees};
@@ -113,6 +115,12 @@ pub trait MessageQueues: fmt::Debug + Send + Sync + 'static {
         Err(lacks(Feature::Peek))
     }
 
+    /// Returns whether the message with this [chosen ID](Message::chosen_id) is ready, delayed or
+    /// leased. An engine that cannot tell returns `false`.
+    async fn is_unfinished(&self, _group: &GroupName, _id: &str) -> Result<bool, Error> {
+        Ok(false)
+    }
+
     /// Purges the unfinished or dead message with this ID. Returns whether there was one.
     async fn cancel(&self, _group: &GroupName, _id: &str) -> Result<bool, Error> {
         Err(lacks(Feature::Cancel))
@@ -178,6 +186,22 @@ pub trait Subscription: fmt::Debug + Send + Sync + 'static {
     /// Ends deliveries, as durably as `send` stores them. Returns for each whether it took effect.
     /// It must not if the message was claimed again or purged, or its group deleted, meanwhile.
     async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error>;
+
+    /// Like [`Self::settle`]. Unless the batch `is_counted`, a retry costs no attempt. An engine
+    /// that lacks this method counts it.
+    async fn settle_with(
+        &self,
+        outcomes: &[(Receipt, Outcome)],
+        _is_counted: bool,
+    ) -> Result<Vec<bool>, Error> {
+        self.settle(outcomes).await
+    }
+
+    /// Replaces the [`Peeked::attempt`] of the messages that are still held. It never runs beside
+    /// `settle`. An engine without [`Feature::Peek`] ignores it.
+    async fn record_attempts(&self, _records: &[(Receipt, AttemptRecord)]) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// Frees the consumer's resources on the server. No other call follows.
     async fn close(&self) {}

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use super::Message;
+use super::{AttemptRecord, Message};
 
 /// The state of a stored message that is not done. [`Counts`](super::Counts) has their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +45,8 @@ pub struct Peeked {
     pub is_blocked: bool,
     /// Why it is dead.
     pub reason: Option<String>,
+    /// Its latest attempt that has failed, was postponed, or has run long.
+    pub attempt: Option<AttemptRecord>,
 }
 
 impl Peeked {
@@ -55,6 +57,6 @@ impl Peeked {
         attempts: u32,
         time: Option<SystemTime>,
     ) -> Self {
-        Self { cursor, message, attempts, time, is_blocked: false, reason: None }
+        Self { cursor, message, attempts, time, is_blocked: false, reason: None, attempt: None }
     }
 }

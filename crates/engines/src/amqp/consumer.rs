@@ -146,10 +146,19 @@ impl Subscription for Consumer {
     }
 
     async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
+        self.settle_with(outcomes, true).await
+    }
+
+    async fn settle_with(
+        &self,
+        outcomes: &[(Receipt, Outcome)],
+        is_counted: bool,
+    ) -> Result<Vec<bool>, Error> {
         let mut state = self.state.lock().await;
         self.verify(&mut state).await;
         let owned = outcomes.to_vec();
-        let mut held = state.run(|it| Box::pin(async move { it.settle(&owned).await })).await?;
+        let mut held =
+            state.run(|it| Box::pin(async move { it.settle(&owned, is_counted).await })).await?;
         held.resize(outcomes.len(), false);
         Ok(held)
     }

@@ -115,7 +115,7 @@ impl Keyed {
             (entry.number, &dead)
         };
         let exhausted: Vec<_> = exhausted.map(bury).collect();
-        self.settle(&exhausted).await?;
+        self.settle(&exhausted, true).await?;
         Ok(offered.len() - exhausted.len())
     }
 
@@ -136,14 +136,18 @@ impl Keyed {
         if is_changed { self.save().await.map(drop) } else { Ok(()) }
     }
 
-    pub(super) async fn settle(&mut self, outcomes: &[(u64, &Outcome)]) -> Result<(), Error> {
+    pub(super) async fn settle(
+        &mut self,
+        outcomes: &[(u64, &Outcome)],
+        is_counted: bool,
+    ) -> Result<(), Error> {
         let (mut finished, mut is_changed) = (Vec::new(), false);
         for (tag, outcome) in outcomes {
             let Some(entry) = self.window.0.iter_mut().find(|it| it.number == *tag) else {
                 continue;
             };
             match outcome {
-                Outcome::Retry { delay } => entry.put_back(after(*delay), true),
+                Outcome::Retry { delay } => entry.put_back(after(*delay), is_counted),
                 Outcome::Release => entry.put_back(0, false),
                 Outcome::Done { .. } => finished.push(*tag),
                 Outcome::Dead { reason, .. } => {

@@ -155,6 +155,7 @@ impl Session {
     pub(super) async fn settle(
         &mut self,
         outcomes: &[(Receipt, Outcome)],
+        is_counted: bool,
     ) -> Result<Vec<bool>, Error> {
         let held: Vec<bool> = outcomes.iter().map(|(receipt, _)| self.holds(*receipt)).collect();
         let (mut unkeyed, mut keyed) = (Vec::new(), Vec::new());
@@ -162,7 +163,10 @@ impl Session {
             let list = if receipt.handle & KEYED_BIT == 0 { &mut unkeyed } else { &mut keyed };
             list.push((receipt.handle % KEYED_BIT, outcome));
         }
-        tokio::try_join!(self.unkeyed.settle(&unkeyed), self.keyed.settle(&keyed))?;
+        tokio::try_join!(
+            self.unkeyed.settle(&unkeyed, is_counted),
+            self.keyed.settle(&keyed, is_counted)
+        )?;
         if !keyed.is_empty() {
             self.signals.messages.notify_one();
         }

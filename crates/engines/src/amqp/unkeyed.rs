@@ -163,7 +163,11 @@ impl Unkeyed {
         if has_last_attempt { self.give_back(takeovers).await } else { Ok(()) }
     }
 
-    pub(super) async fn settle(&mut self, outcomes: &[(u64, &Outcome)]) -> Result<(), Error> {
+    pub(super) async fn settle(
+        &mut self,
+        outcomes: &[(u64, &Outcome)],
+        is_counted: bool,
+    ) -> Result<(), Error> {
         let mut done = Vec::new();
         for (tag, outcome) in outcomes {
             let Some(envelope) = self.held.remove(tag) else { continue };
@@ -172,7 +176,11 @@ impl Unkeyed {
                     done.push(*tag);
                     continue;
                 }
-                Outcome::Retry { delay } => Envelope { due: after(*delay), ..envelope },
+                Outcome::Retry { delay } => Envelope {
+                    due: after(*delay),
+                    attempts: envelope.attempts - u32::from(!is_counted),
+                    ..envelope
+                },
                 Outcome::Release => Envelope { attempts: envelope.attempts - 1, ..envelope },
                 Outcome::Dead { reason, .. } => envelope.into_dead(reason),
             };

@@ -222,7 +222,7 @@ impl<L: Log> Ledger<L> {
                 drop(cache);
                 // After an error, their leases expire and another claim tries again.
                 if !dead.is_empty()
-                    && let Err(error) = self.settle(&dead).await
+                    && let Err(error) = self.settle(&dead, true).await
                 {
                     tracing::debug!(%error, "cannot store dead messages");
                 }
@@ -252,7 +252,11 @@ impl<L: Log> Ledger<L> {
         Err(contended())
     }
 
-    pub(crate) async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
+    pub(crate) async fn settle(
+        &self,
+        outcomes: &[(Receipt, Outcome)],
+        is_counted: bool,
+    ) -> Result<Vec<bool>, Error> {
         let cache = &mut *self.cache.lock().await;
         let mut buried = HashSet::new();
         for attempt in 0..TRIES {
@@ -269,7 +273,9 @@ impl<L: Log> Ledger<L> {
                 held.push(entry.is_some());
                 match (entry, outcome) {
                     (None, _) => {}
-                    (Some(entry), Outcome::Retry { delay }) => entry.put_back(after(*delay), true),
+                    (Some(entry), Outcome::Retry { delay }) => {
+                        entry.put_back(after(*delay), is_counted)
+                    }
                     (Some(entry), Outcome::Release) => entry.put_back(0, false),
                     (Some(entry), Outcome::Dead { reason, .. }) => {
                         finished.insert(entry.number);

@@ -285,6 +285,14 @@ impl Subscription for Consumer {
     }
 
     async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
-        self.ledger.settle(outcomes).await.inspect(|_| self.settled.notify_one())
+        self.settle_with(outcomes, true).await
+    }
+
+    async fn settle_with(
+        &self,
+        outcomes: &[(Receipt, Outcome)],
+        is_counted: bool,
+    ) -> Result<Vec<bool>, Error> {
+        self.ledger.settle(outcomes, is_counted).await.inspect(|_| self.settled.notify_one())
     }
 }

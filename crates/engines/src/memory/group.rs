@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use althing_engine_api::engine::Token;
 use althing_engine_api::queue::{
-    BATCH_BYTES_MAX, ClaimOptions, Claimed, Control, Counts, GroupName, LEASE_EXPIRED_REASON,
-    Listing, Message, Outcome, Peeked, Purge, Receipt, Record, Stage, State,
+    AttemptRecord, BATCH_BYTES_MAX, ClaimOptions, Claimed, Control, Counts, GroupName,
+    LEASE_EXPIRED_REASON, Listing, Message, Outcome, Peeked, Purge, Receipt, Record, Stage, State,
 };
 
 use crate::consuming::log_burial;
@@ -15,6 +15,7 @@ use crate::cursor::Cursor;
 
 /// A message's position in its group, from 1.
 type Position = u64;
+type Death = (SystemTime, Option<Box<AttemptRecord>>);
 
 /// All groups share the counter, so a receipt of a deleted group matches nothing in its successor.
 static NEXT_TOKEN: AtomicU64 = AtomicU64::new(1);
@@ -39,8 +40,8 @@ pub(super) struct Group {
     /// The dead messages and the results. Their cursor is their completion number.
     finished: BTreeMap<Position, Record>,
     by_completion: BTreeMap<u64, Position>,
-    /// The dead messages with their times of death.
-    dead: BTreeMap<Position, SystemTime>,
+    /// The dead messages with their times of death and their last attempts.
+    dead: BTreeMap<Position, Death>,
     /// The done messages by the end of their retention, each with its ID.
     retained: BTreeMap<(Duration, Position), Option<String>>,
 }
@@ -52,6 +53,7 @@ struct Unfinished {
     ready_at: Duration,
     /// The token and the end of the current lease.
     lease: Option<(Token, Duration)>,
+    record: Option<Box<AttemptRecord>>,
 }
 
 impl Group {
@@ -133,6 +135,7 @@ impl Group {
     pub(super) fn settle(
         &mut self,
         (receipt, outcome): &(Receipt, Outcome),
+        is_counted: bool,
         retention: Duration,
         now: Duration,
     ) -> bool {
@@ -145,6 +148,7 @@ impl Group {
                 self.waiting.insert((ready_at, position));
             }
             Outcome::Retry { delay } => {
+                entry.attempts -= u32::from(!is_counted);
                 entry.ready_at = now + delay;
                 self.waiting.insert((now + delay, position));
             }
@@ -227,22 +231,37 @@ impl Group {
         let found = sets.iter().flat_map(|set| set.range(first..).take(limit));
         let found: BTreeSet<_> = found.filter(|it| it.0 <= last).collect();
         let peeked = found.into_iter().map(|indexed @ &(time, position)| {
-            let Unfinished { message, attempts, .. } = &self.unfinished[&position];
+            let Unfinished { message, attempts, record, .. } = &self.unfinished[&position];
             let cursor = Cursor { time: time.as_nanos() as u64, position }.encode();
             let time = SystemTime::now() + time - now;
             let mut peeked = Peeked::new(cursor, message.clone(), *attempts, Some(time));
             peeked.is_blocked = self.blocked.contains(indexed);
+            peeked.attempt = record.as_deref().cloned();
             peeked
         });
         page(peeked, limit)
     }
 
-    fn peek_dead(&self, (&position, &time): (&Position, &SystemTime)) -> Peeked {
+    fn peek_dead(&self, (&position, (time, record)): (&Position, &Death)) -> Peeked {
         let Record { message, attempts, state, .. } = self.finished[&position].clone();
         let cursor = Cursor { time: 0, position }.encode();
-        let mut peeked = Peeked::new(cursor, message, attempts, Some(time));
+        let mut peeked = Peeked::new(cursor, message, attempts, Some(*time));
+        peeked.attempt = record.as_deref().cloned();
         peeked.reason = if let State::Dead { reason } = state { Some(reason) } else { None };
         peeked
+    }
+
+    pub(super) fn record_attempt(&mut self, (receipt, record): &(Receipt, AttemptRecord)) {
+        if let Some(entry) = self.unfinished.get_mut(&receipt.handle)
+            && entry.lease.is_some_and(|(token, _)| token == receipt.token)
+        {
+            // Encoding applies the limits of size.
+            entry.record = AttemptRecord::decode(&record.encode()).map(Box::new);
+        }
+    }
+
+    pub(super) fn is_unfinished(&self, id: &str) -> bool {
+        self.ids.get(id).is_some_and(|position| self.unfinished.contains_key(position))
     }
 
     pub(super) fn cancel(&mut self, id: &str) -> bool {
@@ -305,8 +324,10 @@ impl Group {
                 self.waiting.insert((ready_at, position));
             }
         }
-        self.unfinished
-            .insert(position, Unfinished { message, attempts: 0, ready_at, lease: None });
+        self.unfinished.insert(
+            position,
+            Unfinished { message, attempts: 0, ready_at, lease: None, record: None },
+        );
     }
 
     /// Takes the lease off a message, if `receipt` names its current delivery.
@@ -318,7 +339,7 @@ impl Group {
     }
 
     fn finish(&mut self, position: Position, state: State, result: Option<Vec<u8>>) {
-        let Unfinished { message, attempts, .. } =
+        let Unfinished { message, attempts, record, .. } =
             self.unfinished.remove(&position).expect("the message is unfinished");
         if let Some(key) = &message.key {
             self.unblock_next(key);
@@ -329,7 +350,7 @@ impl Group {
                 return;
             }
         } else {
-            self.dead.insert(position, SystemTime::now());
+            self.dead.insert(position, (SystemTime::now(), record));
         }
         self.last_completion += 1;
         let cursor = self.last_completion;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use althing_engine_api::engine::Wakes;
 use althing_engine_api::queue::{
-    ClaimOptions, Claimed, ConsumerSettings, Control, Counts, GroupName, Listing, Message,
-    MessageQueues, Outcome, Peeked, Policy, Purge, QueueGuarantees, Receipt, Record, Stage,
-    Subscription,
+    AttemptRecord, ClaimOptions, Claimed, ConsumerSettings, Control, Counts, GroupName, Listing,
+    Message, MessageQueues, Outcome, Peeked, Policy, Purge, QueueGuarantees, Receipt, Record,
+    Stage, Subscription,
 };
 use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_engine_api::{Error, clock};
@@ -139,6 +139,10 @@ impl MessageQueues for Queues {
         Ok(page.unwrap_or_default())
     }
 
+    async fn is_unfinished(&self, group: &GroupName, id: &str) -> Result<bool, Error> {
+        Ok(self.with(group, |group, _| group.is_unfinished(id)).await.unwrap_or(false))
+    }
+
     async fn cancel(&self, group: &GroupName, id: &str) -> Result<bool, Error> {
         Ok(self.change(group, |group, _| group.cancel(id)).await.unwrap_or(false))
     }
@@ -205,9 +209,26 @@ impl Subscription for Consumer {
         Ok(self.queues.with(&self.name, renew).await.unwrap_or_else(|| vec![false; receipts.len()]))
     }
 
+    async fn record_attempts(&self, records: &[(Receipt, AttemptRecord)]) -> Result<(), Error> {
+        let store = |group: &mut Group, _| records.iter().for_each(|it| group.record_attempt(it));
+        self.queues.with(&self.name, store).await;
+        Ok(())
+    }
+
     async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
+        self.settle_with(outcomes, true).await
+    }
+
+    async fn settle_with(
+        &self,
+        outcomes: &[(Receipt, Outcome)],
+        is_counted: bool,
+    ) -> Result<Vec<bool>, Error> {
         let settle = |group: &mut Group, now| {
-            outcomes.iter().map(|it| group.settle(it, self.settings.retention, now)).collect()
+            outcomes
+                .iter()
+                .map(|it| group.settle(it, is_counted, self.settings.retention, now))
+                .collect()
         };
         let settled = self.queues.change(&self.name, settle).await;
         Ok(settled.unwrap_or_else(|| vec![false; outcomes.len()]))

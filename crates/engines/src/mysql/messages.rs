@@ -12,7 +12,6 @@ use super::driver::MySql;
 use super::{StoredProcedures, migrations};
 use crate::sql::message_requests::Request;
 use crate::sql::messages::{self, LocalWakeups, MessageRoutines};
-use crate::sql::migrations::Part;
 use crate::sql::{Lane, Pool, Row, Value};
 
 /// MariaDB converts a procedure's argument to text at each mention in a statement. A larger batch
@@ -28,10 +27,10 @@ pub(super) async fn open(server: &StoredProcedures) -> Result<Arc<dyn MessageQue
         let hint = "upgrade to MariaDB 10.6 or newer";
         return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
-    migrations::run(pool, prefix, &migrations::series(Part::Queues)).await?;
+    let version = migrations::run_for_queues(pool, prefix).await?;
     let pool = pool.driver().for_galera_queues(prefix).map_or_else(|| pool.clone(), Pool::new);
     let is_mariadb = guarantees.engine.starts_with("MariaDB ");
-    let procedures = Procedures { pool, prefix: prefix.clone(), is_mariadb };
+    let procedures = Procedures { pool, prefix: prefix.clone(), is_mariadb, version };
     Ok(messages::open(procedures, LocalWakeups::default()))
 }
 
@@ -40,11 +39,13 @@ struct Procedures {
     pool: Arc<Pool<MySql>>,
     prefix: String,
     is_mariadb: bool,
+    version: u32,
 }
 
 #[async_trait]
 impl MessageRoutines for Procedures {
     async fn call(&self, request: Request) -> Result<Vec<Row>, Error> {
+        let Some(request) = request.for_version(self.version) else { return Ok(Vec::new()) };
         let (routine, arguments) = request.encode();
         let (lists, mut arguments): (Vec<_>, Vec<_>) =
             arguments.into_iter().partition(|value| value.list_length().is_some());

@@ -20,13 +20,8 @@ const LOCKS: &[Migration] = &[
 ];
 const QUEUES: &[Migration] = &[
     Migration { version: 1, statements: include_str!("queues/tables_1.sql") },
-    Migration {
-        version: 2,
-        statements: concat!(
-            include_str!("queues/tables_2.sql"),
-            include_str!("queues/routines.sql")
-        ),
-    },
+    Migration { version: 2, statements: include_str!("queues/tables_2.sql") },
+    Migration { version: 3, statements: include_str!("queues/routines.sql") },
 ];
 
 /// Maximum wait for the migrations of another client.
@@ -80,6 +75,13 @@ pub(super) async fn run_for_locks(pool: &Arc<Pool<MySql>>, prefix: &str) -> Resu
     let first = format!("CALL {}()", series.marker(prefix, LOCKS[0].version));
     let is_usable = error.kind() == ErrorKind::Denied && pool.run(first).await.is_ok();
     if is_usable { Ok(series.counted_tokens(prefix)) } else { Err(error) }
+}
+
+/// Runs the missing migrations of queues, as far as the user may. Returns the version.
+pub(super) async fn run_for_queues(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<u32, Error> {
+    let series = series(Part::Queues);
+    let Err(error) = run(pool, prefix, &series).await else { return Ok(series.latest()) };
+    series.older_queues(prefix, error, version(pool, prefix, &series)).await
 }
 
 /// Runs the missing migrations.

@@ -265,7 +265,11 @@ impl Consumer {
         (clock::now() < *deadline).then(|| pulled.clone())
     }
 
-    async fn settle_unkeyed(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
+    async fn settle_unkeyed(
+        &self,
+        outcomes: &[(Receipt, Outcome)],
+        is_counted: bool,
+    ) -> Result<Vec<bool>, Error> {
         let (mut held, mut moves, mut acks) = (Vec::new(), Vec::new(), Vec::new());
         for (receipt, outcome) in outcomes {
             let pulled = self.held(*receipt);
@@ -277,7 +281,11 @@ impl Consumer {
                     acks.push((pulled.reply, String::new()));
                     continue;
                 }
-                Outcome::Retry { delay } => Envelope { due: after(*delay), ..envelope },
+                Outcome::Retry { delay } => Envelope {
+                    due: after(*delay),
+                    attempts: envelope.attempts - u32::from(!is_counted),
+                    ..envelope
+                },
                 Outcome::Release => Envelope { attempts: envelope.attempts - 1, ..envelope },
                 Outcome::Dead { reason, .. } => envelope.into_dead(reason),
             };
@@ -378,14 +386,22 @@ impl Subscription for Consumer {
     }
 
     async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
+        self.settle_with(outcomes, true).await
+    }
+
+    async fn settle_with(
+        &self,
+        outcomes: &[(Receipt, Outcome)],
+        is_counted: bool,
+    ) -> Result<Vec<bool>, Error> {
         let (keyed, unkeyed): (Vec<_>, Vec<_>) =
             outcomes.iter().cloned().partition(|(receipt, _)| receipt.handle < UNKEYED);
         let mut held = Vec::new();
         if !keyed.is_empty() {
-            held = self.keyed.settle(&keyed).await?;
+            held = self.keyed.settle(&keyed, is_counted).await?;
             self.settled.notify_one();
         }
-        let unkeyed = self.settle_unkeyed(&unkeyed).await?;
+        let unkeyed = self.settle_unkeyed(&unkeyed, is_counted).await?;
         Ok(merge(outcomes.iter().map(|(receipt, _)| receipt), held, unkeyed))
     }
 

@@ -6,12 +6,10 @@ use althing_engine_api::Error;
 use althing_engine_api::queue::MessageQueues;
 use async_trait::async_trait;
 
-use super::migrations;
 use super::notifier::Notifier;
 use super::schema::Schema;
 use crate::sql::message_requests::Request;
 use crate::sql::messages::{self, MessageRoutines};
-use crate::sql::migrations::Part;
 use crate::sql::{Row, Value};
 
 /// The column of a claim that is NULL if the contents must be read separately.
@@ -22,23 +20,27 @@ pub(super) async fn open(
     schema: Arc<Schema>,
     notifier: Notifier,
 ) -> Result<Arc<dyn MessageQueues>, Error> {
-    schema.migrate(&migrations::series(Part::Queues)).await?;
-    Ok(messages::open(Functions(schema), notifier))
+    let version = schema.migrate_queues().await?;
+    Ok(messages::open(Functions { schema, version }, notifier))
 }
 
 #[derive(Debug)]
-struct Functions(Arc<Schema>);
+struct Functions {
+    schema: Arc<Schema>,
+    version: u32,
+}
 
 #[async_trait]
 impl MessageRoutines for Functions {
     async fn call(&self, request: Request) -> Result<Vec<Row>, Error> {
+        let Some(request) = request.for_version(self.version) else { return Ok(Vec::new()) };
         let (routine, arguments) = request.encode();
-        let rows = self.0.call(routine, arguments).await?;
+        let rows = self.schema.call(routine, arguments).await?;
         match rows.first() {
             Some(first) if routine == "queue_take" && first.is_null(BODY_COLUMN) => {
                 let handles = rows.iter().map(|row| row.number(0)).collect::<Result<_, _>>()?;
                 let arguments = vec![first.number(1)?.into(), Value::Numbers(handles)];
-                self.0.call("queue_read", arguments).await
+                self.schema.call("queue_read", arguments).await
             }
             _ => Ok(rows),
         }

@@ -51,6 +51,11 @@ impl Schema {
         migrations::run(&self.pool, &self.prefix, series).await
     }
 
+    /// Returns the version of the queues' routines.
+    pub(super) async fn migrate_queues(&self) -> Result<u32, Error> {
+        migrations::run_for_queues(&self.pool, &self.prefix).await
+    }
+
     /// Calls a function in one round trip.
     pub(super) async fn call(
         &self,

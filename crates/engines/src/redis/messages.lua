@@ -17,7 +17,7 @@
 --     :active        the keys that have an unfinished message
 --     :behind        `KEY\nPOSITION` of each blocked message
 --     :outcomes      position -> attempts, a line feed, and `+` for done or `-` and the reason;
---                    position and `t` -> time of death
+--                    position and `t` -> time of death; position and `a` -> record of an attempt
 --     :results       position -> result
 --     :finished, :completed, :dead   the outcomes by position, by completion, and the dead ones
 --     :retained      done messages by the end of their retention
@@ -78,7 +78,19 @@ local function forget_ids(positions)
   bulk('HDEL', ':names', positions)
 end
 
+-- Deletes the fields of `:outcomes` that end in `letter`.
+local function drop_details(positions, letter)
+  if call('EXISTS', group .. ':outcomes') == 1 then
+    local fields = {}
+    for index, position in ipairs(positions) do
+      fields[index] = position .. letter
+    end
+    bulk('HDEL', ':outcomes', fields)
+  end
+end
+
 local function drop_messages(positions)
+  drop_details(positions, 'a')
   bulk('XDEL', ':stream', positions)
   bulk('HDEL', ':sizes', positions)
 end
@@ -87,11 +99,7 @@ local function drop_outcomes(positions)
   for _, suffix in ipairs({ ':finished', ':completed', ':dead' }) do
     bulk('ZREM', suffix, positions)
   end
-  local deaths = {}
-  for index, position in ipairs(positions) do
-    deaths[index] = position .. 't'
-  end
-  bulk('HDEL', ':outcomes', deaths)
+  drop_details(positions, 't')
   bulk('HDEL', ':outcomes', positions)
   bulk('HDEL', ':results', positions)
 end
@@ -371,7 +379,7 @@ end
 
 -- GROUP RETENTION, then the position, token, outcome and result of each delivery. An outcome is `+`
 -- (done), `-REASON` (dead), `<` (release) or the delay of a retry. A result starts with `=`.
-function operations.settle()
+function operations.settle(is_postponed)
   local positions, attempts, ready_at = current(4, 4)
   local ids, keys = names_of(positions)
   local is_stored, ended, finished, dropped, unnamed, done = {}, {}, {}, {}, {}, 0
@@ -395,7 +403,7 @@ function operations.settle()
       end
     else
       local ready = outcome == '<' and ready_at[index] or text(now + outcome)
-      count = outcome == '<' and count - 1 or count
+      count = (is_postponed or outcome == '<') and count - 1 or count
       call('HSET', group .. ':claims', position, '0 ' .. count .. ' ' .. ready)
       call('ZADD', group .. ':waiting', ready, position)
     end
@@ -425,6 +433,31 @@ end
 function operations.settle_and_announce()
   announce()
   return operations.settle()
+end
+
+-- Like `settle_and_announce`, but a retry costs no attempt.
+function operations.postpone()
+  announce()
+  return operations.settle(true)
+end
+
+-- GROUP, then the position, token and record of each delivery.
+function operations.record_attempts()
+  local positions, attempts = current(3, 3)
+  for index in pairs(attempts) do
+    call('HSET', group .. ':outcomes', positions[index] .. 'a', ARGV[3 * index + 2])
+  end
+end
+
+-- GROUP ID.
+function operations.is_unfinished()
+  local position = call('HGET', group .. ':ids', ARGV[3])
+  for _, suffix in ipairs(position and { ':blocked', ':waiting', ':leased' } or {}) do
+    if call('ZSCORE', group .. suffix, position) then
+      return 1
+    end
+  end
+  return 0
 end
 
 -- GROUP. Returns sent, done, purged, duplicates, leased, delayed, dead and the age of the oldest.
@@ -547,7 +580,7 @@ local function first_after(stage, since, after, limit)
 end
 
 -- GROUP STAGE TIME POSITION LIMIT. Returns the score, position, time since 1970, attempts, metadata
--- and body of each message, whether it is blocked, and its outcome.
+-- and body of each message, whether it is blocked, its outcome, and the record of its attempt.
 function operations.peek()
   local peeked, bytes = {}, 0
   for _, it in ipairs(first_after(ARGV[3], ARGV[4] + 0, ARGV[5] + 0, ARGV[6] + 0)) do
@@ -563,7 +596,8 @@ function operations.peek()
       time = tonumber(call('HGET', group .. ':outcomes', position .. 't'))
     end
     peeked[#peeked + 1] = { it[1], tonumber(position), time and time - back or false,
-      tonumber(attempts) or 0, fields[2], fields[4], suffix == ':blocked' and 1 or 0, outcome }
+      tonumber(attempts) or 0, fields[2], fields[4], suffix == ':blocked' and 1 or 0, outcome,
+      call('HGET', group .. ':outcomes', position .. 'a') or '' }
   end
   return peeked
 end

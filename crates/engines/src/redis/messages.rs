@@ -6,9 +6,9 @@ use std::time::{Duration, SystemTime};
 
 use althing_engine_api::engine::{Token, Wakes};
 use althing_engine_api::queue::{
-    BATCH_MESSAGES_MAX, ClaimOptions, Claimed, ConsumerSettings, Control, Counts, GroupName,
-    LEASE_EXPIRED_REASON, Listing, Message, MessageQueues, Outcome, Peeked, Policy, Purge,
-    QueueGuarantees, Receipt, Record, Stage, State, Subscription,
+    AttemptRecord, BATCH_MESSAGES_MAX, ClaimOptions, Claimed, ConsumerSettings, Control, Counts,
+    GroupName, LEASE_EXPIRED_REASON, Listing, Message, MessageQueues, Outcome, Peeked, Policy,
+    Purge, QueueGuarantees, Receipt, Record, Stage, State, Subscription,
 };
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
@@ -178,6 +178,10 @@ impl MessageQueues for Queues {
         rows.into_iter().map(|row| decode_peeked(row).ok_or_else(modified_error)).collect()
     }
 
+    async fn is_unfinished(&self, group: &GroupName, id: &str) -> Result<bool, Error> {
+        self.run("is_unfinished", group, id).await
+    }
+
     async fn cancel(&self, group: &GroupName, id: &str) -> Result<bool, Error> {
         self.run("cancel", group, id).await
     }
@@ -213,9 +217,9 @@ althing_engine_api::debug_fields!(Consumer, group);
 type StoredClaim = (u64, u32, String, Vec<u8>);
 /// The cursor, metadata, body, outcome and result of a finished message.
 type StoredRecord = (u64, String, Vec<u8>, String, Option<Vec<u8>>);
-/// The score, position, time, attempts, metadata and body of a message, whether it is blocked, and
-/// its outcome.
-type StoredPeek = (u64, u64, Option<u64>, u32, String, Vec<u8>, bool, Option<String>);
+/// The score, position, time, attempts, metadata and body of a message, whether it is blocked, its
+/// outcome, and the record of its attempt.
+type StoredPeek = (u64, u64, Option<u64>, u32, String, Vec<u8>, bool, Option<String>, String);
 
 #[async_trait]
 impl Subscription for Consumer {
@@ -268,10 +272,29 @@ impl Subscription for Consumer {
         self.queues.run("renew", &self.group, arguments).await.map(decode_flags)
     }
 
+    async fn record_attempts(&self, records: &[(Receipt, AttemptRecord)]) -> Result<(), Error> {
+        let encode =
+            |(receipt, record): &(_, AttemptRecord)| (encode_receipt(receipt), record.encode());
+        let records: Vec<_> = records.iter().map(encode).collect();
+        self.queues.run("record_attempts", &self.group, records).await
+    }
+
     async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
+        self.settle_with(outcomes, true).await
+    }
+
+    async fn settle_with(
+        &self,
+        outcomes: &[(Receipt, Outcome)],
+        is_counted: bool,
+    ) -> Result<Vec<bool>, Error> {
         let arguments = (microseconds(self.settings.retention), Outcomes(outcomes));
         let is_limited = self.is_limited.load(Ordering::Relaxed);
-        let operation = if is_limited { "settle_and_announce" } else { "settle" };
+        let operation = match (is_counted, is_limited) {
+            (false, _) => "postpone",
+            (true, true) => "settle_and_announce",
+            (true, false) => "settle",
+        };
         self.queues.run(operation, &self.group, arguments).await.map(decode_flags)
     }
 }
@@ -347,12 +370,13 @@ fn decode_record((cursor, metadata, body, outcome, result): StoredRecord) -> Opt
 }
 
 fn decode_peeked(stored: StoredPeek) -> Option<Peeked> {
-    let (score, position, time, attempts, metadata, body, is_blocked, outcome) = stored;
+    let (score, position, time, attempts, metadata, body, is_blocked, outcome, record) = stored;
     let (attempts, reason) = outcome.map_or(Some((attempts, None)), |it| decode_outcome(&it))?;
     let time = time.map(|it| SystemTime::UNIX_EPOCH + Duration::from_micros(it));
     let cursor = Cursor { time: score, position }.encode();
     let mut peeked = Peeked::new(cursor, decode_message(&metadata, body), attempts, time);
     (peeked.is_blocked, peeked.reason) = (is_blocked, reason);
+    peeked.attempt = AttemptRecord::decode(&record);
     Some(peeked)
 }
 

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use althing_engine_api::Error;
 use althing_engine_api::engine::Wakes;
 use althing_engine_api::queue::{
-    ClaimOptions, Claimed, ConsumerSettings, GroupName, Outcome, Receipt, Subscription,
+    AttemptRecord, ClaimOptions, Claimed, ConsumerSettings, GroupName, Outcome, Receipt,
+    Subscription,
 };
 use althing_engine_api::sync::Mutex;
 use async_trait::async_trait;
@@ -145,12 +146,27 @@ impl Subscription for Consumer {
         self.find_held(request, receipts).await
     }
 
+    async fn record_attempts(&self, records: &[(Receipt, AttemptRecord)]) -> Result<(), Error> {
+        let records = records.iter().map(|(receipt, record)| (*receipt, record.encode())).collect();
+        self.routines.call_on(&self.group, GroupRequest::RecordAttempts(records)).await.map(drop)
+    }
+
     async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
+        self.settle_with(outcomes, true).await
+    }
+
+    async fn settle_with(
+        &self,
+        outcomes: &[(Receipt, Outcome)],
+        is_counted: bool,
+    ) -> Result<Vec<bool>, Error> {
         let receipts: Vec<Receipt> = outcomes.iter().map(|(receipt, _)| *receipt).collect();
         let returns = |it: &(_, Outcome)| matches!(it.1, Outcome::Retry { .. } | Outcome::Release);
         let frees = self.holds_others_up.load(Ordering::Relaxed) || outcomes.iter().any(returns);
         let (retention, outcomes) = (self.settings.retention, outcomes.to_vec());
-        let held = self.find_held(GroupRequest::Settle { retention, outcomes }, &receipts).await?;
+        let held = self
+            .find_held(GroupRequest::Settle { retention, outcomes, is_counted }, &receipts)
+            .await?;
         if frees {
             self.wakeups.announce(self.group.queue()).await;
         }

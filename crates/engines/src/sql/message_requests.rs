@@ -53,7 +53,13 @@ pub(crate) enum GroupRequest {
     Settle {
         retention: Duration,
         outcomes: Vec<(Receipt, Outcome)>,
+        /// Whether a retry costs an attempt.
+        is_counted: bool,
     },
+    /// Stores each encoded record after the headers of its message.
+    RecordAttempts(Vec<(Receipt, String)>),
+    /// One row if the message with this ID is unfinished.
+    IsUnfinished(String),
     List {
         listing: Listing,
         after: u64,
@@ -92,6 +98,20 @@ pub(crate) enum Replay {
 }
 
 impl Request {
+    /// Returns the nearest request that the routines of this `version` know, or `None` if an answer
+    /// without rows takes its place.
+    pub(crate) fn for_version(mut self, version: u32) -> Option<Self> {
+        match &mut self {
+            _ if version >= 3 => {}
+            Self::Group(_, GroupRequest::RecordAttempts(_) | GroupRequest::IsUnfinished(_)) => {
+                return None;
+            }
+            Self::Group(_, GroupRequest::Settle { is_counted, .. }) => *is_counted = true,
+            _ => {}
+        }
+        Some(self)
+    }
+
     /// Returns the name and the arguments of the stored routine. The lists among the arguments come
     /// last, and have equal lengths.
     pub(crate) fn encode(self) -> (&'static str, Vec<Value>) {
@@ -136,11 +156,17 @@ impl GroupRequest {
             Self::Renew { lease, receipts } => {
                 ("queue_renew", with_receipts(lease, receipts.iter()))
             }
-            Self::Settle { retention, outcomes } => {
+            Self::Settle { retention, outcomes, is_counted } => {
                 let mut arguments = with_receipts(retention, outcomes.iter().map(|it| &it.0));
                 arguments.extend(encode_outcomes(outcomes.into_iter().map(|it| it.1)));
-                ("queue_settle", arguments)
+                (if is_counted { "queue_settle" } else { "queue_postpone" }, arguments)
             }
+            Self::RecordAttempts(records) => {
+                let mut arguments = Vec::from(encode_receipts(records.iter().map(|it| &it.0)));
+                arguments.push(Value::Texts(records.into_iter().map(|it| Some(it.1)).collect()));
+                ("queue_record", arguments)
+            }
+            Self::IsUnfinished(id) => ("queue_unfinished", vec![id.into()]),
             Self::List { listing, after, limit } => {
                 let listing = match listing {
                     Listing::Dead => "dead",
@@ -173,9 +199,13 @@ pub(crate) fn signed(number: impl TryInto<i64>) -> i64 {
 }
 
 fn with_receipts<'a>(time: Duration, receipts: impl Iterator<Item = &'a Receipt>) -> Vec<Value> {
+    std::iter::once(time.into()).chain(encode_receipts(receipts)).collect()
+}
+
+fn encode_receipts<'a>(receipts: impl Iterator<Item = &'a Receipt>) -> [Value; 2] {
     let (handles, tokens) =
         receipts.map(|it| (signed(it.handle), signed(it.token.number()))).unzip();
-    vec![time.into(), Value::Numbers(handles), Value::Numbers(tokens)]
+    [Value::Numbers(handles), Value::Numbers(tokens)]
 }
 
 /// Returns the lists of kinds, delays, reasons and results.

@@ -23,9 +23,9 @@ use std::time::{Duration, SystemTime};
 use althing_engine_api::Error;
 use althing_engine_api::engine::Wakes;
 use althing_engine_api::queue::{
-    BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ConsumerSettings, Control, Counts, GroupName, Listing,
-    Message, MessageQueues, Peeked, Policy, Purge, QueueGuarantees, Record, Stage, State,
-    Subscription,
+    AttemptRecord, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ConsumerSettings, Control, Counts,
+    GroupName, Listing, Message, MessageQueues, Peeked, Policy, Purge, QueueGuarantees, Record,
+    Stage, State, Subscription,
 };
 use async_trait::async_trait;
 
@@ -261,11 +261,17 @@ impl MessageQueues for Queues {
             let mut peeked =
                 Peeked::new(cursor.encode(), take_message(&mut row, 3)?, attempts, time);
             (peeked.reason, peeked.is_blocked) = (row.optional_text(7)?, row.number(8)? != 0);
+            peeked.attempt = AttemptRecord::decode(&row.text(5)?);
             Ok(((cursor.time, position), peeked))
         };
         let rows = self.routines.call_on(group, GroupRequest::Peek { stage, after, limit }).await?;
         let sorted = rows.into_iter().map(peeked).collect::<Result<BTreeMap<_, _>, Error>>()?;
         Ok(sorted.into_values().collect())
+    }
+
+    async fn is_unfinished(&self, group: &GroupName, id: &str) -> Result<bool, Error> {
+        let request = GroupRequest::IsUnfinished(id.to_owned());
+        Ok(!self.routines.call_on(group, request).await?.is_empty())
     }
 
     async fn cancel(&self, group: &GroupName, id: &str) -> Result<bool, Error> {

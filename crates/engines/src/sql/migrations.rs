@@ -100,6 +100,25 @@ impl Series {
         })
     }
 
+    /// Returns the version of queues with which a client goes on after its migration has failed.
+    pub(crate) async fn older_queues(
+        &self,
+        prefix: &str,
+        error: Error,
+        found: impl Future<Output = Result<u32, Error>>,
+    ) -> Result<u32, Error> {
+        if error.kind() != ErrorKind::Denied {
+            return Err(error);
+        }
+        let Ok(found @ 2..) = found.await else { return Err(error) };
+        tracing::warn!(
+            "the user may not upgrade the routines of queues, so attempts leave no record, \
+             postponing costs an attempt, and sent ticks can pile up ({})",
+            self.remedy(prefix, found)
+        );
+        Ok(found)
+    }
+
     /// Returns the error for a user who may not migrate from the version `found`.
     pub(crate) fn denied(&self, prefix: &str, found: u32, source: Error) -> Error {
         let verb = if found == 0 { "create" } else { "upgrade" };

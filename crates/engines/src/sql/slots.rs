@@ -45,9 +45,8 @@ impl Lane {
             "queue_renew" => Self::MessageRenewal,
             "renew" | "claims" => Self::SessionRenewal,
             "line" | "lines" | "counts" | "keys" | "list" => Self::Ordinary(Effect::Look),
-            "queue_names" | "queue_counts" | "queue_list" | "queue_peek" | "queue_control" => {
-                Self::Messages(Effect::Look)
-            }
+            "queue_names" | "queue_counts" | "queue_list" | "queue_peek" | "queue_control"
+            | "queue_unfinished" => Self::Messages(Effect::Look),
             _ if routine.starts_with("queue_") => Self::Messages(Effect::Change),
             _ => Self::Ordinary(Effect::Change),
         }

@@ -33,13 +33,19 @@ pub(super) fn install(connection: &Connection, prefix: &str) -> Result<()> {
 
 /// Returns whether a request often has nothing to write. See [`run_if_read_only`].
 pub(super) const fn may_be_read_only(request: &Request) -> bool {
-    use GroupRequest::{Claim, Control, Counts, Forget, List, Peek};
+    use GroupRequest::{Claim, Control, Counts, Forget, IsUnfinished, List, Peek};
     matches!(
         request,
         Request::Names
             | Request::Group(
                 _,
-                Claim { .. } | Control | Counts | Forget | List { .. } | Peek { .. }
+                Claim { .. }
+                    | Control
+                    | Counts
+                    | Forget
+                    | IsUnfinished(_)
+                    | List { .. }
+                    | Peek { .. }
             )
     )
 }
@@ -92,7 +98,7 @@ pub(super) fn run(connection: &Connection, prefix: &str, request: &Request) -> R
 }
 
 /// Returns the handle and the token.
-fn columns(receipt: &Receipt) -> (i64, i64) {
+pub(super) fn columns(receipt: &Receipt) -> (i64, i64) {
     (signed(receipt.handle), signed(receipt.token.number()))
 }
 
@@ -227,7 +233,8 @@ pub(super) const DEAD_AFTER: &str = "
   ORDER BY position LIMIT ?3";
 
 /// Restricts a statement to one current delivery.
-const IS_HELD: &str = "WHERE handle = ?1 AND token = ?2 AND group_id = ?3 AND state = 'leased'";
+pub(super) const IS_HELD: &str =
+    "WHERE handle = ?1 AND token = ?2 AND group_id = ?3 AND state = 'leased'";
 
 /// One existing group.
 pub(super) struct Group<'a> {
@@ -253,9 +260,13 @@ impl Group<'_> {
                 self.claim(limit, microseconds(*lease), signed(*attempts_max))
             }
             GroupRequest::Renew { lease, receipts } => self.renew(microseconds(*lease), receipts),
-            GroupRequest::Settle { retention, outcomes } => {
-                self.settle(*retention, outcomes.iter().map(|(it, outcome)| (columns(it), outcome)))
-            }
+            GroupRequest::RecordAttempts(records) => self.record_attempts(records),
+            GroupRequest::IsUnfinished(sought) => self.is_unfinished(sought),
+            GroupRequest::Settle { retention, outcomes, is_counted } => self.settle(
+                *retention,
+                *is_counted,
+                outcomes.iter().map(|(it, outcome)| (columns(it), outcome)),
+            ),
             GroupRequest::List { listing, after, limit } => {
                 self.list(*listing, signed(*after), signed(*limit))
             }
@@ -315,7 +326,7 @@ impl Group<'_> {
         }
         if !exhausted.is_empty() {
             let dead = Outcome::Dead { reason: LEASE_EXPIRED_REASON.to_owned(), result: None };
-            self.settle(Duration::ZERO, exhausted.into_iter().map(|it| (it, &dead)))?;
+            self.settle(Duration::ZERO, true, exhausted.into_iter().map(|it| (it, &dead)))?;
         }
         claimed.append(&mut buried);
         Ok(claimed)
@@ -335,6 +346,7 @@ impl Group<'_> {
     fn settle<'o>(
         &self,
         retention: Duration,
+        is_counted: bool,
         outcomes: impl Iterator<Item = ((i64, i64), &'o Outcome)>,
     ) -> Result<Vec<Row>> {
         let Self { tables, id } = self;
@@ -370,7 +382,11 @@ impl Group<'_> {
             held.push(numbers([handle, token]));
             let (reason, result) = match outcome {
                 Outcome::Retry { delay } => {
-                    offer.execute([handle, tables.now + microseconds(*delay), 0])?;
+                    offer.execute([
+                        handle,
+                        tables.now + microseconds(*delay),
+                        (!is_counted).into(),
+                    ])?;
                     continue;
                 }
                 Outcome::Release => {

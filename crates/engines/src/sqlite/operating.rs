@@ -1,9 +1,9 @@
 //! The routines by which an operator looks at a group and steers it.
 
-use althing_engine_api::queue::{BATCH_BYTES_MAX, Stage};
+use althing_engine_api::queue::{BATCH_BYTES_MAX, Receipt, Stage};
 use rusqlite::{OptionalExtension as _, Result, ToSql, params};
 
-use super::messages::{DEAD_AFTER, Group, numbers, read_row, size};
+use super::messages::{DEAD_AFTER, Group, IS_HELD, columns, numbers, read_row, size};
 use crate::cursor::Cursor;
 use crate::sql::Row;
 use crate::sql::message_requests::signed;
@@ -57,6 +57,22 @@ impl Group<'_> {
         let mut read =
             tables.statement(&format!("SELECT {columns} FROM {{messages}} WHERE handle = ?"))?;
         page(found.into_iter().map(|(.., handle)| read.query_row([handle], read_row)))
+    }
+
+    pub(super) fn record_attempts(&self, records: &[(Receipt, String)]) -> Result<Vec<Row>> {
+        let headers = "substr(headers, 1, instr(headers || char(30), char(30)) - 1)";
+        let update = format!("UPDATE {{messages}} SET headers = {headers} || ?4 {IS_HELD}");
+        for (receipt, record) in records {
+            let (handle, token) = columns(receipt);
+            self.tables.execute(&update, params![handle, token, self.id, record])?;
+        }
+        Ok(Vec::new())
+    }
+
+    pub(super) fn is_unfinished(&self, id: &str) -> Result<Vec<Row>> {
+        let select =
+            "SELECT 1 FROM {by}id WHERE group_id = ? AND id = ? AND state NOT IN ('dead', 'done')";
+        self.tables.rows(select, params![self.id, id])
     }
 
     pub(super) fn cancel(&self, id: &str) -> Result<Vec<Row>> {

@@ -4,7 +4,7 @@ use std::num::NonZero;
 use std::time::SystemTime;
 
 use althing::Queue;
-use althing::queue::{Feature, Peeked, Stage};
+use althing::queue::{AttemptRecord, Feature, Peeked, Stage};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
@@ -25,7 +25,8 @@ const PAGE: usize = 1000;
 #[command(after_help = "\
 Lists the leased messages, then the ready ones in their order, then the delayed ones. A `blocked`
 message waits for an earlier one with its key. TIME is when the lease ends, or when the message
-became or becomes ready. Exits with 3 if no message has the --id.
+became or becomes ready. LAST ATTEMPT is the latest one that has failed, was postponed or has run for
+5 seconds; --id and JSON show all of it. Exits with 3 if no message has the --id.
 
 Examples:
   althing queue peek mail --state delayed --limit 20
@@ -95,9 +96,24 @@ pub(super) async fn peek(
     let cells = |stage: Stage, it: &Peeked, format| {
         let state = if it.is_blocked { "blocked" } else { stage.name() };
         let key = cut(it.message.key.as_deref().unwrap_or("-"), format);
-        vec![id(it), state.to_owned(), it.attempts.to_string(), time(it), key, body(it, format)]
+        let mut cells = vec![
+            id(it),
+            state.to_owned(),
+            it.attempts.to_string(),
+            time(it),
+            key,
+            body(it, format),
+        ];
+        // Scripts take the rest of a line as the body.
+        if format == Format::Table {
+            cells.push(it.attempt.as_ref().map_or_else(|| "-".to_owned(), summary));
+        }
+        cells
     };
-    let layout = Layout { headings: &["id", "state", "attempts", "time", "key", "body"], cells };
+    let layout = Layout {
+        headings: &["id", "state", "attempts", "time", "key", "body", "last attempt"],
+        cells,
+    };
     let queue = arguments.target.open(global).await?;
     if stages != [Stage::Dead] {
         queue.guarantees().await?.require(Feature::Peek)?;
@@ -135,6 +151,7 @@ async fn list(
     let (stages, mut after) = resume(stages, paging.after.as_deref())?;
     let (mut table, mut count, mut last) = (output::table(layout.headings), 0, String::new());
     let mut is_cut = false;
+    let mut details = String::new();
     'listing: for &stage in stages {
         loop {
             // One more message shows whether the listing is cut.
@@ -154,6 +171,9 @@ async fn list(
                     Format::Raw => output::tab_separated_row(&cells),
                     Format::Table => {
                         table.add_row(cells);
+                        details.extend(
+                            peeked.attempt.iter().filter(|_| paging.id.is_some()).map(describe),
+                        );
                         String::new()
                     }
                 };
@@ -171,7 +191,7 @@ async fn list(
         return Err(Failure::new(Kind::NotFound, message).hint("it may be done"));
     }
     if format == Format::Table {
-        print(output::table_text(&table).as_bytes())?;
+        print((output::table_text(&table) + &details).as_bytes())?;
     }
     if is_cut {
         output::note(format, &format!("there are more messages; go on with --after {last}"));
@@ -198,12 +218,32 @@ fn document(stage: Stage, peeked: &Peeked, cursor: &str) -> Value {
     let time = json!(peeked.time.map(|it| humantime::format_rfc3339_millis(it).to_string()));
     (document["state"], document["cursor"]) = (json!(stage.name()), json!(cursor));
     document["attempts"] = json!(peeked.attempts);
+    if let Some(AttemptRecord { number, task, worker, start, error, .. }) = &peeked.attempt {
+        let start = humantime::format_rfc3339_millis(*start).to_string();
+        document["last_attempt"] = json!({
+            "number": number, "task": task, "worker": worker, "started_at": start, "error": error,
+        });
+    }
     match stage {
         Stage::Dead => (document["died_at"], document["reason"]) = (time, json!(peeked.reason)),
         Stage::Leased => document["leased_until"] = time,
         _ => (document["ready_at"], document["blocked"]) = (time, json!(peeked.is_blocked)),
     }
     document
+}
+
+fn summary(record: &AttemptRecord) -> String {
+    let since = || format!("since {}", humantime::format_rfc3339_seconds(record.start));
+    let error = record.error.as_deref().and_then(|error| error.lines().next());
+    format!("{} {}", record.worker, error.map_or_else(since, |error| cut(error, Format::Table)))
+}
+
+fn describe(AttemptRecord { number, task, worker, start, error, .. }: &AttemptRecord) -> String {
+    let task = task.as_ref().map(|task| format!(" of {task}")).unwrap_or_default();
+    let start = humantime::format_rfc3339_seconds(*start);
+    let error = error.as_deref().unwrap_or_default();
+    let text = format!("\nattempt {number}{task} on {worker}, started at {start}\n{error}");
+    text.lines().map(|line| printable(line.as_bytes()) + "\n").collect()
 }
 
 fn id(peeked: &Peeked) -> String {

@@ -12,12 +12,12 @@ use super::{administer, lock_once};
 const POSTGRES: &str = "
   INSERT INTO runs VALUES (1);
   SELECT pg_sleep(0.3);
-  CREATE OR REPLACE FUNCTION {prefix}_queue_schema_3() RETURNS void LANGUAGE sql AS $$ SELECT $$;";
+  CREATE OR REPLACE FUNCTION {prefix}_queue_schema_4() RETURNS void LANGUAGE sql AS $$ SELECT $$;";
 const MYSQL: &str = "
   INSERT INTO runs VALUES (1) $$
   DO SLEEP(0.3) $$
-  CREATE PROCEDURE {prefix}_queue_schema_3() SQL SECURITY INVOKER
-    CALL {prefix}_queue_schema_2() $$";
+  CREATE PROCEDURE {prefix}_queue_schema_4() SQL SECURITY INVOKER
+    CALL {prefix}_queue_schema_3() $$";
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs postgres"]
@@ -50,14 +50,15 @@ async fn runs_once(
     }
 
     let released = |version| Migration { version, statements: "this must not run again" };
-    let migrations = vec![released(1), released(2), Migration { version: 3, statements }];
+    let migrations =
+        vec![released(1), released(2), released(3), Migration { version: 4, statements }];
     let newer = Series { dialect, part: Part::Queues, migrations };
     let migrate = async |url: &str| newer.run(&mut url.parse().expect("a URL")).await;
     let limited = url.replace("postgres@", "app@").replace("root@", "app@");
     let denied = migrate(&limited).await.expect_err("the user may not migrate");
     let hint = denied.next_step().unwrap_or_default();
     assert!(
-        denied.kind() == ErrorKind::Denied && hint.contains("--only queues --after 2"),
+        denied.kind() == ErrorKind::Denied && hint.contains("--only queues --after 3"),
         "{denied}"
     );
     for migrated in join_all((0..6).map(|_| migrate(&url))).await {
@@ -133,4 +134,54 @@ async fn version_1_keeps_its_messages_on_sqlite() {
         let listed = queue.peek_page(stage, None, 9).await.expect("listed");
         assert_eq!((&listed[0].message.body[..], listed[0].time.is_some()), (&body[..], has_time));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
+async fn version_2_serves_a_user_who_may_not_migrate_on_postgres() {
+    let scripts = [
+        include_str!("released/postgres_queues_1.sql"),
+        include_str!("released/postgres_queues_2.sql"),
+    ];
+    let user = "CREATE ROLE app LOGIN; GRANT USAGE ON althing_numbers TO app;
+        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO app";
+    let deployment = servers::postgres().expect("it is installed");
+    serves_a_limited_user(&deployment, Dialect::Postgres, scripts, user).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs mariadb"]
+async fn version_2_serves_a_user_who_may_not_migrate_on_mariadb() {
+    let scripts =
+        [include_str!("released/mysql_queues_1.sql"), include_str!("released/mysql_queues_2.sql")];
+    let user = "CREATE USER app; GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON app.* TO app";
+    let deployment = servers::mysql().expect("it is installed");
+    serves_a_limited_user(&deployment, Dialect::MySql, scripts, user).await;
+}
+
+async fn serves_a_limited_user(
+    deployment: &Deployment,
+    dialect: Dialect,
+    scripts: [&'static str; 2],
+    user: &str,
+) {
+    let owner = connect(&deployment.url()).await;
+    let migrations =
+        (1..).zip(scripts).map(|(version, statements)| Migration { version, statements });
+    let released = Series { dialect, part: Part::Queues, migrations: migrations.collect() };
+    released.run(&mut deployment.url().parse().expect("a URL")).await.expect("it is installed");
+    administer(deployment, user).await;
+    let limited = deployment.url().replace("postgres@", "app@").replace("root@", "app@");
+    let postpone_one = async |name| {
+        let queue = connect(&limited).await.queue(name);
+        queue.send("body").await.expect("it is stored");
+        let consumer = queue.consumer().start().await.expect("it starts");
+        let delivery = consumer.receive().await.expect("a message");
+        delivery.postpone(std::time::Duration::from_hours(1), "later").await.expect("it is held");
+        let listed = queue.peek_page(Stage::Delayed, None, 9).await.expect("listed");
+        (listed[0].attempts, listed[0].attempt.is_some())
+    };
+    assert_eq!(postpone_one("before").await, (1, false));
+    assert_eq!(owner.queue("before").counts().await.expect("the owner migrates").delayed, 1);
+    assert_eq!(postpone_one("after").await, (0, true));
 }

@@ -105,6 +105,14 @@ impl<S: Source> Subscription for Consumer<S> {
 
     /// The backlog changes last, so that a call that has failed can be repeated.
     async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
+        self.settle_with(outcomes, true).await
+    }
+
+    async fn settle_with(
+        &self,
+        outcomes: &[(Receipt, Outcome)],
+        is_counted: bool,
+    ) -> Result<Vec<bool>, Error> {
         let mut finishes = Vec::with_capacity(outcomes.len());
         for (receipt, outcome) in outcomes {
             finishes.push(match outcome {
@@ -131,7 +139,7 @@ impl<S: Source> Subscription for Consumer<S> {
                         state.backlog.remove(*receipt);
                         continue;
                     }
-                    Outcome::Retry { delay } => (clock::now().saturating_add(*delay), true),
+                    Outcome::Retry { delay } => (clock::now().saturating_add(*delay), is_counted),
                     Outcome::Release => (Duration::ZERO, false),
                     Outcome::Done { .. } | Outcome::Dead { .. } => (Duration::MAX, true),
                 };

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use althing_engine_api::engine::Token;
 use althing_engine_api::queue::{
-    BATCH_BYTES_MAX, ClaimOptions, Claimed, ConsumerSettings, GroupName, LEASE_EXPIRED_REASON,
-    Outcome, Receipt, Subscription,
+    AttemptRecord, BATCH_BYTES_MAX, ClaimOptions, Claimed, ConsumerSettings, GroupName,
+    LEASE_EXPIRED_REASON, Outcome, Receipt, Subscription,
 };
 use althing_engine_api::{Error, clock};
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
@@ -106,7 +106,21 @@ impl Subscription for Consumer {
             .collect())
     }
 
+    async fn record_attempts(&self, records: &[(Receipt, AttemptRecord)]) -> Result<(), Error> {
+        // A claim of this consumer would make the transaction fail.
+        let _local = self.local.lock().await;
+        self.group.record_attempts(records).await
+    }
+
     async fn settle(&self, outcomes: &[(Receipt, Outcome)]) -> Result<Vec<bool>, Error> {
+        self.settle_with(outcomes, true).await
+    }
+
+    async fn settle_with(
+        &self,
+        outcomes: &[(Receipt, Outcome)],
+        is_counted: bool,
+    ) -> Result<Vec<bool>, Error> {
         let mut local = self.local.lock().await;
         let (mut stored, mut conflicts) = (Vec::new(), Conflicts::default());
         let mut known = None;
@@ -118,7 +132,7 @@ impl Subscription for Consumer {
             let Some(mut state) = state else { break };
             let rest = &outcomes[stored.len()..];
             if let Some(part) =
-                self.settle_some(&mut local, &mut state, rest, &mut conflicts).await?
+                self.settle_some(&mut local, &mut state, rest, is_counted, &mut conflicts).await?
             {
                 stored.extend(part);
                 known = Some(state);
@@ -300,7 +314,7 @@ impl Consumer {
         let outcomes = outcomes.collect::<Result<Vec<_>, Error>>()?;
         let contents =
             self.read_contents(&state.0, &outcomes[..claims.len().min(CLAIM_MAX)]).await?;
-        let stored = self.settle_some(local, &mut state, &outcomes, conflicts).await?;
+        let stored = self.settle_some(local, &mut state, &outcomes, true, conflicts).await?;
         for (claim, _) in claims.iter().zip(stored.unwrap_or_default()) {
             let id = contents.get(&claim.slot.position).and_then(|it| it.0.message.id.as_deref());
             log_burial(&self.name, id, claim.attempts);
@@ -315,6 +329,7 @@ impl Consumer {
         local: &mut Local,
         (head, tail): &mut (Head, Tail),
         outcomes: &[(Receipt, Outcome)],
+        is_counted: bool,
         conflicts: &mut Conflicts,
     ) -> Result<Option<Vec<bool>>, Error> {
         let (keys, outcomes) = (&self.group.keys, &outcomes[..outcomes.len().min(CLAIM_MAX)]);
@@ -337,7 +352,8 @@ impl Consumer {
             change.push(delete(&keys.waiting(claim.slot)));
             if let Some((message, next)) = contents.remove(&receipt.handle) {
                 changes_keys |= message.message.key.is_some();
-                let message = Stored { attempts: claim.attempts, ..message };
+                let is_free = !is_counted && matches!(outcome, Outcome::Retry { .. });
+                let message = Stored { attempts: claim.attempts - u32::from(is_free), ..message };
                 // Each change of the head has a greater revision than the one before it.
                 let completion = head.revision.unsigned_abs() << 7 | stored.len() as u64;
                 self.record(local, &mut change, (message, next), outcome, completion).await?;
@@ -456,7 +472,7 @@ pub(super) fn live_consumers(response: &RangeResponse) -> BTreeSet<i64> {
 }
 
 /// Returns the claim that `receipt` names, unless the message has been claimed again or settled.
-fn current<'a>(head: &'a Head, receipt: &Receipt) -> Option<&'a Claim> {
+pub(super) fn current<'a>(head: &'a Head, receipt: &Receipt) -> Option<&'a Claim> {
     head.claims.get(&receipt.handle).filter(|claim| claim.token == receipt.token.number())
 }
 

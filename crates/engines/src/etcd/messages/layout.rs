@@ -19,7 +19,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use althing_engine_api::queue::{GroupName, Message};
+use althing_engine_api::queue::{AttemptRecord, GroupName, Message};
 use althing_engine_api::{Error, ErrorKind};
 
 /// The states in which an ID is known.
@@ -187,6 +187,7 @@ pub(super) struct Stored {
     pub(super) attempts: u32,
     /// Empty unless the message is dead.
     pub(super) reason: String,
+    pub(super) record: Option<AttemptRecord>,
 }
 
 impl Stored {
@@ -199,9 +200,10 @@ impl Stored {
 
     /// Joins the fields with NUL, which only the body can contain.
     pub(super) fn encode(&self) -> Vec<u8> {
-        let Self { message, position, sent_ms, due_ms, attempts, reason } = self;
+        let Self { message, position, sent_ms, due_ms, attempts, reason, record } = self;
         let [id, key] = [&message.id, &message.key].map(|name| name.as_deref().unwrap_or(""));
-        let headers = message.encode_headers();
+        let mut headers = message.encode_headers();
+        headers.extend(record.as_ref().map(AttemptRecord::encode));
         let numbers = format!("{position:x}.{sent_ms:x}.{due_ms:x}.{attempts:x}");
         [format!("{numbers}\0{id}\0{key}\0{headers}\0{reason}\0").as_bytes(), &message.body]
             .concat()
@@ -223,6 +225,7 @@ impl Stored {
             due_ms,
             attempts: attempts as u32,
             reason: text(reason),
+            record: AttemptRecord::decode(&text(headers)),
         })
     }
 }

@@ -258,6 +258,10 @@ impl MessageQueues for Queues {
         self.group(name).peek(stage, after, limit).await
     }
 
+    async fn is_unfinished(&self, name: &GroupName, id: &str) -> Result<bool, Error> {
+        self.group(name).is_unfinished(id).await
+    }
+
     async fn cancel(&self, name: &GroupName, id: &str) -> Result<bool, Error> {
         self.group(name).cancel(id).await
     }
@@ -309,7 +313,15 @@ async fn send_to(
                 new_tail.sent += 1;
                 let (message, position, reason) = (message.clone(), new_tail.sent, String::new());
                 let (sent_ms, due_ms) = (now_ms(), *due_ms);
-                let stored = Stored { message, position, sent_ms, due_ms, attempts: 0, reason };
+                let stored = Stored {
+                    message,
+                    position,
+                    sent_ms,
+                    due_ms,
+                    attempts: 0,
+                    reason,
+                    record: None,
+                };
                 change.insert(keys, &stored, &mut active);
             }
         }

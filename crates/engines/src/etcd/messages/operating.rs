@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use althing_engine_api::Error;
-use althing_engine_api::queue::{Control, Message, Peeked, Stage};
+use althing_engine_api::queue::{AttemptRecord, Control, Message, Peeked, Receipt, Stage};
 use althing_etcd_api::etcdserverpb::RangeRequest;
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_api::mvccpb::KeyValue;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
 use super::PAGE;
-use super::consumer::live_consumers;
+use super::consumer::{current, live_consumers};
 use super::group::{Change, Conflicts, Group, between};
 use super::layout::{DIED, Stored, now_ms, numbers};
 use crate::cursor::invalid_cursor;
@@ -107,7 +107,7 @@ impl Group {
                 (pairs, last)
             };
             let peeked = pairs.iter().map(|pair: &KeyValue| {
-                let Stored { message, position, sent_ms, due_ms, attempts, reason } =
+                let Stored { message, position, sent_ms, due_ms, attempts, reason, record } =
                     Stored::decode(&pair.value)?;
                 let time = match stage {
                     Stage::Ready | Stage::Delayed => Some(due_ms.max(sent_ms)),
@@ -120,6 +120,7 @@ impl Group {
                 let mut peeked = Peeked::new(cursor, message, attempts, time);
                 peeked.is_blocked = peeked.cursor.starts_with("blocked/");
                 peeked.reason = (stage == Stage::Dead).then_some(reason);
+                peeked.attempt = record;
                 Ok(peeked)
             });
             let page = peeked.collect::<Result<Vec<_>, Error>>()?;
@@ -129,6 +130,44 @@ impl Group {
             }
         }
         Ok(Vec::new())
+    }
+
+    /// Writes each held message again, with its record.
+    pub(super) async fn record_attempts(
+        &self,
+        mut records: &[(Receipt, AttemptRecord)],
+    ) -> Result<(), Error> {
+        let mut conflicts = Conflicts::default();
+        while !records.is_empty()
+            && let Some((head, ..)) = self.state(Vec::new()).await?
+        {
+            let page = &records[..records.len().min(PAGE)];
+            let held = page.iter().enumerate().filter_map(|(index, (receipt, _))| {
+                Some((index, get_key(&self.keys.waiting(current(&head, receipt)?.slot))))
+            });
+            let (indexes, reads): (Vec<_>, Vec<_>) = held.unzip();
+            let mut change = Change::default();
+            let mut count = page.len();
+            for (index, pair) in indexes.into_iter().zip(self.first_of_each(reads).await?) {
+                let Some(pair) = pair else { continue };
+                if change.is_full() {
+                    count = index;
+                    break;
+                }
+                let record = Some(page[index].1.clone());
+                let stored = Stored { record, ..Stored::decode(&pair.value)? };
+                change.put(&text_of_key(&pair), &stored.encode());
+            }
+            change.set_head(&self.keys, &head);
+            if self.commit(change, &mut conflicts).await?.is_some() {
+                records = &records[count..];
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn is_unfinished(&self, id: &str) -> Result<bool, Error> {
+        Ok(!self.store.range(get_key_only(&self.keys.id("unfinished", id))).await?.kvs.is_empty())
     }
 
     pub(super) async fn cancel(&self, id: &str) -> Result<bool, Error> {

@@ -671,6 +671,60 @@ CREATE PROCEDURE {prefix}_queue_set_policy(
   CALL {prefix}_queue_configure(of_queue, of_name, NULL, encoded)
 $$
 
+-- Like {prefix}_queue_settle_2, but a retry costs no attempt.
+CREATE PROCEDURE {prefix}_queue_postpone(
+  of_queue VARBINARY(80), of_name VARBINARY(80), retention BIGINT, batch JSON, bytes LONGBLOB
+) SQL SECURITY INVOKER
+BEGIN
+  DECLARE of_group BIGINT;
+  DECLARE held JSON;
+  DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END;
+  CALL {prefix}_queue_lock(of_queue, of_name, of_group);
+  UPDATE JSON_TABLE(batch, '$[*]' COLUMNS (
+           position BIGINT PATH '$[0]', token BIGINT PATH '$[1]', kind INT PATH '$[2]')) j
+    STRAIGHT_JOIN {prefix}_queue_messages m FORCE INDEX (PRIMARY)
+      ON m.group_id = of_group AND m.position = j.position
+     SET m.attempts = m.attempts - 1
+   WHERE m.token = j.token AND m.state = 'leased' AND j.kind = 2;
+  CALL {prefix}_queue_end_2(of_group, retention, batch, bytes, held);
+  COMMIT;
+  SELECT * FROM JSON_TABLE(held, '$[*]' COLUMNS (
+    position BIGINT PATH '$[0]', token BIGINT PATH '$[1]')) j;
+END
+$$
+
+-- Stores the record of each attempt after the headers. A record starts with the byte 30. A row of
+-- the batch has the position, the token and the record.
+CREATE PROCEDURE {prefix}_queue_record(
+  of_queue VARBINARY(80), of_name VARBINARY(80), batch JSON, bytes LONGBLOB
+) SQL SECURITY INVOKER
+BEGIN
+  DECLARE of_group BIGINT;
+  DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END;
+  CALL {prefix}_queue_lock(of_queue, of_name, of_group);
+  UPDATE JSON_TABLE(batch, '$[*]' COLUMNS (
+           position BIGINT PATH '$[0]', token BIGINT PATH '$[1]',
+           record_at INT PATH '$[2]', record_size INT PATH '$[3]')) j
+    STRAIGHT_JOIN {prefix}_queue_messages m FORCE INDEX (PRIMARY)
+      ON m.group_id = of_group AND m.position = j.position
+     SET m.headers = CONCAT(SUBSTRING_INDEX(m.headers, CHAR(30), 1),
+                            SUBSTRING(bytes, j.record_at, j.record_size))
+   WHERE m.token = j.token AND m.state = 'leased';
+  COMMIT;
+END
+$$
+
+-- Returns a row if the message with an ID is unfinished.
+CREATE PROCEDURE {prefix}_queue_unfinished(
+  of_queue VARBINARY(80), of_name VARBINARY(80), of_id VARBINARY(1024)
+) SQL SECURITY INVOKER
+  SELECT m.position FROM {prefix}_queue_groups g FORCE INDEX (by_name)
+    STRAIGHT_JOIN {prefix}_queue_ids i FORCE INDEX (PRIMARY) ON i.group_id = g.id AND i.id = of_id
+    STRAIGHT_JOIN {prefix}_queue_messages m FORCE INDEX (PRIMARY)
+      ON m.group_id = g.id AND m.position = i.position
+   WHERE g.queue = of_queue AND g.name = of_name AND m.state NOT IN ('dead', 'done')
+$$
+
 -- Clients of version 1 call the next five procedures.
 
 CREATE PROCEDURE {prefix}_queue_send(
@@ -778,4 +832,9 @@ $$
 CREATE PROCEDURE {prefix}_queue_schema_2() SQL SECURITY INVOKER
   SELECT 1 FROM {prefix}_queue_groups, {prefix}_queue_messages, {prefix}_queue_ids,
                 {prefix}_queue_keys, {prefix}_queue_results, {prefix}_queue_controls LIMIT 0
+$$
+
+-- Marks version 3, which has the same tables.
+CREATE PROCEDURE {prefix}_queue_schema_3() SQL SECURITY INVOKER
+  CALL {prefix}_queue_schema_2()
 $$

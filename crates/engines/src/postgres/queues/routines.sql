@@ -578,8 +578,53 @@ RETURNS SETOF bigint LANGUAGE sql AS $$
   UPDATE {prefix}_queue_groups SET policy = encoded WHERE queue = of_queue AND name = of_name
     RETURNING id $$;
 
--- Marks the queues' schema as complete and at version 1.
-CREATE OR REPLACE FUNCTION {prefix}_queue_schema_1() RETURNS void LANGUAGE sql AS $$ SELECT $$;
+-- Like {prefix}_queue_settle, but a retry costs no attempt.
+CREATE OR REPLACE FUNCTION {prefix}_queue_postpone(
+  of_queue text, of_name text, retention bigint,
+  handles bigint[], tokens bigint[], kinds bigint[], delays bigint[], reasons text[],
+  results bytea[]
+) RETURNS TABLE (held bigint, held_token bigint) LANGUAGE plpgsql {settings} AS $$
+DECLARE
+  locked {prefix}_queue_groups := {prefix}_queue_lock(of_queue, of_name);
+  given record;
+BEGIN
+  FOR given IN SELECT * FROM unnest(handles, tokens, kinds) it (handle, token, kind)
+                WHERE kind = 2 LOOP
+    UPDATE {prefix}_queue_messages SET attempts = attempts - 1
+     WHERE handle = given.handle AND token = given.token AND state = 'leased'
+       AND group_id = locked.id;
+  END LOOP;
+  RETURN QUERY SELECT * FROM {prefix}_queue_settle(of_queue, of_name, retention, handles, tokens,
+                                                   kinds, delays, reasons, results);
+END $$;
 
--- Marks the queues' schema as complete and at version 2.
+-- Stores the record of each attempt after the headers. A record starts with the character 30.
+CREATE OR REPLACE FUNCTION {prefix}_queue_record(
+  of_queue text, of_name text, handles bigint[], tokens bigint[], records text[]
+) RETURNS void LANGUAGE plpgsql {settings} AS $$
+DECLARE
+  locked {prefix}_queue_groups := {prefix}_queue_lock(of_queue, of_name);
+  given record;
+BEGIN
+  FOR given IN SELECT * FROM unnest(handles, tokens, records) it (handle, token, encoded) LOOP
+    UPDATE {prefix}_queue_messages SET headers = split_part(headers, chr(30), 1) || given.encoded
+     WHERE handle = given.handle AND token = given.token AND state = 'leased'
+       AND group_id = locked.id;
+  END LOOP;
+END $$;
+
+-- Returns a row if the message with a chosen ID is unfinished.
+CREATE OR REPLACE FUNCTION {prefix}_queue_unfinished(of_queue text, of_name text, of_id text)
+RETURNS SETOF bigint LANGUAGE sql {settings} AS $$
+  SELECT handle FROM {prefix}_queue_messages
+   WHERE group_id = (SELECT id FROM {prefix}_queue_groups WHERE queue = of_queue AND name = of_name)
+     AND id = of_id AND state < 'dead' $$;
+
+-- Roles that were granted the functions of version 2 keep working. Each needs rights on the tables.
+GRANT EXECUTE ON FUNCTION {prefix}_queue_postpone, {prefix}_queue_record, {prefix}_queue_unfinished
+   TO PUBLIC;
+
+-- These mark the schema as complete, for the clients of each version.
+CREATE OR REPLACE FUNCTION {prefix}_queue_schema_1() RETURNS void LANGUAGE sql AS $$ SELECT $$;
 CREATE OR REPLACE FUNCTION {prefix}_queue_schema_2() RETURNS void LANGUAGE sql AS $$ SELECT $$;
+CREATE OR REPLACE FUNCTION {prefix}_queue_schema_3() RETURNS void LANGUAGE sql AS $$ SELECT $$;
