@@ -24,7 +24,7 @@ use crate::{Barrier, Election, Error, Group, Kv, Lock, Queue, RwLock, Semaphore}
 /// ```
 #[derive(Clone, Debug)]
 pub struct Althing {
-    client: Arc<Client>,
+    pub(crate) client: Arc<Client>,
     /// The engine's first server. The route to it gives this machine's address.
     #[cfg_attr(not(feature = "share"), expect(dead_code, reason = "only peers listen"))]
     pub(crate) host: Option<Arc<str>>,
@@ -59,6 +59,15 @@ impl Althing {
         let guarantees = engine.guarantees();
         check_weaknesses(&guarantees.engine, &guarantees.weaknesses, &accepted)?;
         Ok(Self { client: Arc::new(Client::new(engine, accepted)), host })
+    }
+
+    /// Returns a `mem:` store that no other connection shares, for a test. Its leases, delays and
+    /// schedules follow Tokio's clock if that is paused.
+    ///
+    /// # Panics
+    /// If called outside a tokio runtime.
+    pub fn in_memory() -> Self {
+        Self::with_engine(althing_engines::private_memory())
     }
 
     /// Former name of [`Self::connect_with`].

@@ -1,6 +1,7 @@
 //! A monotonic clock that keeps running during system suspend, for lease deadlines.
 
-use std::time::Duration;
+use std::sync::OnceLock;
+use std::time::{Duration, Instant, SystemTime};
 
 use rustix::time::clock_gettime;
 
@@ -11,8 +12,39 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 #[deprecated(since = "0.2.0", note = "use `POLL_INTERVAL`")]
 pub const LOOK: Duration = POLL_INTERVAL;
 
+/// One moment on all three clocks. It is set once [`follow_paused_time`] has been called.
+static ORIGIN: OnceLock<(Instant, Duration, SystemTime)> = OnceLock::new();
+
 /// Returns the monotonic time since an unspecified start.
 pub fn now() -> Duration {
+    paused().map_or_else(continuous, |(monotonic, _)| monotonic)
+}
+
+/// Returns the time of day, which follows a paused clock as [`now`] does.
+pub fn system_time() -> SystemTime {
+    paused().map_or_else(SystemTime::now, |(_, time)| time)
+}
+
+/// Makes this module follow Tokio's clock within each runtime that has paused it. That costs three
+/// more readings a call, so only the `mem:` engine asks for it.
+pub fn follow_paused_time() {
+    ORIGIN.get_or_init(|| (Instant::now(), continuous(), SystemTime::now()));
+}
+
+fn paused() -> Option<(Duration, SystemTime)> {
+    let &(origin, monotonic, time) = ORIGIN.get()?;
+    let before = Instant::now();
+    let reading = tokio::time::Instant::now().into_std();
+    // Tokio has no call that tells whether it is paused.
+    if (before..=Instant::now()).contains(&reading) {
+        return None;
+    }
+    let ahead = reading.saturating_duration_since(origin);
+    let behind = origin.saturating_duration_since(reading);
+    Some(((monotonic + ahead).saturating_sub(behind), time + ahead - behind))
+}
+
+fn continuous() -> Duration {
     let time = clock_gettime(althing_os::CONTINUOUS_CLOCK);
     let seconds = u64::try_from(time.tv_sec).expect("the clock is not negative");
     let nanoseconds = u32::try_from(time.tv_nsec).expect("nanoseconds are below one second");

@@ -86,6 +86,8 @@ use althing_engine_api::EngineUrl;
 use althing_engine_api::engine::Engine;
 use althing_engine_api::{Error, ErrorKind};
 
+pub use memory::private_memory;
+
 /// Connects to the engine that the URL's scheme selects.
 pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     match url.scheme() {

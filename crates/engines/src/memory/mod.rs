@@ -47,13 +47,23 @@ pub(crate) fn open(url: &EngineUrl) -> Arc<dyn Engine> {
     if let Some(memory) = open.get(&key).and_then(Weak::upgrade) {
         return memory;
     }
-    let memory = Arc::new(Memory {
+    let memory = create(name);
+    open.insert(key, Arc::downgrade(&memory));
+    memory
+}
+
+/// Returns a new store in memory that no URL names.
+pub fn private_memory() -> Arc<dyn Engine> {
+    create("")
+}
+
+fn create(name: &str) -> Arc<Memory> {
+    clock::follow_paused_time();
+    Arc::new(Memory {
         state: Mutex::default(),
         guarantees: guarantees(name),
         queues: Arc::default(),
-    });
-    open.insert(key, Arc::downgrade(&memory));
-    memory
+    })
 }
 
 fn guarantees(name: &str) -> Guarantees {
