@@ -32,6 +32,7 @@ pub mod services;
 pub mod share;
 #[cfg(feature = "transactions")]
 pub mod transaction;
+pub mod work;
 
 // Shared with the command-line tool; not part of the documented API.
 #[doc(hidden)]

@@ -23,7 +23,6 @@ mod options;
 mod record;
 mod results;
 pub mod roster;
-mod slots;
 mod status;
 mod submit;
 mod task;
@@ -41,7 +40,6 @@ use tokio::io::AsyncRead;
 pub use attachment::{Attachment, Limits};
 pub use options::{Halt, HaltOn, Options, Threshold};
 pub use record::is_job_queue;
-pub use slots::Slots;
 pub use status::{Phase, Status};
 #[doc(hidden)]
 pub use submit::CONFLICT_HINT;
@@ -51,6 +49,7 @@ pub use worker::Worker;
 
 use self::record::{Control, Record, Store};
 use self::results::Reading;
+pub use crate::work::Slots;
 use crate::{Althing, Error, Page};
 
 /// A job whose inputs have the type `I` and whose outputs have the type `O`. Both travel as JSON.

@@ -1,14 +1,16 @@
-//! The processes of `althing run` and `althing work`, each of which publishes what it does.
-//!
-//! A [`Worker`](super::Worker) of the library is not in this list.
+//! The workers of jobs, in more detail than the [list of all workers](crate::work::roster) has.
+
+use std::convert::Infallible;
 
 use serde::{Deserialize, Serialize};
 
 use super::Status;
+use crate::work::Worker;
+use crate::work::roster::{JOBS, Membership};
 use crate::{Althing, Error, Token};
 
 /// The group that the processes join, each with its [`Entry`] as JSON.
-pub const GROUP: &str = "althing/job-workers";
+pub const GROUP: &str = JOBS.group;
 
 /// One process that runs tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,4 +79,15 @@ pub async fn list(althing: &Althing) -> Result<Vec<(Token, Entry)>, Error> {
         .collect();
     entries.sort_by_key(|(_, entry)| (entry.machine.clone(), entry.pid));
     Ok(entries)
+}
+
+/// Lists `worker` also while it waits for a job, and with the details that `jobs` returns. Poll it
+/// before the worker starts.
+pub async fn publish(
+    althing: &Althing,
+    worker: &Worker,
+    jobs: impl Fn() -> Vec<Engagement> + Send + Sync + 'static,
+) -> Infallible {
+    let jobs = Box::new(move || serde_json::json!(jobs()));
+    Membership::for_jobs(worker, &althing.client, jobs).keep().await
 }

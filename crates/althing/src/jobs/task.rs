@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::queue::{Message, Record, State};
+use crate::work::Interrupt;
 use crate::{Error, ErrorKind, Token};
 
 /// One input that a worker holds.
@@ -24,14 +25,22 @@ pub struct Task<I> {
     /// The fencing token. It exceeds that of every earlier attempt.
     pub token: Token,
     pub(super) is_stopping: watch::Receiver<bool>,
+    pub(super) interrupt: Interrupt,
 }
 
 impl<I> Task<I> {
-    /// Resolves when the worker stops, or the job is halted or cancelled. The task then has the
-    /// worker's [grace time](super::Worker::grace) to clean up and [hand back](Failed::hand_back).
+    /// Resolves when the worker stops, the job is halted or cancelled, or the lease is lost. The
+    /// task then has the worker's [grace time](super::Worker::grace) to clean up and
+    /// [hand back](Failed::hand_back).
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<I> {
         let mut is_stopping = self.is_stopping.clone();
-        async move { drop(is_stopping.wait_for(|it| *it).await) }
+        let interrupt = self.interrupt.clone();
+        async move {
+            tokio::select! {
+                _ = interrupt.wait() => {}
+                _ = is_stopping.wait_for(|it| *it) => {}
+            }
+        }
     }
 }
 
@@ -59,7 +68,7 @@ impl<O> Failed<O> {
 
 impl<O, E: fmt::Display> From<E> for Failed<O> {
     fn from(error: E) -> Self {
-        Self { reason: error.to_string(), output: None, is_handed_back: false }
+        Self { reason: format!("{error:#}"), output: None, is_handed_back: false }
     }
 }
 

@@ -1,41 +1,31 @@
-//! Runs the tasks of a job.
+//! Jobs as a source of the [worker](crate::work).
 //!
-//! ```text
-//!          the job exists, and               the job drains after a halt
-//!          the one before it has succeeded  ---------------------------->
-//! waiting ---------------------------------> open                         draining
-//!    |                                      | |  <------------------------   |
-//!    |  the slots drain, or a task is       | |       a retry reopens it     |
-//!    |  handed back             leaving <---' |                              |
-//!    |                           | no task    | the job has stopped, is halted
-//!    v                           v is left    v or replaced, or `stop` resolves
-//!  ended <-----------------------'-------- stopping <------------------------'
-//! ```
-//!
-//! Only an open worker starts tasks. A draining or leaving one finishes those that run. A stopping
-//! one gives its tasks the grace time, and then cancels them and hands them back.
+//! It waits until the job exists, and the one before it has succeeded. It offers no task while the
+//! job drains after a halt, and ends once a task is handed back. It interrupts the running tasks if
+//! the job has stopped, is halted or is replaced.
 
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
-use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::backoff::Backoff;
 use althing_ring::Ring;
-use futures_util::FutureExt as _;
+use futures_util::StreamExt as _;
+use futures_util::stream::{BoxStream, try_unfold};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{OwnedSemaphorePermit, watch};
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::record::{Control, Record, Store};
 use super::task::{decode, index_of};
 use super::{Failed, Slots, Task};
-use crate::queue::retry::persist;
+use crate::queue::retry::{Denials, persist};
 use crate::queue::{Consumer, Delivery, Settled};
+use crate::work::roster::Source;
+use crate::work::{self, Ending, Finish, Interrupt, Limits, Run, spawned};
 use crate::{Error, ErrorKind, Guard};
 
 /// The number of workers that a task may kill before it fails.
@@ -61,34 +51,31 @@ const DETACHED_BYTES_MAX: usize = 16 << 10;
 #[must_use = "call `run` to start it"]
 pub struct Worker<I, O> {
     store: Store,
-    slots: Slots,
-    machine: String,
+    worker: work::Worker,
     id: Option<u32>,
-    grace: Duration,
     types: PhantomData<fn(I) -> O>,
 }
 
 impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker<I, O> {
     pub(super) fn new(store: Store) -> Self {
-        let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        Self {
-            store,
-            slots: 1.into(),
-            machine,
-            id: None,
-            grace: Duration::ZERO,
-            types: PhantomData,
-        }
+        let worker = work::Worker::new(1).grace(Duration::ZERO);
+        Self { store, worker, id: None, types: PhantomData }
+    }
+
+    /// Takes the slots, the name, the stop and its times from `worker`, which can have other sources.
+    pub fn on(self, worker: work::Worker) -> Self {
+        Self { worker, ..self }
     }
 
     /// Sets how many tasks run at the same time: a number, or shared [`Slots`].
-    pub fn slots(self, slots: impl Into<Slots>) -> Self {
-        Self { slots: slots.into(), ..self }
+    pub fn slots(mut self, slots: impl Into<Slots>) -> Self {
+        self.worker.slots = slots.into();
+        self
     }
 
     /// Sets the name by which sticky keys choose a machine. The default is the host name.
     pub fn machine(self, name: impl Into<String>) -> Self {
-        Self { machine: name.into(), ..self }
+        Self { worker: self.worker.machine(&name.into()), ..self }
     }
 
     /// Works only for the job with this [`Status::id`](super::Status::id), not for its successor.
@@ -97,9 +84,9 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
     }
 
     /// Sets how long tasks may clean up after [`Task::stopping`] before they are cancelled. The
-    /// default is zero. A task that loses its lease is always cancelled immediately.
+    /// default is zero. The time never lasts beyond the lease.
     pub fn grace(self, grace: Duration) -> Self {
-        Self { grace, ..self }
+        Self { worker: self.worker.cleanup(grace), ..self }
     }
 
     /// Waits until the job exists, and runs its tasks until it has stopped.
@@ -134,45 +121,42 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
         F: Future<Output = Result<O, Failed<O>>> + Send + 'static,
     {
         let mut stop = pin!(stop);
-        let shift = tokio::select! {
-            shift = self.begin() => shift?,
+        let source = tokio::select! {
+            source = self.begin() => source?,
             () = &mut stop => None,
-            () = self.slots.draining() => None,
+            () = self.worker.slots.draining() => None,
         };
-        let Some(shift) = shift else { return Ok(()) };
-        let (handler, mut running) = (Arc::new(handler), JoinSet::new());
-        let work = async {
-            let start = |mut delivery: Delivery, permit| {
-                delivery.release_on_drop();
-                while running.try_join_next().is_some() {}
-                running.spawn(shift.job.clone().run_task(delivery, permit, handler.clone()));
-            };
-            let result = tokio::select! {
-                biased;
-                error = shift.job.unfitness() => Err(error),
-                () = self.slots.draining() => Ok(()),
-                result = shift.start_tasks(start) => return result,
-            };
-            while running.join_next().await.is_some() {}
-            result
+        let Some(source) = source else { return Ok(()) };
+        let Shared { run, store, .. } = &*source.job;
+        let handler = Arc::new(handler);
+        let start = |offer| spawned(source.job.clone().run_task(offer, handler.clone()));
+        let mut is_stopping = false;
+        let stop = async {
+            tokio::select! {
+                () = stop => {}
+                () = self.worker.stopping() => {}
+                () = run.interrupted() => {}
+            }
+            is_stopping = true;
         };
-        let result = tokio::select! {
-            result = shift.watch(&self.machine) => result,
-            result = work => result,
-            () = stop => Ok(()),
+        let result = {
+            let mut serving = pin!(run.serve(&store.althing.client, stop, source.offers(), start));
+            tokio::select! {
+                result = &mut serving => result,
+                result = source.follow() => {
+                    run.interrupt();
+                    result.and(serving.await)
+                }
+            }
         };
-        shift.job.is_stopping.send_replace(true);
-        if !self.grace.is_zero() {
-            let _ =
-                timeout(self.grace, async { while running.join_next().await.is_some() {} }).await;
-        }
-        running.shutdown().await;
-        futures_util::future::join_all(shift.consumers.into_iter().map(Consumer::close)).await;
-        result
+        let refusal = source.job.refusal.borrow().clone().filter(|_| !is_stopping);
+        futures_util::future::join_all(source.consumers.into_iter().map(Consumer::close)).await;
+        result?;
+        refusal.map_or(Ok(()), |reason| Err(Error::new(ErrorKind::Unsupported, reason)))
     }
 
     /// Waits for the job and for the one before it. Returns `None` if there is nothing to do.
-    async fn begin(&self) -> Result<Option<Shift>, Error> {
+    async fn begin(&self) -> Result<Option<JobSource>, Error> {
         let mut backoff = Backoff::new(CHECK_INTERVAL.0 / 4, CHECK_INTERVAL.1);
         let record = loop {
             match self.store.read().await? {
@@ -196,10 +180,12 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
         }
         let owned = watch::Sender::new(if consumers.len() == 1 { vec![0] } else { Vec::new() });
         let control = watch::Sender::new((record.revision, record.control));
-        let (unfitness, is_stopping) = (watch::Sender::new(None), watch::Sender::new(false));
         let store = self.store.clone();
-        let job = Arc::new(Shared { store, record, control, unfitness, is_stopping });
-        Ok(Some(Shift { job, slots: self.slots.clone(), consumers, owned }))
+        let listed = Source { id: Some(record.id), ..Source::new("job", store.name().to_owned()) };
+        let run = Run::new(&self.worker, listed);
+        let job =
+            Arc::new(Shared { store, record, control, refusal: watch::Sender::new(None), run });
+        Ok(Some(JobSource { job, consumers, owned }))
     }
 }
 
@@ -227,29 +213,37 @@ async fn may_start(store: &Store, record: &Record) -> Result<bool, Error> {
     Ok(false)
 }
 
+/// A task, and the slots that it needs.
+type Offer = (Delivery, OwnedSemaphorePermit);
+
 /// A worker's work on one job.
-struct Shift {
+struct JobSource {
     job: Arc<Shared>,
-    slots: Slots,
     /// One for each partition.
     consumers: Vec<Consumer>,
     /// The partitions that belong to this machine.
     owned: watch::Sender<Vec<usize>>,
 }
 
-/// What a shift shares with its tasks.
+/// What the source shares with its tasks.
 struct Shared {
     store: Store,
     record: Record,
     /// The newest known revision of the record, and its control.
     control: watch::Sender<(u64, Control)>,
     /// Why a task was handed back.
-    unfitness: watch::Sender<Option<String>>,
-    is_stopping: watch::Sender<bool>,
+    refusal: watch::Sender<Option<String>>,
+    run: Arc<Run>,
 }
 
-impl Shift {
+impl JobSource {
     /// Follows the state of the job and its machines. Returns when the work is over.
+    async fn follow(&self) -> Result<(), Error> {
+        let mut denials = Denials::default();
+        while denials.outlast(self.watch(&self.job.run.worker.machine).await).await?.is_none() {}
+        Ok(())
+    }
+
     async fn watch(&self, machine: &str) -> Result<(), Error> {
         let Shared { store, record: first, control, .. } = &*self.job;
         let mut backoff = Backoff::new(CHECK_INTERVAL.0, CHECK_INTERVAL.1);
@@ -299,37 +293,45 @@ impl Shift {
         Ok(())
     }
 
-    /// Passes tasks to `start`, each with the slots that it needs. Returns only an error.
+    /// Offers tasks until one is handed back.
+    fn offers(&self) -> BoxStream<'_, Result<Offer, Error>> {
+        let next = move |mut partition| async move {
+            self.next_offer(&mut partition).await.map(|offer| Some((offer, partition)))
+        };
+        let mut refusal = self.job.refusal.subscribe();
+        let refused = async move { drop(refusal.wait_for(Option::is_some).await) };
+        try_unfold(0, next).take_until(refused).boxed()
+    }
+
+    /// Waits for a task and its slots.
     ///
     /// A crash costs every running task an attempt. A task on its last attempt therefore runs
     /// alone, so that only an input that kills workers fails for it.
-    async fn start_tasks(
-        &self,
-        mut start: impl FnMut(Delivery, OwnedSemaphorePermit),
-    ) -> Result<(), Error> {
-        let (mut control, mut partition, mut wanted) = (self.job.control.subscribe(), 0, 1);
+    async fn next_offer(&self, partition: &mut usize) -> Result<Offer, Error> {
+        let slots = &self.job.run.worker.slots;
+        let mut control = self.job.control.subscribe();
+        let mut denials = Denials::default();
+        let mut wanted = 1;
         loop {
             // The sender outlives this call.
             let _ = control.wait_for(|(_, control)| *control == Control::Open).await;
             // Waiting for a task without a slot lets other jobs use it. All slots stay reserved for
             // a while, or another job would take them before the task that needs them returns.
-            let reserved = Some(self.slots.acquire(wanted).await).filter(|_| wanted > 1);
+            let reserved = Some(slots.acquire(wanted).await).filter(|_| wanted > 1);
             let limit = if reserved.is_some() { RESERVATION } else { Duration::MAX };
-            let Ok(delivery) = timeout(limit, self.receive(&mut partition)).await else {
+            let Ok(delivery) = timeout(limit, self.receive(partition)).await else {
                 wanted = 1;
                 continue;
             };
-            let delivery = delivery?;
-            wanted = if delivery.is_last_attempt() { self.slots.count } else { 1 };
+            let Some(mut delivery) = denials.outlast(delivery).await? else { continue };
+            delivery.release_on_drop();
+            wanted = if delivery.is_last_attempt() { slots.count } else { 1 };
             let permit = match reserved {
                 Some(mut all) => all.split(wanted as usize),
-                None => timeout(PARTITION_WAIT, self.slots.acquire(wanted)).await.ok(),
+                None => slots.take(wanted).await,
             };
             match permit.filter(|_| control.borrow().1 == Control::Open) {
-                Some(permit) => {
-                    start(delivery, permit);
-                    wanted = 1;
-                }
+                Some(permit) => return Ok((delivery, permit)),
                 // After an error the task returns with its lease.
                 None => drop(delivery.release().await),
             }
@@ -376,41 +378,49 @@ impl Shared {
         });
     }
 
-    /// Waits until a task is handed back.
-    async fn unfitness(&self) -> Error {
-        let mut reason = self.unfitness.subscribe();
-        let reason = reason.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
-        Error::new(ErrorKind::Unsupported, reason.expect("the sender outlives this call"))
-    }
-
     async fn run_task<I, O, F>(
         self: Arc<Self>,
-        delivery: Delivery,
-        _slots: OwnedSemaphorePermit,
+        (delivery, _slots): Offer,
         handler: Arc<impl Fn(Task<I>) -> F>,
-    ) where
+    ) -> Result<(), Error>
+    where
         I: DeserializeOwned,
         O: Serialize,
         F: Future<Output = Result<O, Failed<O>>>,
     {
-        let work = AssertUnwindSafe(async {
-            let input = decode("input", delivery.body())?;
-            let (index, attempt) = (index_of(delivery.message()), delivery.attempt());
-            let (token, is_stopping) = (delivery.token(), self.is_stopping.subscribe());
-            handler(Task { input, index, attempt, token, is_stopping }).await
-        });
-        let result = tokio::select! {
+        let interrupt = Interrupt::default();
+        let work = async {
+            let task = Task {
+                input: decode("input", delivery.body())?,
+                index: index_of(delivery.message()),
+                attempt: delivery.attempt(),
+                token: delivery.token(),
+                is_stopping: self.run.is_interrupted.subscribe(),
+                interrupt: interrupt.clone(),
+            };
+            handler(task).await
+        };
+        let limits = Limits { lost: delivery.lease_lost(), deadline: None };
+        let result = match self.run.supervise(limits, &interrupt, delivery.span(), work).await {
+            Finish::Returned(result) => result,
+            Finish::Panicked(message) => Err(format!("the task panicked: {message}").into()),
+            Finish::Interrupted(Ending::Stop, Some(failed)) => Err(failed),
+            Finish::Interrupted(..) => return Ok(()),
+        };
+        if let Err(Failed { reason, is_handed_back: true, .. }) = result {
+            self.refusal.send_modify(|first| _ = first.get_or_insert(reason));
+            return Ok(());
+        }
+        tokio::select! {
             biased;
-            result = work.catch_unwind() => result,
-            () = delivery.lost() => return,
-        };
-        let result = match result.unwrap_or_else(|_| Err("the task panicked".into())) {
-            Err(Failed { reason, is_handed_back: true, .. }) => {
-                self.unfitness.send_modify(|first| _ = first.get_or_insert(reason));
-                return delivery.release().detach();
-            }
-            result => result,
-        };
+            () = self.finish(delivery, result) => {}
+            () = self.run.interrupted() => {}
+        }
+        Ok(())
+    }
+
+    /// Stores a result, and waits for that if the next task depends on it.
+    async fn finish<O: Serialize>(&self, delivery: Delivery, result: Result<O, Failed<O>>) {
         let halt = self.record.settings.halt.filter(|halt| halt.counts(result.is_err()));
         let must_be_stored = halt.is_some() || delivery.is_last_attempt();
         let (settled, bytes) = store_result(delivery, result);

@@ -164,7 +164,8 @@ impl ConsumerBuilder {
             poll: poll.map(|it| it.clamp(Duration::from_millis(1), Message::DELAY_MAX)),
         };
         let subscribed = source.subscribe().await?;
+        let client = queue.client.clone();
         tokio::spawn(tasks::run(source, subscribed, queue, job_linger.unwrap_or_default()));
-        Ok(Consumer::new(inventory))
+        Ok(Consumer::new(client, inventory))
     }
 }

@@ -3,21 +3,19 @@
 use std::convert::Infallible;
 use std::fmt;
 use std::future::{pending, poll_fn};
-use std::panic::{AssertUnwindSafe, resume_unwind};
-use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::time::{sleep, timeout};
-use tracing::Instrument as _;
 
 use super::Delivery;
 use super::inventory::{Inventory, State};
 use crate::Error;
+use crate::client::Client;
+use crate::work::{Worker, drained_error, run_borrowed};
 
 /// Maximum time that [`Consumer::close`] waits for the engine.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,11 +29,13 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Consumer {
     /// One for each group, by falling priority.
     inventories: Vec<Arc<Inventory>>,
+    /// The connection of the first group.
+    pub(crate) client: Arc<Client>,
 }
 
 impl Consumer {
-    pub(super) fn new(inventory: Arc<Inventory>) -> Self {
-        Self { inventories: vec![inventory] }
+    pub(super) fn new(client: Arc<Client>, inventory: Arc<Inventory>) -> Self {
+        Self { inventories: vec![inventory], client }
     }
 
     /// Returns a consumer that also receives from `lower` while this one has no ready message.
@@ -103,21 +103,21 @@ impl Consumer {
     /// Passes messages to `handler`, up to `concurrency` at a time, until an error or until this
     /// call is cancelled. `Ok` completes a message, and `Err` retries it with that reason.
     ///
-    /// Cancelling this call gives the running messages back without counting an attempt. So does a
-    /// panic, except for the message whose handler has panicked.
+    /// Cancelling this call gives the running messages back without counting an attempt. A panic
+    /// fails its attempt. A handler is cancelled at its time limit, or if its lease is lost.
     ///
-    /// A handler is cancelled at its time limit, or if its lease is lost. The outcomes are stored
-    /// in batches while the next handlers run, which makes this the fastest way to consume.
+    /// The handlers can borrow from the caller, and share its thread. [`Worker::consume`] gives
+    /// each a Tokio task, and lets it reject or postpone.
     ///
     /// # Errors
-    /// See [`Consumer::receive`].
+    /// An operator has [drained](crate::work::roster) this worker. See also [`Consumer::receive`].
     pub async fn run<E: fmt::Display>(
         &self,
         concurrency: usize,
         handler: impl AsyncFn(&Delivery) -> Result<(), E>,
     ) -> Result<Infallible, Error> {
         self.run_until(pending(), concurrency, handler).await?;
-        pending().await
+        Err(drained_error())
     }
 
     /// Like [`Consumer::run`]. When `stop` resolves, it starts no more messages, and returns after
@@ -131,39 +131,8 @@ impl Consumer {
         concurrency: usize,
         handler: impl AsyncFn(&Delivery) -> Result<(), E>,
     ) -> Result<(), Error> {
-        self.update(|state| state.wants_isolation |= concurrency > 1);
-        let handle = async |mut delivery: Delivery| {
-            delivery.release_on_drop();
-            let work = async { handler(&delivery).await }.instrument(delivery.span());
-            let result = tokio::select! {
-                biased;
-                result = AssertUnwindSafe(work).catch_unwind() => Some(result),
-                () = delivery.lost() => None,
-            };
-            match result {
-                Some(Ok(Ok(()))) => delivery.done().detach(),
-                Some(Ok(Err(reason))) => delivery.retry(reason).detach(),
-                Some(Err(panic)) => {
-                    delivery.retry_after(Duration::ZERO, "the handler panicked").detach();
-                    resume_unwind(panic);
-                }
-                None => delivery.give_up().detach(),
-            }
-        };
-        let (mut stop, mut running) = (pin!(stop), FuturesUnordered::new());
-        loop {
-            tokio::select! {
-                biased;
-                () = &mut stop => break,
-                Some(()) = running.next() => {}
-                delivery = self.receive(), if running.len() < concurrency.max(1) => {
-                    running.push(handle(delivery?));
-                }
-            }
-        }
-        self.update(State::release_all_buffered);
-        running.collect::<()>().await;
-        Ok(())
+        let worker = Worker::new(concurrency.try_into().unwrap_or(u32::MAX));
+        run_borrowed(worker, self, stop, handler).await
     }
 
     /// Gives back the messages that were claimed ahead, and waits up to 5 seconds until the engine
@@ -174,6 +143,25 @@ impl Consumer {
         let flushed = join_all(self.inventories.iter().map(|it| it.wait_until(is_flushed)));
         if timeout(CLOSE_TIMEOUT, flushed).await.is_err() {
             tracing::warn!("the engine does not answer; claimed messages return after their lease");
+        }
+    }
+
+    /// Returns its groups, for people to read.
+    pub(crate) fn names(&self) -> String {
+        Vec::from_iter(self.inventories.iter().map(|it| it.name.to_string())).join(",")
+    }
+
+    pub(crate) fn isolate(&self) {
+        self.update(|state| state.wants_isolation = true);
+    }
+
+    pub(crate) fn release_buffered(&self) {
+        self.update(State::release_all_buffered);
+    }
+
+    pub(crate) async fn holds_nothing(&self) {
+        for inventory in &self.inventories {
+            inventory.wait_until(|state| state.holds.is_empty().then_some(())).await;
         }
     }
 

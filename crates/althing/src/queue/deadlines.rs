@@ -19,6 +19,8 @@ pub(super) struct Deadline {
     /// When the delivery began, by [`clock::now`].
     pub(super) start: Duration,
     pub(super) limit: Duration,
+    /// The time that its worker gives it after the limit.
+    pub(super) cleanup: Duration,
     pub(super) id: Option<String>,
     pub(super) attempt: u32,
     /// See [`Failure::delay`].
@@ -35,8 +37,14 @@ impl Deadlines {
         self.0.remove(&receipt).is_some()
     }
 
+    pub(super) fn allow_cleanup(&mut self, receipt: Receipt, cleanup: Duration) {
+        self.0.entry(receipt).and_modify(|deadline| deadline.cleanup = cleanup);
+    }
+
     pub(super) fn take_overdue(&mut self) -> Vec<(Receipt, Deadline)> {
-        let is_overdue = |it: &Deadline| clock::since(it.start) > it.limit.saturating_add(GRACE);
+        let is_overdue = |it: &Deadline| {
+            clock::since(it.start) > it.limit.saturating_add(it.cleanup).saturating_add(GRACE)
+        };
         self.0.extract_if(.., |_, deadline| is_overdue(deadline)).collect()
     }
 }

@@ -134,7 +134,7 @@ impl Delivery {
         let Some(limit) = limit else { return };
         let (id, attempt, start) = (self.message().id.clone(), self.attempt(), self.received);
         let delay = (!self.is_last_attempt()).then(|| self.rules.delay_after(attempt));
-        let deadline = Deadline { start, limit, id, attempt, delay };
+        let deadline = Deadline { start, limit, cleanup: Duration::ZERO, id, attempt, delay };
         self.inventory.with(|state| state.deadlines.insert(self.claimed.receipt, deadline));
     }
 
@@ -217,6 +217,38 @@ impl Delivery {
             None => Outcome::Done { result },
             Some(reason) => Outcome::Dead { reason: storable_reason(reason), result },
         })
+    }
+
+    /// Returns the message, and keeps it without its body.
+    pub(crate) fn take_message(&mut self) -> Message {
+        let body = std::mem::take(&mut self.claimed.message.body);
+        let mut message = self.claimed.message.clone();
+        message.body = body;
+        message
+    }
+
+    /// Waits for the loss of the lease, and returns how long the work may still clean up.
+    pub(crate) async fn lease_lost(&self) -> Duration {
+        let Some(hold) = &self.hold else { return Duration::ZERO };
+        hold.lost().await;
+        hold.grace()
+    }
+
+    /// Returns the end of the time limit, by [`clock::now`].
+    pub(crate) fn deadline(&self) -> Option<Duration> {
+        self.rules.time_limit.map(|limit| self.received.saturating_add(limit))
+    }
+
+    /// Keeps the message this much longer after its time limit.
+    pub(crate) fn allow_cleanup(&self, cleanup: Duration) {
+        if self.rules.time_limit.is_some() {
+            let receipt = self.claimed.receipt;
+            self.inventory.with(|state| state.deadlines.allow_cleanup(receipt, cleanup));
+        }
+    }
+
+    pub(crate) const fn is_only_attempt(&self) -> bool {
+        self.rules.attempts_max == 1
     }
 
     /// Stores the record of this attempt with its message.

@@ -44,6 +44,11 @@ impl Hold {
         self.term.lock().map_or(Duration::ZERO, |term| term.ends_at())
     }
 
+    /// Returns how long work may still clean up after the loss.
+    pub(super) fn grace(&self) -> Duration {
+        self.term.lock().map_or(Duration::ZERO, |term| term.kill_at().saturating_sub(clock::now()))
+    }
+
     pub(super) fn is_valid(&self) -> bool {
         clock::now() < self.stop_at()
     }

@@ -29,7 +29,7 @@ mod inventory;
 pub(crate) mod operating;
 mod renewals;
 pub(crate) mod retry;
-mod rules;
+pub(crate) mod rules;
 mod tasks;
 pub(crate) mod telemetry;
 
@@ -236,6 +236,12 @@ impl Queue {
     pub async fn purge_dead(&self) -> Result<u64, Error> {
         let (queues, name) = self.open().await?;
         queues.purge(name, Purge::Dead).await
+    }
+
+    #[cfg(feature = "schedules")]
+    pub(crate) async fn is_unfinished(&self, id: &str) -> Result<bool, Error> {
+        let (queues, name) = self.open().await?;
+        queues.is_unfinished(name, id).await
     }
 
     /// Returns the next page of finished messages after the cursor `after`.

@@ -54,3 +54,37 @@ impl Failures {
         self.backoff.get_or_insert_with(start).pause().await;
     }
 }
+
+/// The recent errors of a worker whose login has worked before. A server can refuse it for a
+/// moment, as during a change of passwords.
+#[derive(Default)]
+pub(crate) struct Denials {
+    /// The times of the first and the latest.
+    series: Option<(Duration, Duration)>,
+}
+
+impl Denials {
+    /// Returns `None` after a pause if the caller should try again.
+    pub(crate) async fn outlast<T>(
+        &mut self,
+        result: Result<T, Error>,
+    ) -> Result<Option<T>, Error> {
+        const INTERVAL: Duration = Duration::from_secs(1);
+        let error = match result {
+            Err(error) if error.kind() == ErrorKind::Denied => error,
+            result => return result.map(Some),
+        };
+        let now = clock::now();
+        self.series.take_if(|(_, latest)| now > *latest + SERVER_ERROR_GRACE);
+        let (first, latest) = self.series.get_or_insert_with(|| {
+            tracing::warn!(%error, "the engine denies access; retrying");
+            (now, now)
+        });
+        *latest = now;
+        if now > *first + SERVER_ERROR_GRACE {
+            return Err(error);
+        }
+        tokio::time::sleep(INTERVAL).await;
+        Ok(None)
+    }
+}

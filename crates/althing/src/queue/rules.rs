@@ -78,12 +78,12 @@ impl Failure<'_> {
     }
 }
 
-pub(super) fn overdue_reason(limit: Duration) -> String {
+pub(crate) fn overdue_reason(limit: Duration) -> String {
     format!("the attempt exceeded its time limit of {limit:?}")
 }
 
 /// Cuts a reason to the size that engines store, and removes NUL, which databases reject in text.
-pub(super) fn storable_reason(reason: &dyn fmt::Display) -> String {
+pub(crate) fn storable_reason(reason: &dyn fmt::Display) -> String {
     // In this form, the errors of anyhow and eyre print their causes.
     let mut reason = format!("{reason:#}").replace('\0', "");
     reason.truncate(reason.floor_char_boundary(Outcome::REASON_BYTES_MAX));

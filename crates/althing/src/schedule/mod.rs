@@ -22,30 +22,24 @@
 mod cron;
 mod peers;
 mod record;
+mod running;
+mod turns;
 
 use std::convert::Infallible;
 use std::fmt;
 use std::future::pending;
-use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use tokio::time::{sleep, timeout};
-
 pub use self::cron::Cron;
-use self::peers::Peers;
+use self::record::PREFIX;
 pub use self::record::Status;
-use self::record::{PREFIX, Record, time, unix};
 pub(crate) use self::record::{delete, list, list_page};
-use crate::queue::engine::Outcome;
-use crate::queue::retry::persist;
-use crate::queue::{GroupName, Message, check_message};
-use crate::{Acquire, Althing, Error, ErrorKind, Guard, Queue, Token};
+use self::turns::Turn;
+use crate::queue::{GroupName, Message};
+use crate::work::{Failure, Interrupt, Run, Worker, drained_error, spawned};
+use crate::{Acquire, Althing, Error, ErrorKind, Queue, Token};
 
-/// How late a tick can start under [`Missed::Skip`], and how far ahead a stored tick can be
-/// without a warning.
-const TOLERANCE: Duration = Duration::from_secs(60);
-/// Maximum number of missed ticks that [`Missed::All`] runs.
-const BACKLOG_MAX: usize = 1000;
 /// Maximum wait for storing how a tick has ended, and for releasing the lock.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -58,6 +52,7 @@ pub struct Schedule {
     cron: Cron,
     missed: Missed,
     lease: Duration,
+    time_limit: Option<Duration>,
 }
 
 /// What happens to ticks that were due while no process ran, or while an earlier tick was running.
@@ -83,17 +78,17 @@ pub struct Tick {
     pub token: Token,
 }
 
-/// A tick that is due, with the lock and the record that lacks it.
-struct Turn {
-    guard: Guard,
-    record: Record,
-    tick: Tick,
-}
-
 impl Schedule {
     pub(crate) fn new(althing: &Althing, name: &str, cron: Cron) -> Self {
         let (althing, name) = (althing.clone(), name.to_owned());
-        Self { althing, name, cron, missed: Missed::default(), lease: Acquire::LEASE }
+        Self {
+            althing,
+            name,
+            cron,
+            missed: Missed::default(),
+            lease: Acquire::LEASE,
+            time_limit: None,
+        }
     }
 
     /// Sets what happens to missed ticks. The default is [`Missed::Latest`].
@@ -107,19 +102,52 @@ impl Schedule {
         Self { lease, ..self }
     }
 
+    /// Sets the time after which a tick is interrupted, and has failed. There is none by default.
+    pub fn time_limit(self, limit: Duration) -> Self {
+        Self { time_limit: Some(limit), ..self }
+    }
+
+    /// Runs `handler` as a Tokio task for each tick that falls to this process, until `worker`
+    /// stops or is drained. Unlike [`Self::run`], this can always be spawned.
+    ///
+    /// # Errors
+    /// See [`Self::run`].
+    pub async fn run_on<F>(
+        self,
+        worker: Worker,
+        handler: impl Fn(Tick, Interrupt) -> F + Send + Sync + 'static,
+    ) -> Result<(), Error>
+    where
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        let handler = Arc::new(handler);
+        let act = |run, turn: Turn| {
+            let schedule = self.clone();
+            let handler = handler.clone();
+            spawned(async move {
+                let tick = turn.tick;
+                let interrupt = Interrupt::default();
+                let work = async { handler(tick, interrupt.clone()).await };
+                schedule.run_tick(run, turn, interrupt.clone(), work).await
+            })
+        };
+        self.serve(&worker, None, pending(), act).await
+    }
+
     /// Calls `handler` for each tick that falls to this process, until an error or until this call
     /// is cancelled. A tick is not repeated if it fails or its process dies; [`Self::send`] gives
-    /// it retries. The handler is cancelled if the lock is lost.
+    /// it retries. A panic fails the tick. After a loss of the lock, the handler is cancelled
+    /// before the next tick is due.
     ///
     /// # Errors
     /// The name is invalid, or the engine has no locks, denies access, or keeps failing for another
-    /// reason than being unreachable.
+    /// reason than being unreachable. It also fails if an operator drains this worker.
     pub async fn run<E: fmt::Display>(
         &self,
         handler: impl AsyncFn(Tick) -> Result<(), E>,
     ) -> Result<Infallible, Error> {
         self.run_until(pending(), handler).await?;
-        pending().await
+        Err(drained_error())
     }
 
     /// Like [`Self::run`]. When `stop` resolves, it returns after the running tick.
@@ -131,16 +159,16 @@ impl Schedule {
         stop: impl Future<Output = ()>,
         handler: impl AsyncFn(Tick) -> Result<(), E>,
     ) -> Result<(), Error> {
-        let handler = &handler;
-        let act = |mut turn| async move { (self.run_tick(&mut turn, handler).await, turn) };
-        self.take_turns(stop, act).await
+        let act = |run, turn| self.run_borrowed(run, turn, &handler);
+        self.serve(&Worker::new(1), None, stop, act).await
     }
 
     /// Sends a message to `queue` for each tick, until an error or until this call is cancelled,
     /// which is safe at any time. The queue can be on another engine.
     ///
     /// The message gets the ID `NAME@TIME` and the header `tick`. It is sent before the tick is
-    /// stored, so a crash loses none, and the ID drops the repetition.
+    /// stored, so a crash loses none, and the ID drops the repetition. While it is unfinished in
+    /// the group of `queue`, later ticks count as [missed](Missed), except on a broker.
     ///
     /// # Errors
     /// See [`Self::run`] and [`Queue::send`].
@@ -150,174 +178,33 @@ impl Schedule {
         message: impl Fn(Tick) -> Message,
     ) -> Result<Infallible, Error> {
         queue.guarantees().await?;
-        let message = &message;
-        let act = |mut turn| async move { (self.send_tick(&mut turn, queue, message).await, turn) };
-        self.take_turns(pending(), act).await?;
-        pending().await
+        let act = |_, turn: Turn| {
+            let message = message(turn.tick);
+            self.send_tick(turn, queue, message)
+        };
+        self.serve(&Worker::new(1), Some(queue), pending(), act).await?;
+        Err(drained_error())
     }
 
-    async fn run_tick<E: fmt::Display>(
+    async fn run_borrowed<E: fmt::Display>(
         &self,
-        Turn { guard, record, tick }: &mut Turn,
+        run: Arc<Run>,
+        turn: Turn,
         handler: &impl AsyncFn(Tick) -> Result<(), E>,
     ) -> Result<(), Error> {
-        if !record.store(&self.althing, &self.key()).await? {
-            return Ok(());
-        }
-        let (schedule, due) = (&self.name, self.cron.format(tick.time));
-        tracing::info!(schedule, tick = due, "a tick starts");
-        let outcome = match guard.run(handler(*tick)).await {
-            Ok(result) => result.map_err(|it| it.to_string()),
-            Err(lost) => Err(lost.message().to_owned()),
-        };
-        record.outcome = Some(outcome.map_err(|mut reason| {
-            reason.truncate(reason.floor_char_boundary(Outcome::REASON_BYTES_MAX));
-            tracing::warn!(schedule, tick = due, reason, "a tick has failed");
-            reason
-        }));
-        if self.missed == Missed::Skip {
-            record.passed = record.passed.max(unix(SystemTime::now()));
-        }
-        let _ = timeout(FINISH_TIMEOUT, record.store(&self.althing, &self.key())).await;
-        Ok(())
+        let tick = turn.tick;
+        let work = async { handler(tick).await.map_err(Failure::retry) };
+        self.run_tick(run, turn, Interrupt::default(), work).await
     }
 
-    async fn send_tick(
-        &self,
-        Turn { guard, record, tick }: &mut Turn,
-        queue: &Queue,
-        message: &impl Fn(Tick) -> Message,
-    ) -> Result<(), Error> {
-        let (schedule, due) = (&self.name, self.cron.format(tick.time));
-        let message = message(*tick).id(format!("{schedule}@{due}")).header("tick", &due);
-        check_message(queue.guarantees().await?, &message)?;
-        // Without the lock, the next holder sends it.
-        if let Ok(sent) = guard.run(persist(|| queue.send(message.clone()))).await {
-            sent?;
-            tracing::info!(schedule, tick = due, "a tick is sent");
-            record.outcome = Some(Ok(()));
-            record.store(&self.althing, &self.key()).await?;
-        }
-        Ok(())
-    }
-
-    /// Passes each turn to `act`, with a record that has the tick but is not stored yet. With an
-    /// async closure that borrows the turn, the compiler cannot prove that the future is `Send`.
-    async fn take_turns<F: Future<Output = (Result<(), Error>, Turn)>>(
-        &self,
-        stop: impl Future<Output = ()>,
-        act: impl Fn(Turn) -> F,
-    ) -> Result<(), Error> {
-        GroupName::new(&self.name, GroupName::DEFAULT).map_err(|error| {
+    fn validate(&self) -> Result<(), Error> {
+        GroupName::new(&self.name, GroupName::DEFAULT).map(drop).map_err(|error| {
             Error::new(ErrorKind::Input, format!("invalid schedule name {:?}", self.name))
                 .with_hint(error.next_step().unwrap_or_default())
-        })?;
-        let mut stop = pin!(stop);
-        let peers = tokio::select! {
-            biased;
-            () = &mut stop => return Ok(()),
-            peers = self.begin() => peers?,
-        };
-        tokio::select! {
-            error = peers.stay() => Err(error),
-            result = self.serve(&peers, stop, act) => result,
-        }
-    }
-
-    /// Joins the other processes, and stores the expression if it is new. It has missed no tick.
-    async fn begin(&self) -> Result<Peers, Error> {
-        let (key, schedule) = (self.key(), &self.name);
-        let peers = Peers::join(self.althing.group(&key), self.lease, &self.cron).await?;
-        loop {
-            let mut record = Record::read_or_start(&self.althing, &key, &self.cron).await?;
-            if time(record.passed) > SystemTime::now() + TOLERANCE {
-                let until = self.cron.format(time(record.passed));
-                let remedy = "correct the clocks, and delete the schedule";
-                tracing::warn!(schedule, until, "the last tick is in the future; {remedy}");
-            }
-            if record.has_cron(&self.cron) {
-                return Ok(peers);
-            }
-            let before = format!("{} {}", record.expression, record.zone);
-            record.passed = record.passed.max(unix(SystemTime::now()));
-            record.set_cron(&self.cron);
-            if record.store(&self.althing, &key).await? {
-                tracing::info!(schedule, before, "the times have changed");
-                return Ok(peers);
-            }
-        }
-    }
-
-    async fn serve<F: Future<Output = (Result<(), Error>, Turn)>>(
-        &self,
-        peers: &Peers,
-        mut stop: Pin<&mut impl Future<Output = ()>>,
-        act: impl Fn(Turn) -> F,
-    ) -> Result<(), Error> {
-        let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        loop {
-            let mut turn = tokio::select! {
-                biased;
-                () = &mut stop => return Ok(()),
-                turn = self.next_turn(peers) => turn?,
-            };
-            let Turn { record, tick, .. } = &mut turn;
-            (record.passed, record.outcome) = (unix(tick.time), None);
-            record.last = Some((record.passed, machine.clone()));
-            record.set_cron(&self.cron);
-            let (result, turn) = act(turn).await;
-            // Otherwise the lease expires.
-            let _ = timeout(FINISH_TIMEOUT, turn.guard.release()).await;
-            result?;
-        }
-    }
-
-    /// Waits until a tick is due that no other process has taken.
-    async fn next_turn(&self, peers: &Peers) -> Result<Turn, Error> {
-        let (key, never) = (self.key(), || Error::new(ErrorKind::Input, "the schedule has ended"));
-        let mut passed = time(Record::read_or_start(&self.althing, &key, &self.cron).await?.passed);
-        loop {
-            wait_until(self.cron.next_after(passed).ok_or_else(never)?).await;
-            let lock = self.althing.lock(&key);
-            let guard = persist(|| lock.acquire().lease(self.lease).into_future()).await?;
-            let record = Record::read_or_start(&self.althing, &key, &self.cron).await?;
-            passed = passed.max(time(record.passed));
-            let (times, now) = (peers.other_times().await?, SystemTime::now());
-            if let Some(times) = times {
-                let schedule = &self.name;
-                tracing::warn!(schedule, times, "a newer process has other times; standing by");
-            } else if let Some(time) = self.choose(passed, now) {
-                return Ok(Turn { tick: Tick { time, token: guard.token() }, guard, record });
-            }
-            passed = passed.max(now);
-            let _ = timeout(FINISH_TIMEOUT, guard.release()).await;
-        }
-    }
-
-    /// Applies the rule for missed ticks, and logs those that it drops.
-    fn choose(&self, passed: SystemTime, now: SystemTime) -> Option<SystemTime> {
-        let first = self.cron.next_after(passed).filter(|it| *it <= now)?;
-        let (since, count) = match self.missed {
-            Missed::Latest => (passed, 1),
-            Missed::Skip => (passed.max(now - TOLERANCE), 1),
-            Missed::All => (passed, BACKLOG_MAX),
-        };
-        let chosen = self.cron.last_ticks(since, now, count).first().copied();
-        if chosen != Some(first) {
-            let (from, until) = (self.cron.format(first), self.cron.format(chosen.unwrap_or(now)));
-            tracing::warn!(schedule = self.name, from, until, "missed ticks are skipped");
-        }
-        chosen
+        })
     }
 
     fn key(&self) -> String {
         format!("{PREFIX}{}", self.name)
-    }
-}
-
-/// Follows the wall clock, which can be set and goes on during a suspend.
-async fn wait_until(time: SystemTime) {
-    while let Ok(rest) = time.duration_since(SystemTime::now()) {
-        sleep(rest.min(Duration::from_secs(1))).await;
     }
 }

@@ -4,7 +4,7 @@
 use std::time::{Duration, SystemTime};
 
 use super::Cron;
-use crate::queue::retry::persist;
+use crate::queue::retry::{Denials, persist};
 use crate::{Error, Group, Guard};
 
 /// This process's place among them.
@@ -27,9 +27,12 @@ impl Peers {
     /// Joins again each time that the membership is lost.
     pub(super) async fn stay(&self) -> Error {
         self.membership.lost().await;
+        let mut denials = Denials::default();
         loop {
-            match persist(|| self.group.join(&self.payload).lease(self.lease).into_future()).await {
-                Ok(membership) => drop(membership.lost().await),
+            let join = || self.group.join(&self.payload).lease(self.lease).into_future();
+            match denials.outlast(persist(join).await).await {
+                Ok(Some(membership)) => drop(membership.lost().await),
+                Ok(None) => {}
                 Err(error) => return error,
             }
         }

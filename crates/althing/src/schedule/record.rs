@@ -41,6 +41,9 @@ pub(super) struct Record {
     /// The Unix time of the last tick that has run, and its machine.
     pub(super) last: Option<(u64, String)>,
     pub(super) outcome: Option<Result<(), String>>,
+    /// The ID of the message that the next tick waits for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) message: Option<String>,
     /// Tells a writer whether the write with an unknown outcome was its own.
     nonce: u64,
     /// Zero if the key does not exist.
@@ -60,12 +63,20 @@ impl Record {
             if let Some(entry) = persist(|| kv.get(key)).await? {
                 return Self::decode(&entry);
             }
-            let mut record = Self { passed: unix(SystemTime::now()), ..Self::default() };
+            let mut record = Self { passed: unix(crate::clock::system_time()), ..Self::default() };
             record.set_cron(cron);
             if record.store(althing, key).await? {
                 return Ok(record);
             }
         }
+    }
+
+    pub(super) fn start(&mut self, tick: SystemTime, machine: &str, cron: &Cron) {
+        self.passed = unix(tick);
+        self.last = Some((self.passed, machine.to_owned()));
+        self.outcome = None;
+        self.message = None;
+        self.set_cron(cron);
     }
 
     pub(super) fn has_cron(&self, cron: &Cron) -> bool {

@@ -1,0 +1,172 @@
+//! Schedules as a source of the worker.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::{BoxStream, try_unfold};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::peers::Peers;
+use super::record::unix;
+use super::turns::{Turn, wait_until};
+use super::{FINISH_TIMEOUT, Missed, Schedule, Tick};
+use crate::queue::retry::{Denials, persist};
+use crate::queue::rules::{overdue_reason, storable_reason};
+use crate::queue::{Message, check_message};
+use crate::work::roster::Source;
+use crate::work::{Ending, Failure, Finish, Interrupt, Limits, Run, Worker};
+use crate::{Error, Guard, Loss, Queue, clock};
+
+/// How long before the next tick one without its lock is interrupted. Half of that is its time to
+/// clean up, and half allows for the clocks of other machines.
+const OVERLAP_MARGIN: Duration = Duration::from_secs(6);
+
+impl Schedule {
+    /// Passes each turn to `act`. With a `destination`, a turn waits for the message before it.
+    pub(super) async fn serve<F: Future<Output = Result<(), Error>>>(
+        &self,
+        worker: &Worker,
+        destination: Option<&Queue>,
+        stop: impl Future<Output = ()>,
+        act: impl Fn(Arc<Run>, Turn) -> F,
+    ) -> Result<(), Error> {
+        self.validate()?;
+        let mut stop = std::pin::pin!(stop);
+        let peers = tokio::select! {
+            biased;
+            () = &mut stop => return Ok(()),
+            () = worker.slots.draining() => return Ok(()),
+            peers = self.begin() => peers?,
+        };
+        let run = Run::new(worker, Source::new("schedule", self.name.clone()));
+        let turns = self.turns(worker, destination, &peers);
+        let start = |turn| act(run.clone(), turn);
+        tokio::select! {
+            error = peers.stay() => Err(error),
+            result = run.serve(&self.althing.client, stop, turns, start) => result,
+        }
+    }
+
+    /// Stores the tick, runs it, and stores how it has ended.
+    pub(super) async fn run_tick(
+        &self,
+        run: Arc<Run>,
+        mut turn: Turn,
+        interrupt: Interrupt,
+        work: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), Error> {
+        let key = self.key();
+        let is_stored = tokio::select! {
+            is_stored = turn.record.store(&self.althing, &key) => is_stored?,
+            () = run.interrupted() => false,
+        };
+        if is_stored {
+            turn.record.outcome = Some(self.attempt(&run, &mut turn, &interrupt, work).await);
+            if self.missed == Missed::Skip {
+                turn.record.passed = turn.record.passed.max(unix(clock::system_time()));
+            }
+            let _ = timeout(FINISH_TIMEOUT, turn.record.store(&self.althing, &key)).await;
+        }
+        turn.end().await;
+        Ok(())
+    }
+
+    pub(super) async fn send_tick(
+        &self,
+        mut turn: Turn,
+        queue: &Queue,
+        message: Message,
+    ) -> Result<(), Error> {
+        let due = self.cron.format(turn.tick.time);
+        // Messages with a delay are meant to wait beside each other.
+        let id = format!("{}@{due}", self.name);
+        turn.record.message = message.delay.is_zero().then(|| id.clone());
+        let message = message.id(id).header("tick", &due);
+        check_message(queue.guarantees().await?, &message)?;
+        // Without the lock, the next holder sends it.
+        if let Ok(sent) = turn.guard.run(persist(|| queue.send(message.clone()))).await {
+            sent?;
+            tracing::info!(schedule = self.name, tick = due, "a tick is sent");
+            turn.record.outcome = Some(Ok(()));
+            turn.record.store(&self.althing, &self.key()).await?;
+        }
+        turn.end().await;
+        Ok(())
+    }
+
+    fn turns<'a>(
+        &'a self,
+        worker: &'a Worker,
+        destination: Option<&'a Queue>,
+        peers: &'a Peers,
+    ) -> BoxStream<'a, Result<Turn, Error>> {
+        let next = move |one_at_a_time: Arc<Semaphore>| async move {
+            let mut denials = Denials::default();
+            loop {
+                let own = one_at_a_time.clone().acquire_owned().await.expect("it is never closed");
+                let turn = self.next_turn(worker, destination, peers, own).await;
+                if let Some(turn) = denials.outlast(turn).await? {
+                    return Ok(Some((turn, one_at_a_time)));
+                }
+            }
+        };
+        try_unfold(Arc::new(Semaphore::new(1)), next).boxed()
+    }
+
+    async fn attempt(
+        &self,
+        run: &Run,
+        Turn { guard, tick, .. }: &mut Turn,
+        interrupt: &Interrupt,
+        work: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), String> {
+        let schedule = &self.name;
+        let due = self.cron.format(tick.time);
+        tracing::info!(schedule, tick = due, "a tick starts");
+        let span = tracing::info_span!("tick", schedule, tick = due);
+        let deadline = self.time_limit.map(|limit| clock::now().saturating_add(limit));
+        let limits = Limits { lost: self.lost(guard, *tick), deadline };
+        let reason = match run.supervise(limits, interrupt, span, work).await {
+            Finish::Returned(Ok(())) => return Ok(()),
+            Finish::Returned(Err(error)) | Finish::Interrupted(Ending::TimeLimit, Some(error)) => {
+                error.to_string()
+            }
+            Finish::Panicked(message) => format!("the handler panicked: {message}"),
+            Finish::Interrupted(Ending::TimeLimit, None) => {
+                overdue_reason(self.time_limit.unwrap_or_default())
+            }
+            Finish::Interrupted(Ending::Lost, _) => "the lock was lost".to_owned(),
+            Finish::Interrupted(Ending::Stop, _) => "its worker has stopped".to_owned(),
+        };
+        let reason = storable_reason(&reason);
+        tracing::warn!(schedule, tick = due, reason, "a tick has failed");
+        Err(reason)
+    }
+
+    /// Waits until another process could start a tick, and returns the time that is left.
+    ///
+    /// The stored record keeps everybody from starting this tick again. A tick therefore outlasts
+    /// its lock until the next one is due, and takes the lock again meanwhile.
+    async fn lost(&self, guard: &mut Guard, tick: Tick) -> Duration {
+        loop {
+            let loss = guard.lost().await;
+            let latest = self.cron.next_after(tick.time).map(|next| next - OVERLAP_MARGIN);
+            let latest = latest.filter(|it| *it > clock::system_time() && loss != Loss::Removed);
+            let Some(latest) = latest else { return guard.grace() };
+            tracing::warn!(
+                schedule = self.name,
+                "the lock is lost; the tick may go on until the next"
+            );
+            tokio::select! {
+                biased;
+                () = wait_until(latest) => {
+                    let late = clock::system_time().duration_since(latest).unwrap_or_default();
+                    return (OVERLAP_MARGIN / 2).saturating_sub(late);
+                }
+                Ok(again) = self.lock() => *guard = again,
+            }
+        }
+    }
+}

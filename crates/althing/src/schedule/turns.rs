@@ -1,0 +1,150 @@
+//! Decides which tick is due, and which process has it.
+
+use std::time::{Duration, SystemTime};
+
+use althing_engine_api::backoff::Backoff;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{sleep, timeout};
+
+use super::peers::Peers;
+use super::record::{Record, time, unix};
+use super::{FINISH_TIMEOUT, Missed, Schedule, Tick};
+use crate::queue::retry::persist;
+use crate::work::Worker;
+use crate::{Error, ErrorKind, Guard, Queue, clock};
+
+/// How late a tick can start under [`Missed::Skip`], and how far ahead a stored tick can be
+/// without a warning.
+const TOLERANCE: Duration = Duration::from_secs(60);
+/// Maximum number of missed ticks that [`Missed::All`] runs.
+const BACKLOG_MAX: usize = 1000;
+/// The intervals at which a tick asks whether the message before it has finished.
+const MESSAGE_PAUSE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+
+/// A tick that is due, with the lock, and a record that has the tick but is not stored yet.
+pub(super) struct Turn {
+    pub(super) guard: Guard,
+    pub(super) record: Record,
+    pub(super) tick: Tick,
+    /// Its worker's slot, and the permit that keeps this process from the next tick.
+    _permits: [OwnedSemaphorePermit; 2],
+}
+
+impl Turn {
+    pub(super) async fn end(self) {
+        // Otherwise the lease expires.
+        let _ = timeout(FINISH_TIMEOUT, self.guard.release()).await;
+    }
+}
+
+impl Schedule {
+    /// Joins the other processes, and stores the expression if it is new. It has missed no tick.
+    pub(super) async fn begin(&self) -> Result<Peers, Error> {
+        let (key, schedule) = (self.key(), &self.name);
+        let peers = Peers::join(self.althing.group(&key), self.lease, &self.cron).await?;
+        loop {
+            let mut record = Record::read_or_start(&self.althing, &key, &self.cron).await?;
+            if time(record.passed) > clock::system_time() + TOLERANCE {
+                let until = self.cron.format(time(record.passed));
+                let remedy = "correct the clocks, and delete the schedule";
+                tracing::warn!(schedule, until, "the last tick is in the future; {remedy}");
+            }
+            if record.has_cron(&self.cron) {
+                return Ok(peers);
+            }
+            let before = format!("{} {}", record.expression, record.zone);
+            record.passed = record.passed.max(unix(clock::system_time()));
+            record.set_cron(&self.cron);
+            if record.store(&self.althing, &key).await? {
+                tracing::info!(schedule, before, "the times have changed");
+                return Ok(peers);
+            }
+        }
+    }
+
+    /// Waits until a tick is due that no other process has taken.
+    pub(super) async fn next_turn(
+        &self,
+        worker: &Worker,
+        destination: Option<&Queue>,
+        peers: &Peers,
+        own: OwnedSemaphorePermit,
+    ) -> Result<Turn, Error> {
+        let never = || Error::new(ErrorKind::Input, "the schedule has ended");
+        let mut passed = time(self.record().await?.passed);
+        loop {
+            wait_until(self.cron.next_after(passed).ok_or_else(never)?).await;
+            let slot = worker.slots.acquire(1).await;
+            let guard = self.lock().await?;
+            let mut record = self.record().await?;
+            passed = passed.max(time(record.passed));
+            let now = clock::system_time();
+            let is_due = self.cron.next_after(passed).is_some_and(|next| next <= now);
+            let is_behind = is_due && self.is_behind(destination, &record).await?;
+            if let Some(times) = peers.other_times().await? {
+                let schedule = &self.name;
+                tracing::warn!(schedule, times, "a newer process has other times; standing by");
+            } else if !is_behind && let Some(time) = self.choose(passed, now) {
+                record.start(time, &worker.machine, &self.cron);
+                let tick = Tick { time, token: guard.token() };
+                return Ok(Turn { tick, guard, record, _permits: [slot, own] });
+            }
+            let _ = timeout(FINISH_TIMEOUT, guard.release()).await;
+            if !is_behind {
+                passed = passed.max(now);
+                continue;
+            }
+            let id = record.message.as_deref();
+            tracing::warn!(schedule = self.name, id, "a tick waits for the message before it");
+            let mut backoff = MESSAGE_PAUSE;
+            while self.is_behind(destination, &record).await? {
+                backoff.pause().await;
+            }
+            if self.missed == Missed::Skip {
+                passed = passed.max(clock::system_time());
+            }
+        }
+    }
+
+    pub(super) async fn lock(&self) -> Result<Guard, Error> {
+        let lock = self.althing.lock(&self.key());
+        persist(|| lock.acquire().lease(self.lease).into_future()).await
+    }
+
+    async fn record(&self) -> Result<Record, Error> {
+        Record::read_or_start(&self.althing, &self.key(), &self.cron).await
+    }
+
+    /// Returns whether a tick must wait, because the message of the one before is unfinished.
+    async fn is_behind(&self, destination: Option<&Queue>, record: &Record) -> Result<bool, Error> {
+        match destination.zip(record.message.as_deref()) {
+            Some((queue, id)) if self.missed != Missed::All => {
+                persist(|| queue.is_unfinished(id)).await
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// Applies the rule for missed ticks, and logs those that it drops.
+    fn choose(&self, passed: SystemTime, now: SystemTime) -> Option<SystemTime> {
+        let first = self.cron.next_after(passed).filter(|it| *it <= now)?;
+        let (since, count) = match self.missed {
+            Missed::Latest => (passed, 1),
+            Missed::Skip => (passed.max(now - TOLERANCE), 1),
+            Missed::All => (passed, BACKLOG_MAX),
+        };
+        let chosen = self.cron.last_ticks(since, now, count).first().copied();
+        if chosen != Some(first) {
+            let (from, until) = (self.cron.format(first), self.cron.format(chosen.unwrap_or(now)));
+            tracing::warn!(schedule = self.name, from, until, "missed ticks are skipped");
+        }
+        chosen
+    }
+}
+
+/// Follows the wall clock, which can be set and goes on during a suspend.
+pub(super) async fn wait_until(time: SystemTime) {
+    while let Ok(rest) = time.duration_since(clock::system_time()) {
+        sleep(rest.min(Duration::from_secs(1))).await;
+    }
+}

@@ -1,0 +1,76 @@
+//! What a handler knows of its message.
+
+use std::time::Duration;
+
+use super::Interrupt;
+use crate::Token;
+use crate::queue::{Delivery, GroupName, Message};
+
+/// One attempt at a message.
+///
+/// A message can run more than once. Fence its effects with the token, or make them idempotent.
+#[derive(Clone, Debug)]
+pub struct Attempt {
+    source: GroupName,
+    message: Message,
+    number: u32,
+    is_last: bool,
+    token: Token,
+    time_limit: Option<Duration>,
+    interrupt: Interrupt,
+}
+
+impl Attempt {
+    /// Moves the body out of `delivery`.
+    pub(super) fn new(delivery: &mut Delivery, interrupt: Interrupt) -> Self {
+        Self {
+            source: delivery.source().clone(),
+            message: delivery.take_message(),
+            number: delivery.attempt(),
+            is_last: delivery.is_last_attempt(),
+            token: delivery.token(),
+            time_limit: delivery.time_limit(),
+            interrupt,
+        }
+    }
+
+    /// Returns the queue and the group of the message.
+    pub const fn source(&self) -> &GroupName {
+        &self.source
+    }
+
+    /// Returns the message with its ID, key and headers.
+    pub const fn message(&self) -> &Message {
+        &self.message
+    }
+
+    /// Returns the message's body.
+    pub fn body(&self) -> &[u8] {
+        &self.message.body
+    }
+
+    /// Returns the number of this attempt, from 1. The engine counts it, so crashes count too.
+    pub const fn number(&self) -> u32 {
+        self.number
+    }
+
+    /// Returns whether a failure makes the message dead.
+    pub const fn is_last(&self) -> bool {
+        self.is_last
+    }
+
+    /// Returns the fencing token. It exceeds that of every earlier attempt at this message.
+    pub const fn token(&self) -> Token {
+        self.token
+    }
+
+    /// Returns the time limit that is in force.
+    pub const fn time_limit(&self) -> Option<Duration> {
+        self.time_limit
+    }
+
+    /// Returns the notice by which the worker ends this attempt early.
+    pub const fn interrupt(&self) -> &Interrupt {
+        &self.interrupt
+    }
+}

@@ -1,0 +1,124 @@
+//! The worker, which runs all work under a lease: messages, [tasks](crate::tasks), jobs and ticks.
+//!
+//! ```
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), althing::Error> {
+//! use althing::work::Worker;
+//!
+//! let mail = althing::Althing::in_memory().queue("mail");
+//! let consumer = mail.consumer().start().await?;
+//! let worker = Worker::new(8);
+//! let running = tokio::spawn(worker.consume(consumer).run(async |attempt| {
+//!     println!("sending {}", str::from_utf8(attempt.body())?);
+//!     Ok(())
+//! }));
+//! worker.stop();
+//! running.await.expect("a panic fails only its attempt")
+//! # }
+//! ```
+//!
+//! A source offers attempts, and stores how they end. The worker has the rules in between:
+//!
+//! ```text
+//!       drain              stop              the grace ends, or `interrupt`
+//! open -------> draining -------> stopping ---------------------------------> interrupted
+//! ```
+//!
+//! Only an open worker starts attempts. An attempt is interrupted with its worker, at its time
+//! limit, and when its lease is lost. It then has the cleanup time, and is cancelled after that.
+
+mod attempt;
+mod consuming;
+mod failure;
+mod interrupt;
+mod metrics;
+pub mod roster;
+mod run;
+mod slots;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use attempt::Attempt;
+pub use consuming::Consuming;
+pub(crate) use consuming::run_borrowed;
+pub use failure::Failure;
+pub use interrupt::{Ending, Interrupt};
+pub(crate) use run::drained_error;
+#[cfg(any(feature = "jobs", feature = "schedules"))]
+pub(crate) use run::{Finish, Limits, Run, spawned};
+pub use slots::Slots;
+
+use self::slots::Phase;
+use crate::queue::Consumer;
+
+/// Runs attempts from any number of sources. Clones share the slots and the stop.
+#[derive(Clone, Debug)]
+#[must_use = "give it a source, as with `consume`"]
+pub struct Worker {
+    pub(crate) slots: Slots,
+    pub(crate) machine: Arc<str>,
+    grace: Duration,
+    cleanup: Duration,
+}
+
+impl Default for Worker {
+    /// Returns a worker with one slot for each core that the process may use.
+    fn default() -> Self {
+        Self::new(Slots::cores())
+    }
+}
+
+impl Worker {
+    /// Returns a worker that runs this many attempts at a time.
+    pub fn new(slots: impl Into<Slots>) -> Self {
+        Self {
+            slots: slots.into(),
+            machine: crate::machine::name().into(),
+            grace: Duration::MAX,
+            cleanup: Duration::ZERO,
+        }
+    }
+
+    /// Sets how long a stop waits for the running attempts, before it interrupts them. There is no
+    /// limit by default.
+    pub fn grace(self, grace: Duration) -> Self {
+        Self { grace, ..self }
+    }
+
+    /// Sets how long an attempt may clean up after its [`Interrupt`], before it is cancelled. The
+    /// default is zero. The time never lasts beyond the lease.
+    pub fn cleanup(self, cleanup: Duration) -> Self {
+        Self { cleanup, ..self }
+    }
+
+    /// Sets the name in the [`roster`] and in records. The default is the host name.
+    pub fn machine(self, name: &str) -> Self {
+        Self { machine: name.into(), ..self }
+    }
+
+    /// Prepares to work on the messages of `consumer`.
+    pub fn consume(&self, consumer: Consumer) -> Consuming {
+        Consuming::new(self.clone(), consumer)
+    }
+
+    /// Starts no further attempt, and gives the running ones the grace time.
+    pub fn stop(&self) {
+        self.slots.advance(Phase::Stopping);
+    }
+
+    /// Stops without the rest of the grace time. The running work goes back, and costs no attempt.
+    pub fn interrupt(&self) {
+        self.slots.advance(Phase::Interrupted);
+    }
+
+    /// Resolves after [`Self::stop`] or [`Self::interrupt`].
+    pub async fn stopping(&self) {
+        self.slots.reached(Phase::Stopping).await;
+    }
+
+    /// Returns the slots, which tell whether it is draining or busy.
+    pub const fn slots(&self) -> &Slots {
+        &self.slots
+    }
+}
