@@ -116,6 +116,12 @@ impl EngineUrl {
         &self.accepted
     }
 
+    /// Removes the options whose names start with `prefix`, and returns them with their values.
+    #[doc(hidden)]
+    pub fn take_all(&mut self, prefix: &str) -> Vec<(String, String)> {
+        self.options.extract_if(.., |name, _| name.starts_with(prefix)).collect()
+    }
+
     /// Removes and parses an option.
     ///
     /// # Errors

@@ -39,6 +39,7 @@ impl MySql {
                 Error::new(ErrorKind::Input, message).with_hint("for example `mysql://host/app`")
             );
         }
+        crate::sql::sqlx_url::adapt_mysql(url)?;
         let (tls, socket) = (Tls::from_url(url)?, url.take("socket"));
         let primary = Primary::new(url, url.hosts().len().max(1), purpose);
         url.finish()?;

@@ -74,6 +74,7 @@ impl Postgres {
         purpose: Purpose,
         tables: Vec<String>,
     ) -> Result<Self, Error> {
+        crate::sql::sqlx_url::adapt_postgres(url)?;
         let hosts = config::from_url(url)?;
         let tls = Tls::from_url(url, &hosts)?;
         let primary = Primary::new(url, hosts.len(), purpose);

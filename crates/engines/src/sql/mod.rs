@@ -24,6 +24,7 @@ pub(crate) mod prefix;
 pub(crate) mod primary;
 pub(crate) mod requests;
 mod slots;
+pub(crate) mod sqlx_url;
 mod subscriptions;
 mod value;
 
