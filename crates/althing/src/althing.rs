@@ -28,6 +28,9 @@ pub struct Althing {
     /// The engine's first server. The route to it gives this machine's address.
     #[cfg_attr(not(feature = "share"), expect(dead_code, reason = "only peers listen"))]
     pub(crate) host: Option<Arc<str>>,
+    /// `None` for a custom engine.
+    #[allow(dead_code, reason = "only a build with an SQL engine has an outbox")]
+    pub(crate) url: Option<Arc<EngineUrl>>,
 }
 
 impl Althing {
@@ -53,12 +56,13 @@ impl Althing {
     /// # Panics
     /// If called outside a tokio runtime.
     pub async fn connect_with(mut url: EngineUrl) -> Result<Self, Error> {
+        let whole_url = Some(Arc::new(url.clone()));
         let accepted = url.take_accepted().to_owned();
         let host = url.hosts().first().map(|it| it.name.as_str().into());
         let engine = althing_engines::open(&mut url).await?;
         let guarantees = engine.guarantees();
         check_weaknesses(&guarantees.engine, &guarantees.weaknesses, &accepted)?;
-        Ok(Self { client: Arc::new(Client::new(engine, accepted)), host })
+        Ok(Self { client: Arc::new(Client::new(engine, accepted)), host, url: whole_url })
     }
 
     /// Returns a `mem:` store that no other connection shares, for a test. Its leases, delays and
@@ -81,7 +85,7 @@ impl Althing {
     /// # Panics
     /// If called outside a tokio runtime.
     pub fn with_engine(engine: Arc<dyn Engine>) -> Self {
-        Self { client: Arc::new(Client::new(engine, String::new())), host: None }
+        Self { client: Arc::new(Client::new(engine, String::new())), host: None, url: None }
     }
 
     /// Returns the underlying engine, for low-level calls.
@@ -145,6 +149,11 @@ impl Althing {
     /// Returns the message queue with this name. The name is validated on first use.
     pub fn queue(&self, name: &str) -> Queue {
         Queue::new(&self.client, name)
+    }
+
+    /// Returns the typed tasks of the queue with this name.
+    pub fn tasks(&self, queue: &str) -> crate::tasks::Tasks {
+        crate::tasks::Tasks::new(self, queue)
     }
 
     /// Lists the groups of all message queues, sorted by queue and group.

@@ -30,6 +30,7 @@ pub mod schema;
 pub mod services;
 #[cfg(feature = "share")]
 pub mod share;
+pub mod tasks;
 #[cfg(feature = "transactions")]
 pub mod transaction;
 pub mod work;

@@ -23,7 +23,7 @@ use althing_engines::outbox::{Table, encode_headers};
 
 use crate::queue::engine::BATCH_BYTES_MAX;
 use crate::queue::{GroupName, Message, telemetry};
-use crate::{Althing, EngineUrl, Error};
+use crate::{Althing, EngineUrl, Error, ErrorKind};
 
 /// Writes a message for `queue` into the outbox, as part of the open transaction of `transaction`.
 /// A message without an ID gets a random one.
@@ -144,6 +144,35 @@ impl Outbox {
         let source = Althing::connect_with(self.url.clone()).await?;
         let relays = source.group(&name);
         Ok(Relay::new(self.table.clone(), source, relays, destination.clone(), guarantees))
+    }
+
+    /// Opens the outbox in the database of an engine.
+    pub(crate) async fn of(althing: &Althing) -> Result<Self, Error> {
+        let url = althing.url.as_deref().cloned().ok_or_else(|| {
+            Error::new(ErrorKind::Unsupported, "this engine cannot hold an outbox")
+                .with_hint("connect to the application's database")
+        })?;
+        Ok(Self { table: Table::open(url.clone()).await?, url })
+    }
+
+    pub(crate) async fn exists(&self) -> Result<bool, Error> {
+        self.table.exists().await
+    }
+
+    /// Returns a relay of one queue that is in the outbox's database, if the outbox exists.
+    pub(crate) async fn relay_of_queue(
+        &self,
+        althing: &Althing,
+        queue: &str,
+    ) -> Result<Option<Relay>, Error> {
+        if !self.exists().await? {
+            return Ok(None);
+        }
+        let relays = althing.group(&format!("{}/{queue}", self.table.identify().await?));
+        let guarantees = althing.queue(queue).guarantees().await?.clone();
+        let relay =
+            Relay::new(self.table.clone(), althing.clone(), relays, althing.clone(), guarantees);
+        Ok(Some(relay.only(queue)))
     }
 }
 

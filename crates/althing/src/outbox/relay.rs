@@ -47,6 +47,8 @@ pub struct Relay {
     guarantees: QueueGuarantees,
     lease: Duration,
     poll: Option<Duration>,
+    /// The one queue that it serves. The rows of others can be meant for another engine.
+    only: Option<String>,
 }
 
 /// What a relay remembers from one batch to the next.
@@ -68,7 +70,20 @@ impl Relay {
         destination: Althing,
         guarantees: QueueGuarantees,
     ) -> Self {
-        Self { table, source, relays, destination, guarantees, lease: Acquire::LEASE, poll: None }
+        Self {
+            table,
+            source,
+            relays,
+            destination,
+            guarantees,
+            lease: Acquire::LEASE,
+            poll: None,
+            only: None,
+        }
+    }
+
+    pub(super) fn only(self, queue: &str) -> Self {
+        Self { only: Some(queue.to_owned()), ..self }
     }
 
     /// Sets how long the keys of a crashed relay wait for another. The default is 10 seconds.
@@ -162,13 +177,20 @@ impl Relay {
     ) -> Result<bool, Error> {
         let Progress { obstacles, queues, .. } = progress;
         let skipped = obstacles.queues();
+        let selection = match &self.only {
+            None => Selection::Except(&skipped),
+            Some(queue) => {
+                Selection::Only(queue, if skipped.is_empty() { BATCH_MESSAGES_MAX } else { 0 })
+            }
+        };
         let rows = match ahead.take() {
             Some(rows) => rows,
-            None => self.table.oldest(share, Selection::Except(&skipped)).await?,
+            None => self.table.oldest(share, selection).await?,
         };
         record_ages(&rows, queues, &skipped);
         let mut is_busy = !rows.is_empty();
-        let is_backlog = rows.len() == BATCH_MESSAGES_MAX && skipped.is_empty();
+        let is_backlog =
+            rows.len() == BATCH_MESSAGES_MAX && skipped.is_empty() && self.only.is_none();
         let sending = is_backlog.then(|| rows.iter().map(|it| it.sequence).collect());
         // A read that fails here is repeated, and reported, with the next batch.
         let read_ahead =

@@ -127,6 +127,10 @@ impl ConsumerBuilder {
         self
     }
 
+    pub(crate) const fn attempts_max(&self) -> u32 {
+        self.rules.attempts_max
+    }
+
     /// Leaves the group, its policy and the report of failures to a job.
     #[cfg(feature = "jobs")]
     pub(crate) const fn for_job(mut self, linger: Duration) -> Self {

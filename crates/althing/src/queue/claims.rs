@@ -173,7 +173,8 @@ impl Source {
             return Ok(false);
         };
         if let Some(own) = self.own_rules {
-            self.inventory.update(|state| state.rules = own.with(control.policy));
+            let rules = Rules { stored: control.policy, ..own.with(control.policy) };
+            self.inventory.update(|state| state.rules = rules);
         }
         Ok(true)
     }

@@ -247,6 +247,13 @@ impl Delivery {
         }
     }
 
+    /// Applies the settings of a task, except those that the group's policy has.
+    pub(crate) fn set_own_rules(&mut self, attempts: Option<u32>, time_limit: Option<Duration>) {
+        let stored = self.rules.stored;
+        self.rules.attempts_max = stored.attempts.or(attempts).unwrap_or(self.rules.attempts_max);
+        self.set_time_limit(stored.time_limit.or(time_limit).or(self.rules.time_limit));
+    }
+
     pub(crate) const fn is_only_attempt(&self) -> bool {
         self.rules.attempts_max == 1
     }

@@ -14,12 +14,20 @@ pub(super) struct Rules {
     pub(super) backoff: (Duration, Duration),
     pub(super) time_limit: Option<Duration>,
     pub(super) running_max: Option<u32>,
+    /// The group's policy, which also replaces the settings of a task.
+    pub(super) stored: Policy,
 }
 
 impl Default for Rules {
     fn default() -> Self {
         let backoff = (Duration::from_secs(1), Duration::from_secs(300));
-        Self { attempts_max: 5, backoff, time_limit: None, running_max: None }
+        Self {
+            attempts_max: 5,
+            backoff,
+            time_limit: None,
+            running_max: None,
+            stored: Policy::default(),
+        }
     }
 }
 
@@ -30,6 +38,7 @@ impl Rules {
             backoff: stored.backoff.unwrap_or(self.backoff),
             time_limit: stored.time_limit.or(self.time_limit),
             running_max: stored.max_running.or(self.running_max),
+            ..self
         }
     }
 

@@ -316,6 +316,22 @@ impl Table {
         self.run(query.to_owned(), Vec::new()).await?.iter().map(|row| row.text(0)).collect()
     }
 
+    /// Returns whether the table exists, without an error in the server's log.
+    ///
+    /// # Errors
+    /// See [`Self::create`].
+    pub async fn exists(&self) -> Result<bool, Error> {
+        let query = match self.dialect {
+            Dialect::Postgres => "SELECT 'yes' WHERE to_regclass('althing_outbox') IS NOT NULL",
+            Dialect::MySql => {
+                "SELECT 1 FROM information_schema.TABLES
+                  WHERE TABLE_SCHEMA = DATABASE() AND TABLE_NAME = 'althing_outbox'"
+            }
+            Dialect::Sqlite => "SELECT 1 FROM sqlite_schema WHERE name = 'althing_outbox'",
+        };
+        Ok(!self.run(query.to_owned(), Vec::new()).await?.is_empty())
+    }
+
     /// Returns one batch of the oldest rows of `share`, in order.
     ///
     /// # Errors

@@ -1,0 +1,152 @@
+//! The body of a task, which Rust and Python share: `{"task": NAME, "args": [], "kwargs": {}}`.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use serde::de::value::MapDeserializer;
+use serde::de::{Error as _, Visitor};
+use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
+use serde_json::value::RawValue;
+
+use super::Task;
+use crate::{Error, ErrorKind};
+
+/// A task whose arguments are not decoded yet.
+#[derive(Deserialize)]
+pub(super) struct Call<'a> {
+    #[serde(borrow)]
+    pub(super) task: Cow<'a, str>,
+    #[serde(borrow)]
+    args: Vec<&'a RawValue>,
+    #[serde(borrow)]
+    kwargs: &'a RawValue,
+}
+
+pub(super) fn encode<T: Task>(task: &T) -> Result<String, Error> {
+    let invalid = |fault| Error::new(ErrorKind::Input, format!("the task `{}` {fault}", T::NAME));
+    let json = serde_json::to_string(task)
+        .map_err(|error| invalid("has no form in JSON").with_source(error))?;
+    let fields = if json == "null" && size_of::<T>() == 0 { "{}" } else { &json };
+    if !fields.starts_with('{') {
+        return Err(invalid("has no named fields").with_hint("put the value in a struct's field"));
+    }
+    let name = serde_json::Value::from(T::NAME);
+    Ok(format!(r#"{{"task":{name},"args":[],"kwargs":{fields}}}"#))
+}
+
+pub(super) fn decode<T: Task>(body: &[u8]) -> serde_json::Result<T> {
+    T::deserialize(serde_json::from_slice::<Call<'_>>(body)?)
+}
+
+/// Binds the arguments as Python does: those without a name are the first fields.
+impl<'de> Deserializer<'de> for Call<'de> {
+    type Error = serde_json::Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> serde_json::Result<V::Value> {
+        self.deserialize_struct("", &[], visitor)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> serde_json::Result<V::Value> {
+        if self.args.is_empty() {
+            return self.kwargs.deserialize_map(visitor);
+        }
+        if self.args.len() > fields.len() {
+            return Err(Self::Error::custom("too many arguments have no name"));
+        }
+        let named = BTreeMap::<String, &RawValue>::deserialize(self.kwargs)?;
+        let unnamed = fields.iter().map(|&field| field.to_owned()).zip(self.args);
+        visitor.visit_map(MapDeserializer::new(unnamed.chain(named)))
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        visitor: V,
+    ) -> serde_json::Result<V::Value> {
+        #[derive(Deserialize)]
+        struct NoFields {}
+        NoFields::deserialize(self).and_then(|_| visitor.visit_unit())
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        visitor: V,
+    ) -> serde_json::Result<V::Value> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> serde_json::Result<V::Value> {
+        self.kwargs.deserialize_enum(name, variants, visitor)
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option
+        unit seq tuple tuple_struct map identifier ignored_any
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Serialize;
+
+    use super::*;
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Mail {
+        order: u64,
+        to: Option<String>,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct Bare;
+
+    #[derive(Serialize, Deserialize)]
+    struct Unnamed(u64);
+
+    impl Task for Mail {
+        const NAME: &str = "mail";
+    }
+
+    impl Task for Bare {
+        const NAME: &str = "bare";
+    }
+
+    impl Task for Unnamed {
+        const NAME: &str = "unnamed";
+    }
+
+    #[test]
+    fn arguments_bind_by_position_and_by_name() {
+        let mail = |to: Option<&str>| Some(Mail { order: 7, to: to.map(str::to_owned) });
+        for (args, kwargs, expected) in [
+            ("[]", r#"{"to":"ann","order":7}"#, mail(Some("ann"))),
+            ("[7]", r#"{"to":"ann"}"#, mail(Some("ann"))),
+            (r#"[7,"ann"]"#, "{}", mail(Some("ann"))),
+            ("[7]", "{}", mail(None)),
+            ("[7]", r#"{"order":8}"#, None),
+            (r#"[7,"ann",1]"#, "{}", None),
+        ] {
+            let body = format!(r#"{{"task":"mail","args":{args},"kwargs":{kwargs}}}"#);
+            assert_eq!(decode(body.as_bytes()).ok(), expected, "{body}");
+        }
+    }
+
+    #[test]
+    fn a_task_has_named_fields_or_none() {
+        let body = encode(&Bare).expect("it has no fields");
+        assert_eq!(body, r#"{"task":"bare","args":[],"kwargs":{}}"#);
+        assert!(decode::<Bare>(body.as_bytes()).is_ok());
+        assert_eq!(encode(&Unnamed(7)).expect_err("it is refused").kind(), ErrorKind::Input);
+    }
+}

@@ -1,0 +1,132 @@
+//! Typed tasks: any process sends a value, and a [worker](crate::work) passes it to its handler.
+//!
+//! ```
+//! use althing::tasks::Task;
+//! use althing::work::{Attempt, Failure, Worker};
+//!
+//! #[derive(serde::Serialize, serde::Deserialize)]
+//! struct SendReceipt {
+//!     order: u64,
+//! }
+//!
+//! impl Task for SendReceipt {
+//!     const NAME: &str = "shop.send_receipt";
+//! }
+//!
+//! async fn send_receipt(task: SendReceipt, shop: String, _: Attempt) -> Result<(), Failure> {
+//!     println!("{shop} thanks you for order {}", task.order);
+//!     Ok(())
+//! }
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), althing::Error> {
+//! let tasks = althing::Althing::in_memory().tasks("mail");
+//! tasks.send(&SendReceipt { order: 17 }).await?;
+//!
+//! let handlers = tasks.handlers("The shop".to_owned()).handle(send_receipt);
+//! handlers.until_idle(std::time::Duration::ZERO).run(Worker::new(50)).await?;
+//! assert_eq!(tasks.queue().counts().await?.done, 1);
+//! # Ok(())
+//! # }
+//! ```
+
+mod format;
+mod handlers;
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+mod outbox;
+mod registry;
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub use handlers::Handlers;
+#[doc(hidden)]
+pub use registry::Registry;
+
+use crate::queue::{Message, Sent};
+use crate::{Althing, Error, Queue};
+
+/// The arguments of a task: a struct with named fields, or without any.
+///
+/// Python has the same format. There the fields are the parameters of a function, in their order.
+pub trait Task: Serialize + DeserializeOwned + Send + 'static {
+    /// What workers know it by. A task of Python has the name `MODULE.FUNCTION`.
+    const NAME: &str;
+    /// Replaces the consumer's number of attempts. A stored policy replaces both.
+    const ATTEMPTS: Option<u32> = None;
+    /// Replaces the consumer's time limit. A stored policy replaces both.
+    const TIME_LIMIT: Option<Duration> = None;
+
+    /// Returns the message of this task, for [`Queue::send_all`] or a schedule.
+    ///
+    /// # Errors
+    /// The value is no struct with named fields, or has no form in JSON.
+    fn to_message(&self) -> Result<Message, Error> {
+        format::encode(self).map(Message::new)
+    }
+}
+
+/// The tasks of one queue. [`Althing::tasks`] creates it, and clones share the connection.
+#[derive(Clone, Debug)]
+pub struct Tasks {
+    althing: Althing,
+    name: String,
+}
+
+/// A task on its way. Await it, or pass it a transaction with `within`.
+#[derive(Debug)]
+#[must_use = "await it to send the task"]
+pub struct Sending {
+    tasks: Tasks,
+    message: Result<Message, Error>,
+}
+
+impl Tasks {
+    pub(crate) fn new(althing: &Althing, name: &str) -> Self {
+        Self { althing: althing.clone(), name: name.to_owned() }
+    }
+
+    /// Prepares to send `task`.
+    pub fn send(&self, task: &impl Task) -> Sending {
+        Sending { tasks: self.clone(), message: task.to_message() }
+    }
+
+    /// Starts a set of handlers. Each attempt gets a clone of `state`.
+    pub fn handlers<S: Clone + Send + Sync + 'static>(&self, state: S) -> Handlers<S> {
+        Handlers::new(self.clone(), state)
+    }
+
+    /// Returns the queue, to count, cancel or replay tasks, or to send many at once.
+    pub fn queue(&self) -> Queue {
+        self.althing.queue(&self.name)
+    }
+}
+
+impl Sending {
+    /// Sets the time from sending until the task can start.
+    pub fn delay(self, delay: Duration) -> Self {
+        Self { message: self.message.map(|message| message.delay(delay)), ..self }
+    }
+
+    /// Sets the key. Tasks with the same key run one at a time, in order.
+    pub fn key(self, key: impl Into<String>) -> Self {
+        Self { message: self.message.map(|message| message.key(key)), ..self }
+    }
+
+    /// Sets the ID. A second task with this ID is dropped, and [`Queue::cancel`] takes it.
+    pub fn id(self, id: impl Into<String>) -> Self {
+        Self { message: self.message.map(|message| message.id(id)), ..self }
+    }
+}
+
+impl IntoFuture for Sending {
+    type Output = Result<Sent, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { self.tasks.queue().send(self.message?).await })
+    }
+}

@@ -1,0 +1,73 @@
+//! Tasks that are sent in a transaction of the application.
+//!
+//! They pass through the outbox even if the queue is in the same database. A direct send locks its
+//! group, so an open transaction would hold up every sender and the renewals of all workers.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::time::Duration;
+
+use althing_engine_api::backoff::Backoff;
+
+use super::{Sending, Tasks};
+use crate::outbox::{self, Executor, Outbox};
+use crate::{Error, ErrorKind};
+
+/// The intervals at which a worker looks for an outbox that does not exist yet.
+const SEARCH_PAUSE: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
+
+impl Tasks {
+    /// Creates the tables of the [outbox] and the inbox in the engine's database, if they are
+    /// missing. [`Sending::within`] needs them.
+    ///
+    /// # Errors
+    /// The engine is no SQL database, or fails the request.
+    pub async fn create_outbox(&self) -> Result<(), Error> {
+        let outbox = Outbox::of(&self.althing).await?;
+        // Replicas start together, and PostgreSQL fails one of two concurrent creations.
+        let guard = self.althing.lock("althing/outbox").acquire().await?;
+        if !outbox.exists().await? {
+            outbox.create_tables().await?;
+        }
+        guard.release().await
+    }
+
+    pub(super) async fn relay_during<T>(self, work: impl Future<Output = T>) -> T {
+        tokio::select! {
+            result = work => result,
+            never = Box::pin(self.relay()) => match never {},
+        }
+    }
+
+    async fn relay(&self) -> Infallible {
+        let Ok(outbox) = Outbox::of(&self.althing).await else { return pending().await };
+        let mut backoff = SEARCH_PAUSE;
+        let mut has_warned = false;
+        loop {
+            match outbox.relay_of_queue(&self.althing, &self.name).await {
+                Ok(Some(relay)) => return relay.run().await,
+                Ok(None) => {}
+                Err(error) if error.kind() == ErrorKind::Denied && !has_warned => {
+                    tracing::warn!(%error, "cannot relay the tasks that transactions send");
+                    has_warned = true;
+                }
+                // The consumer reports an outage.
+                Err(error) => tracing::debug!(%error, "cannot open the outbox"),
+            }
+            backoff.pause().await;
+        }
+    }
+}
+
+impl Sending {
+    /// Writes the task into the outbox, so that it is sent only if `transaction` commits.
+    ///
+    /// If the queue is in that database, its Rust workers take the task from there. Otherwise run a
+    /// [relay](crate::outbox::Relay).
+    ///
+    /// # Errors
+    /// See [`outbox::send`].
+    pub async fn within<E: Executor>(self, transaction: E) -> Result<(), Error> {
+        outbox::send(transaction, &self.tasks.name, self.message?).await
+    }
+}
