@@ -1,6 +1,7 @@
 //! One task, as a worker and as a reader of results sees it.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -49,26 +50,39 @@ impl<I> Task<I> {
 pub struct Failed<O> {
     pub(super) reason: String,
     pub(super) output: Option<O>,
-    pub(super) is_handed_back: bool,
+    pub(super) next: Next,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Next {
+    Fail,
+    HandBack,
+    Postpone(Duration),
 }
 
 impl<O> Failed<O> {
     /// Creates a failure that keeps an output, such as what a failed command has printed.
     pub fn with_output(reason: impl fmt::Display, output: O) -> Self {
-        Self { reason: reason.to_string(), output: Some(output), is_handed_back: false }
+        Self { reason: reason.to_string(), output: Some(output), next: Next::Fail }
     }
 
     /// Says that this worker cannot run the job's tasks. The task is open again, without counting
     /// an attempt. The worker finishes its other tasks, and then fails with this reason and
     /// [`ErrorKind::Unsupported`], unless it is stopping anyway.
     pub fn hand_back(reason: impl fmt::Display) -> Self {
-        Self { reason: reason.to_string(), output: None, is_handed_back: true }
+        Self { reason: reason.to_string(), output: None, next: Next::HandBack }
+    }
+
+    /// Says that this worker cannot run this task now. It is open again after `delay`, without
+    /// counting an attempt, and the worker goes on.
+    pub fn postpone(delay: Duration, reason: impl fmt::Display) -> Self {
+        Self { reason: reason.to_string(), output: None, next: Next::Postpone(delay) }
     }
 }
 
 impl<O, E: fmt::Display> From<E> for Failed<O> {
     fn from(error: E) -> Self {
-        Self { reason: format!("{error:#}"), output: None, is_handed_back: false }
+        Self { reason: format!("{error:#}"), output: None, next: Next::Fail }
     }
 }
 

@@ -20,7 +20,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{sleep, timeout};
 
 use super::record::{Control, Record, Store};
-use super::task::{decode, index_of};
+use super::task::{Next, decode, index_of};
 use super::{Failed, Slots, Task};
 use crate::queue::retry::{Denials, persist};
 use crate::queue::{Consumer, Delivery, Settled};
@@ -407,14 +407,18 @@ impl Shared {
             Finish::Interrupted(Ending::Stop, Some(failed)) => Err(failed),
             Finish::Interrupted(..) => return Ok(()),
         };
-        if let Err(Failed { reason, is_handed_back: true, .. }) = result {
-            self.refusal.send_modify(|first| _ = first.get_or_insert(reason));
-            return Ok(());
-        }
-        tokio::select! {
-            biased;
-            () = self.finish(delivery, result) => {}
-            () = self.run.interrupted() => {}
+        match result {
+            Err(Failed { reason, next: Next::HandBack, .. }) => {
+                self.refusal.send_modify(|first| _ = first.get_or_insert(reason));
+            }
+            Err(Failed { reason, next: Next::Postpone(delay), .. }) => {
+                delivery.postpone(delay, reason).detach()
+            }
+            result => tokio::select! {
+                biased;
+                () = self.finish(delivery, result) => {}
+                () = self.run.interrupted() => {}
+            },
         }
         Ok(())
     }

@@ -26,7 +26,7 @@ pub struct Delivery {
     inventory: Arc<Inventory>,
     claimed: Claimed,
     /// `None` once the outcome is queued.
-    hold: Option<Arc<Hold>>,
+    pub(crate) hold: Option<Arc<Hold>>,
     rules: Rules,
     received: Duration,
     releases_on_drop: bool,

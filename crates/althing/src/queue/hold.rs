@@ -11,7 +11,7 @@ use crate::term::Term;
 
 /// A message counts as lost some time before its lease ends, as a lock does.
 #[derive(Debug)]
-pub(super) struct Hold {
+pub(crate) struct Hold {
     /// `None` once the engine has reported the loss.
     term: Mutex<Option<Term>>,
     /// Whether a renewal came too late. The holder may have stopped, so the loss is final.
@@ -49,7 +49,7 @@ impl Hold {
         self.term.lock().map_or(Duration::ZERO, |term| term.kill_at().saturating_sub(clock::now()))
     }
 
-    pub(super) fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         clock::now() < self.stop_at()
     }
 

@@ -23,7 +23,7 @@ mod claims;
 mod consumer;
 mod deadlines;
 mod delivery;
-mod hold;
+pub(crate) mod hold;
 mod ids;
 mod inventory;
 pub(crate) mod operating;

@@ -1,9 +1,11 @@
 //! What a handler knows of its message.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::Interrupt;
 use crate::Token;
+use crate::queue::hold::Hold;
 use crate::queue::{Delivery, GroupName, Message};
 
 /// One attempt at a message.
@@ -18,6 +20,7 @@ pub struct Attempt {
     token: Token,
     time_limit: Option<Duration>,
     interrupt: Interrupt,
+    hold: Option<Arc<Hold>>,
 }
 
 impl Attempt {
@@ -31,6 +34,7 @@ impl Attempt {
             token: delivery.token(),
             time_limit: delivery.time_limit(),
             interrupt,
+            hold: delivery.hold.clone(),
         }
     }
 
@@ -62,6 +66,12 @@ impl Attempt {
     /// Returns the fencing token. It exceeds that of every earlier attempt at this message.
     pub const fn token(&self) -> Token {
         self.token
+    }
+
+    /// Returns whether the attempt may go on. Unlike the interrupt, this reads the clock, so it is
+    /// right even after the process was paused.
+    pub fn is_held(&self) -> bool {
+        self.interrupt.ending().is_none() && self.hold.as_ref().is_some_and(|hold| hold.is_valid())
     }
 
     /// Returns the time limit that is in force.

@@ -45,8 +45,8 @@ impl Failure {
     }
 
     /// The message is ready again at once, and this attempt does not count.
-    pub fn release() -> Self {
-        Self::new(Next::Release, &"the worker has given the work back")
+    pub fn release(reason: impl fmt::Display) -> Self {
+        Self::new(Next::Release, &reason)
     }
 
     /// Adds text that only the [record](crate::queue::AttemptRecord) keeps, such as a traceback.
