@@ -37,6 +37,8 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
         &["althing-sim", "althing-node"],
     ),
     (&["althing-os"], &["althing-storage", "althing-engine-api", "althing-testbed"]),
+    (&["althing-os"], &["althing-process"]),
+    (&["althing-process"], &["althing-conformance", "althing-python"]),
     (&["althing-testbed"], &["althing-ring", "althing-sim"]),
     (&["althing-sim"], &["althing-lab"]),
     (&["althing-etcd-api", "althing-tls"], &["althing-node", "althing-etcd-client"]),

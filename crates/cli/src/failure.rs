@@ -61,6 +61,12 @@ impl Failure {
     }
 }
 
+impl From<althing_process::signals::ListenError> for Failure {
+    fn from(error: althing_process::signals::ListenError) -> Self {
+        Self::new(Kind::Other, "cannot install signal handlers").cause(error.0)
+    }
+}
+
 /// Returns the message of the innermost source of `error`, usually the operating system's.
 pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
     let mut deepest = error;

@@ -4,10 +4,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
+use althing_process::signals::{Signals, exit_code};
+
 use crate::failure::Failure;
 use crate::outcome::Outcome;
 use crate::output::warn;
-use crate::signals::{Signals, exit_code};
 
 /// Signals within this time count as one. `timeout` sends its signal twice.
 const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);

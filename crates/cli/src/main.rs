@@ -16,7 +16,6 @@ mod input;
 mod interruption;
 mod lab_page;
 mod lease_id;
-mod leftovers;
 mod logging;
 mod metrics_server;
 mod outcome;
@@ -24,17 +23,15 @@ mod output;
 #[cfg(test)]
 mod pages;
 mod peer;
-mod process_group;
 mod reason;
-mod runner;
 mod runtime;
 mod server;
 mod settings;
-mod signals;
 mod store;
 mod traces;
 mod transport;
 mod with_lock;
+mod worker;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -57,7 +54,7 @@ use crate::runtime::{block_on, block_on_all_cores};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    if let Some(code) = with_lock::run_if_wrapper().or_else(process_group::run_if_watchdog) {
+    if let Some(code) = with_lock::run_if_wrapper().or_else(althing_process::run_if_watchdog) {
         return code;
     }
     if let Some(flags) = etcd::flags_of_this_process() {
@@ -110,6 +107,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Run(arguments) => block_on_all_cores(jobs::run(global, &arguments)),
         Command::Work(arguments) => block_on_all_cores(jobs::work(global, &arguments)),
         Command::Jobs(arguments) => block_on_all_cores(jobs::manage(global, arguments)),
+        Command::Workers(arguments) => block_on(commands::workers::run(global, arguments)),
         Command::Share(arguments) => block_on_all_cores(commands::share::share(global, &arguments)),
         Command::Fetch(arguments) => block_on_all_cores(commands::share::fetch(global, &arguments)),
         Command::Gossip(command) => block_on_all_cores(commands::gossip::run(global, command)),

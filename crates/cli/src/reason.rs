@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use althing::queue::engine::Outcome;
 
-use crate::runner::Finished;
+use althing_process::Finished;
 
 /// The end of standard error that is kept for a reason.
 pub(crate) const TAIL_BYTES: usize = 32 << 10;

@@ -36,6 +36,7 @@ use crate::commands::users::auth::AuthCommand;
 use crate::commands::users::role::RoleCommand;
 use crate::commands::users::user::UserCommand;
 use crate::commands::watch::WatchArguments;
+use crate::commands::workers::WorkersArguments;
 use crate::global::GlobalArguments;
 use crate::input;
 use crate::settings::ServeArguments;
@@ -89,6 +90,8 @@ pub(crate) enum Command {
     Work(WorkArguments),
     /// List, retry and cancel jobs, and print their results
     Jobs(JobsArguments),
+    /// List and drain the workers of queues, tasks, jobs and schedules
+    Workers(WorkersArguments),
     /// Offer a file or folder to other machines, which pass it on among themselves
     Share(ShareArguments),
     /// Get a shared file or folder, and serve it to the other receivers meanwhile

@@ -9,7 +9,7 @@ pub(crate) const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
     ("Run a server", &["dev", "serve", "etcd"]),
     ("Keys and leases", &["kv", "watch", "lease", "compact"]),
     ("Coordination", &["lock", "elect", "locks", "txn", "schema"]),
-    ("Messages and jobs", &["queue", "cron", "outbox", "run", "work", "jobs"]),
+    ("Messages and jobs", &["queue", "cron", "outbox", "run", "work", "jobs", "workers"]),
     ("Peer to peer", &["share", "fetch", "gossip"]),
     ("Cluster administration", &["status", "health", "member", "snapshot", "import", "alarm"]),
     ("Security", &["auth", "user", "role", "certificate"]),

@@ -7,6 +7,7 @@ use althing::ErrorKind;
 use althing::engine::Reach;
 use althing::resolver::Need;
 use althing_console::{Console, Settings};
+use althing_process::signals::Signals;
 use clap::Args;
 use serde_json::json;
 
@@ -16,7 +17,6 @@ use crate::global::GlobalArguments;
 use crate::logging::init_logging;
 use crate::outcome::Outcome;
 use crate::output::{Format, note, print_json, print_line};
-use crate::signals::Signals;
 use crate::{databases, input};
 
 const DEFAULT_PORT: u16 = 2378;

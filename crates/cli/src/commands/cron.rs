@@ -4,24 +4,22 @@ use std::ffi::OsString;
 use std::num::NonZero;
 use std::time::{Duration, SystemTime};
 
+use althing::ErrorKind;
 use althing::queue::Message;
 use althing::resolver::Store;
 use althing::schedule::{Cron, Missed, Schedule, Status, Tick};
 use clap::{ArgGroup, Args, ValueEnum};
 use serde_json::{Value, json};
 use tokio::process::Command;
-use tokio::sync::watch;
-use tokio::time::sleep;
 
 use super::jobs::needs::find_own_program;
+use crate::duration;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::logging::with_logging;
 use crate::outcome::Outcome;
 use crate::output::{self, Format, note, print, print_json};
-use crate::runner::{Capture, Runner};
-use crate::signals::{Signals, exit_code};
-use crate::{duration, reason};
+use crate::worker::{CommandWorker, WorkerArguments};
 
 /// Arguments of `althing cron`.
 #[derive(Args, Debug)]
@@ -46,7 +44,7 @@ pub(crate) struct CronArguments {
     /// Time zone of the expression, such as Europe/Berlin
     #[arg(long, default_value = "UTC", visible_alias = "tz", alias = "timezone")]
     zone: String,
-    /// Ticks that were due during an outage or an earlier run
+    /// Ticks that were due during an outage, an earlier run, or an unfinished message
     #[arg(long, value_name = "RULE", default_value = "latest", ignore_case = true)]
     missed: Rule,
     /// End a command after this time, with SIGTERM and 3 seconds later SIGKILL
@@ -77,6 +75,8 @@ pub(crate) struct CronArguments {
     #[arg(long, group = "action")]
     #[arg(conflicts_with_all = ["expression", "list", "next", "send", "command"])]
     delete: bool,
+    #[command(flatten)]
+    worker: WorkerArguments,
     /// Command and its arguments
     #[arg(last = true, group = "action")]
     command: Vec<OsString>,
@@ -141,6 +141,7 @@ async fn serve(
         let message = format!("cannot run `{}`: there is no such program", program.display());
         return Err(Failure::new(Kind::Other, message).hint("for a script, write `-- sh -c '...'`"));
     }
+    arguments.worker.metrics.start().await?;
     let althing = global.connect().await?;
     let missed = match arguments.missed {
         Rule::Latest => Missed::Latest,
@@ -148,7 +149,7 @@ async fn serve(
         Rule::All => Missed::All,
     };
     let schedule = althing.schedule(name, cron.clone()).missed(missed).lease(arguments.lease);
-    let mut signals = Signals::listen()?;
+    let commands = arguments.worker.start(1)?;
     let next = cron.next_after(SystemTime::now()).map(|it| cron.format(it)).unwrap_or_default();
     note(global.format(), &format!("the next tick is at {next}"));
     let outcome = if let Some(queue) = &arguments.send {
@@ -163,52 +164,50 @@ async fn serve(
             message
         };
         let queue = destination.queue(queue);
-        tokio::select! {
-            ended = schedule.send(&queue, message) => match ended? {},
-            signal = signals.received() => Ok(Outcome::Exit(exit_code(signal))),
-        }
+        let sending = async {
+            tokio::select! {
+                Err(error) = schedule.send(&queue, message) => match error.kind() {
+                    // An operator has drained it.
+                    ErrorKind::Aborted => Ok(()),
+                    _ => Err(error),
+                },
+                () = commands.worker.stopping() => Ok(()),
+            }
+        };
+        commands.until_stopped(global.format(), sending).await
     } else {
-        run_commands(&schedule, (name, &cron), arguments, signals).await
+        let running = run_commands(schedule, name.to_owned(), cron, arguments, commands.clone());
+        commands.until_stopped(global.format(), running).await
     };
     althing.close().await;
     outcome
 }
 
 async fn run_commands(
-    schedule: &Schedule,
-    (name, cron): (&str, &Cron),
-    CronArguments { command: words, time_limit, .. }: &CronArguments,
-    mut signals: Signals,
-) -> Result<Outcome, Failure> {
-    let runner = Runner::new()?.kill_leftovers();
-    let handler = async |tick: Tick| {
-        let mut command = Command::new(&words[0]);
+    schedule: Schedule,
+    name: String,
+    cron: Cron,
+    arguments: &CronArguments,
+    commands: CommandWorker,
+) -> Result<(), althing::Error> {
+    let worker = commands.worker.clone();
+    let words = arguments.command.clone();
+    let limit = arguments.time_limit;
+    let handler = move |tick: Tick, interrupt| {
+        let program = words[0].clone();
+        let mut command = Command::new(&program);
         command.args(&words[1..]).envs([
-            ("ALTHING_SCHEDULE", name.to_owned()),
+            ("ALTHING_SCHEDULE", name.clone()),
             ("ALTHING_TICK", cron.format(tick.time)),
             ("ALTHING_TOKEN", tick.token.to_string()),
         ]);
-        let captures = [Capture::Inherit, Capture::TailAndEcho(reason::TAIL_BYTES)];
-        match runner
-            .run(&mut command, &[], captures, sleep(time_limit.unwrap_or(Duration::MAX)))
-            .await
-        {
-            Ok(finished) if finished.status.success() && !finished.was_terminated => Ok(()),
-            Ok(finished) => Err(reason::describe(&finished, *time_limit)),
-            Err(error) => Err(format!("cannot run `{}`: {error}", words[0].display())),
+        let commands = commands.clone();
+        async move {
+            let started = commands.attempt(command, &[], &interrupt, limit).await;
+            started.map_err(|error| format!("cannot run `{}`: {error}", program.display()))?
         }
     };
-    let (stopped, mut stop) = watch::channel(None);
-    let twice = async {
-        stopped.send_replace(Some(signals.received().await));
-        signals.received().await;
-    };
-    let stop = async { drop(stop.wait_for(Option::is_some).await) };
-    tokio::select! {
-        ended = schedule.run_until(stop, handler) => ended?,
-        () = twice => {}
-    }
-    Ok(stopped.borrow().map_or(Outcome::Done, |signal| Outcome::Exit(exit_code(signal))))
+    limit.into_iter().fold(schedule, Schedule::time_limit).run_on(worker, handler).await
 }
 
 fn list(schedules: &[Status], format: Format) -> Result<(), Failure> {

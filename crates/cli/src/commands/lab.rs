@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use althing_process::signals::Signals;
 use althing_sim::stepping::Link;
 use clap::Args;
 use serde_json::json;
@@ -13,7 +14,6 @@ use crate::input;
 use crate::lab_page::{ANY_PORT, Page, listen, serve};
 use crate::outcome::Outcome;
 use crate::output::{self, Format, print_json, print_line};
-use crate::signals::Signals;
 
 /// Arguments of `althing lab`.
 #[derive(Args, Clone, Debug)]

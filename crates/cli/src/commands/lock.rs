@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use althing::Guard;
+use althing_process::signals::Signals;
 use clap::Args;
 use serde_json::json;
 
@@ -12,7 +13,6 @@ use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
 use crate::output::{Format, escaped_json, print_line, printable};
-use crate::signals::Signals;
 use crate::with_lock::{AcquireOutcome, HeldLock, WaitArguments};
 
 /// Arguments of `althing lock`.

@@ -34,3 +34,4 @@ pub(crate) mod status;
 pub(crate) mod txn;
 pub(crate) mod users;
 pub(crate) mod watch;
+pub(crate) mod workers;

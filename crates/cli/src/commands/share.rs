@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use althing::Althing;
 use althing::share::{Complete, Peer, Phase, Progress, Share};
+use althing_process::signals::{Signals, exit_code};
 use clap::Args;
 use serde_json::json;
 use tokio::time::timeout;
@@ -18,7 +19,6 @@ use crate::output::{
     Format, format_size, json_bytes, note, print, print_json, printable, shell_quote, warn,
 };
 use crate::peer::{PeerAddress, note_if_local, with_progress};
-use crate::signals::{Signals, exit_code};
 
 /// Maximum wait for the engine when the process exits.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

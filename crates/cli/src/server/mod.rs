@@ -11,6 +11,7 @@ use std::time::Duration;
 use althing_node::client::{Limits, TokenSettings};
 use althing_node::{MemberAddress, Node, NodeError, Sockets, recommended_client_threads};
 use althing_os::process::raise_file_limit;
+use althing_process::signals::Signals;
 use tokio::time::timeout;
 
 pub(crate) use self::data_folder::{
@@ -24,7 +25,6 @@ use self::systemd::Readiness;
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
 use crate::settings::Settings;
-use crate::signals::Signals;
 
 /// Time to stay up after a storage failure. It exceeds the usual metrics scrape interval.
 const LAST_SCRAPE_WAIT: Duration = Duration::from_secs(75);

@@ -5,30 +5,27 @@ use std::fs::File;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use althing_os::process::{is_group_running, signal_group};
-use rustix::io::Errno;
+use althing::clock;
+use althing_process::signals::{exit_status_code, is_shutdown};
+use althing_process::{Mark, Root, StopCount, Tree, Watchdog};
 use rustix::process::{Pid, Signal, getpgrp, kill_process};
 use rustix::termios::tcgetpgrp;
 use tokio::process::Child;
+use tokio::time::timeout;
 
 use super::parent_death;
 use crate::failure::{Failure, Kind};
 use crate::output::{Format, warn};
-use crate::process_group::Watchdog;
-use crate::signals::{exit_status_code, is_shutdown};
-use althing::clock;
 
-/// The initial interval for polling whether the child's process group is still running.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The maximum polling interval.
-const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
+/// The time after which a wait for the command's children is reported.
+const QUIET_WAIT: Duration = Duration::from_millis(600);
 
 /// A running child command.
 #[derive(Debug)]
 pub(crate) struct ChildCommand {
     child: Child,
     id: Pid,
-    /// Whether the command has its own process group, so that signals also reach its children.
+    /// Whether the command has its own process group.
     ///
     /// It has none if standard input is a terminal or this process is in the terminal's foreground.
     /// A background group could not read the terminal. A shared group also makes Ctrl-C and Ctrl-Z
@@ -36,7 +33,9 @@ pub(crate) struct ChildCommand {
     has_group: bool,
     /// Whether a signal was forwarded to the command.
     is_signalled: bool,
-    _watchdog: Option<Watchdog>,
+    stops: StopCount,
+    mark: Mark,
+    watchdog: Watchdog,
 }
 
 impl ChildCommand {
@@ -49,6 +48,8 @@ impl ChildCommand {
         let has_group = !(std::io::stdin().is_terminal() || is_foreground());
         let mut builder = parent_death::command(program, arguments);
         builder.envs(variables.iter().map(|(name, value)| (name, value))).kill_on_drop(true);
+        let mark = Mark::random();
+        builder.env(mark.variable(), "1");
         if has_group {
             builder.process_group(0);
         }
@@ -56,61 +57,58 @@ impl ChildCommand {
             let message = format!("cannot run `{}`", program.display());
             Failure::new(Kind::Other, message).cause(error)
         };
-        let watchdog = has_group.then(Watchdog::start).transpose().map_err(failed)?;
+        let watchdog = Watchdog::start().map_err(failed)?;
         let child = builder.spawn().map_err(failed)?;
         let id = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         let id = id.expect("a child has a process ID until it is reaped");
-        if let Some(watchdog) = &watchdog {
-            watchdog.watch(id).map_err(failed)?;
-        }
-        Ok(Self { child, id, has_group, is_signalled: false, _watchdog: watchdog })
+        let started = Self {
+            child,
+            id,
+            has_group,
+            is_signalled: false,
+            stops: StopCount::default(),
+            mark,
+            watchdog,
+        };
+        started.watchdog.watch(started.tree()).map_err(failed)?;
+        Ok(started)
     }
 
     /// Waits for the command to exit and returns its exit code. A signal can end a script while its
-    /// current step continues, so after a signal this waits for the whole process group.
+    /// current step continues, so after a signal this waits for the whole tree.
     pub(crate) async fn wait(&mut self) -> u8 {
         let status = self.child.wait().await.expect("waiting for an own child succeeds");
-        let waits = self.has_group && (self.is_signalled || status.code().is_none());
-        let mut pause = POLL_INTERVAL;
-        while waits && is_group_running(self.id) {
-            tokio::time::sleep(pause).await;
-            if pause < POLL_INTERVAL_MAX && pause * 2 >= POLL_INTERVAL_MAX {
-                warn(&format!("the command has exited; waiting for its process group {}", self.id));
-            }
-            pause = (pause * 2).min(POLL_INTERVAL_MAX);
+        let tree = self.tree();
+        // This fails only if the watchdog was killed.
+        let _ = self.watchdog.watch(tree);
+        let waits = self.is_signalled || status.code().is_none();
+        if waits && timeout(QUIET_WAIT, tree.ended()).await.is_err() {
+            warn(&format!(
+                "the command has exited; waiting for its process group {} and other children",
+                self.id
+            ));
+            tree.ended().await;
         }
         exit_status_code(status)
     }
 
-    /// Forwards a signal, except for a Ctrl-C that the terminal has already delivered.
+    /// Forwards a signal, except to the processes that have got it from the terminal.
     pub(crate) fn forward_signal(&mut self, signal: Signal) {
         self.is_signalled = true;
         if !is_shutdown(signal) && self.child.id().is_some() {
             // Such a signal would kill children that have no handler for it. It cannot be sent to a
             // command of another user, which then keeps running under the lock.
             let _ = kill_process(self.id, signal);
-        } else if self.has_group || signal != Signal::INT || !is_foreground() {
-            self.send_signal(signal);
+            self.tree().signal(Signal::CONT, None);
+        } else if signal != Signal::TERM || self.stops.add_signal() {
+            let is_ctrl_c = signal == Signal::INT && !self.has_group && is_foreground();
+            self.tree().signal(signal, is_ctrl_c.then(getpgrp));
         }
-        // A stopped command, such as one that waits for the terminal, must resume to handle the
-        // signal.
-        self.send_signal(Signal::CONT);
     }
 
-    /// Sends SIGTERM, then SIGKILL once the command has exited or `grace` has passed. `grace` may
-    /// be zero. Both signals go to the process group if there is one.
+    /// Ends the tree within `grace`, which may be zero.
     pub(crate) async fn terminate(&mut self, grace: Duration) {
-        let deadline = clock::now() + grace;
-        self.send_signal(Signal::TERM);
-        self.send_signal(Signal::CONT);
-        tokio::select! {
-            _ = self.child.wait() => {}
-            () = clock::wait_until(deadline) => {}
-        }
-        while self.has_group && clock::now() < deadline && is_group_running(self.id) {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        if self.send_signal(Signal::KILL) {
+        if self.tree().end(clock::wait_until(clock::now() + grace)).await {
             // SIGKILL cannot be caught, so this wait ends.
             let _ = self.child.wait().await;
         } else {
@@ -124,70 +122,17 @@ impl ChildCommand {
         }
     }
 
-    /// Sends `signal` to the command or its group. Returns `false` if permission is denied.
-    fn send_signal(&self, signal: Signal) -> bool {
-        let sent = if self.has_group {
-            signal_group(self.id, signal)
-        } else if self.child.id().is_some() {
-            kill_process(self.id, signal)
-        } else {
-            Ok(())
+    fn tree(&self) -> Tree {
+        let root = match self.child.id() {
+            _ if self.has_group => Root::Group(self.id),
+            Some(_) => Root::Process(self.id),
+            None => Root::None,
         };
-        // Other errors mean that the processes have already exited.
-        sent != Err(Errno::PERM)
+        Tree::new(root, self.mark)
     }
 }
 
 /// Returns whether this process is in the foreground process group of its controlling terminal.
 fn is_foreground() -> bool {
     File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal).ok() == Some(getpgrp()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns a command that ignores SIGTERM and starts a child that does too. Both exit after a
-    /// minute, so a failed test leaves no processes behind.
-    fn command_ignoring_sigterm(marker: &std::path::Path) -> [OsString; 3] {
-        let stay = "i=0; while [ $i -lt 6000 ]; do sleep 0.01; i=$((i + 1)); done";
-        let script = format!(
-            "trap '' TERM; sh -c '{stay}' & echo $! > {0}.new; mv {0}.new {0}; {stay}",
-            marker.display()
-        );
-        ["sh".into(), "-c".into(), script.into()]
-    }
-
-    #[tokio::test]
-    async fn a_command_that_ignores_sigterm_is_killed_with_its_children() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let marker = folder.path().join("child");
-        let [program, arguments @ ..] = command_ignoring_sigterm(&marker);
-        let mut command = tokio::process::Command::new(program);
-        command.args(arguments).process_group(0).kill_on_drop(true);
-        let child = command.spawn().expect("a shell");
-        let id =
-            Pid::from_raw(child.id().expect("the child is running").try_into().expect("small"));
-        let id = id.expect("a process ID is not zero");
-        let mut child_command =
-            ChildCommand { child, id, has_group: true, is_signalled: false, _watchdog: None };
-        while !marker.exists() {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        let grace = Duration::from_millis(200);
-        let wait =
-            tokio::time::timeout(Duration::from_secs(30), child_command.terminate(grace)).await;
-        wait.expect("the command is killed");
-        let child =
-            std::fs::read_to_string(&marker).expect("the marker holds the grandchild's process ID");
-        let child = child.trim().parse().ok().and_then(Pid::from_raw).expect("a process ID");
-        let gone = async {
-            while althing_os::process::is_running(child) {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(30), gone)
-            .await
-            .expect("the grandchild is killed");
-    }
 }

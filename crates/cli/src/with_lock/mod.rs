@@ -15,12 +15,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use althing::{Acquire, Althing, Guard};
+use althing_process::signals::{Signals, exit_code};
 use tokio::time::timeout;
 
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
 use crate::output::Format;
-use crate::signals::{Signals, exit_code};
 use child::ChildCommand;
 
 /// The hint for finding the current holder.

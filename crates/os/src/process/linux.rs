@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use rustix::io::{Errno, Result};
 use rustix::process::{
@@ -32,6 +33,14 @@ pub fn environment(process: Pid) -> Vec<u8> {
 /// Returns whether a process of this user exists, and is no zombie.
 pub fn is_running(process: Pid) -> bool {
     Stat::of(process).is_some_and(|stat| !stat.is_zombie)
+}
+
+/// Returns whether a process has started within `age`, or one tick of the system before that.
+pub fn is_younger(process: Pid, age: Duration) -> bool {
+    let now = rustix::time::clock_gettime(crate::CONTINUOUS_CLOCK);
+    let since = now.tv_sec as f64 + now.tv_nsec as f64 / 1e9 - age.as_secs_f64();
+    Stat::of(process)
+        .is_some_and(|stat| stat.start_after_boot_seconds + 1.0 / TICKS_PER_SECOND >= since)
 }
 
 /// Returns whether any process of the group is running. Zombies are ignored, because in a container

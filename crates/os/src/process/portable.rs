@@ -4,6 +4,7 @@
 use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 use std::{fs, mem, ptr};
 
 use rustix::io::{Errno, Result};
@@ -36,6 +37,12 @@ pub fn environment(process: Pid) -> Vec<u8> {
 pub fn is_running(process: Pid) -> bool {
     let status = inspect(process, ProcessRefreshKind::nothing(), Process::status);
     status.is_some_and(|status| status != ProcessStatus::Zombie)
+}
+
+/// A tick is one second.
+pub fn is_younger(process: Pid, age: Duration) -> bool {
+    let seconds = inspect(process, ProcessRefreshKind::nothing(), Process::run_time);
+    seconds.is_some_and(|seconds| seconds <= age.as_secs() + 1)
 }
 
 pub fn is_group_running(group: Pid) -> bool {

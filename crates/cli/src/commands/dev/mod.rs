@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use althing::EngineUrl;
 use althing_console::Console;
 use althing_node::{Consensus, Handle, Listeners, MemberAddress, Node, NodeError, Settings};
+use althing_process::signals::Signals;
 use clap::Args;
 use clap::builder::TypedValueParser;
 use tempfile::TempDir;
@@ -24,7 +25,6 @@ use crate::logging::with_logging;
 use crate::outcome::Outcome;
 use crate::output::{Format, eprint_line, printable};
 use crate::settings::read_lease;
-use crate::signals::Signals;
 use crate::{input, lab_page, server};
 
 /// Arguments of `althing dev`.

@@ -9,6 +9,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::time::Duration;
 
 use althing::Guard;
+use althing_process::signals::Signals;
 use clap::Args;
 use serde_json::json;
 
@@ -17,7 +18,6 @@ use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
 use crate::output::{Format, escaped_json, json_bytes, print_line, printable};
-use crate::signals::Signals;
 use crate::with_lock::{AcquireOutcome, HeldLock, WaitArguments};
 
 /// Arguments of `althing elect`.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use althing::Gossip;
 use althing::gossip::Builder;
+use althing_process::signals::Signals;
 use clap::Args;
 use futures_util::StreamExt as _;
 use rustix::process::Signal;
@@ -15,7 +16,6 @@ use crate::duration;
 use crate::failure::Failure;
 use crate::logging::init_logging;
 use crate::output::{Format, note, print_json};
-use crate::signals::Signals;
 
 /// Arguments of `althing gossip join`.
 #[derive(Args, Debug)]

@@ -7,6 +7,7 @@ mod source;
 use std::path::{Path, PathBuf};
 
 use althing_node::backup::Backup;
+use althing_process::signals::{Signals, exit_code};
 use clap::Args;
 use tempfile::TempDir;
 
@@ -19,7 +20,6 @@ use crate::outcome::Outcome;
 use crate::output::{Format, Progress};
 use crate::server::{Handover, check_rights};
 use crate::settings::{self, ServeArguments};
-use crate::signals::{Signals, exit_code};
 
 /// Arguments of `althing import`.
 #[derive(Args, Debug)]

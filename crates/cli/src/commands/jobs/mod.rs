@@ -25,6 +25,7 @@ use self::show::{Loaded, Printer, counts_text, status_json};
 use self::stored::{CommandJob, Description, input_text};
 use self::template::Label;
 pub(crate) use self::work::{WorkArguments, work};
+use super::workers::{Scope, drain};
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
@@ -128,7 +129,7 @@ pub(crate) async fn manage(
         }
         JobsCommand::Drain { worker, wait } => {
             let connection = Connection::open(global).await?;
-            workers::drain(&connection.althing, &worker, wait, format).await?;
+            drain(&connection.althing, Scope::Jobs, &worker, wait, format).await?;
         }
         JobsCommand::Failed(target) | JobsCommand::Retry { target, dry_run: true } => {
             let althing = target.connect_to_commands(global).await?;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,19 +9,18 @@ use althing::{Althing, Error};
 use clap::Args;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::watch;
 
 use super::connection::Connection;
 use super::stored::{CommandJob, Description};
 use super::template::DEFAULT_SHELL;
-use super::worker::{Machine, MachineArguments, Terms, roster};
+use super::worker::{Machine, MachineArguments, Terms};
 use crate::duration;
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::logging::init_logging;
+use crate::metrics_server::MetricsArguments;
 use crate::outcome::Outcome;
 use crate::output::{Format, note, printable, warn};
-use crate::signals::{Signals, exit_code};
 
 /// The interval at which a worker looks for new jobs.
 const LIST_INTERVAL: Duration = Duration::from_millis(500);
@@ -55,6 +53,11 @@ pub(crate) struct WorkArguments {
     wait: Option<Duration>,
     #[command(flatten)]
     machine: MachineArguments,
+    /// After a signal, wait this long for running commands, and then end them [default: no wait]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    grace: Option<Duration>,
+    #[command(flatten)]
+    metrics: MetricsArguments,
 }
 
 /// Runs `althing work`.
@@ -68,23 +71,35 @@ pub(crate) async fn work(
     init_logging("warn");
     let connection = Connection::open(global).await?;
     connection.default_note().inspect(|text| note(global.format(), text));
-    let mut signals = Signals::listen()?;
+    arguments.metrics.start().await?;
     let worker = Worker {
         althing: connection.althing.clone(),
         arguments,
-        machine: Machine::new(&connection.althing, &arguments.machine)?,
-        is_stopping: watch::Sender::new(false),
+        machine: Machine::new(
+            &connection.althing,
+            &arguments.machine,
+            arguments.grace.unwrap_or_default(),
+        )?,
         format: global.format(),
     };
-    let mut publishing = pin!(roster::publish(&worker.althing, &worker.machine));
+    let outcome = tokio::select! {
+        biased;
+        never = worker.machine.publish() => match never {},
+        outcome = worker.machine.supervisor.until_stopped(worker.format, find_jobs(&worker)) => outcome,
+    };
+    connection.close().await;
+    outcome
+}
+
+async fn find_jobs(worker: &Worker<'_>) -> Result<(), Error> {
+    let arguments = worker.arguments;
     let mut running = FuturesUnordered::new();
     // The revision of each job when it was last started, or `None` while it runs.
     let mut seen: BTreeMap<String, Option<u64>> = BTreeMap::new();
     let (mut idle_since, mut listing) = (Instant::now(), Box::pin(worker.list(Duration::ZERO)));
     let outcome = loop {
         tokio::select! {
-            signal = signals.received() => break Ok(Outcome::Exit(exit_code(signal))),
-            never = &mut publishing => match never {},
+            () = worker.stopping() => break Ok(()),
             Some((name, revision)) = running.next() => {
                 seen.insert(name, revision);
                 idle_since = Instant::now();
@@ -92,7 +107,7 @@ pub(crate) async fn work(
             jobs = &mut listing => {
                 let jobs = match jobs {
                     Ok(jobs) => jobs,
-                    Err(error) => break Err(error.into()),
+                    Err(error) => break Err(error),
                 };
                 seen.retain(|name, revision| revision.is_none() || jobs.contains_key(name));
                 worker.machine.forget_unless(|name| jobs.contains_key(name));
@@ -105,15 +120,14 @@ pub(crate) async fn work(
                 }
                 let has_waited = arguments.wait.is_some_and(|it| idle_since.elapsed() > it);
                 if running.is_empty() && (has_waited || is_draining) {
-                    break Ok(Outcome::Done);
+                    break Ok(());
                 }
                 listing.set(worker.list(LIST_INTERVAL));
             }
         }
     };
-    worker.is_stopping.send_replace(true);
+    worker.machine.supervisor.worker.stop();
     running.count().await;
-    connection.close().await;
     outcome
 }
 
@@ -121,11 +135,14 @@ struct Worker<'a> {
     althing: Althing,
     arguments: &'a WorkArguments,
     machine: Arc<Machine>,
-    is_stopping: watch::Sender<bool>,
     format: Format,
 }
 
 impl Worker<'_> {
+    async fn stopping(&self) {
+        self.machine.supervisor.worker.stopping().await;
+    }
+
     /// Returns the revisions of the wanted jobs after `pause`.
     async fn list(&self, pause: Duration) -> Result<BTreeMap<String, u64>, Error> {
         tokio::time::sleep(pause).await;
@@ -136,11 +153,10 @@ impl Worker<'_> {
 
     /// Works for one job. Returns the revision at which it needs no further look.
     async fn serve(&self, name: String, revision: u64) -> (String, Option<u64>) {
-        let mut is_stopping = self.is_stopping.subscribe();
         let job: CommandJob = self.althing.jobs(&name);
         let status = tokio::select! {
             status = job.status() => status,
-            _ = is_stopping.wait_for(|it| *it) => Ok(None),
+            () = self.stopping() => Ok(None),
         };
         let result = async {
             let status = status?.filter(|it| !it.phase.has_stopped());
@@ -153,16 +169,13 @@ impl Worker<'_> {
             note(self.format, &format!("working for `{}`", printable(name.as_bytes())));
             // In a folder of the submitter's choice, `./tool` could be any program.
             let terms = Terms { keeps_folder: !self.arguments.allow.is_empty(), live: None };
-            let stop = async { drop(is_stopping.wait_for(|it| *it).await) };
-            self.machine.work(&job, (&status, &description), terms, stop).await
+            self.machine.work(&job, (&status, &description), terms, self.stopping()).await
         };
         let result: Result<(), Error> = result.await;
         if let Err(error) = &result {
             warn(&format!("cannot work for `{name}`: {error}"));
             // Its cause can end without a new revision, as when an earlier job is retried.
-            let _ =
-                tokio::time::timeout(ERROR_PAUSE, self.is_stopping.subscribe().wait_for(|it| *it))
-                    .await;
+            let _ = tokio::time::timeout(ERROR_PAUSE, self.stopping()).await;
         }
         // Each batch of inputs changes the revision, and is no reason to return to a job.
         let mut revision = if result.is_ok() { revision } else { 0 };
@@ -180,10 +193,9 @@ impl Worker<'_> {
             }
             self.list(Duration::ZERO).await.ok()?.get(name).copied()
         };
-        let mut is_stopping = self.is_stopping.subscribe();
         tokio::select! {
             revision = tokio::time::timeout(ERROR_PAUSE, complete) => revision.ok()?,
-            _ = is_stopping.wait_for(|it| *it) => None,
+            () = self.stopping() => None,
         }
     }
 

@@ -1,16 +1,11 @@
-//! `althing jobs workers` and `althing jobs drain`.
-
-use std::time::Duration;
+//! `althing jobs workers`.
 
 use althing::Althing;
+use althing::jobs::roster::{self, Engagement, Entry};
 use serde_json::json;
 
-use super::worker::roster::{self, Engagement, Entry};
-use crate::failure::{Failure, Kind};
-use crate::output::{self, Format, note, print, print_json, printable};
-
-/// The interval at which `drain --wait` reads the list.
-const WAIT_INTERVAL: Duration = Duration::from_millis(250);
+use crate::failure::Failure;
+use crate::output::{self, Format, note, print, print_json};
 
 /// Prints a row for each job of each worker.
 pub(super) async fn list(althing: &Althing, format: Format) -> Result<(), Failure> {
@@ -56,31 +51,4 @@ fn row(worker: &Entry, job: Option<&Engagement>) -> [String; 7] {
         tasks.join(","),
         note,
     ]
-}
-
-/// Asks the workers with a machine's name, or with `MACHINE:PID`, to stop after their tasks.
-pub(super) async fn drain(
-    althing: &Althing,
-    name: &str,
-    waits: bool,
-    format: Format,
-) -> Result<(), Failure> {
-    let mut workers = roster::list(althing).await?;
-    workers.retain(|(_, it)| it.machine == name || it.name() == name);
-    if workers.is_empty() {
-        return Err(Failure::new(Kind::NotFound, format!("there is no worker `{name}`"))
-            .hint("`althing jobs workers` lists them"));
-    }
-    for (token, worker) in &workers {
-        roster::drain(althing, *token).await?;
-        note(
-            format,
-            &format!("{} stops after its running tasks", printable(worker.name().as_bytes())),
-        );
-    }
-    let names: Vec<_> = workers.iter().map(|(_, it)| it.name()).collect();
-    while waits && roster::list(althing).await?.iter().any(|(_, it)| names.contains(&it.name())) {
-        tokio::time::sleep(WAIT_INTERVAL).await;
-    }
-    if format == Format::Json { print_json(json!({ "draining": names })) } else { Ok(()) }
 }

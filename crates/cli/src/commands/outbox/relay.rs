@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use althing::outbox::Outbox;
+use althing_process::signals::Signals;
 use clap::Args;
 
 use crate::duration;
@@ -11,7 +12,6 @@ use crate::global::GlobalArguments;
 use crate::logging::with_logging;
 use crate::metrics_server::MetricsArguments;
 use crate::output::note;
-use crate::signals::Signals;
 use crate::store::ACCESS_FLAGS;
 
 /// Maximum time for leaving the group of relays at shutdown.

@@ -4,6 +4,7 @@ use std::num::NonZero;
 use std::time::Duration;
 
 use althing::queue::{Consumer, Delivery};
+use althing_process::signals::{Signals, exit_code};
 use clap::Args;
 use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
@@ -18,7 +19,6 @@ use crate::logging::init_logging;
 use crate::outcome::Outcome;
 use crate::output::{Format, escaped_json, print_unless_closed, printable};
 use crate::runtime::blocking;
-use crate::signals::{Signals, exit_code};
 
 /// Maximum number of printed messages whose completion is not confirmed yet.
 const UNCONFIRMED_MAX: usize = 1000;
@@ -103,10 +103,7 @@ fn as_line(delivery: &Delivery, format: Format) -> Vec<u8> {
 }
 
 /// Returns `None` if `wait` ends first.
-pub(super) async fn next(
-    consumer: &Consumer,
-    wait: Option<Duration>,
-) -> Result<Option<Delivery>, Failure> {
+async fn next(consumer: &Consumer, wait: Option<Duration>) -> Result<Option<Delivery>, Failure> {
     Ok(match wait {
         Some(wait) => consumer.receive_within(wait).await?,
         None => Some(consumer.receive().await?),

@@ -2,36 +2,26 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::future::pending;
 use std::io::ErrorKind::{ArgumentListTooLong, InvalidInput};
 use std::num::NonZero;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use althing::queue::{Consumer, Delivery, Feature, GroupName, Policy};
+use althing::queue::{Consumer, Feature, GroupName, Policy};
+use althing::work::{self, Attempt, Consuming};
 use althing::{ErrorKind, Queue};
 use clap::Args;
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use serde_json::json;
 use tokio::process::Command;
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
-use tracing::Instrument as _;
 
 use super::policy::{PolicyArguments, describe};
-use super::receive::next;
+use crate::duration;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::logging::with_logging;
-use crate::metrics_server::MetricsArguments;
 use crate::outcome::Outcome;
-use crate::output::{Format, note, warn};
-use crate::runner::{Capture, Runner};
-use crate::signals::{Signals, exit_code};
-use crate::{duration, reason};
-
-/// The exit code by which a handler rejects a message: `EX_DATAERR` of `sysexits.h`.
-const REJECT_CODE: i32 = 65;
+use crate::output::{Format, note};
+use crate::worker::{CommandWorker, WorkerArguments};
 
 /// Arguments of `althing queue run`.
 #[derive(Args, Debug)]
@@ -62,10 +52,6 @@ pub(crate) struct RunArguments {
     /// Commands that run at the same time
     #[arg(long, value_name = "COUNT", default_value = "1")]
     slots: NonZero<usize>,
-    /// After a signal, wait this long for running commands; then end them and give their messages
-    /// back [default: no limit]
-    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
-    grace: Option<Duration>,
     /// How long the ID of a done message drops duplicates
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = duration::parse)]
     retention: Duration,
@@ -77,7 +63,7 @@ pub(crate) struct RunArguments {
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     wait: Option<Duration>,
     #[command(flatten)]
-    metrics: MetricsArguments,
+    worker: WorkerArguments,
     /// Command and its arguments
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
@@ -97,7 +83,7 @@ async fn consume(global: &GlobalArguments, arguments: &RunArguments) -> Result<O
             return Err(Failure::usage(format!("the queue `{name}` is named twice")));
         }
     }
-    arguments.metrics.start().await?;
+    arguments.worker.metrics.start().await?;
     let (althing, mut consumers) = (global.connect().await?, Vec::new());
     for name in &arguments.queues {
         let queue = althing.queue(name).group(&arguments.group);
@@ -105,9 +91,15 @@ async fn consume(global: &GlobalArguments, arguments: &RunArguments) -> Result<O
         consumers.push(start(&queue, own, arguments).await?);
     }
     let consumer = consumers.into_iter().reduce(Consumer::then).expect("a queue is required");
-    let outcome = run_handlers(&consumer, arguments, global.format()).await;
-    consumer.close().await;
-    outcome
+    let commands = arguments.worker.start(arguments.slots.get().try_into().unwrap_or(u32::MAX))?;
+    let consuming = commands.worker.consume(consumer).confirm(true);
+    let consuming = arguments.wait.into_iter().fold(consuming, Consuming::until_idle);
+    let handler =
+        Arc::new(Handler { commands, words: arguments.command.clone(), fault: OnceLock::new() });
+    let shared = handler.clone();
+    let work = consuming.run(move |attempt| shared.clone().handle(attempt));
+    let outcome = handler.commands.until_stopped(global.format(), work).await;
+    handler.fault.get().cloned().map_or(outcome, Err)
 }
 
 /// Says why the consumer may not do what its options suggest.
@@ -139,114 +131,44 @@ async fn start(queue: &Queue, own: Policy, arguments: &RunArguments) -> Result<C
     Ok(arguments.poll.into_iter().fold(builder, |it, poll| it.poll(poll)).start().await?)
 }
 
-async fn run_handlers(
-    consumer: &Consumer,
-    arguments: &RunArguments,
-    format: Format,
-) -> Result<Outcome, Failure> {
-    let (mut signals, runner) = (Signals::listen()?, Runner::new()?.kill_leftovers());
-    // When the running commands must end.
-    let (deadline, must_end) = watch::channel(None);
-    let (mut running, mut stopped) = (FuturesUnordered::new(), None);
-    while stopped.is_none() || !running.is_empty() {
-        let has_room = stopped.is_none() && running.len() < arguments.slots.get();
-        let wait = arguments.wait.filter(|_| running.is_empty());
-        tokio::select! {
-            // No message starts after a signal.
-            biased;
-            signal = signals.received() => {
-                if stopped.replace(signal).is_some() {
-                    break;
-                }
-                let end = arguments.grace.and_then(|it| Instant::now().checked_add(it));
-                deadline.send_replace(end);
-                if !running.is_empty() {
-                    note(format, "waiting for the running commands; interrupt again to kill them");
-                }
-            }
-            Some(handled) = running.next() => handled?,
-            delivery = next(consumer, wait), if has_room => match delivery? {
-                Some(delivery) => {
-                    running.push(handle(&runner, &arguments.command, delivery, must_end.clone()));
-                }
-                None => return Ok(Outcome::Done),
-            },
-        }
-    }
-    Ok(stopped.map_or(Outcome::Done, |signal| Outcome::Exit(exit_code(signal))))
+struct Handler {
+    commands: CommandWorker,
+    words: Vec<OsString>,
+    /// Why this machine cannot run the command.
+    fault: OnceLock<Failure>,
 }
 
-async fn handle(
-    runner: &Runner,
-    words: &[OsString],
-    mut delivery: Delivery,
-    mut must_end: watch::Receiver<Option<Instant>>,
-) -> Result<(), Failure> {
-    // The command gets time to clean up after the limit, and must keep its message meanwhile.
-    let limit = delivery.time_limit();
-    delivery.set_time_limit(None);
-    delivery.release_on_drop();
-    let mut is_overdue = false;
-    let end = async {
-        let grace = async {
-            match must_end.wait_for(Option::is_some).await.ok().and_then(|it| *it) {
-                Some(deadline) => sleep_until(deadline).await,
-                None => pending().await,
+impl Handler {
+    async fn handle(self: Arc<Self>, attempt: Attempt) -> Result<(), work::Failure> {
+        let command = command_for(&self.words, &attempt);
+        let limit = attempt.time_limit();
+        match self.commands.attempt(command, attempt.body(), attempt.interrupt(), limit).await {
+            Ok(result) => result,
+            // Other clients of a broker can send what would stop every consumer in turn.
+            Err(error) if matches!(error.kind(), ArgumentListTooLong | InvalidInput) => {
+                let reason =
+                    format!("its ID, key or headers do not fit in the environment: {error}");
+                Err(work::Failure::reject(reason))
             }
-        };
-        is_overdue = tokio::select! {
-            () = sleep(limit.unwrap_or(Duration::MAX)) => true,
-            () = grace => false,
-        };
-    };
-    let mut command = command_for(words, &delivery);
-    let captures = [Capture::Inherit, Capture::TailAndEcho(reason::TAIL_BYTES)];
-    let running = runner.run(&mut command, delivery.body(), captures, end);
-    let finished = tokio::select! {
-        finished = running.instrument(delivery.span()) => Some(finished),
-        () = delivery.lost() => None,
-    };
-    let Some(finished) = finished else {
-        // The engine has usually taken the message already.
-        let _ = delivery.give_up().await;
-        return Ok(());
-    };
-    let id = delivery.message().id.clone().unwrap_or_default();
-    let settled = match finished {
-        Ok(finished) => {
-            let reason = || reason::describe(&finished, limit);
-            match finished.status {
-                _ if is_overdue => delivery.retry(reason()),
-                _ if finished.was_terminated => delivery.release(),
-                status if status.success() => delivery.done(),
-                status if status.code() == Some(REJECT_CODE) => delivery.reject(reason()),
-                status if runner.is_part_of_stop(status).await => delivery.release(),
-                _ => delivery.retry(reason()),
+            Err(error) => {
+                let message = format!("cannot run `{}`", self.words[0].display());
+                self.fault.get_or_init(|| Failure::new(Kind::Other, &message).cause(error));
+                self.commands.worker.interrupt();
+                Err(work::Failure::release(message))
             }
         }
-        // Other clients of a broker can send what would stop every consumer in turn.
-        Err(error) if matches!(error.kind(), ArgumentListTooLong | InvalidInput) => delivery
-            .reject(format!("its ID, key or headers do not fit in the environment: {error}")),
-        Err(error) => {
-            let message = format!("cannot run `{}`", words[0].display());
-            return Err(Failure::new(Kind::Other, message).cause(error));
-        }
-    };
-    if let Err(error) = settled.await {
-        warn(&format!("the outcome of the message `{id}` may not be stored: {}", error.message()));
     }
-    Ok(())
 }
 
-fn command_for(words: &[OsString], delivery: &Delivery) -> Command {
-    let (message, mut command) = (delivery.message(), Command::new(&words[0]));
+fn command_for(words: &[OsString], attempt: &Attempt) -> Command {
+    let (message, mut command) = (attempt.message(), Command::new(&words[0]));
     command.args(&words[1..]).envs([
-        ("ALTHING_QUEUE", delivery.source().queue().to_owned()),
+        ("ALTHING_QUEUE", attempt.source().queue().to_owned()),
         ("ALTHING_MESSAGE_ID", message.id.clone().unwrap_or_default()),
         ("ALTHING_MESSAGE_KEY", message.key.clone().unwrap_or_default()),
         ("ALTHING_HEADERS", json!(message.headers).to_string()),
-        ("ALTHING_ATTEMPT", delivery.attempt().to_string()),
-        ("ALTHING_TOKEN", delivery.token().to_string()),
+        ("ALTHING_ATTEMPT", attempt.number().to_string()),
+        ("ALTHING_TOKEN", attempt.token().to_string()),
     ]);
     command.envs(message.headers.get("traceparent").map(|value| ("TRACEPARENT", value)));
     command

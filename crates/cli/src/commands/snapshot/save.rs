@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use althing_node::backup::{BackupFormat, BackupSummary};
 use althing_node::backup_offline;
+use althing_process::signals::{Signals, exit_code};
 use clap::{Args, ValueEnum};
 
 use super::{HashCheck, PartialFile, download, read, show, warn_about_etcd_passwords};
@@ -12,7 +13,6 @@ use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::input;
 use crate::outcome::Outcome;
-use crate::signals::{Signals, exit_code};
 
 /// Arguments of `althing snapshot save`.
 #[derive(Args, Debug)]

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use althing::services::Coordinator;
+use althing_process::signals::Signals;
 use clap::Args;
 use tokio::net::TcpListener;
 
@@ -13,7 +14,6 @@ use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::logging::with_logging;
 use crate::outcome::Outcome;
-use crate::signals::Signals;
 use crate::{input, metrics_server};
 
 /// Maximum time for resigning as the active coordinator at shutdown.

@@ -9,6 +9,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use althing_etcd_api::etcdserverpb::WatchCreateRequest;
 use althing_etcd_api::etcdserverpb::watch_create_request::FilterType;
 use althing_etcd_api::mvccpb::Event;
+use althing_process::signals::exit_status_code;
 use clap::Args;
 use tokio::process::Command;
 
@@ -18,7 +19,6 @@ use crate::global::GlobalArguments;
 use crate::input::NormalizingParser;
 use crate::outcome::Outcome;
 use crate::output::{Format, print_unless_closed};
-use crate::signals::exit_status_code;
 use follow::{ResumingWatch, WatchError, WatchUpdate};
 
 /// Arguments of `althing watch`.

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use althing::jobs::Status;
+use althing::jobs::roster;
+use althing_process::signals::exit_code;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
@@ -15,13 +17,12 @@ use super::progress::{Meter, Situation};
 use super::summary::Tally;
 use crate::commands::jobs::show::{JobLog, Loaded, Printer};
 use crate::commands::jobs::stored::FinishedCommand;
-use crate::commands::jobs::worker::{Machine, roster};
+use crate::commands::jobs::worker::Machine;
 use crate::commands::jobs::{EXPIRED_HINT, require_same, waiting_text};
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
 use crate::output::{Format, printable};
 use crate::runtime::blocking;
-use crate::signals::exit_code;
 
 /// The interval at which the job's counters are read.
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing::jobs::{Options, Status};
+use althing_process::signals::{Signals, exit_code};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -27,13 +28,12 @@ use super::sent::{Offer, Paths};
 use super::show::{Folder, Printer, status_json};
 use super::stored::{CommandJob, Description, Input, Parameters, rows};
 use super::template::{Label, Strings, Syntax, Template, Values};
-use super::worker::{Live, Machine, Terms, cores, roster};
+use super::worker::{Live, Machine, Terms, cores};
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::logging::init_logging;
 use crate::outcome::Outcome;
 use crate::output::{Format, note, print_json, warn};
-use crate::signals::{Signals, exit_code};
 
 const REPLACE_HINT: &str = "use another name, or --replace to delete that job";
 
@@ -145,7 +145,7 @@ impl<'a> Run<'a> {
                 Stage::Working
             }),
             before,
-            machine: works.then(|| Machine::new(althing, machine)).transpose()?,
+            machine: works.then(|| Machine::new(althing, machine, Duration::ZERO)).transpose()?,
             live: output.line_buffer.then(|| Arc::new(Live::new(output.keep_order))),
             connection,
             offer,
@@ -227,8 +227,9 @@ impl<'a> Run<'a> {
             self.leave(Stage::Working),
         );
         tokio::select! {
+            biased;
+            never = machine.publish() => match never {},
             result = work => Ok(result?),
-            never = roster::publish(&self.connection.althing, machine) => match never {},
         }
     }
 

@@ -5,6 +5,7 @@ use std::io::IsTerminal as _;
 use std::time::{Duration, Instant, SystemTime};
 
 use althing::jobs::{HaltOn, Phase, Status};
+use althing_process::GRACE;
 
 use super::Run;
 use super::progress::{count_text, rate_text, time_text};
@@ -14,7 +15,6 @@ use crate::commands::jobs::stored::FinishedCommand;
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
 use crate::output::{note, warn};
-use crate::runner::GRACE;
 
 /// The number of machines that are counted.
 const MACHINES_MAX: usize = 10_000;

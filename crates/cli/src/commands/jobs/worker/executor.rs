@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use althing::jobs::{Failed, Limits, Status, Task};
 use althing::{Error, ErrorKind};
+use althing_process::{Capture, Finished};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use tokio::process::Command;
@@ -25,7 +26,6 @@ use crate::commands::jobs::stored::{CommandJob, Description, Input, Output, Para
 use crate::commands::jobs::template::{Expanded, Template, Values};
 use crate::duration;
 use crate::output::printable;
-use crate::runner::{Capture, Finished};
 use crate::runtime::blocking;
 
 /// The number of last bytes of standard error that explain a failure.
@@ -236,7 +236,7 @@ impl Executor {
             (_, Some(limit)) if is_late => {
                 Some(format!("the time limit of {} has passed", duration::show(limit)))
             }
-            _ => self.judge(&finished, began.elapsed(), task).await?,
+            _ => self.judge(&finished, began.elapsed()).await?,
         };
         output.is_cut_short = finished.was_terminated;
         (output.exit_code, output.signal) = (finished.status.code(), finished.status.signal());
@@ -266,7 +266,7 @@ impl Executor {
             };
             commands.fetch_add(1, Ordering::Relaxed);
             let running = scopeguard::guard((), |()| _ = commands.fetch_sub(1, Ordering::Relaxed));
-            let finished = self.machine.runner.run(command, &[], captures, end).await;
+            let finished = self.machine.supervisor.runner.run(command, &[], captures, end).await;
             drop(running);
             match finished.as_ref().map_err(Errno::from_io_error) {
                 Err(Some(Errno::MFILE | Errno::NFILE | Errno::AGAIN | Errno::NOMEM))
@@ -288,22 +288,18 @@ impl Executor {
     }
 
     /// Returns why a command that was not cut short has failed, or hands its task back.
-    async fn judge(
-        &self,
-        finished: &Finished,
-        time: Duration,
-        task: &Task<Input>,
-    ) -> Outcome<Option<String>> {
+    async fn judge(&self, finished: &Finished, time: Duration) -> Outcome<Option<String>> {
         let status = finished.status;
         if finished.was_terminated {
             return Err(stopped());
         }
         let is_stopped = match status.success() {
-            true => self.machine.runner.may_be_part_of_stop(time).await,
-            false => self.machine.runner.is_part_of_stop(status).await,
+            true if self.machine.has_grace => false,
+            true => self.machine.supervisor.runner.may_be_part_of_stop(time).await,
+            false => self.machine.supervisor.runner.is_part_of_stop(status).await,
         };
         if is_stopped {
-            task.stopping().await;
+            self.machine.supervisor.worker.stop();
             return Err(stopped());
         }
         // In a pipeline, only the message of a shell or a wrapper shows that a program is missing.

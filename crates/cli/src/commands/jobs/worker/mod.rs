@@ -3,16 +3,16 @@
 mod executor;
 mod live;
 mod recording;
-pub(super) mod roster;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZero;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use althing::jobs::roster::{self, Engagement};
 use althing::jobs::{Slots, Status};
+use althing::work::Worker;
 use althing::{Althing, Error, ErrorKind};
 use clap::Args;
 use parking_lot::Mutex;
@@ -20,12 +20,11 @@ use tokio::sync::oneshot;
 
 use self::executor::Executor;
 pub(super) use self::live::{Lines, Live};
-use self::roster::{Engagement, Entry};
 use super::sent::{FileArguments, LocalCopy};
 use super::stored::{CommandJob, Description};
 use crate::failure::Failure;
 use crate::output::warn;
-use crate::runner::{GRACE, Runner};
+use crate::worker::CommandWorker;
 
 /// The number of running tasks that the list of workers shows for one job.
 const LISTED_TASKS_MAX: usize = 16;
@@ -55,7 +54,7 @@ impl MachineArguments {
 }
 
 pub(super) fn cores() -> u16 {
-    std::thread::available_parallelism().map_or(1, NonZero::get).try_into().unwrap_or(u16::MAX)
+    Slots::cores().try_into().unwrap_or(u16::MAX)
 }
 
 fn parse_slots(text: &str, cores: u16) -> Result<u16, &'static str> {
@@ -74,10 +73,11 @@ fn parse_slots(text: &str, cores: u16) -> Result<u16, &'static str> {
 pub(super) struct Machine {
     pub(super) name: String,
     pub(super) slots: Slots,
-    slot_count: u32,
     althing: Althing,
     files: FileArguments,
-    runner: Runner,
+    pub(super) supervisor: CommandWorker,
+    /// Whether a stop lets running commands finish.
+    has_grace: bool,
     /// The number of commands that run.
     commands: AtomicU32,
     /// The job and the number of the task in each slot.
@@ -98,15 +98,18 @@ impl Machine {
     pub(super) fn new(
         althing: &Althing,
         arguments: &MachineArguments,
+        grace: Duration,
     ) -> Result<Arc<Self>, Failure> {
         let host = || rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let name = arguments.machine.clone().unwrap_or_else(host);
+        let worker = Worker::new(arguments.slots()).machine(&name).grace(grace);
         Ok(Arc::new(Self {
-            name: arguments.machine.clone().unwrap_or_else(host),
-            slots: arguments.slots().into(),
-            slot_count: arguments.slots(),
+            name,
+            slots: worker.slots().clone(),
             althing: althing.clone(),
             files: arguments.files.clone(),
-            runner: Runner::new()?,
+            supervisor: CommandWorker::new(worker)?,
+            has_grace: !grace.is_zero(),
             commands: AtomicU32::new(0),
             tasks: Mutex::default(),
             jobs: Mutex::default(),
@@ -136,8 +139,7 @@ impl Machine {
             };
             let changes = copy.as_ref().map(|it| it.changes.clone());
             let executor = Executor::new(self, job, (status, description), changes, terms)?;
-            let worker = job.worker().only(status.id).slots(self.slots.clone()).machine(&self.name);
-            let worker = worker.grace(GRACE + Duration::from_secs(1));
+            let worker = job.worker().only(status.id).on(self.supervisor.worker.clone());
             // On the thread of the tasks, the end of one starts the next without a wake-up.
             let (alive, ended) = oneshot::channel::<()>();
             let work =
@@ -232,7 +234,13 @@ impl Machine {
         self.jobs.lock().get_mut(job).map(change);
     }
 
-    fn entry(&self) -> Entry {
+    /// Keeps this machine in the list of workers.
+    pub(super) async fn publish(self: &Arc<Self>) -> std::convert::Infallible {
+        let machine = self.clone();
+        roster::publish(&self.althing, &self.supervisor.worker, move || machine.listed_jobs()).await
+    }
+
+    fn listed_jobs(&self) -> Vec<Engagement> {
         let (mut jobs, tasks) =
             (Vec::from_iter(self.jobs.lock().values().cloned()), self.tasks.lock());
         for job in &mut jobs {
@@ -241,8 +249,7 @@ impl Machine {
             job.tasks.sort_unstable();
             job.tasks.truncate(LISTED_TASKS_MAX);
         }
-        let (machine, is_draining) = (self.name.clone(), self.slots.is_draining());
-        Entry { machine, pid: std::process::id(), slots: self.slot_count, is_draining, jobs }
+        jobs
     }
 
     fn take_slot(&self, job: u32, sequence: u64) -> Slot<'_> {

@@ -5,18 +5,14 @@ use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use althing_os::process::is_group_running;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::process::{Child, Command};
-use tokio::sync::watch;
+use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
-use crate::failure::{Failure, Kind};
-use crate::leftovers::{self, Mark};
-use crate::process_group::Watchdog;
-use crate::runtime::blocking;
-use crate::signals::{Signals, is_shutdown_status};
+use crate::orphans::reap_orphans;
+use crate::signals::is_shutdown_status;
+use crate::{GRACE, Mark, Root, Stops, Tree, Watchdog, blocking};
 
 /// Maximum wait for the output of a command that has exited. A background process can keep it open.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,24 +21,19 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const SIGNAL_DELAY_MAX: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 /// After a shorter command that succeeds, a wait for a signal would cost too much.
 const SHORT_COMMAND: Duration = Duration::from_millis(250);
-/// How long a command may clean up between SIGTERM and SIGKILL.
-pub(crate) const GRACE: Duration = Duration::from_secs(3);
-/// A signal this soon after the first is the same request: `timeout` also signals its group.
-const REPEAT_TIME: Duration = Duration::from_millis(200);
 
 /// Starts each command in a process group of its own. One watchdog kills the groups after a crash.
 /// It learns of a group right after the start, so a crash in between leaves that command running.
 #[derive(Debug)]
-pub(crate) struct Runner {
+pub struct Runner {
     watchdog: Watchdog,
-    /// How often this process was asked to shut down, up to 2.
-    stops: watch::Receiver<u8>,
-    kills_leftovers: bool,
+    stops: Stops,
 }
 
 /// What happens to an output stream of a command.
 #[derive(Clone, Copy)]
-pub(crate) enum Capture<'a> {
+#[non_exhaustive]
+pub enum Capture<'a> {
     /// It goes to the same stream of this process.
     Inherit,
     /// Its last bytes are kept, up to this number, and all of it goes to the function.
@@ -53,62 +44,47 @@ pub(crate) enum Capture<'a> {
 
 /// A command that has exited.
 #[derive(Debug)]
-pub(crate) struct Finished {
-    pub(crate) status: ExitStatus,
+#[non_exhaustive]
+pub struct Finished {
+    /// How it has ended.
+    pub status: ExitStatus,
     /// Whether it was still running when it was told to end.
-    pub(crate) was_terminated: bool,
+    pub was_terminated: bool,
     /// The end of its standard error.
-    pub(crate) stderr: Vec<u8>,
+    pub stderr: Vec<u8>,
 }
 
 impl Runner {
-    /// The caller must be listening to [`Signals`] already, because they no longer end the process.
-    pub(crate) fn new() -> Result<Self, Failure> {
-        let failed = |error| Failure::new(Kind::Other, "cannot start a process").cause(error);
-        let (mut signals, (sender, stops)) = (Signals::listen()?, watch::channel(0));
-        tokio::spawn(async move {
-            let count = async {
-                signals.received().await;
-                sender.send_replace(1);
-                let _ = timeout(REPEAT_TIME, signals.received()).await;
-                signals.received().await;
-                sender.send_replace(2);
-            };
-            tokio::select! {
-                () = count => {}
-                () = leftovers::reap_orphans() => {}
-                () = sender.closed() => {}
-            }
-        });
-        Ok(Self { watchdog: Watchdog::start().map_err(failed)?, stops, kills_leftovers: false })
-    }
+    /// The longest time that [`Self::run`] needs after its `end`.
+    pub const CLEANUP: Duration = GRACE.saturating_add(DRAIN_TIMEOUT.saturating_mul(2));
 
-    /// Kills all that a command has started, also outside its group, unless the command succeeds.
-    pub(crate) fn kill_leftovers(self) -> Self {
-        Self { kills_leftovers: true, ..self }
+    /// Starts the watchdog.
+    pub fn new(stops: Stops) -> io::Result<Self> {
+        tokio::spawn(reap_orphans());
+        Ok(Self { watchdog: Watchdog::start()?, stops })
     }
 
     /// Returns whether a command has failed because this process is being stopped. systemd signals
     /// the commands too.
-    pub(crate) async fn is_part_of_stop(&self, status: ExitStatus) -> bool {
+    pub async fn is_part_of_stop(&self, status: ExitStatus) -> bool {
         let delay =
             if is_shutdown_status(status) { SIGNAL_DELAY_MAX.1 } else { SIGNAL_DELAY_MAX.0 };
-        timeout(delay, self.stops.clone().wait_for(|it| *it > 0)).await.is_ok()
+        timeout(delay, self.stops.reach(1)).await.is_ok()
     }
 
     /// Like [`Self::is_part_of_stop`], for a command that has succeeded after this `time`: its trap
     /// can exit with 0.
-    pub(crate) async fn may_be_part_of_stop(&self, time: Duration) -> bool {
+    pub async fn may_be_part_of_stop(&self, time: Duration) -> bool {
         if time < SHORT_COMMAND {
-            return *self.stops.borrow() > 0;
+            return self.stops.count() > 0;
         }
         let delay = (time / 100).clamp(SIGNAL_DELAY_MAX.0, SIGNAL_DELAY_MAX.1 / 10);
-        timeout(delay, self.stops.clone().wait_for(|it| *it > 0)).await.is_ok()
+        timeout(delay, self.stops.reach(1)).await.is_ok()
     }
 
-    /// Runs `command` with `input` on its standard input. When `end` resolves, its process group
-    /// gets SIGTERM, and SIGKILL after the [`GRACE`] time. Cancelling kills the group immediately.
-    pub(crate) async fn run(
+    /// Runs `command` with `input` on its standard input. Its tree [ends](Tree::end) when `end`
+    /// resolves, or when the command fails. Cancelling kills the tree immediately.
+    pub async fn run(
         &self,
         command: &mut Command,
         input: &[u8],
@@ -120,18 +96,16 @@ impl Runner {
             Capture::TailAndPass(..) | Capture::TailAndEcho(_) => Stdio::piped(),
         };
         command.stdin(if input.is_empty() { Stdio::null() } else { Stdio::piped() });
-        let mark = self.kills_leftovers.then(Mark::new);
-        command.envs(mark.iter().map(|mark| (mark.name(), "1")));
-        let mut child =
-            command.stdout(stdio(stdout)).stderr(stdio(stderr)).process_group(0).spawn()?;
+        let mark = Mark::random();
+        command.stdout(stdio(stdout)).stderr(stdio(stderr)).process_group(0);
+        let spawned = command.env(mark.variable(), "1").spawn();
+        command.env_remove(mark.variable());
+        let mut child = spawned?;
         let id = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
-        let mut group = Group {
-            id: id.expect("a new child has an ID"),
-            watchdog: &self.watchdog,
-            mark,
-            is_running: true,
-        };
-        self.watchdog.watch(group.id)?;
+        let id = id.expect("a new child has an ID");
+        let tree = Tree::new(Root::Group(id), mark);
+        let mut watched = Watched { tree, watchdog: &self.watchdog, is_running: true };
+        self.watchdog.watch(tree)?;
         let (stdin, pipes) = (child.stdin.take(), (child.stdout.take(), child.stderr.take()));
         let feed = async {
             // A command may exit without reading its input.
@@ -148,12 +122,14 @@ impl Runner {
                     (read(pipes.0, stdout, &mut output), read(pipes.1, stderr, &mut errors));
                 tokio::try_join!(feed, reads.0, reads.1)
             });
-            let id = group.id;
             let mut exit = pin!(async {
                 tokio::select! {
                     biased;
                     status = child.wait() => status.map(|it| (it, false)),
-                    () = end => self.terminate(&mut child, id).await.map(|it| (it, true)),
+                    () = end => {
+                        self.end(tree).await;
+                        child.wait().await.map(|it| (it, true))
+                    }
                     () = uses_terminal(id) => {
                         has_prompted = kill_process_group(id, Signal::KILL).is_ok();
                         child.wait().await.map(|it| (it, false))
@@ -164,15 +140,16 @@ impl Runner {
                 closed = &mut pipes => closed.and(exit.await).map(|it| (it, true))?,
                 exit = &mut exit => (exit?, false),
             };
-            group.is_running = self.kills_leftovers && (!exit.0.success() || exit.1);
+            watched.is_running = !exit.0.success() && !exit.1;
             if !is_closed && let Ok(closed) = timeout(DRAIN_TIMEOUT, pipes).await {
                 closed?;
             }
             exit
         };
-        if let Some(mark) = group.mark.take_if(|_| group.is_running) {
-            drop(group);
-            blocking(move || mark.kill_all()).await;
+        if watched.is_running {
+            // What is left would run beside the next attempt.
+            self.end(tree).await;
+            watched.is_running = false;
         }
         if has_prompted {
             errors.extend(b"\nit waits for the terminal, as for a password, and cannot use it\n");
@@ -180,25 +157,10 @@ impl Runner {
         Ok(Finished { status, was_terminated, stderr: errors })
     }
 
-    /// A second signal to this process ends the grace time.
-    async fn terminate(&self, child: &mut Child, group: Pid) -> io::Result<ExitStatus> {
-        // Signals fail only if the group is empty. A stopped process needs SIGCONT to react.
-        let _ = [Signal::TERM, Signal::CONT].map(|signal| kill_process_group(group, signal));
-        let cleaned_up = async {
-            // A shell dies before the programs that it waits for.
-            while child.wait().await.is_ok() && is_group_running(group) {
-                sleep(Duration::from_millis(20)).await;
-            }
-        };
-        let mut stops = self.stops.clone();
-        let must_kill = tokio::select! {
-            cleaned_up = timeout(GRACE, cleaned_up) => cleaned_up.is_err(),
-            _ = stops.wait_for(|it| *it > 1) => true,
-        };
-        if must_kill {
-            let _ = kill_process_group(group, Signal::KILL);
-        }
-        child.wait().await
+    /// One more request to stop ends the grace time.
+    async fn end(&self, tree: Tree) {
+        let insisting = self.stops.reach(self.stops.count().max(1) + 1);
+        tree.end(async { _ = timeout(GRACE, insisting).await }).await;
     }
 }
 
@@ -215,22 +177,20 @@ async fn uses_terminal(id: Pid) {
     }
 }
 
-/// Kills a process group and the marked processes on drop, if they count as running.
-struct Group<'a> {
-    id: Pid,
+/// Kills a tree on drop, if it counts as running.
+struct Watched<'a> {
+    tree: Tree,
     watchdog: &'a Watchdog,
-    mark: Option<Mark>,
     is_running: bool,
 }
 
-impl Drop for Group<'_> {
+impl Drop for Watched<'_> {
     fn drop(&mut self) {
-        // Both fail only if their process has already exited.
         if self.is_running {
-            let _ = kill_process_group(self.id, Signal::KILL);
-            self.mark.iter().for_each(Mark::kill_all);
+            self.tree.kill();
         }
-        let _ = self.watchdog.forget(self.id);
+        // This fails only if the watchdog has exited.
+        let _ = self.watchdog.forget(self.tree);
     }
 }
 
@@ -267,7 +227,7 @@ async fn read(
 
 impl Finished {
     /// Describes a failure by the exit status and the last line of standard error.
-    pub(crate) fn reason(&self) -> String {
+    pub fn reason(&self) -> String {
         let errors = String::from_utf8_lossy(&self.stderr);
         match errors.lines().rfind(|line| !line.trim().is_empty()) {
             Some(line) => format!("{}: {}", self.status, line.trim()),

@@ -8,7 +8,9 @@ use althing_os::process::{EXTRA_FATAL_SIGNALS, ignored_signals};
 use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind, signal};
 
-use crate::failure::{Failure, Kind};
+/// The system has refused a signal handler.
+#[derive(Debug)]
+pub struct ListenError(pub std::io::Error);
 
 /// The signals that request a shutdown.
 const SHUTDOWN: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::HUP];
@@ -28,21 +30,21 @@ const FORWARDED: &[Signal] = &[
 
 /// Signals that this process handles. They no longer end it.
 #[derive(Debug)]
-pub(crate) struct Signals(Vec<(Signal, unix::Signal)>);
+pub struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
     /// Handles the signals that request a shutdown.
-    pub(crate) fn listen() -> Result<Self, Failure> {
+    pub fn listen() -> Result<Self, ListenError> {
         Self::listen_to(&SHUTDOWN)
     }
 
     /// Handles all signals that a holder forwards to its command.
-    pub(crate) fn listen_to_all() -> Result<Self, Failure> {
+    pub fn listen_to_all() -> Result<Self, ListenError> {
         Self::listen_to(&[&SHUTDOWN, FORWARDED, EXTRA_FATAL_SIGNALS].concat())
     }
 
     /// Waits for the next signal.
-    pub(crate) async fn received(&mut self) -> Signal {
+    pub async fn received(&mut self) -> Signal {
         std::future::poll_fn(|context| {
             let mut streams = self.0.iter_mut();
             let ready = streams.find_map(|(signal, stream)| {
@@ -53,7 +55,7 @@ impl Signals {
         .await
     }
 
-    fn listen_to(signals: &[Signal]) -> Result<Self, Failure> {
+    fn listen_to(signals: &[Signal]) -> Result<Self, ListenError> {
         // A signal that the parent ignores, as `nohup` does, stays ignored for the command too.
         // If the system does not tell, `nohup` is assumed.
         let mut ignored = ignored_signals(signals).unwrap_or_else(|| vec![Signal::HUP]);
@@ -61,29 +63,27 @@ impl Signals {
         let listen = |it: &Signal| Ok((*it, signal(SignalKind::from_raw(it.as_raw()))?));
         let streams: std::io::Result<_> =
             signals.iter().filter(|signal| !ignored.contains(signal)).map(listen).collect();
-        streams.map(Self).map_err(|error| {
-            Failure::new(Kind::Other, "cannot install signal handlers").cause(error)
-        })
+        streams.map(Self).map_err(ListenError)
     }
 }
 
 /// Whether the signal requests a shutdown. Programs give their own meanings to the others.
-pub(crate) fn is_shutdown(signal: Signal) -> bool {
+pub fn is_shutdown(signal: Signal) -> bool {
     SHUTDOWN.contains(&signal)
 }
 
 /// Whether a process ended by a signal that requests a shutdown, or reports one as shells do.
-pub(crate) fn is_shutdown_status(status: ExitStatus) -> bool {
+pub fn is_shutdown_status(status: ExitStatus) -> bool {
     SHUTDOWN.map(exit_code).contains(&exit_status_code(status))
 }
 
 /// Returns 128 + N for signal N, as shells do.
-pub(crate) fn exit_code(signal: Signal) -> u8 {
+pub fn exit_code(signal: Signal) -> u8 {
     u8::try_from(128 + signal.as_raw()).unwrap_or(u8::MAX)
 }
 
 /// Returns a process's exit code, or 128 + N if signal N ended it.
-pub(crate) fn exit_status_code(status: ExitStatus) -> u8 {
+pub fn exit_status_code(status: ExitStatus) -> u8 {
     let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
     code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
 }
