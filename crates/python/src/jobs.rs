@@ -133,7 +133,8 @@ async fn work(
         }
     };
     let mut left = None;
-    while !tasks.is_closed() {
+    let slots = jobs::Slots::from(slots);
+    while !tasks.is_closed() && !slots.is_draining() {
         let status = tokio::select! {
             status = job.status() => status?,
             () = tasks.closed() => None,
@@ -141,7 +142,7 @@ async fn work(
         match status.filter(|status| !status.phase.has_stopped() && left != Some(status.id)) {
             Some(status) if status.description != description() => return Err(foreign(&status)),
             Some(status) => {
-                let worker = job.worker().slots(slots).only(status.id);
+                let worker = job.worker().slots(slots.clone()).only(status.id);
                 match worker.run_until(tasks.closed(), handler.clone()).await {
                     Err(error) if error.message() == HANDED_BACK => left = Some(status.id),
                     ended => ended?,
@@ -195,6 +196,11 @@ impl Task {
             (output, Some(reason)) => Err(Failed::with_output(reason, output)),
         };
         self.settle(outcome)
+    }
+
+    /// Leaves this task to other workers for a while.
+    fn postpone(&self, delay: Seconds, reason: &str) -> PyResult<()> {
+        self.settle(Err(Failed::postpone(delay.0, reason)))
     }
 
     /// Leaves this task and the rest of its job to other workers.

@@ -24,6 +24,8 @@ mod share;
 mod shared;
 mod signal_pipe;
 mod stream;
+mod supervisor;
+mod worker;
 
 #[pyo3::pymodule]
 mod _althing {
@@ -42,6 +44,8 @@ mod _althing {
         ring::Ring,
         share::{Peer, Share},
         stream::Stream,
+        supervisor::{Mark, StopCount},
+        worker::{Attempt, Worker, cores},
     };
 
     #[pymodule_export]

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use althing::queue::{
     self, Consumer, ConsumerBuilder, Counts, GroupName, Message, Peeked, Settled, Stage, State,
 };
-use althing::schedule::Cron;
+use althing::schedule::{Cron, Missed};
 use althing::{Althing, Error, ErrorKind};
 use futures_util::{FutureExt as _, TryStreamExt as _};
 use pyo3::prelude::*;
@@ -73,7 +73,6 @@ struct Settings {
     isolate: bool,
     time_limit: Option<Seconds>,
     poll: Option<Seconds>,
-    prefetch: Option<usize>,
 }
 
 /// `althing.Message`.
@@ -120,12 +119,14 @@ impl Queue {
         name: String,
         cron: &str,
         zone: &str,
+        overlaps: bool,
         body: Vec<u8>,
     ) -> PyResult<Call> {
         let (cron, group) =
             (Cron::new(cron).and_then(|it| it.zone(zone)).map_err(raise)?, self.group());
         self.connection.get().cancellable(py, async move |althing| {
             let (schedule, queue) = (althing.schedule(&name, cron), group(&althing));
+            let schedule = schedule.missed(if overlaps { Missed::All } else { Missed::Latest });
             schedule.send(&queue, |_| Message::new(body.clone())).await.map(drop)
         })
     }
@@ -235,6 +236,19 @@ impl Queue {
 }
 
 impl Queue {
+    /// Starts an operation that gets the settings of this queue's consumer.
+    pub(crate) fn with_consumer<F: Operation<()>>(
+        &self,
+        py: Python<'_>,
+        operation: impl FnOnce(ConsumerBuilder) -> F + Send + 'static,
+    ) -> PyResult<Call> {
+        let group = self.group();
+        let settings = self.settings;
+        self.connection
+            .get()
+            .cancellable(py, move |althing| operation(settings.apply(group(&althing).consumer())))
+    }
+
     fn group(&self) -> impl Fn(&Althing) -> althing::Queue + Send + Sync + use<> {
         let name = Arc::new(self.name.clone());
         move |althing| althing.queue(name.queue()).group(name.group())
@@ -255,7 +269,6 @@ impl Settings {
         let (first, longest) = self.backoff;
         let builder = builder.lease(self.lease.0).attempts(self.attempts).isolate(self.isolate);
         let builder = self.time_limit.into_iter().fold(builder, |it, limit| it.time_limit(limit.0));
-        let builder = self.prefetch.into_iter().fold(builder, ConsumerBuilder::prefetch);
         self.poll.into_iter().fold(builder, |it, poll| it.poll(poll.0)).backoff(first.0, longest.0)
     }
 }
@@ -264,9 +277,10 @@ fn closed_error<T>() -> Result<T, Error> {
     Err(Error::new(ErrorKind::Aborted, "the queue is closed"))
 }
 
-type MessageRecord = Record<(Vec<u8>, Option<String>, Option<String>, BTreeMap<String, String>)>;
+pub(crate) type MessageRecord =
+    Record<(Vec<u8>, Option<String>, Option<String>, BTreeMap<String, String>)>;
 
-fn message(message: Message) -> MessageRecord {
+pub(crate) fn message(message: Message) -> MessageRecord {
     Record("Message", (message.body, message.id, message.key, message.headers))
 }
 

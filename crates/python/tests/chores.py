@@ -60,7 +60,7 @@ async def sleep_async() -> None:
 
 @tasks.task(attempts=1, time_limit=0.2)
 def keep_the_gil() -> None:
-    signal.signal(signal.SIGALRM, signal.SIG_IGN)
+    signal.signal(signal.SIGURG, signal.SIG_IGN)
     ctypes.PyDLL(None).sleep(600)
 
 

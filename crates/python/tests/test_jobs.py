@@ -77,8 +77,11 @@ def test_the_call_of_a_stopped_worker_runs_elsewhere(
     with althing.connect(url) as client, script(WORKER, url, name) as first:
         with client.jobs(name, slots=0) as pool:
             assert pool.submit(process_id).result(TIMEOUT) == first.pid
-            with pytest.raises(althing.TaskFailed, match="lacks the function `power`"):
-                pool.submit(power, 1).result(TIMEOUT)
+            unknown = pool.submit(power, 1)
+            assert first.stderr
+            assert any("lacks the function `power`" in it for it in first.stderr)
+            with script(WORKER.replace("hang_once", "power"), url, name):
+                assert unknown.result(TIMEOUT) == 1
         with client.jobs(name, slots=0, lease=lease) as pool:
             future = pool.submit(hang_once, str(tmp_path / "started"))
             eventually((tmp_path / "started").exists)

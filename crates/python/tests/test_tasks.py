@@ -64,17 +64,15 @@ def test_each_failure_ends_among_the_dead_with_its_reason(report: Report) -> Non
     for task in (chores.fail, chores.sleep, chores.sleep_async):
         task.options(id=task.name).send()
     queue.put("hello", id="foreign")
-    queue.put({"task": "newer.task", "args": [], "kwargs": {}}, id="unknown")
     with worker("--processes", "1"):
-        eventually(lambda: queue.counts().dead == 5)
+        eventually(lambda: queue.counts().dead == 4)
         chores.keep_the_gil.options(id="stuck").send()
-        eventually(lambda: queue.counts().dead == 6)
+        eventually(lambda: queue.counts().dead == 5)
     assert {it.message.id: (it.attempts, it.reason.split(" (")[0]) for it in queue.dead()} == {
         "chores.fail": (3, "SystemExit: no luck"),
         "chores.sleep": (2, limit),
         "chores.sleep_async": (1, limit),
         "foreign": (1, "the message is no task"),
-        "unknown": (3, "the worker has no task `newer.task`"),
         "stuck": (2, "a worker has crashed during the only attempt"),
     }
 

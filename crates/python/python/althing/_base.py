@@ -49,7 +49,6 @@ class Consuming(NamedTuple):
     isolate: bool
     time_limit: Duration | None
     poll: Duration | None
-    prefetch: int | None = None
 
 
 class Session:

@@ -21,6 +21,10 @@ class LeftToOthers(Exception):
     """This worker must not run the call, and another one can."""
 
 
+class UnknownFunction(Exception):
+    """This worker lacks the function of one call."""
+
+
 class Functions:
     """The functions that a process runs. A call names its function, so no code travels."""
 
@@ -55,7 +59,7 @@ class Functions:
         call = _codec.decode(encoded)
         name = call["function"]
         if name not in self._by_name:
-            raise InvalidInput(f"the worker lacks the function `{name}` (pass it to `work`)")
+            raise UnknownFunction(f"the worker lacks the function `{name}` (pass it to `work`)")
         function, own, late_imports = self._by_name[name]
         # The calls of earlier releases have no origin.
         if "origin" in call:

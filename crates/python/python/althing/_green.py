@@ -4,7 +4,7 @@ import itertools
 import os
 import sys
 import weakref
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from contextlib import AbstractContextManager, suppress
 from importlib import import_module
 from typing import Any
@@ -39,6 +39,18 @@ class Hub:
         """Returns a block that raises `error` after `seconds`, if its greenlet waits then."""
         block: AbstractContextManager[object] = self._library.Timeout(seconds, error)
         return block
+
+    def throw(self, greenlet: Any, error: BaseException, is_due: Callable[[], bool]) -> None:
+        """Has the hub raise `error` in a waiting greenlet. A signal handler can call this."""
+
+        def throw() -> None:
+            if is_due():
+                greenlet.throw(error)
+
+        if self._library.__name__ == "gevent":
+            self._library.get_hub().loop.run_callback_threadsafe(throw)
+        else:
+            self._sockets.get_hub().schedule_call_global(0, throw)
 
     def wait(self, call: _althing.Call[object]) -> None:
         """Returns when `call` has finished, or at once in the hub, which cannot switch."""

@@ -39,7 +39,7 @@ class Jobs(Executor):
         self.name = name
         self._session = session
         self._job = _althing.Job(session.connection, name)
-        self._slots = (os.cpu_count() or 1) if slots is None else slots
+        self._slots = _althing.cores() if slots is None else slots
         self._lease = lease
         self._functions = Functions()
         self._submitting = threading.Lock()

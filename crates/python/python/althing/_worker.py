@@ -2,14 +2,19 @@
 
 import os
 import threading
+import time
 import traceback
 import weakref
 from collections.abc import Callable
 
 from . import _althing, _codec
 from ._base import describe, log
-from ._functions import Functions, LeftToOthers
+from ._functions import Functions, LeftToOthers, UnknownFunction
 from .errors import Error, TaskFailed
+
+# The seconds for which a call with an unknown function stays away, and is held before that.
+_UNKNOWN_DELAY = 1.0
+_UNKNOWN_PAUSE = 0.2
 
 
 def failure(reason: str, output: str | None) -> TaskFailed:
@@ -34,6 +39,7 @@ class Worker:
         self._functions = functions
         self._on_error = on_error
         self._is_stopped = False
+        self._has_warned = False
         _workers.add(self)
         for _ in range(slots):
             threading.Thread(target=self._run, name="althing-worker", daemon=True).start()
@@ -56,6 +62,13 @@ class Worker:
         """Runs the call of a task. A failure has its traceback as the output."""
         try:
             task.finish(_codec.encode(self._functions.run(task.input)), None)
+        except UnknownFunction as reason:
+            if not self._has_warned:
+                log.warning("%s; such calls wait for another worker", reason)
+            self._has_warned = True
+            # The slot stays taken meanwhile, so that other workers get most of the calls.
+            time.sleep(_UNKNOWN_PAUSE)
+            task.postpone(_UNKNOWN_DELAY, str(reason))
         except LeftToOthers as reason:
             log.warning("%s; it leaves this job to others", reason)
             task.hand_back()

@@ -16,7 +16,8 @@ from types import ModuleType
 from typing import Any, Generic, ParamSpec, TypeVar, overload
 
 from . import _althing, _codec
-from ._base import Consuming, DeliveryBase, Session
+from ._attempt import Attempt
+from ._base import Consuming, Session
 from ._callables import refuse_generator
 from ._database import execute, execute_async
 from ._queue import Queue
@@ -25,12 +26,12 @@ from .aio import _loop
 from .errors import InvalidInput
 from .records import Duration, Message
 
-__all__ = ["Sender", "Task", "Tasks", "current"]
+__all__ = ["Attempt", "Sender", "Task", "Tasks", "current"]
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_current: ContextVar[DeliveryBase] = ContextVar("althing.tasks.current")
+_current: ContextVar[Attempt] = ContextVar("althing.tasks.current")
 
 
 class Tasks:
@@ -75,6 +76,7 @@ class Tasks:
         time_limit: Duration | None = None,
         cron: str | None = None,
         zone: str = "UTC",
+        overlap: bool = False,
     ) -> "Callable[[Callable[P, T]], Task[P, T]]": ...
 
     def task(
@@ -87,6 +89,7 @@ class Tasks:
         time_limit: Duration | None = None,
         cron: str | None = None,
         zone: str = "UTC",
+        overlap: bool = False,
     ) -> Any:
         """Makes a plain function or an `async def` a task.
 
@@ -97,11 +100,12 @@ class Tasks:
             time_limit: See `Tasks`.
             cron: The workers send it without arguments at each tick of this expression.
             zone: The time zone of `cron`.
+            overlap: Whether every tick is sent, also while the one before it is unfinished.
         """
         rules = _Rules(
             self._settings.attempts if attempts is None else attempts,
             self._settings.time_limit if time_limit is None else time_limit,
-            None if cron is None else (cron, zone),
+            None if cron is None else (cron, zone, overlap),
         )
 
         self._check(rules.time_limit)
@@ -138,7 +142,7 @@ class Tasks:
 class _Rules:
     attempts: int
     time_limit: Duration | None
-    schedule: tuple[str, str] | None
+    schedule: tuple[str, str, bool] | None
 
 
 class Sender(Generic[P]):
@@ -224,8 +228,8 @@ class Task(Sender[P], Generic[P, T]):
         return f"<Task {self.name!r} of {self._tasks.name!r}>"
 
 
-def current() -> DeliveryBase:
-    """Returns the delivery of the running task: its `message`, `attempt`, `token` and `held`."""
+def current() -> Attempt:
+    """Returns the attempt of the running task: its `message`, `attempt`, `token` and `held`."""
     try:
         return _current.get()
     except LookupError:

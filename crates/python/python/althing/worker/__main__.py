@@ -10,7 +10,7 @@ from importlib import import_module
 from types import FunctionType
 from typing import Any
 
-from .._system import usable_cores
+from .. import _althing
 from ..errors import Error, InvalidInput
 from ..tasks import Task, Tasks
 from ._runner import Runner
@@ -25,8 +25,8 @@ def main() -> int:
         logging.basicConfig(format="%(asctime)s %(levelname)s [%(process)d] %(message)s")
         if not logging.getLogger("althing").level:
             logging.getLogger("althing").setLevel(logging.INFO)
-        if options.child:
-            Runner(tasks, options.concurrency).run()
+        if options.child is not None:
+            Runner(tasks, options.concurrency, options.grace, options.child).run()
         else:
             command = [sys.executable, *sys.orig_argv[1:], "--child"]
             Supervisor(tasks, command, options.processes, options.grace).run()
@@ -51,13 +51,13 @@ def _parser() -> argparse.ArgumentParser:
     add = parser.add_argument
     add("modules", nargs="+", metavar="MODULE", help="a module with tasks, such as shop.tasks")
     add("--queue", help="the queue to work for, if the modules have several")
-    cores = usable_cores()
+    cores = _althing.cores()
     add("--processes", type=count, default=cores, metavar="COUNT", help="default: one per core")
     text = "`async def` tasks that one process runs at a time (default: %(default)s)"
     add("--concurrency", type=count, default=100, metavar="COUNT", help=text)
     text = "give the running tasks back this long after a signal (default: no limit)"
     add("--grace", type=float, default=math.inf, metavar="SECONDS", help=text)
-    add("--child", action="store_true", help=argparse.SUPPRESS)
+    add("--child", type=int, help=argparse.SUPPRESS)
     return parser
 
 

@@ -1,15 +1,15 @@
 """Keeps the worker's processes running, sends the scheduled tasks, and stops them all."""
 
 import math
+import os
+import secrets
 import signal
 import subprocess
 import threading
 import time
-from contextlib import suppress
 
 from .. import _althing
 from .._base import log
-from .._system import kill_group
 from ..errors import Aborted, Error, InvalidInput
 from ..tasks import Tasks
 
@@ -25,17 +25,22 @@ class _Child:
     """One process. The end of its input stops it, so it does not outlive a killed supervisor."""
 
     def __init__(self, command: list[str]) -> None:
+        number = secrets.randbits(64)
+        self._mark = _althing.Mark(number)
+        variables = os.environ | {self._mark.variable: "1"}
         # In a session of its own, neither it nor the programs of its tasks get the Ctrl-C.
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True)
+        self.process = subprocess.Popen(
+            [*command, str(number)], env=variables, stdin=subprocess.PIPE, start_new_session=True
+        )
         self.started = time.monotonic()
 
     def stop(self) -> None:
         assert self.process.stdin
         self.process.stdin.close()
 
-    def kill_all(self) -> None:
-        """Kills it with the programs of its tasks, which would run beside the next attempts."""
-        kill_group(self.process.pid)
+    def end_all(self) -> _althing.Call[object]:
+        """Ends the programs of its tasks, which would run beside the next attempts."""
+        return self._mark.end_all(self.process.pid)
 
 
 class Supervisor:
@@ -43,7 +48,8 @@ class Supervisor:
 
     def __init__(self, tasks: Tasks, command: list[str], processes: int, grace: float) -> None:
         self._tasks, self._command, self._count, self._grace = tasks, command, processes, grace
-        self._signals = 0
+        self._stops = _althing.StopCount()
+        self._is_drained = False
         self._errors: list[Error] = []
 
     def run(self) -> None:
@@ -54,7 +60,8 @@ class Supervisor:
         queue.create()
         is_detached = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
         for number in (signal.SIGTERM, signal.SIGINT, *([] if is_detached else [signal.SIGHUP])):
-            signal.signal(number, self._count_signal)
+            signal.signal(number, lambda *_: self._stops.add_signal())
+        signal.signal(signal.SIGURG, self._drain)
         schedules = self._start_schedules()
         children = [_Child(self._command) for _ in range(self._count)]
         names = ", ".join(sorted(self._tasks._by_name))
@@ -62,7 +69,7 @@ class Supervisor:
             "working for `%s` on %s with %d processes: %s", queue.name, engine, self._count, names
         )
         try:
-            while not (self._signals or self._errors):
+            while not (self._stops.requests or self._is_drained or self._errors):
                 children = [self._alive(child) for child in children]
                 time.sleep(_TICK)
         finally:
@@ -72,8 +79,9 @@ class Supervisor:
         if self._errors:
             raise self._errors[0]
 
-    def _count_signal(self, *_: object) -> None:
-        self._signals += 1
+    def _drain(self, *_: object) -> None:
+        """An operator has drained one of the processes, which stops them all."""
+        self._is_drained = True
 
     def _start_schedules(self) -> list[_althing.Call[object]]:
         queue = self._tasks.queue
@@ -90,8 +98,9 @@ class Supervisor:
 
     def _watch(self, schedule: _althing.Call[object]) -> None:
         try:
-            with suppress(Aborted):
-                schedule.wait()
+            schedule.wait()
+        except Aborted:
+            self._drain()
         except Error as error:
             self._errors.append(error)
 
@@ -102,7 +111,7 @@ class Supervisor:
         ending = f"signal {-code}" if code < 0 else f"exit code {code}"
         log.warning("process %d has ended with %s; starting another", child.process.pid, ending)
         child.stop()
-        child.kill_all()
+        child.end_all().wait()
         return _Child(self._command)
 
     def _stop(self, children: list[_Child]) -> None:
@@ -112,13 +121,13 @@ class Supervisor:
         grace_end, kill_time = time.monotonic() + self._grace, math.inf
         while running := [it.process for it in children if it.process.poll() is None]:
             now = time.monotonic()
-            if kill_time == math.inf and (self._signals > 1 or now >= grace_end):
+            if kill_time == math.inf and (self._stops.requests > 1 or now >= grace_end):
                 kill_time = now + _KILL_DELAY
                 for process in running:
                     process.send_signal(signal.SIGQUIT)
             for process in running if now >= kill_time else []:
                 process.kill()
             time.sleep(_TICK)
-        for child in children:
-            if kill_time < math.inf or child.process.returncode:
-                child.kill_all()
+        abrupt = [it for it in children if kill_time < math.inf or it.process.returncode]
+        for ending in [child.end_all() for child in abrupt]:
+            ending.wait()

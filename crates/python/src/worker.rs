@@ -1,0 +1,213 @@
+//! The library's worker, for the tasks of Python. It only passes attempts to Python's main thread.
+
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use althing::tasks::Registry;
+use althing::work::{self, Ending, Failure, Slots};
+use althing::{Error, ErrorKind};
+use futures_util::FutureExt as _;
+use pyo3::prelude::*;
+use rustix::process::{Signal, getpid, kill_process};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use crate::call::Call;
+use crate::convert::{Seconds, raise};
+use crate::process::{Local, Process, lock};
+use crate::queue::{MessageRecord, Queue, message};
+
+/// The time that an interrupted task gets. Python ends its process before that.
+const CLEANUP: Duration = Duration::from_secs(10);
+
+/// Returns the number of cores that this process may use, within its container's CPU quota.
+#[pyfunction]
+pub(crate) fn cores() -> u32 {
+    Slots::cores()
+}
+
+#[pyclass(frozen, module = "althing._althing")]
+pub(crate) struct Worker(Local<Arc<Shared>>);
+
+struct Shared {
+    worker: work::Worker,
+    demand: Arc<Semaphore>,
+    attempts: tokio::sync::Mutex<mpsc::Receiver<Attempt>>,
+}
+
+#[pymethods]
+impl Worker {
+    /// Takes the name, attempts and time limit of each task. The call ends with the worker.
+    #[staticmethod]
+    fn start(
+        py: Python<'_>,
+        queue: &Queue,
+        tasks: Vec<(String, u32, Option<Seconds>)>,
+        slots: u32,
+        grace: Option<Seconds>,
+    ) -> PyResult<(Self, Call)> {
+        let process = Process::current(py)?;
+        let mut registry = Registry::default();
+        for (name, attempts, limit) in tasks {
+            registry.add(&name, Some(attempts), limit.map(|it| it.0), ()).map_err(raise)?;
+        }
+        let grace = grace.map_or(Duration::MAX, |it| it.0);
+        let worker = work::Worker::new(slots).grace(grace).cleanup(CLEANUP);
+        let (sender, receiver) = mpsc::channel(1);
+        let demand = Arc::new(Semaphore::new(0));
+        let shared =
+            Shared { worker: worker.clone(), demand: demand.clone(), attempts: receiver.into() };
+        let call = queue.with_consumer(py, async move |builder| {
+            let consuming = worker.consume(registry.start(builder).await?).on_demand(demand);
+            registry.run(consuming, move |(), attempt| pass(process, sender.clone(), attempt)).await
+        })?;
+        Ok((Self(Local::new(process, Arc::new(shared))), call))
+    }
+
+    /// Asks for one attempt. Returns `None` once the worker has ended.
+    fn next(&self) -> PyResult<Call> {
+        let shared = self.0.get().map_err(raise)?.clone();
+        Ok(Call::cancellable(self.0.process(), async move {
+            shared.demand.add_permits(1);
+            Ok(shared.attempts.lock().await.recv().await)
+        }))
+    }
+
+    fn stop(&self) {
+        self.0.get().into_iter().for_each(|shared| shared.worker.stop());
+    }
+
+    fn interrupt(&self) {
+        self.0.get().into_iter().for_each(|shared| shared.worker.interrupt());
+    }
+}
+
+async fn pass(
+    process: &'static Process,
+    attempts: mpsc::Sender<Attempt>,
+    attempt: work::Attempt,
+) -> Result<(), Failure> {
+    let interrupt = attempt.interrupt().clone();
+    let (sender, result) = oneshot::channel();
+    let result = result.map(|it| it.unwrap_or_else(|_| Err(Failure::release("Python exits"))));
+    let mut result = pin!(result);
+    let sender = Local::new(process, Mutex::new(Some(sender)));
+    let _ = attempts.send(Attempt { attempt, start: Instant::now(), result: sender }).await;
+    tokio::select! {
+        biased;
+        result = &mut result => return result,
+        // Only a signal reaches a thread that waits in a system call. This one is harmless.
+        _ = interrupt.wait() => { let _ = kill_process(getpid(), Signal::URG); }
+    }
+    result.await
+}
+
+type ResultSender = oneshot::Sender<Result<(), Failure>>;
+
+#[pyclass(frozen, module = "althing._althing")]
+pub(crate) struct Attempt {
+    attempt: work::Attempt,
+    start: Instant,
+    result: Local<Mutex<Option<ResultSender>>>,
+}
+
+#[pymethods]
+impl Attempt {
+    #[getter]
+    fn message(&self) -> MessageRecord {
+        message(self.attempt.message().clone())
+    }
+
+    #[getter]
+    const fn number(&self) -> u32 {
+        self.attempt.number()
+    }
+
+    #[getter]
+    const fn token(&self) -> u64 {
+        self.attempt.token().number()
+    }
+
+    #[getter]
+    const fn is_last(&self) -> bool {
+        self.attempt.is_last()
+    }
+
+    /// The seconds since its start.
+    #[getter]
+    fn age(&self) -> f64 {
+        self.start.elapsed().as_secs_f64()
+    }
+
+    /// The seconds until the time limit, which are negative after it.
+    #[getter]
+    fn time_left(&self) -> Option<f64> {
+        self.attempt.time_limit().map(|limit| limit.as_secs_f64() - self.age())
+    }
+
+    /// Why the task must end, if it must.
+    #[getter]
+    fn ending(&self) -> Option<&'static str> {
+        self.attempt.interrupt().ending().map(|ending| match ending {
+            Ending::Lost => "lost",
+            Ending::TimeLimit => "time limit",
+            _ => "stop",
+        })
+    }
+
+    #[getter]
+    fn is_held(&self) -> bool {
+        self.is_open() && self.attempt.is_held()
+    }
+
+    /// Whether this process has yet to report an outcome.
+    #[getter]
+    fn is_open(&self) -> bool {
+        self.result.get().is_ok_and(|result| lock(result).is_some())
+    }
+
+    fn done(&self) -> PyResult<()> {
+        self.finish(Ok(()))
+    }
+
+    fn retry(
+        &self,
+        reason: &str,
+        delay: Option<Seconds>,
+        traceback: Option<String>,
+    ) -> PyResult<()> {
+        let failure = match delay {
+            Some(Seconds(delay)) => Failure::retry_after(delay, reason),
+            None => Failure::retry(reason),
+        };
+        self.finish(Err(traceback.into_iter().fold(failure, Failure::with_detail)))
+    }
+
+    fn reject(&self, reason: &str) -> PyResult<()> {
+        self.finish(Err(Failure::reject(reason)))
+    }
+
+    fn postpone(&self, delay: Seconds, reason: &str) -> PyResult<()> {
+        self.finish(Err(Failure::postpone(delay.0, reason)))
+    }
+
+    fn release(&self) -> PyResult<()> {
+        self.finish(Err(Failure::release("the task has released its message")))
+    }
+
+    /// Waits until the attempt has left its slot.
+    fn closed(&self) -> Call {
+        let interrupt = self.attempt.interrupt().clone();
+        Call::cancellable(self.result.process(), async move { interrupt.closed().map(Ok).await })
+    }
+}
+
+impl Attempt {
+    fn finish(&self, result: Result<(), Failure>) -> PyResult<()> {
+        let sender = lock(self.result.get().map_err(raise)?).take();
+        let finished = || raise(Error::new(ErrorKind::Input, "the message has an outcome already"));
+        // After a loss, the worker no longer waits for it.
+        let _ = sender.ok_or_else(finished)?.send(result);
+        Ok(())
+    }
+}
