@@ -62,6 +62,10 @@ struct LibraryPage;
 struct QueuesPage;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/rust-tasks.md")]
+struct TasksPage;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/queues-in-production.md")]
 struct QueuesInProductionPage;
 

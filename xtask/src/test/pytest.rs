@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use super::job::Job;
 use super::program::Build;
 use super::tally::Tally;
-use crate::command::run_quietly;
+use crate::command::{run_quietly, target_dir};
 use crate::python::{self, only_entry};
 
 /// The needs of some of these tests. `crates/python/tests/servers.py` skips those that lack one.
@@ -44,6 +44,8 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
     // One line for each test, with the whole reason of a skip.
     pytest.args(["--verbose", "-o", "console_output_style=classic"]).env("COLUMNS", "200");
     pytest.current_dir(build.root).env("PYTHONDONTWRITEBYTECODE", "1");
+    run_quietly(&mut build.cargo("build --example front_end --example shop"))?;
+    pytest.env("ALTHING_EXAMPLES", target_dir(build.root).join("debug/examples"));
     // This leaves out Rust's tools.
     pytest.env("PATH", "/usr/local/bin:/usr/bin:/bin");
     job.run_command(pytest, is_soak, tally)

@@ -2,14 +2,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::AssertUnwindSafe;
 use std::time::{Duration, Instant};
 
 use althing::queue::engine::Listing;
 use althing::queue::{Consumer, Counts, Delivery, Feature, GroupName, Message, Record, State};
 use althing::{Error, ErrorKind};
+use futures_util::TryStreamExt as _;
 use futures_util::future::select_all;
-use futures_util::{FutureExt as _, TryStreamExt as _};
 use tokio::sync::Barrier;
 use tokio::time::sleep;
 
@@ -340,13 +339,13 @@ pub(super) async fn a_stop_costs_no_attempt_and_a_panic_only_its_own(context: Co
         let stop = async {
             started.wait().await;
             if panics {
-                std::future::pending::<()>().await;
+                context
+                    .expect_counts(&queue, Counts { leased: 1, dead: 1, ..Counts::default() })
+                    .await;
             }
         };
         tokio::select! {
-            ended = AssertUnwindSafe(consumer.run(2, handler)).catch_unwind() => {
-                assert!(panics && ended.is_err(), "{ended:?}");
-            }
+            ended = consumer.run(2, handler) => panic!("the worker has ended: {ended:?}"),
             () = stop => {}
         }
         consumer.close().await;

@@ -81,6 +81,7 @@ const CASES: &[Case] = cases! {
         a_missing_name_is_an_error_with_the_nearest;
     schedules:
         each_tick_runs_once_and_alone
+        a_sent_tick_waits_for_the_one_before_it
         missed_ticks_follow_their_rule
         the_times_of_the_newest_process_hold_while_it_runs;
     faults:

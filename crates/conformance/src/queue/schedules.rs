@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
-use super::{Context, kind};
+use super::{Context, kind, receive, start};
 use crate::suite::does_not_apply;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -124,4 +124,25 @@ pub(super) async fn the_times_of_the_newest_process_hold_while_it_runs(context: 
     let (older, deployed) = (althing.schedule(context.name, every_second()), Notify::new());
     let deploy = deploy.map(|()| deployed.notify_one());
     tokio::join!(older.run_until(deployed.notified(), &count), deploy).0.expect("the engine works");
+}
+
+pub(super) async fn a_sent_tick_waits_for_the_one_before_it(context: Context) {
+    if !context.supports(Feature::Control) {
+        does_not_apply("the engine lacks the feature");
+    }
+    let queue = context.queue().await;
+    let schedule = context.connect().await.schedule(context.name, every_second());
+    let consumer = start(queue.consumer()).await;
+    let consume = async {
+        let first = receive(&consumer).await;
+        sleep(3 * SECOND).await;
+        assert_eq!(queue.counts().await.expect("the counts").sent, 1);
+        first.done().await.expect("it is held");
+        receive(&consumer).await.reject("a dead tick holds up none").await.expect("it is held");
+        drop(receive(&consumer).await);
+    };
+    tokio::select! {
+        ended = schedule.send(&queue, |_| "tick".into()) => panic!("{ended:?}"),
+        () = consume => {}
+    }
 }

@@ -1,0 +1,158 @@
+//! What only the library's front ends have. `docs/workers.md` has the rules that all share.
+
+use std::future::pending;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Barrier};
+use std::time::Duration;
+
+use althing::kv::Write;
+use althing::queue::{Message, Stage};
+use althing::schedule::{Cron, Missed};
+use althing::tasks::Task;
+use althing::work::{Attempt, Failure, Worker, roster};
+use althing::{Althing, Error, ErrorKind};
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+#[derive(Serialize, Deserialize)]
+struct Chore {
+    kind: String,
+}
+
+impl Task for Chore {
+    const NAME: &str = "chore";
+    const ATTEMPTS: Option<u32> = Some(2);
+    const TIME_LIMIT: Option<Duration> = Some(MINUTE);
+}
+
+type Counter = Arc<dyn Fn() -> usize + Send + Sync>;
+
+fn counter() -> Counter {
+    let count = AtomicUsize::new(0);
+    Arc::new(move || count.fetch_add(1, Ordering::Relaxed))
+}
+
+async fn chore(task: Chore, count: Counter, _: Attempt) -> Result<(), Failure> {
+    match &*task.kind {
+        "fails" => {
+            Err(Error::new(ErrorKind::Server, "outer").with_source(std::io::Error::other("inner")))?
+        }
+        "hangs" => pending().await,
+        "is invalid" => Err(Failure::reject("no use")),
+        "panics" => panic!("no luck"),
+        "waits" if count() < 4 => Err(Failure::postpone(MINUTE, "not yet")),
+        _ => Ok(()),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_failure_has_its_attempts_and_its_record() -> Result<(), Error> {
+    let tasks = Althing::in_memory().tasks("chores");
+    for kind in ["fails", "hangs", "is invalid", "panics", "waits"] {
+        tasks.send(&Chore { kind: kind.into() }).await?;
+    }
+    let handlers = tasks.handlers(counter()).handle(chore).until_idle(2 * MINUTE);
+    tokio::spawn(handlers.run(Worker::new(8).machine("web")))
+        .await
+        .expect("it outlasts a panic")?;
+    assert_eq!(tasks.queue().counts().await?.done, 1);
+    let mut ends = Vec::new();
+    for dead in tasks.queue().peek_page(Stage::Dead, None, 9).await? {
+        let record = dead.attempt.expect("a failure leaves a record");
+        assert!(record.worker.starts_with("web:") && record.task.as_deref() == Some("chore"));
+        ends.push(format!("{} {}", dead.attempts, record.error.unwrap_or_default()));
+    }
+    let overdue = "2 the attempt exceeded its time limit of 60s";
+    assert_eq!(ends, ["2 outer: inner", overdue, "1 no use", "2 the handler panicked: no luck"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handler_that_blocks_holds_up_no_other() -> Result<(), Error> {
+    let queue = Althing::in_memory().queue("images");
+    queue.send_all(["a", "b", "c"]).await?;
+    let all_run = Arc::new(Barrier::new(3));
+    let handler = move |_| {
+        tokio::task::block_in_place(|| all_run.wait());
+        async { Ok(()) }
+    };
+    let consuming = Worker::new(3).consume(queue.consumer().start().await?);
+    consuming.until_idle(Duration::ZERO).run(handler).await?;
+    assert_eq!(queue.counts().await?.done, 3);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_sources_of_a_worker_share_its_slot_its_row_and_its_drain() -> Result<(), Error> {
+    let althing = Althing::in_memory();
+    let worker = Worker::new(1);
+    let idle = worker.consume(althing.queue("idle").consumer().start().await?);
+    let idle = tokio::spawn(idle.run(async |_| Ok(())));
+    let ticks = counter();
+    let count = ticks.clone();
+    let schedule = althing.schedule("report", Cron::new("* * * * *")?);
+    let ticking = tokio::spawn(schedule.run_on(worker, move |_, _| {
+        assert!(count() > 0, "the first tick panics");
+        async { Ok(()) }
+    }));
+    sleep(5 * MINUTE).await;
+    assert!(ticks() >= 4);
+    let [listed] = &roster::list(&althing).await?[..] else { panic!("there is one worker") };
+    assert_eq!(listed.sources.len(), 2);
+    roster::drain(&althing, listed).await?;
+    for source in [idle, ticking] {
+        timeout(MINUTE, source).await.expect("it is drained").expect("no panic")?;
+    }
+    assert_eq!(roster::list(&althing).await?, []);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_borrowing_handler_can_be_spawned_and_outlasts_a_panic() -> Result<(), Error> {
+    let queue = Althing::in_memory().queue("mail");
+    queue.send_all(["bad", "good"]).await?;
+    let consumer = queue.consumer().start().await?;
+    let running = tokio::spawn(async move {
+        let run = consumer.run(8, async |delivery| {
+            assert_ne!(delivery.body(), b"bad");
+            Ok::<_, Error>(())
+        });
+        run.await
+    });
+    sleep(MINUTE).await;
+    let counts = queue.counts().await?;
+    assert_eq!((counts.done, counts.dead, running.is_finished()), (1, 1, false));
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn sent_ticks_pile_up_only_on_request() -> Result<(), Error> {
+    for (missed, expected) in [(Missed::Latest, 1..=1), (Missed::Skip, 1..=1), (Missed::All, 4..=5)]
+    {
+        let althing = Althing::in_memory();
+        let queue = althing.queue("chores");
+        let schedule = althing.schedule("poll", Cron::new("* * * * *")?).missed(missed);
+        let destination = queue.clone();
+        tokio::spawn(async move { schedule.send(&destination, |_| Message::new("")).await });
+        for _ in 0..2 {
+            sleep(9 * MINUTE / 2).await;
+            assert!(expected.contains(&queue.purge().await?), "{missed:?}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_private_store_follows_the_paused_clock() -> Result<(), Error> {
+    let althing = Althing::in_memory();
+    let guard = althing.lock("report").acquire().await?;
+    althing.kv().write(Write::put("session", "x").ttl(2 * MINUTE)).await?;
+    assert_eq!(Althing::in_memory().kv().get("session").await?, None);
+    for is_kept in [true, false] {
+        sleep(3 * MINUTE / 2).await;
+        assert_eq!(althing.kv().get("session").await?.is_some(), is_kept);
+    }
+    guard.release().await
+}
