@@ -10,6 +10,7 @@ use althing::engine::{
 };
 use althing::{Entry, Error, ErrorKind, Token};
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 
 /// Wraps an engine, counts the requests to it, and injects rare faults.
 #[derive(Debug)]
@@ -135,12 +136,19 @@ impl WaitQueues for FaultyEngine {
         Ok(position)
     }
 
-    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        self.count_queue_read().look(claim).await
+    fn position<'a>(
+        &'a self,
+        claim: &'a Claim,
+    ) -> BoxFuture<'a, Result<Option<QueuePosition>, Error>> {
+        Box::pin(async move { self.count_queue_read().look(claim).await })
     }
 
-    async fn gone(&self, resource: &Resource, places: &[Token]) -> Result<(), Error> {
-        self.engine.gone(resource, places).await
+    fn wait_removed<'a>(
+        &'a self,
+        resource: &'a Resource,
+        places: &'a [Token],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.engine.gone(resource, places).await })
     }
 
     fn ends_with_connection(&self, resource: &Resource) -> bool {
@@ -173,20 +181,24 @@ impl WaitQueues for FaultyEngine {
         Ok(has_left)
     }
 
-    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        self.engine.say(claim, payload).await
+    fn set_payload<'a>(
+        &'a self,
+        claim: &'a Claim,
+        payload: &'a [u8],
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { self.engine.say(claim, payload).await })
     }
 
-    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
-        self.count_queue_read().places(resource).await
+    fn members<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, Result<Vec<Member>, Error>> {
+        Box::pin(async move { self.count_queue_read().places(resource).await })
     }
 
     async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
         self.engine.changed(resource, known).await
     }
 
-    async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        self.engine.lines().await
+    fn resources(&self) -> BoxFuture<'_, Result<Vec<Resource>, Error>> {
+        Box::pin(async move { self.engine.lines().await })
     }
 }
 
@@ -204,7 +216,11 @@ impl Entries for FaultyEngine {
         self.engine.write(write).await
     }
 
-    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
-        self.engine.altered(prefix, known).await
+    fn wait_changed<'a>(
+        &'a self,
+        prefix: &'a str,
+        known: &'a [Entry],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.engine.altered(prefix, known).await })
     }
 }

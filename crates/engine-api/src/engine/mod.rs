@@ -94,8 +94,8 @@ pub trait Engine: WaitQueues + Entries + fmt::Debug + Send + Sync + 'static {
 /// Only [`wait_removed`](Self::wait_removed) and [`changed`](Self::changed) may wait indefinitely.
 /// Any call may be cancelled at any point and repeated.
 ///
-/// Some methods have two names. Callers use the provided one. Engines implement the required one,
-/// whose name is older.
+/// Some methods of this trait and of [`Entries`] also have a former name. By default each of the
+/// two calls the other, so an engine must implement one.
 #[async_trait]
 pub trait WaitQueues: Send + Sync {
     /// Grants a lease. The engine may adjust `ttl`; the result has the actual duration.
@@ -133,8 +133,10 @@ pub trait WaitQueues: Send + Sync {
         self.look(claim)
     }
 
-    /// Implements [`Self::position`].
-    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error>;
+    /// Former name of [`Self::position`].
+    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
+        self.position(claim).await
+    }
 
     /// Waits until one of these members is removed, for any reason. Returns immediately if one is
     /// already missing. May return spuriously, but not in a tight loop.
@@ -146,8 +148,10 @@ pub trait WaitQueues: Send + Sync {
         self.gone(resource, members)
     }
 
-    /// Implements [`Self::wait_removed`].
-    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error>;
+    /// Former name of [`Self::wait_removed`].
+    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
+        self.wait_removed(resource, members).await
+    }
 
     /// Returns whether members of this resource are removed when their connection closes. If so, no
     /// other server knows them, and [`is_gone`](Self::is_gone) reports their removal.
@@ -178,8 +182,10 @@ pub trait WaitQueues: Send + Sync {
         self.say(claim, payload)
     }
 
-    /// Implements [`Self::set_payload`].
-    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error>;
+    /// Former name of [`Self::set_payload`].
+    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
+        self.set_payload(claim, payload).await
+    }
 
     /// Returns the claim's key or node path on the server, if it has one, for inspection or
     /// conditional writes.
@@ -195,8 +201,10 @@ pub trait WaitQueues: Send + Sync {
         self.places(resource)
     }
 
-    /// Implements [`Self::members`].
-    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error>;
+    /// Former name of [`Self::members`].
+    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
+        self.members(resource).await
+    }
 
     /// Waits until the members or their payloads differ from `known`. May return spuriously, like
     /// [`WaitQueues::wait_removed`].
@@ -207,8 +215,10 @@ pub trait WaitQueues: Send + Sync {
         self.lines()
     }
 
-    /// Implements [`Self::resources`].
-    async fn lines(&self) -> Result<Vec<Resource>, Error>;
+    /// Former name of [`Self::resources`].
+    async fn lines(&self) -> Result<Vec<Resource>, Error> {
+        self.resources().await
+    }
 
     /// Like [`Self::resources`], with the number of members of each. The default sends one request
     /// for each resource.
@@ -257,6 +267,8 @@ pub trait Entries: Send + Sync {
         self.altered(prefix, known)
     }
 
-    /// Implements [`Self::wait_changed`].
-    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error>;
+    /// Former name of [`Self::wait_changed`].
+    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
+        self.wait_changed(prefix, known).await
+    }
 }

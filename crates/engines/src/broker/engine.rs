@@ -74,32 +74,36 @@ impl WaitQueues for Broker {
         self.refuse("locks")
     }
 
-    async fn look(&self, _: &Claim) -> Result<Option<QueuePosition>, Error> {
-        self.refuse("locks")
+    fn position<'a>(&'a self, _: &'a Claim) -> BoxFuture<'a, Result<Option<QueuePosition>, Error>> {
+        Box::pin(async move { self.refuse("locks") })
     }
 
-    async fn gone(&self, _: &Resource, _: &[Token]) -> Result<(), Error> {
-        self.refuse("locks")
+    fn wait_removed<'a>(
+        &'a self,
+        _: &'a Resource,
+        _: &'a [Token],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.refuse("locks") })
     }
 
     async fn leave(&self, _: &Claim) -> Result<bool, Error> {
         self.refuse("locks")
     }
 
-    async fn say(&self, _: &Claim, _: &[u8]) -> Result<bool, Error> {
-        self.refuse("locks")
+    fn set_payload<'a>(&'a self, _: &'a Claim, _: &'a [u8]) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { self.refuse("locks") })
     }
 
-    async fn places(&self, _: &Resource) -> Result<Vec<Member>, Error> {
-        self.refuse("locks")
+    fn members<'a>(&'a self, _: &'a Resource) -> BoxFuture<'a, Result<Vec<Member>, Error>> {
+        Box::pin(async move { self.refuse("locks") })
     }
 
     async fn changed(&self, _: &Resource, _: &[Member]) -> Result<(), Error> {
         self.refuse("locks")
     }
 
-    async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        self.refuse("locks")
+    fn resources(&self) -> BoxFuture<'_, Result<Vec<Resource>, Error>> {
+        Box::pin(async move { self.refuse("locks") })
     }
 }
 
@@ -117,7 +121,7 @@ impl Entries for Broker {
         self.refuse("keys")
     }
 
-    async fn altered(&self, _: &str, _: &[Entry]) -> Result<(), Error> {
-        self.refuse("keys")
+    fn wait_changed<'a>(&'a self, _: &'a str, _: &'a [Entry]) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.refuse("keys") })
     }
 }

@@ -10,6 +10,7 @@ use althing_etcd_api::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use althing_etcd_api::mvccpb::KeyValue;
 use althing_etcd_client::Retry;
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 
 use super::Etcd;
 use super::keys::{self, prefix_end, prefix_start};
@@ -88,23 +89,29 @@ impl Entries for Etcd {
         Ok(Written::Done(u64::try_from(written.revision).unwrap_or(0)))
     }
 
-    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
-        let prefix = format!("{}{prefix}", self.prefix);
-        let watched = WatchCreateRequest {
-            key: prefix_start(&prefix).into(),
-            range_end: prefix_end(&prefix).into(),
-            ..Default::default()
-        };
-        let subscription = self.store.watches.subscribe(&[watched]).await?;
-        let range = self.store.range(keys_with_leases(get_prefix(&prefix))).await?;
-        let now = range.kvs.iter().filter_map(|pair| self.to_entry(pair));
-        let now: BTreeMap<_, _> = now.map(|entry| (entry.key, entry.revision)).collect();
-        if !now.into_iter().eq(known.iter().map(|entry| (entry.key.clone(), entry.revision))) {
-            return Ok(());
-        }
-        let is_entry = |pair: &KeyValue| self.to_entry(pair).is_some();
-        subscription.wait_for(|event| event.kv.as_ref().is_some_and(is_entry)).await;
-        Ok(())
+    fn wait_changed<'a>(
+        &'a self,
+        prefix: &'a str,
+        known: &'a [Entry],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let prefix = format!("{}{prefix}", self.prefix);
+            let watched = WatchCreateRequest {
+                key: prefix_start(&prefix).into(),
+                range_end: prefix_end(&prefix).into(),
+                ..Default::default()
+            };
+            let subscription = self.store.watches.subscribe(&[watched]).await?;
+            let range = self.store.range(keys_with_leases(get_prefix(&prefix))).await?;
+            let now = range.kvs.iter().filter_map(|pair| self.to_entry(pair));
+            let now: BTreeMap<_, _> = now.map(|entry| (entry.key, entry.revision)).collect();
+            if !now.into_iter().eq(known.iter().map(|entry| (entry.key.clone(), entry.revision))) {
+                return Ok(());
+            }
+            let is_entry = |pair: &KeyValue| self.to_entry(pair).is_some();
+            subscription.wait_for(|event| event.kv.as_ref().is_some_and(is_entry)).await;
+            Ok(())
+        })
     }
 }
 

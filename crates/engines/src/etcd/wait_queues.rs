@@ -20,6 +20,7 @@ use althing_etcd_api::mvccpb::KeyValue;
 use althing_etcd_api::mvccpb::event::EventType;
 use althing_etcd_client::Retry;
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 
 use super::Etcd;
@@ -284,46 +285,57 @@ impl WaitQueues for Etcd {
 
     /// Uses a possibly stale read. Members ahead of the claim can only leave, so at worst the
     /// result names too many, and the wait for those returns immediately.
-    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let claim_keys = self.claim_keys(claim);
-        let front = self.store.range_local(claim_keys.front_request()).await?;
-        self.position(&claim_keys, &claim_keys.parse_page(&front)).await
+    fn position<'a>(
+        &'a self,
+        claim: &'a Claim,
+    ) -> BoxFuture<'a, Result<Option<QueuePosition>, Error>> {
+        Box::pin(async move {
+            let claim_keys = self.claim_keys(claim);
+            let front = self.store.range_local(claim_keys.front_request()).await?;
+            self.position(&claim_keys, &claim_keys.parse_page(&front)).await
+        })
     }
 
-    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
-        let (Some(first), Some(last)) = (members.iter().min(), members.iter().max()) else {
-            return Ok(());
-        };
-        let queue = QueueKeys::new(&self.prefix, resource);
-        let among = RangeRequest {
-            keys_only: true,
-            min_create_revision: to_revision(first.number()),
-            max_create_revision: to_revision(last.number()),
-            ..get_prefix(&queue.prefix)
-        };
-        let known: Option<Vec<String>> = members.iter().map(|it| self.names.get(*it)).collect();
-        let keys = match known {
-            Some(keys) => keys,
-            None => self.existing_member_keys(members, among.clone()).await?,
-        };
-        if keys.len() < members.len() {
-            return Ok(());
-        }
-        let watched = keys.iter().map(|key| WatchCreateRequest {
-            key: key.clone().into_bytes().into(),
-            filters: vec![FilterType::Noput.into()],
-            ..Default::default()
-        });
-        let subscription = self.store.watches.subscribe(&watched.collect::<Vec<_>>()).await?;
-        let among = if let [only] = &keys[..] { get_key_only(only) } else { among };
-        if self.existing_member_keys(members, among).await?.len() < members.len() {
-            return Ok(());
-        }
-        if !subscription.wait_for(|event| event.r#type == i32::from(EventType::Delete)).await {
-            // The server may be partitioned, and would serve stale data to the next read.
-            self.store.refresh_latest_revision(&queue.prefix).await?;
-        }
-        Ok(())
+    fn wait_removed<'a>(
+        &'a self,
+        resource: &'a Resource,
+        members: &'a [Token],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let (Some(first), Some(last)) = (members.iter().min(), members.iter().max()) else {
+                return Ok(());
+            };
+            let queue = QueueKeys::new(&self.prefix, resource);
+            let among = RangeRequest {
+                keys_only: true,
+                min_create_revision: to_revision(first.number()),
+                max_create_revision: to_revision(last.number()),
+                ..get_prefix(&queue.prefix)
+            };
+            let known: Option<Vec<String>> = members.iter().map(|it| self.names.get(*it)).collect();
+            let keys = match known {
+                Some(keys) => keys,
+                None => self.existing_member_keys(members, among.clone()).await?,
+            };
+            if keys.len() < members.len() {
+                return Ok(());
+            }
+            let watched = keys.iter().map(|key| WatchCreateRequest {
+                key: key.clone().into_bytes().into(),
+                filters: vec![FilterType::Noput.into()],
+                ..Default::default()
+            });
+            let subscription = self.store.watches.subscribe(&watched.collect::<Vec<_>>()).await?;
+            let among = if let [only] = &keys[..] { get_key_only(only) } else { among };
+            if self.existing_member_keys(members, among).await?.len() < members.len() {
+                return Ok(());
+            }
+            if !subscription.wait_for(|event| event.r#type == i32::from(EventType::Delete)).await {
+                // The server may be partitioned, and would serve stale data to the next read.
+                self.store.refresh_latest_revision(&queue.prefix).await?;
+            }
+            Ok(())
+        })
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
@@ -341,33 +353,41 @@ impl WaitQueues for Etcd {
     }
 
     /// Updates the payload with compare-and-swap, so that a delayed earlier update has no effect.
-    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        let (key, lease) = (self.claim_keys(claim).key, parse_lease_id(&claim.lease)?);
-        loop {
-            let range = self.store.range(get_key(&key)).await?;
-            let Some(current) = range.kvs.first() else { return Ok(false) };
-            if *current.value == *payload {
-                return Ok(true);
+    fn set_payload<'a>(
+        &'a self,
+        claim: &'a Claim,
+        payload: &'a [u8],
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let (key, lease) = (self.claim_keys(claim).key, parse_lease_id(&claim.lease)?);
+            loop {
+                let range = self.store.range(get_key(&key)).await?;
+                let Some(current) = range.kvs.first() else { return Ok(false) };
+                if *current.value == *payload {
+                    return Ok(true);
+                }
+                let same = Some(mod_revision_is(&key, current.mod_revision));
+                let write = vec![put(&key, payload, lease)];
+                if self.store.transact(Retry::Safe, same, write, Vec::new()).await?.succeeded {
+                    return Ok(true);
+                }
             }
-            let same = Some(mod_revision_is(&key, current.mod_revision));
-            let write = vec![put(&key, payload, lease)];
-            if self.store.transact(Retry::Safe, same, write, Vec::new()).await?.succeeded {
-                return Ok(true);
-            }
-        }
+        })
     }
 
-    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
-        let queue = QueueKeys::new(&self.prefix, resource);
-        let range = self
-            .store
-            .range(sort_by_creation(SortOrder::Ascend, get_prefix(&queue.prefix)))
-            .await?;
-        let members = range.kvs.iter().filter_map(|pair| {
-            let MemberMetadata { token, is_shared } = queue.parse_member(pair)?;
-            Some(Member { token, is_shared, payload: pair.value.to_vec(), age: None })
-        });
-        Ok(members.collect())
+    fn members<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, Result<Vec<Member>, Error>> {
+        Box::pin(async move {
+            let queue = QueueKeys::new(&self.prefix, resource);
+            let range = self
+                .store
+                .range(sort_by_creation(SortOrder::Ascend, get_prefix(&queue.prefix)))
+                .await?;
+            let members = range.kvs.iter().filter_map(|pair| {
+                let MemberMetadata { token, is_shared } = queue.parse_member(pair)?;
+                Some(Member { token, is_shared, payload: pair.value.to_vec(), age: None })
+            });
+            Ok(members.collect())
+        })
     }
 
     async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
@@ -390,8 +410,8 @@ impl WaitQueues for Etcd {
         Ok(())
     }
 
-    async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        Ok(self.count_members().await?.into_keys().collect())
+    fn resources(&self) -> BoxFuture<'_, Result<Vec<Resource>, Error>> {
+        Box::pin(async move { Ok(self.count_members().await?.into_keys().collect()) })
     }
 
     async fn count_members(&self) -> Result<BTreeMap<Resource, usize>, Error> {

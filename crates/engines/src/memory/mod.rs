@@ -136,36 +136,49 @@ impl WaitQueues for Memory {
         self.lock_state().await.enqueue_claim(claim)
     }
 
-    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        Ok(self.lock_state().await.current_position(claim))
+    fn position<'a>(
+        &'a self,
+        claim: &'a Claim,
+    ) -> BoxFuture<'a, Result<Option<QueuePosition>, Error>> {
+        Box::pin(async move { Ok(self.lock_state().await.current_position(claim)) })
     }
 
-    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
-        let removals = self.lock_state().await.subscribe_to_removals(resource, members);
-        if removals.len() < members.len() || members.is_empty() {
-            return Ok(());
-        }
-        let removals = removals.into_iter().map(|mut removal| {
-            Box::pin(async move {
-                while removal.has_changed().is_ok() {
-                    self.wait_for_change_or_expiry(&mut removal).await;
-                }
-            })
-        });
-        select_all(removals).await;
-        Ok(())
+    fn wait_removed<'a>(
+        &'a self,
+        resource: &'a Resource,
+        members: &'a [Token],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let removals = self.lock_state().await.subscribe_to_removals(resource, members);
+            if removals.len() < members.len() || members.is_empty() {
+                return Ok(());
+            }
+            let removals = removals.into_iter().map(|mut removal| {
+                Box::pin(async move {
+                    while removal.has_changed().is_ok() {
+                        self.wait_for_change_or_expiry(&mut removal).await;
+                    }
+                })
+            });
+            select_all(removals).await;
+            Ok(())
+        })
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
         Ok(self.lock_state().await.leave(claim))
     }
 
-    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        Ok(self.lock_state().await.set_payload(claim, payload))
+    fn set_payload<'a>(
+        &'a self,
+        claim: &'a Claim,
+        payload: &'a [u8],
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { Ok(self.lock_state().await.set_payload(claim, payload)) })
     }
 
-    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
-        Ok(self.lock_state().await.list_members(resource))
+    fn members<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, Result<Vec<Member>, Error>> {
+        Box::pin(async move { Ok(self.lock_state().await.list_members(resource)) })
     }
 
     async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
@@ -176,8 +189,8 @@ impl WaitQueues for Memory {
         Ok(())
     }
 
-    async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        Ok(self.lock_state().await.list_resources())
+    fn resources(&self) -> BoxFuture<'_, Result<Vec<Resource>, Error>> {
+        Box::pin(async move { Ok(self.lock_state().await.list_resources()) })
     }
 }
 
@@ -199,11 +212,17 @@ impl Entries for Memory {
         Ok(self.lock_state().await.write(write))
     }
 
-    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
-        let mut changes = self.lock_state().await.subscribe_to_entries();
-        while self.lock_state().await.list(prefix) == known {
-            self.wait_for_change_or_expiry(&mut changes).await;
-        }
-        Ok(())
+    fn wait_changed<'a>(
+        &'a self,
+        prefix: &'a str,
+        known: &'a [Entry],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let mut changes = self.lock_state().await.subscribe_to_entries();
+            while self.lock_state().await.list(prefix) == known {
+                self.wait_for_change_or_expiry(&mut changes).await;
+            }
+            Ok(())
+        })
     }
 }

@@ -3,6 +3,7 @@
 use althing_engine_api::Error;
 use althing_engine_api::engine::{Condition, Entries, Entry, ListedKey, Page, Write, Written};
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 
 use super::Redis;
 use super::wait_queues::microseconds;
@@ -40,17 +41,23 @@ impl Entries for Redis {
         })
     }
 
-    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
-        let listener = self.server.register_listener(["entries".to_owned()], prefix);
-        loop {
-            self.server.subscribe(&listener).await?;
-            let found: Vec<RawEntry> = self.server.run_script("list", prefix).await?;
-            let last_us = found.iter().filter_map(|found| u64::try_from(found.3).ok()).min();
-            let is_as_known = found.into_iter().map(to_entry).eq(known.iter().cloned());
-            if !is_as_known || self.wait_for_wakeup(&listener, last_us).await {
-                return Ok(());
+    fn wait_changed<'a>(
+        &'a self,
+        prefix: &'a str,
+        known: &'a [Entry],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let listener = self.server.register_listener(["entries".to_owned()], prefix);
+            loop {
+                self.server.subscribe(&listener).await?;
+                let found: Vec<RawEntry> = self.server.run_script("list", prefix).await?;
+                let last_us = found.iter().filter_map(|found| u64::try_from(found.3).ok()).min();
+                let is_as_known = found.into_iter().map(to_entry).eq(known.iter().cloned());
+                if !is_as_known || self.wait_for_wakeup(&listener, last_us).await {
+                    return Ok(());
+                }
             }
-        }
+        })
     }
 }
 

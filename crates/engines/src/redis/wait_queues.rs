@@ -8,6 +8,7 @@ use althing_engine_api::engine::{
 };
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 
 use super::Redis;
 use crate::stored_claim::stored_claim;
@@ -56,43 +57,61 @@ impl WaitQueues for Redis {
         }
     }
 
-    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let who = (
-            claim.id.to_string(),
-            resource_key(&claim.line),
-            rwlock_role(claim),
-            permits_or_zero(claim),
-        );
-        parse_position(&self.server.run_script::<Vec<u64>>("look", who).await?)
+    fn position<'a>(
+        &'a self,
+        claim: &'a Claim,
+    ) -> BoxFuture<'a, Result<Option<QueuePosition>, Error>> {
+        Box::pin(async move {
+            let who = (
+                claim.id.to_string(),
+                resource_key(&claim.line),
+                rwlock_role(claim),
+                permits_or_zero(claim),
+            );
+            parse_position(&self.server.run_script::<Vec<u64>>("look", who).await?)
+        })
     }
 
-    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
-        if members.is_empty() {
-            return Ok(());
-        }
-        let listener =
-            self.server.register_listener(members.iter().map(|token| format!("gone:{token}")), "");
-        let tokens: Vec<u64> = members.iter().map(|token| token.number()).collect();
-        loop {
-            self.server.subscribe(&listener).await?;
-            let remaining_us: u64 =
-                self.server.run_script("stay", (resource_key(resource), &tokens)).await?;
-            if remaining_us == 0 || self.wait_for_wakeup(&listener, Some(remaining_us)).await {
+    fn wait_removed<'a>(
+        &'a self,
+        resource: &'a Resource,
+        members: &'a [Token],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if members.is_empty() {
                 return Ok(());
             }
-        }
+            let listener = self
+                .server
+                .register_listener(members.iter().map(|token| format!("gone:{token}")), "");
+            let tokens: Vec<u64> = members.iter().map(|token| token.number()).collect();
+            loop {
+                self.server.subscribe(&listener).await?;
+                let remaining_us: u64 =
+                    self.server.run_script("stay", (resource_key(resource), &tokens)).await?;
+                if remaining_us == 0 || self.wait_for_wakeup(&listener, Some(remaining_us)).await {
+                    return Ok(());
+                }
+            }
+        })
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
         self.server.run_script("leave", claim.id.to_string()).await
     }
 
-    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        self.server.run_script("say", (claim.id.to_string(), payload)).await
+    fn set_payload<'a>(
+        &'a self,
+        claim: &'a Claim,
+        payload: &'a [u8],
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(
+            async move { self.server.run_script("say", (claim.id.to_string(), payload)).await },
+        )
     }
 
-    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
-        Ok(self.read_members(resource).await?.0)
+    fn members<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, Result<Vec<Member>, Error>> {
+        Box::pin(async move { Ok(self.read_members(resource).await?.0) })
     }
 
     async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
@@ -109,13 +128,17 @@ impl WaitQueues for Redis {
         }
     }
 
-    async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        let keys: Vec<String> = self.server.run_script("lines", None::<&str>).await?;
-        // Skip resource kinds that only a later version knows.
-        let mut resources: Vec<Resource> =
-            keys.iter().filter_map(|resource_key| parse_resource_key(resource_key).ok()).collect();
-        resources.sort();
-        Ok(resources)
+    fn resources(&self) -> BoxFuture<'_, Result<Vec<Resource>, Error>> {
+        Box::pin(async move {
+            let keys: Vec<String> = self.server.run_script("lines", None::<&str>).await?;
+            // Skip resource kinds that only a later version knows.
+            let mut resources: Vec<Resource> = keys
+                .iter()
+                .filter_map(|resource_key| parse_resource_key(resource_key).ok())
+                .collect();
+            resources.sort();
+            Ok(resources)
+        })
     }
 
     async fn count_members(&self) -> Result<BTreeMap<Resource, usize>, Error> {

@@ -263,39 +263,56 @@ impl<S: Server> WaitQueues for Database<S> {
         }
     }
 
-    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        parse_position(&self.0.call(Request::Position(claim.clone())).await?)
+    fn position<'a>(
+        &'a self,
+        claim: &'a Claim,
+    ) -> BoxFuture<'a, Result<Option<QueuePosition>, Error>> {
+        Box::pin(
+            async move { parse_position(&self.0.call(Request::Position(claim.clone())).await?) },
+        )
     }
 
-    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
-        if members.is_empty() {
-            return Ok(());
-        }
-        let mut members = members.to_vec();
-        members.sort_by_key(|member| Reverse(*member));
-        let request = Request::Remaining(resource.clone(), members.clone());
-        let mut waiter = self.0.listen(Topic::Removal(resource.clone(), members));
-        while let [rest] = &self.0.call(request.clone()).await?[..] {
-            // Only servers without notifications count the members ahead.
-            if rest.0.len() > 1 {
-                waiter.set_members_ahead(rest.number(1)?.try_into().unwrap_or(u32::MAX));
+    fn wait_removed<'a>(
+        &'a self,
+        resource: &'a Resource,
+        members: &'a [Token],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if members.is_empty() {
+                return Ok(());
             }
-            waiter.wait(rest.duration(0)?).await;
-        }
-        waiter.mark_change_seen();
-        Ok(())
+            let mut members = members.to_vec();
+            members.sort_by_key(|member| Reverse(*member));
+            let request = Request::Remaining(resource.clone(), members.clone());
+            let mut waiter = self.0.listen(Topic::Removal(resource.clone(), members));
+            while let [rest] = &self.0.call(request.clone()).await?[..] {
+                // Only servers without notifications count the members ahead.
+                if rest.0.len() > 1 {
+                    waiter.set_members_ahead(rest.number(1)?.try_into().unwrap_or(u32::MAX));
+                }
+                waiter.wait(rest.duration(0)?).await;
+            }
+            waiter.mark_change_seen();
+            Ok(())
+        })
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
         Ok(!self.0.call(Request::Leave(claim.clone())).await?.is_empty())
     }
 
-    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        Ok(!self.0.call(Request::SetPayload(claim.clone(), payload.to_vec())).await?.is_empty())
+    fn set_payload<'a>(
+        &'a self,
+        claim: &'a Claim,
+        payload: &'a [u8],
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            Ok(!self.0.call(Request::SetPayload(claim.clone(), payload.to_vec())).await?.is_empty())
+        })
     }
 
-    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
-        Ok(self.read_members(resource).await?.0)
+    fn members<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, Result<Vec<Member>, Error>> {
+        Box::pin(async move { Ok(self.read_members(resource).await?.0) })
     }
 
     async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
@@ -309,12 +326,14 @@ impl<S: Server> WaitQueues for Database<S> {
         }
     }
 
-    async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        let rows = self.0.call(Request::Resources).await?;
-        let resource = |row: &Row| Resource::new(row.text(0)?.parse::<Kind>()?, &row.text(1)?);
-        let mut resources = rows.iter().map(resource).collect::<Result<Vec<_>, _>>()?;
-        resources.sort();
-        Ok(resources)
+    fn resources(&self) -> BoxFuture<'_, Result<Vec<Resource>, Error>> {
+        Box::pin(async move {
+            let rows = self.0.call(Request::Resources).await?;
+            let resource = |row: &Row| Resource::new(row.text(0)?.parse::<Kind>()?, &row.text(1)?);
+            let mut resources = rows.iter().map(resource).collect::<Result<Vec<_>, _>>()?;
+            resources.sort();
+            Ok(resources)
+        })
     }
 
     async fn count_members(&self) -> Result<BTreeMap<Resource, usize>, Error> {
@@ -353,20 +372,26 @@ impl<S: Server> Entries for Database<S> {
         }
     }
 
-    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
-        let mut waiter = self.0.listen(Topic::Keys(prefix.to_owned()));
-        loop {
-            let (entries, rest) =
-                self.read_entries(prefix, &prefix_upper_bound(prefix), false).await?;
-            // Every write of a key has a new revision, so values need no comparison.
-            let is_same = |(now, then): (&Entry, &Entry)| {
-                now.key == then.key && now.revision == then.revision
-            };
-            if entries.len() != known.len() || !entries.iter().zip(known).all(is_same) {
-                return Ok(());
+    fn wait_changed<'a>(
+        &'a self,
+        prefix: &'a str,
+        known: &'a [Entry],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let mut waiter = self.0.listen(Topic::Keys(prefix.to_owned()));
+            loop {
+                let (entries, rest) =
+                    self.read_entries(prefix, &prefix_upper_bound(prefix), false).await?;
+                // Every write of a key has a new revision, so values need no comparison.
+                let is_same = |(now, then): (&Entry, &Entry)| {
+                    now.key == then.key && now.revision == then.revision
+                };
+                if entries.len() != known.len() || !entries.iter().zip(known).all(is_same) {
+                    return Ok(());
+                }
+                waiter.wait(rest).await;
             }
-            waiter.wait(rest).await;
-        }
+        })
     }
 }
 

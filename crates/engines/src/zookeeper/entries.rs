@@ -9,6 +9,7 @@
 use althing_engine_api::Error;
 use althing_engine_api::engine::{Condition, Entries, Entry, ListedKey, Page, Write, Written};
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use futures_util::future::{join, join3};
 use tokio::time::Instant;
 use zookeeper_client::{Client, CreateMode, Error as ZkError, MultiWriteResult, Stat};
@@ -115,17 +116,23 @@ impl Entries for ZooKeeper {
         })
     }
 
-    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
-        let changes = self.paths.change_counter();
-        let watch = |client: Client| {
-            let changes = changes.clone();
-            async move { Ok(client.check_and_watch_stat(&changes).await?.1) }
-        };
-        let watcher = self.ensemble.read(watch).await.map_err(to_error)?;
-        if self.list(prefix).await? == known {
-            wait_for_any(vec![watcher]).await;
-        }
-        Ok(())
+    fn wait_changed<'a>(
+        &'a self,
+        prefix: &'a str,
+        known: &'a [Entry],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let changes = self.paths.change_counter();
+            let watch = |client: Client| {
+                let changes = changes.clone();
+                async move { Ok(client.check_and_watch_stat(&changes).await?.1) }
+            };
+            let watcher = self.ensemble.read(watch).await.map_err(to_error)?;
+            if self.list(prefix).await? == known {
+                wait_for_any(vec![watcher]).await;
+            }
+            Ok(())
+        })
     }
 }
 

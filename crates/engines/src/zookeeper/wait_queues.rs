@@ -9,6 +9,7 @@ use althing_engine_api::engine::{
 };
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use futures_util::future::{FutureExt as _, join, select_all, try_join_all};
 use tokio::time::{Instant, timeout};
 use zookeeper_client::{Client, CreateMode, Error as ZkError, OneshotWatcher, Stat};
@@ -72,63 +73,78 @@ impl WaitQueues for ZooKeeper {
         self.leave_if_refused(claim, position).await
     }
 
-    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        default_if_lost(self.read_position(claim).await)
+    fn position<'a>(
+        &'a self,
+        claim: &'a Claim,
+    ) -> BoxFuture<'a, Result<Option<QueuePosition>, Error>> {
+        Box::pin(async move { default_if_lost(self.read_position(claim).await) })
     }
 
-    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
-        if members.is_empty() {
-            return Ok(());
-        }
-        let dir = self.paths.resource(resource);
-        let known = members.iter().map(|token| self.names.get(*token)).collect();
-        let names: Vec<String> = match known {
-            Some(names) => names,
-            None => {
-                // Collect the names here, because the cache may evict them again.
-                let mut seen = BTreeMap::new();
-                for (node, stat, _) in self.read_members(&dir).await? {
-                    self.names.insert(token(&stat)?, &node.name);
-                    seen.insert(token(&stat)?, node.name);
+    fn wait_removed<'a>(
+        &'a self,
+        resource: &'a Resource,
+        members: &'a [Token],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if members.is_empty() {
+                return Ok(());
+            }
+            let dir = self.paths.resource(resource);
+            let known = members.iter().map(|token| self.names.get(*token)).collect();
+            let names: Vec<String> = match known {
+                Some(names) => names,
+                None => {
+                    // Collect the names here, because the cache may evict them again.
+                    let mut seen = BTreeMap::new();
+                    for (node, stat, _) in self.read_members(&dir).await? {
+                        self.names.insert(token(&stat)?, &node.name);
+                        seen.insert(token(&stat)?, node.name);
+                    }
+                    let found = members.iter().map(|token| seen.remove(token)).collect();
+                    let Some(names) = found else { return Ok(()) };
+                    names
                 }
-                let found = members.iter().map(|token| seen.remove(token)).collect();
-                let Some(names) = found else { return Ok(()) };
-                names
+            };
+            let watch = |client: Client| {
+                let paths: Vec<String> = names.iter().map(|name| format!("{dir}/{name}")).collect();
+                async move {
+                    // Sync first: a lagging server would report a new node as missing.
+                    let synced = client.sync("/");
+                    let watches = paths.iter().map(|path| client.get_and_watch_data(path));
+                    let (synced, watches) = join(synced, try_join_all(watches)).await;
+                    synced?;
+                    Ok(watches?.into_iter().map(|(_, _, watcher)| watcher).collect::<Vec<_>>())
+                }
+            };
+            match self.ensemble.read(watch).await {
+                Ok(watchers) => wait_for_any(watchers).await,
+                Err(ZkError::NoNode) => {}
+                Err(zk_error) => return Err(to_error(zk_error)),
             }
-        };
-        let watch = |client: Client| {
-            let paths: Vec<String> = names.iter().map(|name| format!("{dir}/{name}")).collect();
-            async move {
-                // Sync first: a lagging server would report a new node as missing.
-                let synced = client.sync("/");
-                let watches = paths.iter().map(|path| client.get_and_watch_data(path));
-                let (synced, watches) = join(synced, try_join_all(watches)).await;
-                synced?;
-                Ok(watches?.into_iter().map(|(_, _, watcher)| watcher).collect::<Vec<_>>())
-            }
-        };
-        match self.ensemble.read(watch).await {
-            Ok(watchers) => wait_for_any(watchers).await,
-            Err(ZkError::NoNode) => {}
-            Err(zk_error) => return Err(to_error(zk_error)),
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
         default_if_lost(self.delete_node(claim).await)
     }
 
-    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        default_if_lost(self.write_payload(claim, payload).await)
+    fn set_payload<'a>(
+        &'a self,
+        claim: &'a Claim,
+        payload: &'a [u8],
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { default_if_lost(self.write_payload(claim, payload).await) })
     }
 
-    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
-        let members = self.read_members(&self.paths.resource(resource)).await?.into_iter();
-        let member = |(node, stat, payload): (MemberNode, Stat, Vec<u8>)| {
-            Ok(Member { token: token(&stat)?, is_shared: node.is_shared, payload, age: None })
-        };
-        members.map(member).collect()
+    fn members<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, Result<Vec<Member>, Error>> {
+        Box::pin(async move {
+            let members = self.read_members(&self.paths.resource(resource)).await?.into_iter();
+            let member = |(node, stat, payload): (MemberNode, Stat, Vec<u8>)| {
+                Ok(Member { token: token(&stat)?, is_shared: node.is_shared, payload, age: None })
+            };
+            members.map(member).collect()
+        })
     }
 
     async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
@@ -157,30 +173,33 @@ impl WaitQueues for ZooKeeper {
         Ok(())
     }
 
-    async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        let mut resources = Vec::new();
-        for kind in Kind::ALL {
-            let dir = self.paths.kind_parent(kind);
-            let read = |client: Client| {
-                let dir = dir.clone();
-                async move {
-                    let (synced, names) = join(client.sync("/"), client.list_children(&dir)).await;
-                    synced?;
-                    let names = names.or_else(empty_if_missing)?;
-                    let stats =
-                        names.iter().map(|name| client.check_stat(&format!("{dir}/{name}")));
-                    let stats = try_join_all(stats).await?;
-                    Ok(names.into_iter().zip(stats).collect::<Vec<_>>())
+    fn resources(&self) -> BoxFuture<'_, Result<Vec<Resource>, Error>> {
+        Box::pin(async move {
+            let mut resources = Vec::new();
+            for kind in Kind::ALL {
+                let dir = self.paths.kind_parent(kind);
+                let read = |client: Client| {
+                    let dir = dir.clone();
+                    async move {
+                        let (synced, names) =
+                            join(client.sync("/"), client.list_children(&dir)).await;
+                        synced?;
+                        let names = names.or_else(empty_if_missing)?;
+                        let stats =
+                            names.iter().map(|name| client.check_stat(&format!("{dir}/{name}")));
+                        let stats = try_join_all(stats).await?;
+                        Ok(names.into_iter().zip(stats).collect::<Vec<_>>())
+                    }
+                };
+                for (name, stat) in self.ensemble.read(read).await.map_err(to_error)? {
+                    let has_members = stat.is_some_and(|stat| stat.num_children > 0);
+                    let name = decode(&name).filter(|_| has_members);
+                    resources.extend(name.and_then(|name| Resource::new(kind, &name).ok()));
                 }
-            };
-            for (name, stat) in self.ensemble.read(read).await.map_err(to_error)? {
-                let has_members = stat.is_some_and(|stat| stat.num_children > 0);
-                let name = decode(&name).filter(|_| has_members);
-                resources.extend(name.and_then(|name| Resource::new(kind, &name).ok()));
             }
-        }
-        resources.sort();
-        Ok(resources)
+            resources.sort();
+            Ok(resources)
+        })
     }
 }
 

@@ -286,44 +286,57 @@ impl WaitQueues for Advisory {
         self.position_or_abort(&lock_claim).await
     }
 
-    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        if !is_advisory(&claim.line) {
-            return self.rows.look(claim).await;
-        }
-        let lock_claim = self.claims.get(claim).filter(|lock_claim| !lock_claim.is_lost());
-        let Some(lock_claim) = lock_claim.filter(|_| self.is_lease_valid(&claim.lease)) else {
-            return Ok(None);
-        };
-        self.position_or_abort(&lock_claim).await
+    fn position<'a>(
+        &'a self,
+        claim: &'a Claim,
+    ) -> BoxFuture<'a, Result<Option<QueuePosition>, Error>> {
+        Box::pin(async move {
+            if !is_advisory(&claim.line) {
+                return self.rows.look(claim).await;
+            }
+            let lock_claim = self.claims.get(claim).filter(|lock_claim| !lock_claim.is_lost());
+            let Some(lock_claim) = lock_claim.filter(|_| self.is_lease_valid(&claim.lease)) else {
+                return Ok(None);
+            };
+            self.position_or_abort(&lock_claim).await
+        })
     }
 
-    async fn gone(&self, resource: &Resource, places: &[Token]) -> Result<(), Error> {
-        if !is_advisory(resource) {
-            return self.rows.gone(resource, places).await;
-        }
-        let own =
-            places.iter().map(|member| Some((self.claims.find_by_id(resource, *member)?, *member)));
-        let own: Option<Vec<_>> = own.collect();
-        match own {
-            Some(own) if own.is_empty() => {}
-            Some(own) => {
-                let gone = own
-                    .iter()
-                    .map(|(lock_claim, member)| Box::pin(lock_claim.wait_until_gone(*member)));
-                select_all(gone).await;
+    fn wait_removed<'a>(
+        &'a self,
+        resource: &'a Resource,
+        places: &'a [Token],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if !is_advisory(resource) {
+                return self.rows.gone(resource, places).await;
             }
-            None => {
-                let mut backoff = Polling::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1);
-                loop {
-                    let members = self.members(resource).await?;
-                    if !places.iter().all(|member| members.iter().any(|it| it.token == *member)) {
-                        break;
+            let own = places
+                .iter()
+                .map(|member| Some((self.claims.find_by_id(resource, *member)?, *member)));
+            let own: Option<Vec<_>> = own.collect();
+            match own {
+                Some(own) if own.is_empty() => {}
+                Some(own) => {
+                    let gone = own
+                        .iter()
+                        .map(|(lock_claim, member)| Box::pin(lock_claim.wait_until_gone(*member)));
+                    select_all(gone).await;
+                }
+                None => {
+                    let mut backoff = Polling::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1);
+                    loop {
+                        let members = self.members(resource).await?;
+                        if !places.iter().all(|member| members.iter().any(|it| it.token == *member))
+                        {
+                            break;
+                        }
+                        backoff.wait(Duration::MAX).await;
                     }
-                    backoff.wait(Duration::MAX).await;
                 }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
@@ -345,26 +358,34 @@ impl WaitQueues for Advisory {
             && self.claims.get(claim).is_none_or(|lock_claim| lock_claim.is_lost())
     }
 
-    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        if !is_advisory(&claim.line) {
-            return self.rows.say(claim, payload).await;
-        }
-        let session = self.claims.get(claim).and_then(|lock_claim| lock_claim.session());
-        let Some(session) = session.filter(|session| !session.is_closed()) else {
-            return Ok(false);
-        };
-        match session.set_payload(payload) {
-            Some(update) => update.await.map(|()| true),
-            None => Ok(true),
-        }
+    fn set_payload<'a>(
+        &'a self,
+        claim: &'a Claim,
+        payload: &'a [u8],
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            if !is_advisory(&claim.line) {
+                return self.rows.say(claim, payload).await;
+            }
+            let session = self.claims.get(claim).and_then(|lock_claim| lock_claim.session());
+            let Some(session) = session.filter(|session| !session.is_closed()) else {
+                return Ok(false);
+            };
+            match session.set_payload(payload) {
+                Some(update) => update.await.map(|()| true),
+                None => Ok(true),
+            }
+        })
     }
 
-    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
-        if is_advisory(resource) {
-            self.members(resource).await
-        } else {
-            self.rows.places(resource).await
-        }
+    fn members<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, Result<Vec<Member>, Error>> {
+        Box::pin(async move {
+            if is_advisory(resource) {
+                self.members(resource).await
+            } else {
+                self.rows.places(resource).await
+            }
+        })
     }
 
     async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
@@ -378,10 +399,12 @@ impl WaitQueues for Advisory {
         Ok(())
     }
 
-    async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        let message = "cannot list advisory locks: PostgreSQL stores only a hash of each name";
-        let hint = "query a lock by its name, or remove `mode=advisory` from the URL";
-        Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint))
+    fn resources(&self) -> BoxFuture<'_, Result<Vec<Resource>, Error>> {
+        Box::pin(async move {
+            let message = "cannot list advisory locks: PostgreSQL stores only a hash of each name";
+            let hint = "query a lock by its name, or remove `mode=advisory` from the URL";
+            Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint))
+        })
     }
 }
 
@@ -403,7 +426,11 @@ impl Entries for Advisory {
         self.rows.write(write).await
     }
 
-    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
-        self.rows.altered(prefix, known).await
+    fn wait_changed<'a>(
+        &'a self,
+        prefix: &'a str,
+        known: &'a [Entry],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.rows.altered(prefix, known).await })
     }
 }
