@@ -45,6 +45,8 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
     (&["althing-etcd-api", "althing-keyspace"], &["althing-etcd-file"]),
     (&["althing-etcd-file"], &["althing-node"]),
     (&["althing-node", "althing-etcd-client", "althing-engine-api"], &["althing-engines"]),
+    (&["althing-engine-api", "althing-tls"], &["althing-brokers"]),
+    (&["althing-brokers"], &["althing-engines"]),
     (&["async-io", "async-net"], &["althing-engines"]),
     (&["althing-engines"], &["althing"]),
     (&["althing"], &["althing-console"]),

@@ -10,6 +10,8 @@ pub mod engine;
 mod error;
 pub mod queue;
 pub mod shutdown;
+#[doc(hidden)]
+pub mod support;
 pub mod sync;
 mod url;
 

@@ -3,18 +3,10 @@
 //! This crate is an implementation detail: programs depend on `althing`. [`open`] returns an engine
 //! for a URL. The public modules hold the connections and stores that transactions use.
 
-#[cfg(feature = "amqp")]
-mod amqp;
-#[cfg(any(feature = "amqp", feature = "kafka", feature = "nats"))]
-mod broker;
-mod consuming;
-mod cursor;
 #[cfg(feature = "embedded")]
 mod embedded;
 #[cfg(feature = "etcd")]
 pub mod etcd;
-#[cfg(any(feature = "amqp", feature = "etcd", feature = "kafka", feature = "nats"))]
-mod hash;
 #[cfg(any(
     feature = "etcd",
     feature = "mysql",
@@ -23,8 +15,6 @@ mod hash;
     feature = "sqlite"
 ))]
 mod idle;
-#[cfg(feature = "kafka")]
-mod kafka;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 mod member_names;
 mod memory;
@@ -32,34 +22,12 @@ mod memory;
 pub mod migrations;
 #[cfg(feature = "mysql")]
 pub mod mysql;
-#[cfg(feature = "nats")]
-mod nats;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub mod outbox;
-#[cfg(any(
-    feature = "amqp",
-    feature = "etcd",
-    feature = "mysql",
-    feature = "nats",
-    feature = "postgres",
-    feature = "redis"
-))]
-mod pem;
 #[cfg(feature = "postgres")]
 pub mod postgres;
 #[cfg(feature = "redis")]
 mod redis;
-#[cfg(any(
-    feature = "amqp",
-    feature = "etcd",
-    feature = "mysql",
-    feature = "nats",
-    feature = "postgres",
-    feature = "redis",
-    feature = "sqlite",
-    feature = "zookeeper"
-))]
-mod runtime_probe;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 #[cfg_attr(
     not(all(feature = "mysql", feature = "postgres", feature = "sqlite")),
@@ -108,11 +76,11 @@ pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
         #[cfg(feature = "sqlite")]
         "sqlite" => sqlite::open(url).await,
         #[cfg(feature = "amqp")]
-        "amqp" | "amqps" => amqp::open(url).await,
+        "amqp" | "amqps" => althing_brokers::open_amqp(url).await,
         #[cfg(feature = "nats")]
-        "nats" => nats::open(url).await,
+        "nats" => althing_brokers::open_nats(url).await,
         #[cfg(feature = "kafka")]
-        "kafka" => kafka::open(url).await,
+        "kafka" => althing_brokers::open_kafka(url).await,
         other => Err(unknown_scheme(other)),
     }
 }

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use althing_engine_api::EngineUrl;
+use althing_engine_api::support::pem;
+use althing_engine_api::support::runtime_probe::RuntimeProbe;
 use althing_engine_api::{Error, ErrorKind};
 use althing_etcd_client::{Channel, Client, Connector, Retry, RuntimeAliveCheck, Tls, User};
 use tonic::{Response, Status};
 
 use super::errors;
-use crate::pem;
-use crate::runtime_probe::RuntimeProbe;
 
 /// etcd's default client port.
 const DEFAULT_PORT: u16 = 2379;

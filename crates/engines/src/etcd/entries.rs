@@ -162,7 +162,7 @@ fn is_entry_lease(lease: i64, key: &str) -> bool {
 /// Returns the low bits of FNV-1a. Every process that writes the key must agree, so this must never
 /// change.
 fn key_hash(key: &str) -> i64 {
-    (crate::hash::hash(key) & ((1 << HASH_BITS) - 1)) as i64
+    (althing_engine_api::support::hash::hash(key) & ((1 << HASH_BITS) - 1)) as i64
 }
 
 #[cfg(test)]

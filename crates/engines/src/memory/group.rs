@@ -9,9 +9,8 @@ use althing_engine_api::queue::{
     AttemptRecord, BATCH_BYTES_MAX, ClaimOptions, Claimed, Control, Counts, GroupName,
     LEASE_EXPIRED_REASON, Listing, Message, Outcome, Peeked, Purge, Receipt, Record, Stage, State,
 };
-
-use crate::consuming::log_burial;
-use crate::cursor::Cursor;
+use althing_engine_api::support::consuming::log_burial;
+use althing_engine_api::support::cursor::Cursor;
 
 /// A message's position in its group, from 1.
 type Position = u64;

@@ -10,6 +10,8 @@ use althing_engine_api::queue::{
     Message, MessageQueues, Outcome, Peeked, Policy, Purge, QueueGuarantees, Receipt, Record,
     Stage, Subscription,
 };
+use althing_engine_api::support::consuming::claim_or_wait;
+use althing_engine_api::support::cursor::Cursor;
 use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_engine_api::{Error, clock};
 use async_trait::async_trait;
@@ -18,8 +20,6 @@ use tokio::sync::watch;
 use tokio::task::coop;
 
 use super::group::Group;
-use crate::consuming::claim_or_wait;
-use crate::cursor::Cursor;
 
 static GUARANTEES: QueueGuarantees = QueueGuarantees::complete(Wakes::Told);
 

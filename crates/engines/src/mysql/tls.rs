@@ -1,10 +1,9 @@
 //! The URL options `ssl-mode` and `ssl-ca`. Unlike in MySQL's programs, a CA counts in each mode.
 
 use althing_engine_api::EngineUrl;
+use althing_engine_api::support::pem;
 use althing_engine_api::{Error, ErrorKind};
 use mysql_async::{Conn, DriverError, Opts, OptsBuilder, SslOpts};
-
-use crate::pem;
 
 /// The TLS settings of a URL.
 #[derive(Clone)]

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use althing_engine_api::EngineUrl;
+use althing_engine_api::support::pem;
 use althing_engine_api::{Error, ErrorKind};
 use althing_tls::{Authorities, Verifier};
 use rustls::pki_types::CertificateRevocationListDer;
@@ -16,7 +17,6 @@ use tokio_postgres::{Client, Config, Connection, Socket};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::errors;
-use crate::pem;
 
 /// Usual paths of the system's CA bundle.
 const SYSTEM_CA_BUNDLES: [&str; 3] =

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use althing_engine_api::support::pem;
 use althing_engine_api::{EngineUrl, Error, ErrorKind, Host};
 use redis::io::tcp::TcpSettings;
 use redis::io::tcp::socket2::TcpKeepalive;
@@ -12,7 +13,6 @@ use redis::{
 };
 
 use super::node::{Events, Node, Target};
-use crate::pem;
 
 /// The default port of a server.
 pub(super) const PORT: u16 = 6379;

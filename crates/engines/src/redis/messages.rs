@@ -10,6 +10,8 @@ use althing_engine_api::queue::{
     GroupName, LEASE_EXPIRED_REASON, Listing, Message, MessageQueues, Outcome, Peeked, Policy,
     Purge, QueueGuarantees, Receipt, Record, Stage, State, Subscription,
 };
+use althing_engine_api::support::consuming::{claim_or_wait, log_burial};
+use althing_engine_api::support::cursor::Cursor;
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -19,8 +21,6 @@ use super::directory::Directory;
 use super::pubsub::Listener;
 use super::server::Server;
 use super::wait_queues::microseconds;
-use crate::consuming::{claim_or_wait, log_burial};
-use crate::cursor::Cursor;
 use crate::idle::{Idle, SAFETY_POLL};
 
 static GUARANTEES: QueueGuarantees = QueueGuarantees::complete(Wakes::Told);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use althing_engine_api::support::runtime_probe::RuntimeProbe;
 use althing_engine_api::{Error, sync};
 use futures_util::future::{BoxFuture, try_join};
 use redis::aio::AsyncPushSender;
@@ -21,7 +22,6 @@ use super::cluster::Cluster;
 use super::failure;
 use super::link::{Call, Link};
 use super::pubsub::{Listener, PubSub};
-use crate::runtime_probe::RuntimeProbe;
 
 /// Maximum duration of one request, including connecting.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,6 +11,7 @@ use althing_engine_api::queue::{
     AttemptRecord, ClaimOptions, Claimed, ConsumerSettings, GroupName, Outcome, Receipt,
     Subscription,
 };
+use althing_engine_api::support::consuming::{claim_or_wait, log_burial};
 use althing_engine_api::sync::Mutex;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -18,7 +19,6 @@ use futures_util::future::BoxFuture;
 use super::Row;
 use super::message_requests::GroupRequest;
 use super::messages::{MessageRoutines, Wakeups, first_count, take_message};
-use crate::consuming::{claim_or_wait, log_burial};
 use crate::idle::{Idle, SAFETY_POLL};
 
 /// The interval at which a consumer deletes done messages whose retention has ended.

@@ -4,9 +4,9 @@ use std::mem::take;
 use std::time::Duration;
 
 use althing_engine_api::queue::{GroupName, Listing, Message, Outcome, Purge, Receipt, Stage};
+use althing_engine_api::support::cursor::Cursor;
 
 use super::{Value, microseconds};
-use crate::cursor::Cursor;
 
 /// One call, which is one transaction. Each variant names the rows that it returns.
 #[derive(Clone, Debug)]

@@ -27,12 +27,12 @@ use althing_engine_api::queue::{
     GroupName, Listing, Message, MessageQueues, Peeked, Policy, Purge, QueueGuarantees, Record,
     Stage, State, Subscription,
 };
+use althing_engine_api::support::cursor::Cursor;
 use async_trait::async_trait;
 
 use super::consumer::Consumer;
 use super::message_requests::{GroupRequest, Replay, Request};
 use super::{Polling, Row, Subscriptions, Topic};
-use crate::cursor::Cursor;
 
 /// The default polling interval on a database without notifications.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use althing_engine_api::backoff::pause_after_conflicts;
 use althing_engine_api::shutdown::IS_COMPLETING;
+use althing_engine_api::support::runtime_probe::RuntimeProbe;
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
@@ -22,7 +23,6 @@ use tokio::time::{sleep, timeout};
 use super::primary::{Primary, ServerId};
 use super::slots::{Effect, Lane, Slot, Slots};
 use super::{Row, Value};
-use crate::runtime_probe::RuntimeProbe;
 
 /// The database-specific operations that a [`Pool`] needs.
 #[async_trait]

@@ -1,10 +1,10 @@
 //! The routines by which an operator looks at a group and steers it.
 
 use althing_engine_api::queue::{BATCH_BYTES_MAX, Receipt, Stage};
+use althing_engine_api::support::cursor::Cursor;
 use rusqlite::{OptionalExtension as _, Result, ToSql, params};
 
 use super::messages::{DEAD_AFTER, Group, IS_HELD, columns, numbers, read_row, size};
-use crate::cursor::Cursor;
 use crate::sql::Row;
 use crate::sql::message_requests::signed;
 

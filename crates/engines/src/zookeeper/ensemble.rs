@@ -4,14 +4,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use althing_engine_api::EngineUrl;
+use althing_engine_api::support::runtime_probe::RuntimeProbe;
 use althing_engine_api::{Error, ErrorKind};
 use futures_util::stream::{self, StreamExt as _};
 use tokio::runtime::{self, Handle};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error as ZkError};
-
-use crate::runtime_probe::RuntimeProbe;
 
 /// Maximum duration of one call.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

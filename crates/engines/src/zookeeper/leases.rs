@@ -16,13 +16,13 @@ use std::time::Duration;
 
 use althing_engine_api::clock;
 use althing_engine_api::engine::{Claim, ClaimId, Lease, Token};
+use althing_engine_api::support::runtime_probe::RuntimeProbe;
 use althing_engine_api::sync::{Mutex, MutexGuard};
 use althing_engine_api::{Error, ErrorKind};
 use zookeeper_client::{Client, Error as ZkError, StateWatcher};
 
 use super::ensemble::{Ensemble, REQUEST_TIMEOUT, to_error, with_timeout};
 use super::nodes::MemberNode;
-use crate::runtime_probe::RuntimeProbe;
 
 /// The leases of this client that are not known to have ended.
 #[derive(Debug)]

@@ -11,6 +11,7 @@ use althing_engine_api::queue::{
     AttemptRecord, BATCH_BYTES_MAX, ClaimOptions, Claimed, ConsumerSettings, GroupName,
     LEASE_EXPIRED_REASON, Outcome, Receipt, Subscription,
 };
+use althing_engine_api::support::consuming::{claim_or_wait, log_burial};
 use althing_engine_api::{Error, clock};
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_api::etcdserverpb::{RangeRequest, RangeResponse};
@@ -22,7 +23,6 @@ use super::changes::Changes;
 use super::finished;
 use super::group::{Change, Conflicts, Group, between};
 use super::layout::{Claim, DIED, Head, Slot, Stored, Tail, due_ms, modified_error, now_ms};
-use crate::consuming::{claim_or_wait, log_burial};
 use crate::etcd::keys::prefix_end;
 use crate::etcd::leases::{Leases, parse_lease_id};
 use crate::etcd::store::{delete, get_key, get_key_only, get_prefix, put};

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use althing_engine_api::Error;
 use althing_engine_api::queue::{AttemptRecord, Control, Message, Peeked, Receipt, Stage};
+use althing_engine_api::support::cursor::invalid_cursor;
 use althing_etcd_api::etcdserverpb::RangeRequest;
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_api::mvccpb::KeyValue;
@@ -14,7 +15,6 @@ use super::PAGE;
 use super::consumer::{current, live_consumers};
 use super::group::{Change, Conflicts, Group, between};
 use super::layout::{DIED, Stored, now_ms, numbers};
-use crate::cursor::invalid_cursor;
 use crate::etcd::keys::prefix_end;
 use crate::etcd::store::{delete, get_key, get_key_only, get_prefix, revision};
 

@@ -3,14 +3,13 @@
 use std::fmt;
 use std::time::Duration;
 
-use althing_engine_api::Error;
-use althing_engine_api::queue::{
-    ClaimOptions, Claimed, ConsumerSettings, LEASE_EXPIRED_REASON, Subscription,
-};
 use tokio::time::timeout;
 
+use crate::Error;
+use crate::queue::{ClaimOptions, Claimed, ConsumerSettings, LEASE_EXPIRED_REASON, Subscription};
+
 /// Implements [`Subscription::claim`] for an engine that has [`Subscription::idle`].
-pub(crate) async fn claim_or_wait(
+pub async fn claim_or_wait(
     consumer: &impl Subscription,
     settings: &ConsumerSettings,
     limit: usize,
@@ -26,6 +25,6 @@ pub(crate) async fn claim_or_wait(
 }
 
 /// Logs a message that a claim has made dead. Its last consumer could not.
-pub(crate) fn log_burial(queue: &dyn fmt::Display, id: Option<&str>, attempt: u32) {
+pub fn log_burial(queue: &dyn fmt::Display, id: Option<&str>, attempt: u32) {
     tracing::warn!(%queue, id, attempt, reason = LEASE_EXPIRED_REASON, "a message is dead");
 }

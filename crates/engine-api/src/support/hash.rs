@@ -3,7 +3,7 @@
 use std::hash::Hasher as _;
 
 /// Returns the FNV-1a hash, which is the same in every process and version.
-pub(crate) fn hash(text: &str) -> u64 {
+pub fn hash(text: &str) -> u64 {
     let mut hasher = fnv::FnvHasher::default();
     hasher.write(text.as_bytes());
     hasher.finish()

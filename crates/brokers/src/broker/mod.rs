@@ -8,7 +8,7 @@ pub(crate) mod ledger;
 mod waves;
 mod window;
 
-pub(crate) use crate::hash::hash;
+pub(crate) use althing_engine_api::support::hash::hash;
 pub(crate) use engine::engine;
 pub(crate) use envelope::Envelope;
 #[cfg(any(feature = "amqp", feature = "nats"))]
@@ -21,7 +21,7 @@ use std::time::{Duration, SystemTime};
 use althing_engine_api::Error;
 use althing_engine_api::queue::{Feature, QueueGuarantees, Stage};
 
-use crate::cursor::Cursor;
+use althing_engine_api::support::cursor::Cursor;
 
 /// Maximum wait for a broker's response.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use althing_engine_api::backoff::Backoff;
+use althing_engine_api::support::runtime_probe::RuntimeProbe;
 use althing_engine_api::{Error, ErrorKind, clock};
 use async_nats::{Client, HeaderMap, HeaderName, HeaderValue, Request, RequestErrorKind};
 use base64::Engine as _;
@@ -18,7 +19,6 @@ use super::response::{
     ID_IN_PROCESS, interpret, is_full, no_response, no_stream, number, sequence,
 };
 use crate::broker::{Envelope, TIMEOUT};
-use crate::runtime_probe::RuntimeProbe;
 
 /// Maximum number of queues for which a connection remembers a consumer.
 const KNOWN_QUEUES_MAX: usize = 10_000;

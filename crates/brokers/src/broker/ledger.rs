@@ -14,12 +14,12 @@ use althing_engine_api::queue::{
     BATCH_BYTES_MAX, Claimed, ConsumerSettings, Counts, GroupName, LEASE_EXPIRED_REASON, Outcome,
     Receipt,
 };
+use althing_engine_api::support::consuming::log_burial;
 use althing_engine_api::{Error, ErrorKind, clock};
 use async_trait::async_trait;
 use tokio::sync::Mutex;
 
 use super::{Entry, Envelope, Window, after, now_ms};
-use crate::consuming::log_burial;
 
 /// Maximum number of messages in the window, without those that wait for a delay or a back-off.
 /// Later ones wait for room.

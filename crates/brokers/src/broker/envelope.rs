@@ -5,10 +5,10 @@
 use std::time::{Duration, SystemTime};
 
 use althing_engine_api::queue::{Message, Peeked, Record, State};
+use althing_engine_api::support::cursor::Cursor;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 use super::{after, now_ms};
-use crate::cursor::Cursor;
 
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 

@@ -16,6 +16,7 @@ use althing_engine_api::queue::{
     BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ClaimOptions, Claimed, ConsumerSettings,
     LEASE_EXPIRED_REASON, Outcome, Receipt, Subscription,
 };
+use althing_engine_api::support::consuming::log_burial;
 use althing_engine_api::sync::Mutex;
 use althing_engine_api::{Error, clock};
 use async_trait::async_trait;
@@ -30,7 +31,6 @@ use super::streams::{self, AGAIN, DEAD, Group, WAIT};
 use super::{limits, reserve};
 use crate::broker::ledger::Ledger;
 use crate::broker::{Entry, Envelope, after, now_ms};
-use crate::consuming::log_burial;
 
 /// The interval at which an idle consumer looks for keyed, delayed and retried messages.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);

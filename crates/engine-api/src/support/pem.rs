@@ -1,10 +1,10 @@
 //! Reads the certificate and key files that a URL names. Unlike the errors of PEM parsers, these
 //! errors never quote file contents.
 
-use althing_engine_api::{Error, ErrorKind};
+use crate::{Error, ErrorKind};
 
 /// Reads the file of a URL option. It must hold a PEM block whose label ends with `label`.
-pub(super) fn read(path: &str, option: &str, label: &str) -> Result<String, Error> {
+pub fn read(path: &str, option: &str, label: &str) -> Result<String, Error> {
     if path.contains("-----BEGIN") {
         let message = format!("the option `{option}` holds PEM text instead of a file name");
         return Err(Error::new(ErrorKind::Input, message).with_hint("save the text in a file"));

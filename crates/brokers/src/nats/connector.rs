@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use althing_engine_api::support::pem;
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use async_nats::{ConnectErrorKind, ConnectOptions, Event};
 use tokio::sync::{Mutex, watch};
 
 use super::link::Link;
-use crate::pem;
 
 /// Replaces a broken connection. The client library would resend its buffer on the next one,
 /// long after the requests have failed.

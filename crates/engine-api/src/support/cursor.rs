@@ -1,21 +1,21 @@
 //! The cursor of a listing whose messages are sorted by a time and a position.
 
-use althing_engine_api::{Error, ErrorKind};
+use crate::{Error, ErrorKind};
 
 /// The default is before the first message.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Cursor {
+pub struct Cursor {
     /// In the engine's unit. It is zero if only the position sorts the listing.
-    pub(crate) time: u64,
-    pub(crate) position: u64,
+    pub time: u64,
+    pub position: u64,
 }
 
 impl Cursor {
-    pub(crate) fn encode(self) -> String {
+    pub fn encode(self) -> String {
         format!("{:x}.{:x}", self.time, self.position)
     }
 
-    pub(crate) fn decode(text: Option<&str>) -> Result<Self, Error> {
+    pub fn decode(text: Option<&str>) -> Result<Self, Error> {
         let Some(text) = text else { return Ok(Self::default()) };
         let number = |text| u64::from_str_radix(text, 16).map_err(|_| invalid_cursor());
         let (time, position) = text.split_once('.').ok_or_else(invalid_cursor)?;
@@ -23,6 +23,6 @@ impl Cursor {
     }
 }
 
-pub(crate) fn invalid_cursor() -> Error {
+pub fn invalid_cursor() -> Error {
     Error::new(ErrorKind::Input, "invalid cursor").with_hint("pass that of a listed message")
 }

@@ -5,6 +5,8 @@ use std::ops::Range;
 use std::os::fd::AsFd as _;
 use std::sync::{Arc, OnceLock};
 
+use althing_engine_api::support::pem;
+use althing_engine_api::support::runtime_probe::RuntimeProbe;
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _};
@@ -16,8 +18,6 @@ use tokio::time::timeout;
 
 use super::version;
 use crate::broker::TIMEOUT;
-use crate::pem;
-use crate::runtime_probe::RuntimeProbe;
 
 /// The nodes of a cluster, and how to log in.
 pub(super) struct Endpoints {

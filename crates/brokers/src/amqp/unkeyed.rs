@@ -27,6 +27,7 @@ use std::time::Duration;
 use althing_engine_api::queue::{
     BATCH_MESSAGES_MAX, Claimed, ConsumerSettings, Counts, LEASE_EXPIRED_REASON, Outcome, Receipt,
 };
+use althing_engine_api::support::consuming::log_burial;
 use althing_engine_api::{Error, clock};
 
 use super::intake::{ConsumerTag, Intake, Load};
@@ -35,7 +36,6 @@ use super::session::{Budget, IDLE_MAX};
 use super::takeover::Takeovers;
 use super::topology::{Group, READY};
 use crate::broker::{Entry, Envelope, after, now_ms};
-use crate::consuming::log_burial;
 
 /// Maximum number of AMQP consumers on the channel. Hosted brokers allow as few as ten.
 const CONSUMERS_MAX: usize = 8;

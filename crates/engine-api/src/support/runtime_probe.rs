@@ -1,13 +1,14 @@
 //! Detects that the runtime driving a connection has shut down.
 
-use althing_engine_api::shutdown::IS_COMPLETING;
 use tokio::runtime::{self, Handle};
 use tokio::task::AbortHandle;
+
+use crate::shutdown::IS_COMPLETING;
 
 /// Detects the shutdown of the runtime that opened a connection. Such a connection reports no
 /// error; its requests just never complete.
 #[derive(Debug)]
-pub(crate) struct RuntimeProbe {
+pub struct RuntimeProbe {
     /// An idle task that finishes only when the runtime cancels it.
     resident: AbortHandle,
     runtime: runtime::Id,
@@ -18,14 +19,14 @@ impl RuntimeProbe {
     ///
     /// # Panics
     /// If called outside a tokio runtime.
-    pub(crate) fn current() -> Self {
+    pub fn current() -> Self {
         let resident = tokio::spawn(std::future::pending::<()>()).abort_handle();
         Self { resident, runtime: Handle::current().id() }
     }
 
     /// Returns whether the runtime has shut down, or may be blocked in its shutdown until the
     /// caller returns.
-    pub(crate) fn is_shut_down(&self) -> bool {
+    pub fn is_shut_down(&self) -> bool {
         self.resident.is_finished() || IS_COMPLETING.get() && self.runtime != Handle::current().id()
     }
 }

@@ -16,6 +16,7 @@ use althing_engine_api::Error;
 use althing_engine_api::queue::{
     Claimed, ConsumerSettings, Counts, LEASE_EXPIRED_REASON, Outcome, Receipt,
 };
+use althing_engine_api::support::consuming::log_burial;
 
 use super::intake::Intake;
 use super::link::Link;
@@ -25,7 +26,6 @@ use super::session::{Budget, Signals};
 use super::takeover::Takeovers;
 use super::topology::{Group, KEYED};
 use crate::broker::{Entry, Envelope, Window, after, now_ms};
-use crate::consuming::log_burial;
 
 /// The number of messages that the active consumer has. It must be the same in all consumers:
 /// messages that return from a smaller window would line up behind later ones.
