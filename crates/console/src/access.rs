@@ -6,11 +6,11 @@
 //! - A write comes from the console's own pages, which a browser says in `Sec-Fetch-Site` or
 //!   `Origin`.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use althing::{Error, ErrorKind};
+use althing_text::{host_name, is_addressed_to};
 use http::header::{AUTHORIZATION, COOKIE, HOST, ORIGIN};
-use http::uri::Authority;
 use http::{HeaderMap, Uri};
 use subtle::ConstantTimeEq as _;
 
@@ -100,15 +100,9 @@ impl Access {
     }
 
     pub(crate) fn is_own_host(&self, uri: &Uri, headers: &HeaderMap) -> bool {
-        let is_own = |host: &[u8]| {
-            let Some(name) = host_name(host) else { return false };
-            name == "localhost"
-                || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-                || host_name(self.public.authority.as_bytes()) == Some(name)
-        };
-        let hosts = headers.get_all(HOST).iter().map(|it| it.as_bytes());
+        let public = host_name(self.public.authority.as_bytes());
         headers.contains_key(HOST)
-            && hosts.chain(uri.authority().map(|it| it.as_str().as_bytes())).all(is_own)
+            && is_addressed_to(uri, headers, |name| public.as_deref() == Some(name))
     }
 
     pub(crate) fn is_token(&self, text: &str) -> bool {
@@ -197,9 +191,4 @@ impl Address {
 
 pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).map(|it| it.to_str().unwrap_or_default())
-}
-
-fn host_name(authority: &[u8]) -> Option<String> {
-    let authority = Authority::try_from(authority).ok().filter(|it| !it.as_str().contains('@'))?;
-    Some(authority.host().trim_end_matches('.').to_ascii_lowercase())
 }

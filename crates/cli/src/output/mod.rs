@@ -1,6 +1,5 @@
 //! Output formats, and writing to standard output and standard error.
 
-mod escape;
 mod progress;
 mod redaction;
 mod report;
@@ -8,19 +7,18 @@ mod table;
 
 use std::io::{ErrorKind, IsTerminal as _, Write as _};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use clap::ValueEnum;
 use serde_json::{Value, json};
 
-pub(crate) use self::escape::{
-    escaped_json, is_unprintable, printable, printable_truncated, shell_quote,
-};
 pub(crate) use self::progress::{Progress, progress_bar};
 pub(crate) use self::redaction::{redact, redact_argument_and_env_secrets, redact_login};
 pub(crate) use self::report::{report_store, uses_colour};
 pub(crate) use self::table::{tab_separated_row, table, table_text};
 use crate::failure::{Failure, Kind};
+pub(crate) use althing_text::{
+    bytes_from_json, escaped_json, is_unprintable, json_bytes, printable, printable_truncated,
+    shell_quote,
+};
 
 /// The format of standard output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -86,23 +84,6 @@ pub(crate) fn warn(text: &str) {
 pub(crate) fn note(format: Format, text: &str) {
     if format != Format::Json {
         eprint_line(text);
-    }
-}
-
-/// Encodes bytes as a JSON string if they are UTF-8, and as `{"b64": ".."}` otherwise.
-pub(crate) fn json_bytes(bytes: &[u8]) -> Value {
-    match str::from_utf8(bytes) {
-        Ok(text) => json!(text),
-        Err(_) => json!({ "b64": STANDARD.encode(bytes) }),
-    }
-}
-
-/// Reverses [`json_bytes`]. Returns `None` for any other JSON value.
-pub(crate) fn bytes_from_json(value: &Value) -> Option<Vec<u8>> {
-    match value {
-        Value::String(text) => Some(text.clone().into_bytes()),
-        Value::Object(map) if map.len() == 1 => STANDARD.decode(map.get("b64")?.as_str()?).ok(),
-        _ => None,
     }
 }
 

@@ -11,6 +11,7 @@ use rustix::process::geteuid;
 
 use super::handover::{holds_etcd_data, reject_outdated_import};
 use crate::failure::{Failure, Kind};
+use crate::output::shell_quote;
 use crate::output::warn;
 
 /// Fails if the data folder holds data of etcd that was not imported.
@@ -22,16 +23,16 @@ pub(crate) fn reject_unimported_data(settings: &Settings) -> Result<(), Failure>
     if althing_node::has_data(data) {
         return reject_outdated_import(data);
     }
-    let folder = quote(&data.to_string_lossy());
+    let folder = shell_quote(&data.to_string_lossy());
     let members = settings.members.iter().map(|member| format!("{}={}", member.name, member.peer));
     let cluster = match settings.members.len() {
         0 => "NAME=HOST:PORT,..".to_owned(),
-        _ => quote(&members.collect::<Vec<_>>().join(",")),
+        _ => shell_quote(&members.collect::<Vec<_>>().join(",")),
     };
     let options = format!(
         "--data {folder} --name {} --initial-cluster {cluster} --cluster-token {}",
-        quote(&settings.name),
-        quote(&settings.cluster_token),
+        shell_quote(&settings.name),
+        shell_quote(&settings.cluster_token),
     );
     let hint = match settings.members.len() {
         1 => format!(
@@ -74,7 +75,7 @@ pub(super) fn first_unwritable(data: &Path) -> Option<(PathBuf, Errno)> {
 /// Call this after writing files into the folder.
 pub(crate) fn warn_about_foreign_owner(data: &Path) {
     if is_root_in_foreign_folder(data) {
-        let folder = quote(&data.to_string_lossy());
+        let folder = shell_quote(&data.to_string_lossy());
         warn(&format!(
             "the new files belong to root; for a node that runs as the folder's owner, run \
              `chown -R --reference={folder} {folder}`"
@@ -84,13 +85,4 @@ pub(crate) fn warn_about_foreign_owner(data: &Path) {
 
 fn is_root_in_foreign_folder(data: &Path) -> bool {
     geteuid().is_root() && data.metadata().is_ok_and(|it| it.uid() != 0)
-}
-
-/// Quotes a word for a POSIX shell if it needs that.
-fn quote(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }

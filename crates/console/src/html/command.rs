@@ -1,9 +1,9 @@
 //! The commands that do the same as a page or an action.
 
 use althing::queue::GroupName;
+use althing_text::shell_quote;
 use maud::{Markup, html};
 
-use super::format::is_invisible;
 use crate::view::View;
 
 /// A command line that is safe to paste into a shell.
@@ -102,7 +102,7 @@ impl Command {
         if let [id] = ids {
             return self.option("--id", id);
         }
-        let ids: Vec<_> = ids.iter().map(|it| quote(it)).collect();
+        let ids: Vec<_> = ids.iter().map(|it| shell_quote(it)).collect();
         let start = format!("for id in {}; do {} --id=\"$id\"", ids.join(" "), self.start);
         Self { start, end: "; done", ..self }
     }
@@ -114,7 +114,8 @@ impl Command {
 
     /// Returns the words before the server's options, and those after them.
     fn parts(&self) -> (String, String) {
-        let arguments: String = self.arguments.iter().map(|it| format!(" {}", quote(it))).collect();
+        let arguments: String =
+            self.arguments.iter().map(|it| format!(" {}", shell_quote(it))).collect();
         match self.arguments.iter().any(|it| it.starts_with('-')) {
             true => (self.start.clone(), format!(" --{arguments}{}", self.end)),
             false => (format!("{}{arguments}", self.start), self.end.to_owned()),
@@ -150,18 +151,7 @@ impl Command {
 }
 
 fn option(name: &str, value: &str) -> String {
-    format!(" {name}{}{}", if value.starts_with('-') { '=' } else { ' ' }, quote(value))
-}
-
-fn quote(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:,@".contains(&byte);
-    if !text.is_empty() && text.bytes().all(is_plain) {
-        text.to_owned()
-    } else if text.contains(is_invisible) || text.contains('\u{a0}') {
-        format!("$'{}'", text.as_bytes().escape_ascii())
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
+    format!(" {name}{}{}", if value.starts_with('-') { '=' } else { ' ' }, shell_quote(value))
 }
 
 #[test]

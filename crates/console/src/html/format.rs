@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 use std::hash::{Hash, Hasher as _};
 use std::time::{Duration, SystemTime};
 
+use althing_text::is_unprintable;
 use maud::{Markup, Render, html};
-use unicode_properties::{GeneralCategory, UnicodeGeneralCategory as _};
 
 use crate::view::View;
 
@@ -96,16 +96,11 @@ impl Body {
     }
 }
 
-pub(crate) fn is_invisible(character: char) -> bool {
-    use GeneralCategory::{Control, Format, LineSeparator, ParagraphSeparator};
-    matches!(character.general_category(), Control | Format | LineSeparator | ParagraphSeparator)
-}
-
 fn escape(bytes: &[u8], kept: &[char]) -> String {
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            match is_invisible(character) && !kept.contains(&character) {
+            match is_unprintable(character) && !kept.contains(&character) {
                 true => text.extend(character.escape_default()),
                 false => text.push(character),
             }

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use unicode_properties::{GeneralCategory, UnicodeGeneralCategory as _};
 
 /// Whether a character is invisible, or changes how a terminal shows the text around it.
-pub(crate) fn is_unprintable(c: char) -> bool {
+pub fn is_unprintable(c: char) -> bool {
     use GeneralCategory::{Control, Format, LineSeparator, ParagraphSeparator};
     /// Unicode classifies these as letters or marks, but they have no glyph.
     const INVISIBLE_FILLERS: [char; 5] =
@@ -18,7 +18,7 @@ pub(crate) fn is_unprintable(c: char) -> bool {
 }
 
 /// Converts bytes to text, escaping invalid UTF-8 and unprintable characters.
-pub(crate) fn printable(bytes: &[u8]) -> String {
+pub fn printable(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {
@@ -36,7 +36,7 @@ pub(crate) fn printable(bytes: &[u8]) -> String {
 }
 
 /// Like [`printable`], but truncates to `columns_max` characters.
-pub(crate) fn printable_truncated(bytes: &[u8], columns_max: usize) -> String {
+pub fn printable_truncated(bytes: &[u8], columns_max: usize) -> String {
     // A character has at most four bytes, so later bytes cannot appear in the result.
     let text = printable(&bytes[..bytes.len().min(columns_max.saturating_mul(4) + 4)]);
     if text.chars().count() <= columns_max {
@@ -46,7 +46,7 @@ pub(crate) fn printable_truncated(bytes: &[u8], columns_max: usize) -> String {
 }
 
 /// Compact JSON with unprintable characters as `\u` escapes. The decoded value is the same.
-pub(crate) fn escaped_json(document: impl Display) -> String {
+pub fn escaped_json(document: impl Display) -> String {
     let mut text = String::new();
     for c in document.to_string().chars() {
         if is_unprintable(c) {
@@ -58,12 +58,13 @@ pub(crate) fn escaped_json(document: impl Display) -> String {
     text
 }
 
-/// Quotes text as one word of a shell command.
-pub(crate) fn shell_quote(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:,".contains(&byte);
-    if !text.is_empty() && text.bytes().all(is_plain) {
+/// Quotes text as one argument of a shell command.
+pub fn shell_quote(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:,@=".contains(&byte);
+    // zsh expands a word that starts with `=`.
+    if !text.is_empty() && !text.starts_with('=') && text.bytes().all(is_plain) {
         text.to_owned()
-    } else if text.contains(is_unprintable) {
+    } else if text.contains(is_unprintable) || text.contains('\u{a0}') {
         format!("$'{}'", text.as_bytes().escape_ascii())
     } else {
         format!("'{}'", text.replace('\'', r"'\''"))
