@@ -61,6 +61,12 @@ impl Failure {
     }
 }
 
+impl From<althing_command_jobs::Invalid> for Failure {
+    fn from(invalid: althing_command_jobs::Invalid) -> Self {
+        Self { cause: invalid.cause, hint: invalid.hint, ..Self::usage(invalid.message) }
+    }
+}
+
 impl From<althing_process::signals::ListenError> for Failure {
     fn from(error: althing_process::signals::ListenError) -> Self {
         Self::new(Kind::Other, "cannot install signal handlers").cause(error.0)

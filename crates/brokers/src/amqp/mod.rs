@@ -46,6 +46,7 @@ const KNOWN_QUEUES_MAX: usize = 10_000;
 const KEYED_DELAY_MAX: Duration = Duration::from_secs(60);
 const NO_DEDUPLICATION: &str = "RabbitMQ does not remember message IDs";
 
+/// Connects to RabbitMQ.
 pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let plain = existing::Settings::take(url)?;
     let keyed_delay_max: Option<humantime::Duration> =

@@ -35,6 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MESSAGE_BYTES_MAX: usize = 896 << 10;
 const NO_DEDUPLICATION: &str = "Kafka does not remember message IDs";
 
+/// Connects to Kafka.
 pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let plain = existing::Settings::take(url)?;
     let client = Arc::new(Client::new(url, plain.is_some())?);

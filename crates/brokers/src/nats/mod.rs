@@ -37,6 +37,7 @@ use crate::broker::{self, Envelope, Waves};
 /// The part of the server's size limit that is reserved for the encoded headers and the reason.
 const OVERHEAD_BYTES: usize = 64 << 10;
 
+/// Connects to NATS.
 pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let (connector, plain) = (Arc::new(Connector::new(url)?), existing::Settings::take(url)?);
     if plain.is_some() {

@@ -8,7 +8,6 @@ mod table;
 use std::io::{ErrorKind, IsTerminal as _, Write as _};
 
 use clap::ValueEnum;
-use serde_json::{Value, json};
 
 pub(crate) use self::progress::{Progress, progress_bar};
 pub(crate) use self::redaction::{redact, redact_argument_and_env_secrets, redact_login};
@@ -101,6 +100,8 @@ pub(crate) fn format_size(bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

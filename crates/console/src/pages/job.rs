@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use althing::Error;
 use althing::jobs::{Finished, Phase};
+use althing_command_jobs::stored::{Input, Output, input_text};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use maud::{Markup, html};
 use serde_json::Value;
@@ -38,22 +39,17 @@ struct Failure {
 
 impl Failure {
     fn new(task: Finished<Value, Value>) -> Self {
-        let output = task.output.unwrap_or_default();
-        let machine = output.get("machine").and_then(Value::as_str).unwrap_or_default();
+        // A job of Rust or Python has other values.
+        let output = task.output.and_then(|output| serde_json::from_value::<Output>(output).ok());
+        let input = serde_json::from_value::<Input>(task.input.clone());
         Self {
             number: task.index.saturating_add(1),
-            input: line(words(&task.input).unwrap_or_else(|| task.input.to_string())),
-            machine: line(machine),
+            input: line(input.map_or_else(|_| task.input.to_string(), |input| input_text(&input))),
+            machine: line(output.unwrap_or_default().machine),
             attempts: task.attempts,
             reason: line(task.failure.unwrap_or_default()),
         }
     }
-}
-
-/// Joins the input of a command, which is rows of columns.
-fn words(input: &Value) -> Option<String> {
-    let rows = input.as_array()?.iter().map(Value::as_array).collect::<Option<Vec<_>>>()?;
-    Some(rows.into_iter().flatten().map(Value::as_str).collect::<Option<Vec<_>>>()?.join(" "))
 }
 
 async fn load(

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use super::stored::{Description, Text};
+use althing_command_jobs::stored::{Description, Text};
 
 /// Maximum number of programs, and of variables, that a job lists.
 const NAMES_MAX: usize = 100;

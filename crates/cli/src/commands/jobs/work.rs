@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use althing::{Althing, Error};
+use althing_command_jobs::stored::{CommandJob, Description};
+use althing_command_jobs::template::DEFAULT_SHELL;
 use clap::Args;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
 use super::connection::Connection;
-use super::stored::{CommandJob, Description};
-use super::template::DEFAULT_SHELL;
 use super::worker::{Machine, MachineArguments, Terms};
 use crate::duration;
 use crate::failure::Failure;

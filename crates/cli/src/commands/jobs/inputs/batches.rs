@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
-use crate::commands::jobs::stored::{Input, Text};
-use crate::commands::jobs::template::{Expanded, Row, Template, Values};
+use althing_command_jobs::stored::{Input, Text};
+use althing_command_jobs::template::{Expanded, Row, Template, Values};
+
 use crate::failure::Failure;
 
 /// The size up to which inputs fill a command. Linux limits one argument, and so a script, to

@@ -1,9 +1,9 @@
 //! Splits an input into columns.
 
+use althing_command_jobs::template::Row;
 use regex_lite::Regex;
 
 use super::lists::Rows;
-use crate::commands::jobs::template::Row;
 use crate::failure::Failure;
 use crate::input::RECORD_BYTES_MAX;
 use crate::output::{printable_truncated, warn};

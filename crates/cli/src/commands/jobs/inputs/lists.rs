@@ -9,8 +9,9 @@ use std::iter::repeat_n;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
+use althing_command_jobs::template::Row;
+
 use super::columns::Columns;
-use crate::commands::jobs::template::Row;
 use crate::failure::Failure;
 use crate::input::{Records, Separator};
 use crate::output::{printable_truncated, warn};

@@ -10,6 +10,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use althing_command_jobs::stored::{Input, Text, rows};
+use althing_command_jobs::template::{Syntax, Template, Values, has_shell_syntax};
 use clap::Args;
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
@@ -22,8 +24,6 @@ use self::columns::{Columns, Quotes};
 pub(super) use self::lists::Sources;
 use self::lists::{Reading, Rows};
 use super::needs::exported_function;
-use super::stored::{Input, Text, rows};
-use super::template::{Syntax, Template, Values, has_shell_syntax};
 use crate::failure::Failure;
 use crate::input::Separator;
 use crate::output::{printable_truncated, shell_quote};

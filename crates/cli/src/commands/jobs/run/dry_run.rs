@@ -2,13 +2,13 @@
 
 use std::io::{self, IsTerminal as _};
 
+use althing_command_jobs::stored::rows;
+use althing_command_jobs::template::{Template, Values};
 use futures_util::TryStreamExt as _;
 use serde_json::json;
 
 use crate::commands::jobs::inputs::Inputs;
 use crate::commands::jobs::show::Printer;
-use crate::commands::jobs::stored::rows;
-use crate::commands::jobs::template::{Template, Values};
 use crate::failure::Failure;
 use crate::outcome::Outcome;
 use crate::output::{Format, escaped_json, json_bytes, print_unless_closed, printable};

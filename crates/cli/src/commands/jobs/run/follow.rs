@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use althing::jobs::Status;
 use althing::jobs::roster;
+use althing_command_jobs::stored::FinishedCommand;
 use althing_process::signals::exit_code;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use rustix::process::Signal;
@@ -16,7 +17,6 @@ use super::Run;
 use super::progress::{Meter, Situation};
 use super::summary::Tally;
 use crate::commands::jobs::show::{JobLog, Loaded, Printer};
-use crate::commands::jobs::stored::FinishedCommand;
 use crate::commands::jobs::worker::Machine;
 use crate::commands::jobs::{EXPIRED_HINT, require_same, waiting_text};
 use crate::failure::{Failure, Kind};

@@ -16,6 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing::jobs::{Options, Status};
+use althing_command_jobs::stored::{CommandJob, Description, Input, Parameters, rows};
+use althing_command_jobs::template::{Label, Strings, Syntax, Template, Values};
 use althing_process::signals::{Signals, exit_code};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -26,8 +28,6 @@ use super::connection::Connection;
 use super::inputs::{Inputs, Sources};
 use super::sent::{Offer, Paths};
 use super::show::{Folder, Printer, status_json};
-use super::stored::{CommandJob, Description, Input, Parameters, rows};
-use super::template::{Label, Strings, Syntax, Template, Values};
 use super::worker::{Live, Machine, Terms, cores};
 use crate::failure::Failure;
 use crate::global::GlobalArguments;

@@ -5,13 +5,13 @@ use std::io::IsTerminal as _;
 use std::time::{Duration, Instant, SystemTime};
 
 use althing::jobs::{HaltOn, Phase, Status};
+use althing_command_jobs::stored::FinishedCommand;
 use althing_process::GRACE;
 
 use super::Run;
 use super::progress::{count_text, rate_text, time_text};
 use crate::commands::jobs::retried;
 use crate::commands::jobs::show::counts_text;
-use crate::commands::jobs::stored::FinishedCommand;
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
 use crate::output::{note, warn};

@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use althing::share::disk::{Heartbeat, discard, lock_scope};
+use althing_command_jobs::stored::Sent;
 
-use crate::commands::jobs::stored::Sent;
 use crate::failure::{Failure, Kind};
 use crate::output::format_size;
 

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use althing::share::{Complete, Peer};
 use althing::{Althing, Error, ErrorKind};
+use althing_command_jobs::stored::Sent;
 use clap::Args;
 use futures_util::future::try_join_all;
 
@@ -24,7 +25,6 @@ use self::cache::Place;
 pub(super) use self::change_watch::ChangeWatch;
 pub(super) use self::offer::Offer;
 pub(super) use self::paths::Paths;
-use super::stored::Sent;
 use crate::failure::Failure;
 use crate::peer::PeerAddress;
 use crate::runtime::blocking;

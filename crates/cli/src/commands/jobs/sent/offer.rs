@@ -8,11 +8,11 @@ use std::time::Duration;
 use althing::Althing;
 use althing::jobs::roster;
 use althing::share::{Peer, Progress};
+use althing_command_jobs::stored::{CommandJob, Description, Sent, Text};
 use futures_util::future::select_all;
 
 use super::{FileArguments, prefix};
 use crate::commands::jobs::connection::Connection;
-use crate::commands::jobs::stored::{CommandJob, Description, Sent, Text};
 use crate::failure::Failure;
 use crate::output::{Format, format_size, note, printable, warn};
 use crate::peer::{note_if_local, with_progress};

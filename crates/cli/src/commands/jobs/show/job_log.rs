@@ -6,8 +6,9 @@ use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use crate::commands::jobs::stored::{FinishedCommand, Output, rows};
-use crate::commands::jobs::template::{Template, Values};
+use althing_command_jobs::stored::{FinishedCommand, Output, rows};
+use althing_command_jobs::template::{Template, Values};
+
 use crate::failure::{Failure, Kind};
 use crate::output::printable;
 

@@ -11,6 +11,8 @@ use std::time::{Duration, SystemTime};
 
 use althing::jobs::{Failed, Limits, Status, Task};
 use althing::{Error, ErrorKind};
+use althing_command_jobs::stored::{CommandJob, Description, Input, Output, Parameters, rows};
+use althing_command_jobs::template::{Expanded, Template, Values};
 use althing_process::{Capture, Finished};
 use parking_lot::Mutex;
 use rustix::io::Errno;
@@ -22,8 +24,6 @@ use super::recording::{Fault, Recording};
 use super::{Live, Machine, Terms};
 use crate::commands::jobs::needs::find_program;
 use crate::commands::jobs::sent::ChangeWatch;
-use crate::commands::jobs::stored::{CommandJob, Description, Input, Output, Parameters, rows};
-use crate::commands::jobs::template::{Expanded, Template, Values};
 use crate::duration;
 use crate::output::printable;
 use crate::runtime::blocking;

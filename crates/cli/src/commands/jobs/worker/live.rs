@@ -8,10 +8,10 @@ use std::io::Read as _;
 use std::time::{Duration, Instant};
 
 use althing::jobs::Task;
+use althing_command_jobs::stored::Input;
 use parking_lot::Mutex;
 
 use crate::commands::jobs::spool::Spool;
-use crate::commands::jobs::stored::Input;
 
 /// How long a task's lines wait for those of earlier tasks.
 const ORDER_WAIT: Duration = Duration::from_secs(1);

@@ -5,10 +5,10 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use althing::jobs::Limits;
+use althing_command_jobs::stored::{CommandJob, Stream, Text};
 use tokio::sync::Notify;
 
 use crate::commands::jobs::spool::Spool;
-use crate::commands::jobs::stored::{CommandJob, Stream, Text};
 use crate::output::format_size;
 
 /// The parts of 1,024 of a result that each stream may take. As base64, both still fit.

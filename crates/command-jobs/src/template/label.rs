@@ -2,20 +2,20 @@
 
 use super::piece::{Piece, parse_word};
 use super::{Syntax, Values};
-use crate::failure::Failure;
+use crate::Invalid;
 
 /// Spaces join the values of several columns and inputs.
 #[derive(Clone, Debug)]
-pub(crate) struct Label(Vec<Piece>);
+pub struct Label(Vec<Piece>);
 
 impl Label {
     /// Returns the label that is the input.
-    pub(crate) fn input() -> Self {
+    pub fn input() -> Self {
         Self(vec![Piece::INPUT])
     }
 
     /// Fails if `text` has a replacement string that Althing lacks.
-    pub(crate) fn new(text: &[u8], syntax: &Syntax) -> Result<Self, Failure> {
+    pub fn new(text: &[u8], syntax: &Syntax) -> Result<Self, Invalid> {
         let pieces = parse_word(text, syntax);
         pieces
             .iter()
@@ -24,11 +24,11 @@ impl Label {
     }
 
     /// Returns whether it is the same for every task.
-    pub(crate) fn is_constant(&self) -> bool {
+    pub fn is_constant(&self) -> bool {
         self.0.iter().all(Piece::is_text)
     }
 
-    pub(crate) fn fill(&self, values: Values<'_>) -> Vec<u8> {
+    pub fn fill(&self, values: Values<'_>) -> Vec<u8> {
         let fill = |piece: &Piece| {
             let rows = values.rows.iter().take(if piece.repeats() { usize::MAX } else { 1 });
             let columns = rows.flat_map(|row| piece.values(row, &values).unwrap_or_default());

@@ -1,10 +1,11 @@
 //! The replacement strings of GNU parallel.
 
+use althing_text::{printable, printable_truncated};
+
 use super::substitution::Substitution;
 use super::syntax::{Strings, Syntax};
 use super::{Row, Values};
-use crate::failure::Failure;
-use crate::output::{printable, printable_truncated};
+use crate::Invalid;
 
 /// A part of a word.
 #[derive(Clone, Debug)]
@@ -14,7 +15,7 @@ pub(super) enum Piece {
     Sequence,
     Slot,
     /// A replacement string that Althing does not have.
-    Refused(Failure),
+    Refused(Invalid),
 }
 
 /// A number counts from 1, or from the end if it is negative.
@@ -62,7 +63,7 @@ impl Piece {
     }
 
     /// Returns a value for each column. There is none beyond the end of a batch.
-    pub(super) fn values(&self, row: &Row, values: &Values<'_>) -> Result<Vec<Vec<u8>>, Failure> {
+    pub(super) fn values(&self, row: &Row, values: &Values<'_>) -> Result<Vec<Vec<u8>>, Invalid> {
         Ok(match self {
             Self::Text(text) => vec![text.clone()],
             Self::Sequence => vec![values.sequence.to_string().into()],
@@ -102,7 +103,7 @@ impl Piece {
         match column.zip(Substitution::parse_all(&code[digits..])) {
             Some((column, edits)) => Self::Input(column, Part::Edited(edits)),
             None => Self::Refused(
-                Failure::usage(format!("Althing runs no Perl: `{{={}=}}`", printable(code))).hint(
+                Invalid::new(format!("Althing runs no Perl: `{{={}=}}`", printable(code))).hint(
                     "write substitutions like {= s/_R1/_R2/ =}, without look-around or brackets as \
                      delimiters, or use bash: 'f={}; tool \"${f^^}\"'",
                 ),
@@ -130,15 +131,15 @@ impl Piece {
 }
 
 /// Returns why braces that are no replacement string cannot be taken as text.
-fn refusal(inside: &str, syntax: &Syntax) -> Option<Failure> {
+fn refusal(inside: &str, syntax: &Syntax) -> Option<Invalid> {
     let suffix = inside.trim_start_matches(|it: char| it.is_ascii_digit());
     if syntax.strings == Strings::Plus && suffix == "##" {
-        return Some(Failure::usage("Althing lacks `{##}`").hint("count the inputs with `wc -l`"));
+        return Some(Invalid::new("Althing lacks `{##}`").hint("count the inputs with `wc -l`"));
     }
     let is_plus = suffix.starts_with([':', '^', '#', '%', '/', '+'])
         || matches!(suffix, "," | ",," | "choose_k" | "uniq" | "slot" | "host" | "sshlogin");
     if syntax.strings == Strings::Plus && is_plus {
-        return Some(Failure::usage(format!("Althing lacks `{{{inside}}}`")).hint(
+        return Some(Invalid::new(format!("Althing lacks `{{{inside}}}`")).hint(
             "write a substitution, as in {= s/_R1/_R2/ =}, or use bash: 'f={}; tool \"${f:2}\"'",
         ));
     }
@@ -147,7 +148,7 @@ fn refusal(inside: &str, syntax: &Syntax) -> Option<Failure> {
         && name.chars().all(|it| it.is_alphanumeric() || "_-".contains(it));
     (is_name && !syntax.names.is_empty() && syntax.replace.is_none()).then(|| {
         let names = printable_truncated(syntax.names.join("`, `").as_bytes(), 300);
-        Failure::usage(format!("there is no column `{name}`"))
+        Invalid::new(format!("there is no column `{name}`"))
             .cause(format!("the header has `{names}`"))
             .hint("check --colsep, and that the header is the first line; with `-I @@` it is text")
     })

@@ -9,7 +9,7 @@ use super::piece::Piece;
 use super::place::{Accepts, HOLE, Quoting, Refusal, Role};
 use super::script::Script;
 use super::{Values, has_space, shells, with_holes};
-use crate::failure::Failure;
+use crate::Invalid;
 
 /// The word of a command that is a script.
 #[derive(Clone, Debug)]
@@ -44,7 +44,7 @@ impl ScriptWord {
         &self,
         values: Values<'_>,
         environment: &mut Vec<(String, OsString)>,
-    ) -> Result<Vec<u8>, Failure> {
+    ) -> Result<Vec<u8>, Invalid> {
         let writer = self.write(values, Some(environment.len()))?;
         if self.sets_variables {
             return Ok(writer.with_assignments());
@@ -91,7 +91,7 @@ impl ScriptWord {
     }
 
     /// Returns the script with the values in it, quoted.
-    pub(super) fn show(&self, values: Values<'_>) -> Result<Vec<u8>, Failure> {
+    pub(super) fn show(&self, values: Values<'_>) -> Result<Vec<u8>, Invalid> {
         if self.has_other_quoting() {
             let writer = self.write(values, Some(0))?;
             if writer.variables.iter().any(|(_, value)| Accepts::Plain.check(value).is_err()) {
@@ -111,7 +111,7 @@ impl ScriptWord {
         text.contains(&b'`') || text.windows(2).any(is_in_braces)
     }
 
-    fn write(&self, values: Values<'_>, earlier: Option<usize>) -> Result<Writer<'_>, Failure> {
+    fn write(&self, values: Values<'_>, earlier: Option<usize>) -> Result<Writer<'_>, Invalid> {
         let mut writer = Writer { word: self, earlier, text: Vec::new(), variables: Vec::new() };
         writer.write(0..self.script.text.len(), values).map(|()| writer)
     }
@@ -136,7 +136,7 @@ impl Writer<'_> {
     }
 
     /// Writes a part of the script, and repeats its words for the inputs of a batch.
-    fn write(&mut self, range: Range<usize>, values: Values<'_>) -> Result<(), Failure> {
+    fn write(&mut self, range: Range<usize>, values: Values<'_>) -> Result<(), Invalid> {
         let ScriptWord { script, pieces, .. } = self.word;
         // An outer word starts earlier than those inside it, and repeats as a whole.
         let mut repeated = BTreeMap::new();
@@ -165,7 +165,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn write_place(&mut self, piece: &Piece, at: usize, values: Values<'_>) -> Result<(), Failure> {
+    fn write_place(&mut self, piece: &Piece, at: usize, values: Values<'_>) -> Result<(), Invalid> {
         let script = &self.word.script;
         let is_before_redirection = matches!(script.text.get(at + 1), Some(b'<' | b'>'));
         let place = &script.places[&at];

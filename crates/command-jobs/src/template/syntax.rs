@@ -5,23 +5,23 @@ use serde::{Deserialize, Serialize};
 /// It is stored with a job, so the default never changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Syntax {
+pub struct Syntax {
     /// What stands for the input instead of `{}`.
-    pub(crate) replace: Option<String>,
-    pub(crate) strings: Strings,
+    pub replace: Option<String>,
+    pub strings: Strings,
     /// The name of each column.
-    pub(crate) names: Vec<String>,
+    pub names: Vec<String>,
     /// Whether the columns in `a{}b` become words of their own. Otherwise spaces join them.
-    pub(crate) splits_columns: bool,
+    pub splits_columns: bool,
     /// Whether `{2}` is the second value of a batch. Otherwise it is a column of each input.
-    pub(crate) counts_across_batch: bool,
+    pub counts_across_batch: bool,
     /// Whether a command without a replacement string gets no input.
-    pub(crate) ignores_input: bool,
+    pub ignores_input: bool,
 }
 
 /// The replacement strings that exist. Each set includes the ones before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Strings {
+pub enum Strings {
     #[default]
     Basic,
     /// `{..}` and `{= =}`
@@ -32,7 +32,7 @@ pub(crate) enum Strings {
 
 impl Strings {
     /// Returns the smallest set that has the replacement strings of `words`, without `--plus`.
-    pub(crate) fn least_for(words: &[Vec<u8>]) -> Self {
+    pub fn least_for(words: &[Vec<u8>]) -> Self {
         let has =
             |mark: &[u8]| words.iter().any(|word| word.windows(mark.len()).any(|it| it == mark));
         if has(b"..}") || has(b"{=") { Self::Edits } else { Self::Basic }

@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 
-use crate::failure::Failure;
-use crate::output::printable;
+use althing_text::printable;
+
+use crate::Invalid;
 
 /// Stands for a replacement string in the text of a word. No argument of a process can contain it.
 pub(super) const HOLE: u8 = 0;
@@ -110,12 +111,12 @@ fn has_only(text: &[u8], others: &[u8]) -> bool {
 }
 
 impl Accepts {
-    pub(super) fn check(self, value: &[u8]) -> Result<(), Failure> {
+    pub(super) fn check(self, value: &[u8]) -> Result<(), Invalid> {
         let input = || printable(value).chars().take(200).collect::<String>();
         match self {
             Self::Plain if !is_plain(value) => {
                 let message = format!("the input `{}` could be parsed as code there", input());
-                Err(Failure::usage(message).hint(
+                Err(Invalid::new(message).hint(
                     "pass it as an argument: `sh -c 'tool \"$1\"' sh {}`; in a variable: `f={}; \
                      trap 'rm \"$f\"' EXIT`; or quoted by bash: \
                      `ssh HOST tool \"$(printf %q {})\"`",
@@ -123,7 +124,7 @@ impl Accepts {
             }
             Self::Number if !is_number(value) => {
                 let message = format!("the script computes with `{}`, which is no number", input());
-                Err(Failure::usage(message).hint("remove that input, or select a column: {2}"))
+                Err(Invalid::new(message).hint("remove that input, or select a column: {2}"))
             }
             Self::Nothing(refusal) => Err(refusal.into()),
             Self::Anything | Self::Plain | Self::Number => Ok(()),
@@ -145,7 +146,7 @@ fn is_number(value: &[u8]) -> bool {
     !value.trim_ascii().is_empty() && value.split(|it| b" +-*/%()<>".contains(it)).all(is_literal)
 }
 
-impl From<Refusal> for Failure {
+impl From<Refusal> for Invalid {
     fn from(refusal: Refusal) -> Self {
         let (message, hint) = match refusal {
             Refusal::Unclear => (
@@ -199,6 +200,6 @@ impl From<Refusal> for Failure {
                 "remove the replacement string, or the option",
             ),
         };
-        Self::usage(message).hint(hint)
+        Self::new(message).hint(hint)
     }
 }

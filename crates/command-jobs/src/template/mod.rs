@@ -19,24 +19,24 @@ mod words;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
-pub(super) use self::ambiguity::{Doubt, find_doubt, to_script};
-pub(super) use self::label::Label;
+pub use self::ambiguity::{Doubt, find_doubt, to_script};
+pub use self::label::Label;
 use self::piece::{Column, Piece, parse_word};
 use self::place::{Accepts, HOLE, Quoting, Refusal, Role};
 use self::script_word::ScriptWord;
 use self::shells::Usage;
-pub(super) use self::syntax::{Strings, Syntax};
-use crate::failure::Failure;
+pub use self::syntax::{Strings, Syntax};
+use crate::Invalid;
 
 /// The shell of a quoted command whose job names none.
-pub(super) const DEFAULT_SHELL: &str = "sh";
+pub const DEFAULT_SHELL: &str = "sh";
 
 /// One input, as its columns. An input without `--colsep` has one for each list.
-pub(super) type Row = Vec<Vec<u8>>;
+pub type Row = Vec<Vec<u8>>;
 
 /// What a task knows when its command is built.
 #[derive(Clone, Copy)]
-pub(super) struct Values<'a> {
+pub struct Values<'a> {
     /// All inputs of the task.
     batch: &'a [Row],
     /// The inputs for which the current word is still to be repeated.
@@ -48,14 +48,14 @@ pub(super) struct Values<'a> {
 }
 
 impl<'a> Values<'a> {
-    pub(super) const fn new(batch: &'a [Row], sequence: u64, slot: u32) -> Self {
+    pub const fn new(batch: &'a [Row], sequence: u64, slot: u32) -> Self {
         Self { batch, rows: batch, sequence, slot }
     }
 }
 
 /// A command with replacement strings.
 #[derive(Clone, Debug)]
-pub(super) struct Template {
+pub struct Template {
     words: Vec<Word>,
     /// Whether the user gave only the script, without the shell.
     is_one_script: bool,
@@ -63,18 +63,18 @@ pub(super) struct Template {
     /// Why the command as a whole cannot be built.
     refusal: Option<Refusal>,
     /// The number of columns that the replacement strings need.
-    pub(super) columns: usize,
+    pub columns: usize,
     /// Whether a replacement string names an input by its place in the batch.
-    pub(super) counts_inputs: bool,
+    pub counts_inputs: bool,
 }
 
 /// A command that is ready to run.
 #[derive(Debug, Default)]
-pub(super) struct Expanded {
+pub struct Expanded {
     /// The program and its arguments.
-    pub(super) words: Vec<OsString>,
+    pub words: Vec<OsString>,
     /// The environment variables that a script reads its inputs from.
-    pub(super) variables: Vec<(String, OsString)>,
+    pub variables: Vec<(String, OsString)>,
 }
 
 #[derive(Clone, Debug)]
@@ -98,7 +98,7 @@ impl Word {
 impl Template {
     /// Parses a command that has at least one word. The input goes at its end unless it names a
     /// place. A single word is a script if there is a `shell`, or if it has spaces or shell syntax.
-    pub(super) fn new(command: &[Vec<u8>], syntax: &Syntax, shell: Option<&str>) -> Self {
+    pub fn new(command: &[Vec<u8>], syntax: &Syntax, shell: Option<&str>) -> Self {
         let is_one_script = matches!(command, [only] if shell.is_some() || has_shell_syntax(only));
         let start = [shell.unwrap_or(DEFAULT_SHELL), "-c"].into_iter().filter(|_| is_one_script);
         let start = start.map(|word| vec![Piece::Text(word.into())]);
@@ -140,7 +140,7 @@ impl Template {
     }
 
     /// Returns the program, or `None` if the input chooses it.
-    pub(super) fn program(&self) -> Option<&[u8]> {
+    pub fn program(&self) -> Option<&[u8]> {
         let Word::Ordinary(pieces, _) = &self.words[0] else { return None };
         match &pieces[..] {
             [Piece::Text(program)] => Some(program),
@@ -149,7 +149,7 @@ impl Template {
     }
 
     /// Returns the values that stand in the place of a program, without quotes.
-    pub(super) fn programs_among(&self, values: Values<'_>) -> Vec<Vec<u8>> {
+    pub fn programs_among(&self, values: Values<'_>) -> Vec<Vec<u8>> {
         let pieces = self.words.iter().enumerate().flat_map(|(index, word)| match word {
             Word::Ordinary(pieces, _) => pieces.iter().filter(|_| index == 0).collect(),
             Word::Script(word) => word.programs(),
@@ -161,12 +161,12 @@ impl Template {
     }
 
     /// Returns whether the command is one quoted word.
-    pub(super) const fn is_one_script(&self) -> bool {
+    pub const fn is_one_script(&self) -> bool {
         self.is_one_script
     }
 
     /// Returns the text of each word that a shell runs, without its replacement strings.
-    pub(super) fn scripts(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn scripts(&self) -> impl Iterator<Item = &[u8]> {
         self.words.iter().filter_map(|word| match word {
             Word::Script(word) => Some(&word.script.text[..]),
             Word::Ordinary(..) => None,
@@ -174,7 +174,7 @@ impl Template {
     }
 
     /// Returns whether several values of `{}` stay one word outside of quotes.
-    pub(super) fn joins_values(&self) -> bool {
+    pub fn joins_values(&self) -> bool {
         self.words.iter().any(|word| match word {
             Word::Ordinary(pieces, usage) => {
                 pieces.iter().any(Piece::is_all_columns) && !self.splits(pieces, *usage)
@@ -184,20 +184,20 @@ impl Template {
     }
 
     /// Fails if no task with `batch` inputs can be built, whatever they are.
-    pub(super) fn check(&self, batch: usize) -> Result<(), Failure> {
+    pub fn check(&self, batch: usize) -> Result<(), Invalid> {
         // Every place that accepts any input accepts this one.
         let rows = vec![vec![b"1".to_vec(); self.columns]; batch.min(2)];
         self.expand(Values::new(&rows, 1, 1)).map(drop)
     }
 
     /// Returns whether some inputs are refused.
-    pub(super) fn restricts_inputs(&self) -> bool {
+    pub fn restricts_inputs(&self) -> bool {
         let rows = [vec![b"; /; .;".to_vec(); self.columns]];
         self.expand(Values::new(&rows, 1, 1)).is_err()
     }
 
     /// Fills in the values. Fails if the command would not receive one of them as data.
-    pub(super) fn expand(&self, values: Values<'_>) -> Result<Expanded, Failure> {
+    pub fn expand(&self, values: Values<'_>) -> Result<Expanded, Invalid> {
         self.refusal.map_or(Ok(()), Err)?;
         let (mut words, mut variables) = (Vec::new(), Vec::new());
         for word in &self.words {
@@ -212,7 +212,7 @@ impl Template {
     }
 
     /// Like [`Self::expand`], as a line that does the same in a shell.
-    pub(super) fn show(&self, values: Values<'_>) -> Result<Vec<u8>, Failure> {
+    pub fn show(&self, values: Values<'_>) -> Result<Vec<u8>, Invalid> {
         self.refusal.map_or(Ok(()), Err)?;
         let quote = |piece: &Piece, bytes: Vec<u8>| match piece {
             Piece::Text(_) => place::quote_text(&bytes),
@@ -238,7 +238,7 @@ impl Template {
         usage: Usage,
         values: Values<'_>,
         quote: impl Fn(&Piece, Vec<u8>) -> Vec<u8>,
-    ) -> Result<Vec<Vec<u8>>, Failure> {
+    ) -> Result<Vec<Vec<u8>>, Invalid> {
         let count = if pieces.iter().any(Piece::repeats) { values.rows.len() } else { 1 };
         if count > 1 && !usage.repeats {
             return Err(Refusal::NotRepeatable.into());
@@ -271,7 +271,7 @@ impl Template {
 }
 
 /// Returns whether a word has spaces or something else that only a shell can run.
-pub(super) fn has_shell_syntax(word: &[u8]) -> bool {
+pub fn has_shell_syntax(word: &[u8]) -> bool {
     word.iter().any(|byte| b" \t\n|&;<>()$`".contains(byte))
 }
 

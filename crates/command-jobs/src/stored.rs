@@ -4,111 +4,111 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use althing::jobs::{Attachment, Finished, Job, Status};
+use althing_text::{bytes_from_json, json_bytes, printable};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::{Value, json};
 
 use super::template::{Row, Syntax, Template};
-use crate::output::{bytes_from_json, json_bytes, printable};
 
 /// A job whose tasks are commands.
-pub(super) type CommandJob = Job<Input, Output>;
-pub(super) type FinishedCommand = Finished<Input, Output>;
+pub type CommandJob = Job<Input, Output>;
+pub type FinishedCommand = Finished<Input, Output>;
 
 /// The inputs of one task, each as its columns.
-pub(super) type Input = Vec<Vec<Text>>;
+pub type Input = Vec<Vec<Text>>;
 
 /// What a job's tasks do. A second run must do the same.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Description {
-    pub(super) command: Vec<Text>,
+pub struct Description {
+    pub command: Vec<Text>,
     /// The submitter's working folder. A worker without that folder uses its own.
     #[serde(rename = "working_folder", alias = "folder")]
-    pub(super) folder: Text,
+    pub folder: Text,
     /// The shell whose script the command is.
     #[serde(default)]
-    pub(super) shell: Option<String>,
+    pub shell: Option<String>,
     #[serde(default)]
-    pub(super) syntax: Syntax,
+    pub syntax: Syntax,
     /// The variables of `--env`, and the exported functions that the command names.
     #[serde(default)]
-    pub(super) environment: BTreeMap<String, Text>,
+    pub environment: BTreeMap<String, Text>,
     /// The paths of `--send`. The tasks then run in a copy of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) sent: Vec<Sent>,
+    pub sent: Vec<Sent>,
 }
 
 /// A file or folder that travels to the workers as a share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Sent {
-    pub(super) name: Text,
-    pub(super) digest: String,
-    pub(super) is_folder: bool,
+pub struct Sent {
+    pub name: Text,
+    pub digest: String,
+    pub is_folder: bool,
     /// About the room that it takes on a disk.
-    pub(super) bytes: u64,
+    pub bytes: u64,
 }
 
 /// How a job's tasks run. A second run can change it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Parameters {
-    pub(super) time_limit: Option<Duration>,
+pub struct Parameters {
+    pub time_limit: Option<Duration>,
     /// How often a failing command runs in all.
-    pub(super) tries: Option<u32>,
-    pub(super) delay: Option<Duration>,
+    pub tries: Option<u32>,
+    pub delay: Option<Duration>,
     /// The programs that the command names.
-    pub(super) programs: Vec<String>,
+    pub programs: Vec<String>,
     /// The variables that its scripts read, and that the submitter has but does not pass on.
-    pub(super) variables: Vec<String>,
+    pub variables: Vec<String>,
 }
 
 /// The result of one command.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Output {
-    pub(super) exit_code: Option<i32>,
-    pub(super) signal: Option<i32>,
-    pub(super) stdout: Stream,
-    pub(super) stderr: Stream,
-    pub(super) machine: String,
+pub struct Output {
+    pub exit_code: Option<i32>,
+    pub signal: Option<i32>,
+    pub stdout: Stream,
+    pub stderr: Stream,
+    pub machine: String,
     /// Unix time in seconds.
-    pub(super) start: f64,
-    pub(super) seconds: f64,
+    pub start: f64,
+    pub seconds: f64,
     /// The fencing token of the attempt.
     #[serde(default)]
-    pub(super) token: u64,
+    pub token: u64,
     /// Whether the worker has ended the command at a limit.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_cut_short: bool,
+    pub is_cut_short: bool,
     /// How the machine differs from the submitter's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) warning: Option<String>,
+    pub warning: Option<String>,
 }
 
 /// What a command has written to one stream. An older reader fails on an attachment, and so never
 /// takes it for empty.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
-pub(super) enum Stream {
+pub enum Stream {
     Inline(#[serde(serialize_with = "serialize_compactly")] Text),
     Attached(Attachment),
 }
 
 /// Bytes that are a JSON string if they are UTF-8.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Text(pub(super) Vec<u8>);
+pub struct Text(pub Vec<u8>);
 
 impl Description {
     /// Returns `None` if the job's tasks are not commands, or are those of a newer version.
-    pub(super) fn of(status: &Status) -> Option<Self> {
+    pub fn of(status: &Status) -> Option<Self> {
         let description: Self = serde_json::from_value(status.description.clone()).ok()?;
         (!description.command.is_empty()).then_some(description)
     }
 
     /// Workers of version 0.1 ignore what they do not know, but skip a job without `folder`. So
     /// only a job that they run correctly has that field.
-    pub(super) fn to_json(&self, parameters: &Parameters) -> Value {
+    pub fn to_json(&self, parameters: &Parameters) -> Value {
         let Self { command, folder, .. } = self.clone();
         let plain = Self { command, folder, ..Self::default() };
         match (parameters.time_limit, parameters.tries, parameters.delay) {
@@ -119,20 +119,20 @@ impl Description {
         }
     }
 
-    pub(super) fn template(&self) -> Template {
+    pub fn template(&self) -> Template {
         let words: Vec<_> = self.command.iter().map(|word| word.0.clone()).collect();
         Template::new(&words, &self.syntax, self.shell.as_deref())
     }
 }
 
 impl Parameters {
-    pub(super) fn of(status: &Status) -> Self {
+    pub fn of(status: &Status) -> Self {
         serde_json::from_value(status.parameters.clone()).unwrap_or_default()
     }
 }
 
 impl Stream {
-    pub(super) const fn size(&self) -> u64 {
+    pub const fn size(&self) -> u64 {
         match self {
             Self::Inline(text) => text.0.len() as u64,
             Self::Attached(attachment) => attachment.size(),
@@ -169,12 +169,12 @@ fn serialize_compactly<S: Serializer>(text: &Text, serializer: S) -> Result<S::O
     }
 }
 
-pub(super) fn rows(input: &Input) -> Vec<Row> {
+pub fn rows(input: &Input) -> Vec<Row> {
     input.iter().map(|row| row.iter().map(|column| column.0.clone()).collect()).collect()
 }
 
 /// Returns the inputs of a task for a message, shortened.
-pub(super) fn input_text(input: &Input) -> String {
+pub fn input_text(input: &Input) -> String {
     let words: Vec<_> = input.iter().flatten().take(8).map(|word| printable(&word.0)).collect();
     words.join(" ").chars().take(200).collect()
 }

@@ -155,7 +155,7 @@ fn template(command: &[&str]) -> Template {
     Template::new(&bytes(command), &Syntax::default(), None)
 }
 
-fn expanded(command: &[&str], rows: &[Row]) -> Result<Expanded, Failure> {
+fn expanded(command: &[&str], rows: &[Row]) -> Result<Expanded, Invalid> {
     template(command).expand(Values::new(rows, 7, 2))
 }
 

@@ -22,7 +22,7 @@ const INTERPRETERS: &str = "awk gawk mawk sed perl jq yq grep egrep fgrep zgrep 
 const FILE_PATTERN_OPTIONS: &str = "-name -iname -path -ipath -wholename --include --exclude";
 
 /// A word that GNU parallel's shell would read in its own way, by its index.
-pub(crate) enum Doubt {
+pub enum Doubt {
     /// It could be meant for that shell.
     Code(usize),
     /// That shell would split, drop or change it, which its author hardly wants.
@@ -30,7 +30,7 @@ pub(crate) enum Doubt {
 }
 
 /// Returns the worst doubt. `is_command` tells whether a shell could run a name.
-pub(crate) fn find_doubt(
+pub fn find_doubt(
     command: &[Vec<u8>],
     syntax: &Syntax,
     is_command: impl Fn(&[u8]) -> bool,
@@ -57,7 +57,7 @@ pub(crate) fn find_doubt(
 }
 
 /// Returns a script that passes the words as they are.
-pub(crate) fn to_script(command: &[Vec<u8>], syntax: &Syntax) -> Vec<u8> {
+pub fn to_script(command: &[Vec<u8>], syntax: &Syntax) -> Vec<u8> {
     let quote = |word: &Vec<u8>| {
         let text = with_holes(&parse_word(word, syntax));
         let rest: Vec<u8> = text.iter().copied().filter(|byte| *byte != HOLE).collect();
