@@ -177,10 +177,10 @@ impl Submission {
 pub(crate) struct Task {
     #[pyo3(get)]
     input: String,
-    result: Local<Mutex<Option<oneshot::Sender<Outcome>>>>,
+    result: Local<Mutex<Option<oneshot::Sender<TaskResult>>>>,
 }
 
-type Outcome = Result<Json, Failed<Json>>;
+type TaskResult = Result<Json, Failed<Json>>;
 
 #[pymethods]
 impl Task {
@@ -210,7 +210,7 @@ impl Task {
 }
 
 impl Task {
-    fn settle(&self, outcome: Outcome) -> PyResult<()> {
+    fn settle(&self, outcome: TaskResult) -> PyResult<()> {
         if let Some(result) = lock(self.result.get().map_err(raise)?).take() {
             let _ = result.send(outcome);
         }

@@ -25,13 +25,13 @@ pub struct Entry {
     /// Whether it stops after its running tasks.
     pub is_draining: bool,
     /// The jobs that it works on, or has left.
-    pub jobs: Vec<Engagement>,
+    pub jobs: Vec<JobEntry>,
 }
 
 /// A worker's part in one job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Engagement {
+pub struct JobEntry {
     /// The job's name.
     pub name: String,
     /// The job's [ID](Status::id).
@@ -45,6 +45,9 @@ pub struct Engagement {
     /// Why the worker has left the job.
     pub left: Option<String>,
 }
+
+// The former name.
+pub use JobEntry as Engagement;
 
 impl Entry {
     /// Returns what the submitter of the job with this `id` should know of this worker.
@@ -61,7 +64,7 @@ impl Entry {
     }
 }
 
-impl Engagement {
+impl JobEntry {
     /// Returns the part of a worker that has no task of this job yet.
     pub fn new(status: &Status) -> Self {
         Self { name: status.name.clone(), id: status.id, ..Self::default() }
@@ -86,7 +89,7 @@ pub async fn list(althing: &Althing) -> Result<Vec<(Token, Entry)>, Error> {
 pub async fn publish(
     althing: &Althing,
     worker: &Worker,
-    jobs: impl Fn() -> Vec<Engagement> + Send + Sync + 'static,
+    jobs: impl Fn() -> Vec<JobEntry> + Send + Sync + 'static,
 ) -> Infallible {
     let jobs = Box::new(move || serde_json::json!(jobs()));
     Membership::for_jobs(worker, &althing.client, jobs).keep().await

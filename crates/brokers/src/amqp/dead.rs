@@ -9,8 +9,8 @@ use althing_engine_api::queue::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX};
 use althing_engine_api::{Error, ErrorKind};
 use tokio::sync::Notify;
 
-use super::intake::Intake;
 use super::link::Link;
+use super::subscriber::Subscriber;
 use super::topology::{DEAD, Group};
 use crate::broker::Envelope;
 
@@ -49,8 +49,8 @@ pub(super) async fn replay(link: &Link, group: &Group, id: Option<&str>) -> Resu
         }
         if scan.remaining == 0 || tags.len() == BATCH_MESSAGES_MAX / 10 {
             count += tags.len() as u64;
-            link.limit(group.store(&scan.intake.channel, &std::mem::take(&mut copies))).await?;
-            link.limit(scan.intake.acknowledge(std::mem::take(&mut tags))).await?;
+            link.limit(group.store(&scan.subscriber.channel, &std::mem::take(&mut copies))).await?;
+            link.limit(scan.subscriber.acknowledge(std::mem::take(&mut tags))).await?;
         }
     }
     scan.finish().await.map(|()| count)
@@ -59,7 +59,7 @@ pub(super) async fn replay(link: &Link, group: &Group, id: Option<&str>) -> Resu
 /// Receives the messages that are dead at its start.
 struct Scan<'a> {
     link: &'a Link,
-    intake: Intake,
+    subscriber: Subscriber,
     arrived: Arc<Notify>,
     remaining: u64,
 }
@@ -67,15 +67,15 @@ struct Scan<'a> {
 impl<'a> Scan<'a> {
     async fn start(link: &'a Link, group: &Group, takes_all: bool) -> Result<Self, Error> {
         let arrived = Arc::new(Notify::new());
-        let mut intake = link.limit(Intake::open(link, &arrived)).await?;
+        let mut subscriber = link.limit(Subscriber::open(link, &arrived)).await?;
         // Another scan hides the messages that it has.
-        let mut depth = link.limit(group.depth(&intake.channel, DEAD)).await?;
+        let mut depth = link.limit(group.depth(&subscriber.channel, DEAD)).await?;
         for _ in 0..500 {
             if depth.1 == 0 {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
-            depth = link.limit(group.depth(&intake.channel, DEAD)).await?;
+            depth = link.limit(group.depth(&subscriber.channel, DEAD)).await?;
         }
         let (remaining, 0) = depth else {
             let message = format!("another client is reading the dead messages of {}", group.0);
@@ -88,14 +88,14 @@ impl<'a> Scan<'a> {
                 .with_hint("replay or purge all of them"));
         };
         if prefetch > 0 {
-            link.limit(intake.consume(group.part(DEAD), prefetch)).await?;
+            link.limit(subscriber.consume(group.part(DEAD), prefetch)).await?;
         }
-        Ok(Self { link, intake, arrived, remaining })
+        Ok(Self { link, subscriber, arrived, remaining })
     }
 
     async fn next(&mut self) -> Result<Option<(u64, Envelope)>, Error> {
         while self.remaining > 0 {
-            if let Some((tag, envelope, _)) = self.intake.next()? {
+            if let Some((tag, envelope, _)) = self.subscriber.next()? {
                 self.remaining -= 1;
                 return Ok(Some((tag, envelope)));
             }
@@ -109,6 +109,6 @@ impl<'a> Scan<'a> {
     }
 
     async fn finish(self) -> Result<(), Error> {
-        self.link.limit(self.intake.close()).await
+        self.link.limit(self.subscriber.close()).await
     }
 }

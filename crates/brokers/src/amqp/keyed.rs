@@ -18,11 +18,11 @@ use althing_engine_api::queue::{
 };
 use althing_engine_api::support::consuming::log_burial;
 
-use super::intake::Intake;
 use super::link::Link;
-use super::outlet::{Moves, Outlet};
+use super::publisher::{Moves, Publisher};
 use super::record::StateRecord;
 use super::session::{Budget, Signals};
+use super::subscriber::Subscriber;
 use super::takeover::Takeovers;
 use super::topology::{Group, KEYED};
 use crate::broker::{Entry, Envelope, Window, after, now_ms};
@@ -33,7 +33,7 @@ pub(super) const WINDOW: u16 = 500;
 
 #[derive(Debug)]
 pub(super) struct Keyed {
-    pub(super) intake: Intake,
+    pub(super) subscriber: Subscriber,
     group: Group,
     attempts_max: u32,
     lease: Duration,
@@ -45,22 +45,22 @@ pub(super) struct Keyed {
     /// Until when a former consumer may work on any returned message, by [`now_ms`].
     unsure_until: u64,
     record: StateRecord,
-    outlet: Arc<Outlet>,
+    publisher: Arc<Publisher>,
     /// The dead messages whose copies are not stored yet. They still hold their keys.
     burials: Moves,
 }
 
 impl Keyed {
     pub(super) async fn start(
-        (link, outlet): (&Link, &Arc<Outlet>),
+        (link, publisher): (&Link, &Arc<Publisher>),
         group: &Group,
         settings: &ConsumerSettings,
         signals: &Signals,
     ) -> Result<Self, Error> {
-        let mut intake = Intake::open(link, &signals.messages).await?;
-        intake.consume(group.part(KEYED), WINDOW).await?;
+        let mut subscriber = Subscriber::open(link, &signals.messages).await?;
+        subscriber.consume(group.part(KEYED), WINDOW).await?;
         Ok(Self {
-            intake,
+            subscriber,
             group: group.clone(),
             attempts_max: settings.attempts_max,
             lease: settings.lease,
@@ -68,8 +68,8 @@ impl Keyed {
             envelopes: HashMap::new(),
             inherited: None,
             unsure_until: 0,
-            record: StateRecord::open(link, group.clone(), outlet.clone()).await?,
-            outlet: outlet.clone(),
+            record: StateRecord::open(link, group.clone(), publisher.clone()).await?,
+            publisher: publisher.clone(),
             burials: Moves::default(),
         })
     }
@@ -77,12 +77,12 @@ impl Keyed {
     /// Returns the messages, and lets the next consumer become active.
     pub(super) async fn close(&self) -> Result<(), Error> {
         self.record.close().await?;
-        self.intake.close().await
+        self.subscriber.close().await
     }
 
     /// Adds the arrived messages to the window. Returns the number of messages on offer.
     pub(super) async fn collect(&mut self, takeovers: &mut Takeovers) -> Result<usize, Error> {
-        while let Some((tag, envelope, identity)) = self.intake.next()? {
+        while let Some((tag, envelope, identity)) = self.subscriber.next()? {
             let redeliveries = identity.redeliveries;
             takeovers.note(identity);
             if self.inherited.is_none() {
@@ -159,7 +159,7 @@ impl Keyed {
             }
             is_changed |= !entry.is_leased;
         }
-        finished.extend(self.burials.flush(&self.outlet).await?);
+        finished.extend(self.burials.flush(&self.publisher).await?);
         self.remove(finished).await?;
         if is_changed { self.save().await.map(drop) } else { Ok(()) }
     }
@@ -191,7 +191,7 @@ impl Keyed {
             tags.iter().for_each(|tag| drop(self.envelopes.remove(tag)));
             self.window.0.retain(|entry| self.envelopes.contains_key(&entry.number));
         }
-        self.intake.acknowledge(tags).await
+        self.subscriber.acknowledge(tags).await
     }
 
     /// Reads the state that the former active consumer stored, and stores it again.

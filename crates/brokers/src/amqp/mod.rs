@@ -3,12 +3,12 @@
 mod consumer;
 mod dead;
 mod existing;
-mod intake;
 mod keyed;
 mod link;
-mod outlet;
+mod publisher;
 mod record;
 mod session;
+mod subscriber;
 mod survey;
 mod takeover;
 mod topology;

@@ -11,7 +11,7 @@ use lapin::Channel;
 use lapin::options::BasicAckOptions;
 
 use super::link::{Link, failed};
-use super::outlet::{Outlet, Write};
+use super::publisher::{Publisher, Write};
 use super::topology::{Group, STATE};
 
 /// Maximum number of records that are read at a time. Only crashes leave more than one.
@@ -21,7 +21,7 @@ const RECORDS_MAX: usize = 100;
 pub(super) struct StateRecord {
     channel: Channel,
     group: Group,
-    outlet: Arc<Outlet>,
+    publisher: Arc<Publisher>,
     /// The delivery tag of the last old record.
     taken: Option<u64>,
     writing: Option<Write>,
@@ -32,10 +32,10 @@ impl StateRecord {
     pub(super) async fn open(
         link: &Link,
         group: Group,
-        outlet: Arc<Outlet>,
+        publisher: Arc<Publisher>,
     ) -> Result<Self, Error> {
         let channel = link.connection.create_channel().await.map_err(failed)?;
-        Ok(Self { channel, group, outlet, taken: None, writing: None, unwritten: None })
+        Ok(Self { channel, group, publisher, taken: None, writing: None, unwritten: None })
     }
 
     /// Returns the newest record. Nobody else sees it until the next [`Self::save`] or the end.
@@ -71,14 +71,14 @@ impl StateRecord {
                     self.channel.basic_ack(tag, all).await.map_err(failed)?;
                 }
             }
-            if self.unwritten.is_none() || self.outlet.is_blocked().await {
+            if self.unwritten.is_none() || self.publisher.is_blocked().await {
                 return Ok(self.unwritten.is_none());
             }
             if self.taken.is_none() {
                 self.take().await?;
             }
             let bytes = self.unwritten.take().expect("it was there");
-            self.writing = Some(self.outlet.store(STATE, bytes).await?);
+            self.writing = Some(self.publisher.store(STATE, bytes).await?);
         }
     }
 

@@ -12,10 +12,10 @@ use lapin::options::QueueDeclareOptions;
 use lapin::types::FieldTable;
 use tokio::sync::Notify;
 
-use super::intake::Intake;
 use super::keyed::Keyed;
 use super::link::{Endpoints, Link, failed};
-use super::outlet::Outlet;
+use super::publisher::Publisher;
+use super::subscriber::Subscriber;
 use super::survey::PURGE;
 use super::takeover::{self, Takeovers};
 use super::topology::{Group, KEYED, MEMBERS, READY};
@@ -33,7 +33,7 @@ const KEYED_BIT: u64 = 1 << 43;
 pub(super) struct Session {
     /// It is dropped first, so that the broker takes all messages back in one step.
     pub(super) link: Arc<Link>,
-    outlet: Arc<Outlet>,
+    publisher: Arc<Publisher>,
     group: Group,
     /// The upper bits of its handles.
     prefix: u64,
@@ -42,7 +42,7 @@ pub(super) struct Session {
     keyed: Keyed,
     takeovers: Takeovers,
     /// Receives the requests of [`survey`](super::survey), and the announcements of [`takeover`].
-    requests: Intake,
+    requests: Subscriber,
     signals: Signals,
     claimed_at: Duration,
     /// Alternates, so that neither kind of message starves the other.
@@ -64,7 +64,7 @@ impl Session {
         settings: &ConsumerSettings,
         signals: &Signals,
     ) -> Result<Self, Error> {
-        let mut requests = Intake::open(&link, &signals.requests).await?;
+        let mut requests = Subscriber::open(&link, &signals.requests).await?;
         let inbox = group.part(&format!("consumer-{:016x}", rand::random::<u64>()));
         let (channel, none) = (&requests.channel, FieldTable::default);
         let exclusive = QueueDeclareOptions::exclusive();
@@ -79,13 +79,13 @@ impl Session {
         group.create_members(&requests.channel).await?;
         requests.consume(group.part(MEMBERS), 1).await?;
 
-        let outlet = Outlet::new(endpoints, link.clone(), group.clone());
-        let takeovers = Takeovers::new(outlet.clone(), settings.lease);
-        let intake = Intake::open(&link, &signals.messages).await?;
-        let unkeyed = Unkeyed::new(intake, outlet.clone(), group.clone(), settings);
+        let publisher = Publisher::new(endpoints, link.clone(), group.clone());
+        let takeovers = Takeovers::new(publisher.clone(), settings.lease);
+        let subscriber = Subscriber::open(&link, &signals.messages).await?;
+        let unkeyed = Unkeyed::new(subscriber, publisher.clone(), group.clone(), settings);
         Ok(Self {
-            keyed: Keyed::start((&link, &outlet), group, settings, signals).await?,
-            outlet,
+            keyed: Keyed::start((&link, &publisher), group, settings, signals).await?,
+            publisher,
             link,
             group: group.clone(),
             prefix: number.wrapping_mul(2 * KEYED_BIT),
@@ -134,14 +134,16 @@ impl Session {
     /// Succeeds if the node still has the channels and reaches the majority of the cluster, and no
     /// other consumer has taken a message over. It waits while a queue has no leader.
     pub(super) async fn ping(&mut self) -> Result<(), Error> {
-        tokio::try_join!(self.unkeyed.intake.ping(), self.keyed.intake.ping())?;
+        tokio::try_join!(self.unkeyed.subscriber.ping(), self.keyed.subscriber.ping())?;
         // A request that finds no leader ends the connection. So this first counts the consumers,
         // of which the node reports none without a leader.
-        for (part, intake) in [(READY, &self.unkeyed.intake), (KEYED, &self.keyed.intake)] {
-            while intake.loads().next().is_some()
+        for (part, subscriber) in
+            [(READY, &self.unkeyed.subscriber), (KEYED, &self.keyed.subscriber)]
+        {
+            while subscriber.loads().next().is_some()
                 && self.group.depth(&self.requests.channel, part).await?.1 == 0
             {
-                intake.check()?;
+                subscriber.check()?;
                 tokio::time::sleep(LEADER_POLL).await;
             }
         }
@@ -187,13 +189,13 @@ impl Session {
         }
         // During an alarm, the next consumer could not learn which messages are free.
         if self.keyed.is_idle()
-            && !self.outlet.is_blocked().await
+            && !self.publisher.is_blocked().await
             && self.group.depth(&self.requests.channel, MEMBERS).await?.1 > 1
         {
             // A new consumer waits behind the others.
             self.keyed.close().await?;
-            let Self { link, outlet, group, settings, signals, .. } = self;
-            self.keyed = Keyed::start((link, outlet), group, settings, signals).await?;
+            let Self { link, publisher, group, settings, signals, .. } = self;
+            self.keyed = Keyed::start((link, publisher), group, settings, signals).await?;
             self.claimed_at = clock::now();
         }
         Ok(())
@@ -202,7 +204,8 @@ impl Session {
     /// Answers the requests that have arrived. Fails if one announces a held message.
     async fn answer(&mut self) -> Result<(), Error> {
         while let Some(request) = self.requests.next_notice()? {
-            let held = self.unkeyed.intake.identities().chain(self.keyed.intake.identities());
+            let held =
+                self.unkeyed.subscriber.identities().chain(self.keyed.subscriber.identities());
             if takeover::is_taken(&request.data, held) {
                 return Err(Error::new(ErrorKind::Unknown, "RabbitMQ has taken the messages back"));
             }

@@ -10,8 +10,8 @@ use lapin::{BasicProperties, Channel};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::intake::Intake;
 use super::link::{Link, failed};
+use super::subscriber::Subscriber;
 use super::topology::{DEAD, Group, KEYED, READY, WAITS};
 use crate::broker::TIMEOUT;
 
@@ -91,7 +91,7 @@ struct Replies {
 
 async fn ask_once(link: &Link, group: &Group, request: &str) -> Result<Replies, Error> {
     let (arrived, mut counts, mut senders) = (Arc::new(Notify::new()), Counts::default(), 0);
-    let mut replies = Intake::open(link, &arrived).await?;
+    let mut replies = Subscriber::open(link, &arrived).await?;
     let active = group.depth(&replies.channel, KEYED).await?.1;
     let members = if active > 0 { group.members(&link.channel().await?).await? } else { 0 };
     if active > 0 {

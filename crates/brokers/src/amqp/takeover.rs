@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use althing_engine_api::{Error, clock};
 
-use super::outlet::{Outlet, Write};
+use super::publisher::{Publisher, Write};
 
 /// The start of an announcement. A line with the two numbers of an [`Identity`] follows for each
 /// message.
@@ -32,7 +32,7 @@ pub(super) struct Identity {
 /// The messages that one consumer has taken over.
 #[derive(Debug)]
 pub(super) struct Takeovers {
-    outlet: Arc<Outlet>,
+    publisher: Arc<Publisher>,
     writing: Option<Write>,
     lease: Duration,
     /// Each with the time of its arrival.
@@ -41,8 +41,14 @@ pub(super) struct Takeovers {
 }
 
 impl Takeovers {
-    pub(super) const fn new(outlet: Arc<Outlet>, lease: Duration) -> Self {
-        Self { outlet, writing: None, lease, recent: VecDeque::new(), announce_at: Duration::ZERO }
+    pub(super) const fn new(publisher: Arc<Publisher>, lease: Duration) -> Self {
+        Self {
+            publisher,
+            writing: None,
+            lease,
+            recent: VecDeque::new(),
+            announce_at: Duration::ZERO,
+        }
     }
 
     /// Notes a message that has arrived.
@@ -60,7 +66,7 @@ impl Takeovers {
         self.recent.retain(|(_, arrival)| clock::since(*arrival) < self.lease);
         if self.recent.is_empty()
             || clock::now() < self.announce_at
-            || self.outlet.is_blocked().await
+            || self.publisher.is_blocked().await
         {
             return Ok(());
         }
@@ -68,7 +74,7 @@ impl Takeovers {
         let lines =
             self.recent.iter().map(|(it, _)| format!("{} {}\n", it.serial, it.redeliveries));
         let body: String = [PREFIX.to_owned()].into_iter().chain(lines).collect();
-        self.writing.insert(self.outlet.announce(body).await?).finish().await.map(drop)
+        self.writing.insert(self.publisher.announce(body).await?).finish().await.map(drop)
     }
 }
 

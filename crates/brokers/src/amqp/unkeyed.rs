@@ -30,9 +30,9 @@ use althing_engine_api::queue::{
 use althing_engine_api::support::consuming::log_burial;
 use althing_engine_api::{Error, clock};
 
-use super::intake::{ConsumerTag, Intake, Load};
-use super::outlet::{Moves, Outlet};
+use super::publisher::{Moves, Publisher};
 use super::session::{Budget, IDLE_MAX};
+use super::subscriber::{ConsumerTag, Load, Subscriber};
 use super::takeover::Takeovers;
 use super::topology::{Group, READY};
 use crate::broker::{Entry, Envelope, after, now_ms};
@@ -50,7 +50,7 @@ const LAST_ATTEMPT_WAIT: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(super) struct Unkeyed {
-    pub(super) intake: Intake,
+    pub(super) subscriber: Subscriber,
     group: Group,
     attempts_max: u32,
     lease: Duration,
@@ -64,22 +64,22 @@ pub(super) struct Unkeyed {
     /// The redelivered messages whose former holders may still work, oldest first.
     taken: VecDeque<(u64, Envelope)>,
     held: HashMap<u64, Envelope>,
-    outlet: Arc<Outlet>,
+    publisher: Arc<Publisher>,
     /// Empty between two calls, except during an alarm.
     moves: Moves,
 }
 
 impl Unkeyed {
     pub(super) fn new(
-        intake: Intake,
-        outlet: Arc<Outlet>,
+        subscriber: Subscriber,
+        publisher: Arc<Publisher>,
         group: Group,
         settings: &ConsumerSettings,
     ) -> Self {
         let (postponed, careful_until, buffer, taken, held, buffered_at) = Default::default();
         let ConsumerSettings { attempts_max, lease, .. } = *settings;
         Self {
-            intake,
+            subscriber,
             group,
             attempts_max,
             lease,
@@ -89,7 +89,7 @@ impl Unkeyed {
             buffered_at,
             taken,
             held,
-            outlet,
+            publisher,
             moves: Moves::default(),
         }
     }
@@ -99,20 +99,20 @@ impl Unkeyed {
         // A message that is not due fills no claim, so it does not raise the caller's limit.
         let limit = limit.max(2 * self.postponed).min(BATCH_MESSAGES_MAX);
         let limit = if self.is_careful() { 1 } else { limit };
-        let credit: usize = self.intake.loads().map(|load| load.credit).sum();
+        let credit: usize = self.subscriber.loads().map(|load| load.credit).sum();
         let missing = limit.saturating_sub(self.buffer.len() + credit);
         if missing == 0 || self.is_full() {
             return Ok(());
         }
         self.postponed = 0;
-        if self.intake.loads().count() < CONSUMERS_MAX {
-            return self.intake.consume(self.group.part(READY), missing as u16).await.map(drop);
+        if self.subscriber.loads().count() < CONSUMERS_MAX {
+            return self.subscriber.consume(self.group.part(READY), missing as u16).await.map(drop);
         }
-        let full = self.intake.loads().filter(|load| load.credit == 0);
+        let full = self.subscriber.loads().filter(|load| load.credit == 0);
         let Some(load) = full.min_by_key(|load| load.unacknowledged) else { return Ok(()) };
-        self.intake.cancel(load.consumer).await?;
+        self.subscriber.cancel(load.consumer).await?;
         let prefetch = u16::try_from(load.unacknowledged + missing).unwrap_or(u16::MAX);
-        self.intake.resume(load.consumer, self.group.part(READY), prefetch).await
+        self.subscriber.resume(load.consumer, self.group.part(READY), prefetch).await
     }
 
     /// Buffers the arrived messages, and moves those that are not due or have no attempt left.
@@ -139,7 +139,7 @@ impl Unkeyed {
 
     /// Returns whether more messages can arrive.
     pub(super) fn has_credit(&self) -> bool {
-        self.intake.loads().any(|load| load.credit > 0)
+        self.subscriber.loads().any(|load| load.credit > 0)
     }
 
     /// A crash costs every unacknowledged message an attempt, also the prefetched ones. So if a
@@ -210,16 +210,17 @@ impl Unkeyed {
             if !self.has_credit() {
                 break;
             }
-            let is_empty = self.group.depth(&self.intake.channel, READY).await?.0 == 0;
+            let is_empty = self.group.depth(&self.subscriber.channel, READY).await?.0 == 0;
             tokio::time::sleep(ARRIVAL_WAITS.1).await;
             if is_empty {
                 break;
             }
         }
         let mut cancelled = Vec::new();
-        for Load { consumer, unacknowledged, credit } in self.intake.loads().collect::<Vec<_>>() {
-            if self.intake.share(consumer, self.held.keys()) < unacknowledged + credit {
-                self.intake.cancel(consumer).await?;
+        for Load { consumer, unacknowledged, credit } in self.subscriber.loads().collect::<Vec<_>>()
+        {
+            if self.subscriber.share(consumer, self.held.keys()) < unacknowledged + credit {
+                self.subscriber.cancel(consumer).await?;
                 cancelled.push(consumer);
             }
         }
@@ -262,7 +263,7 @@ impl Unkeyed {
         while let Some((tag, envelope)) = self.taken.pop_front_if(|(_, it)| it.due <= now) {
             self.offer(tag, envelope);
         }
-        while let Some((tag, mut envelope, identity)) = self.intake.next()? {
+        while let Some((tag, mut envelope, identity)) = self.subscriber.next()? {
             let crashes = identity.redeliveries;
             takeovers.note(identity);
             envelope.token += u64::from(crashes);
@@ -301,25 +302,26 @@ impl Unkeyed {
 
     /// Acknowledges the messages with these `tags`, and those whose copies it can store.
     async fn replace(&mut self, mut tags: Vec<u64>) -> Result<(), Error> {
-        tags.extend(self.moves.flush(&self.outlet).await?);
+        tags.extend(self.moves.flush(&self.publisher).await?);
         // A buffer that never runs empty shows that the prefetch exceeds the claims.
         let (is_shrinking, mut cancelled) = (self.is_stale(), Vec::new());
-        for Load { consumer, unacknowledged, credit } in self.intake.loads().collect::<Vec<_>>() {
-            let left = unacknowledged - self.intake.share(consumer, &tags);
+        for Load { consumer, unacknowledged, credit } in self.subscriber.loads().collect::<Vec<_>>()
+        {
+            let left = unacknowledged - self.subscriber.share(consumer, &tags);
             if credit == 0 && (left == 0 || is_shrinking && left < unacknowledged) {
-                self.intake.cancel(consumer).await?;
+                self.subscriber.cancel(consumer).await?;
                 cancelled.push(consumer);
             }
         }
-        self.intake.acknowledge(tags).await?;
+        self.subscriber.acknowledge(tags).await?;
         self.resume(cancelled).await
     }
 
     /// Starts the cancelled consumers that still have messages again, without credit.
     async fn resume(&mut self, cancelled: Vec<ConsumerTag>) -> Result<(), Error> {
         for consumer in cancelled {
-            if let left @ 1.. = self.intake.unacknowledged_of(consumer) {
-                self.intake.resume(consumer, self.group.part(READY), left as u16).await?;
+            if let left @ 1.. = self.subscriber.unacknowledged_of(consumer) {
+                self.subscriber.resume(consumer, self.group.part(READY), left as u16).await?;
             }
         }
         Ok(())

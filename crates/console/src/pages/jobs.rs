@@ -207,7 +207,7 @@ pub(super) async fn workers(view: &View, name: Option<&str>) -> Markup {
     let load =
         |servers: Arc<Servers>, (), _| async move { roster::list(servers.althing().await?).await };
     let Ok(all) = view.read(Section::JOBS, (), load).await else { return html! {} };
-    let is_meant = |job: &&roster::Engagement| name.is_none_or(|it| it == job.name);
+    let is_meant = |job: &&roster::JobEntry| name.is_none_or(|it| it == job.name);
     let workers: Vec<_> = all
         .iter()
         .filter(|it| name.is_none() || it.1.jobs.iter().any(|it| is_meant(&it)))

@@ -13,7 +13,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
 use super::connection::Connection;
-use super::worker::{Machine, MachineArguments, Terms};
+use super::worker::{JobSettings, Machine, MachineArguments};
 use crate::duration;
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
@@ -168,8 +168,9 @@ impl Worker<'_> {
             };
             note(self.format, &format!("working for `{}`", printable(name.as_bytes())));
             // In a folder of the submitter's choice, `./tool` could be any program.
-            let terms = Terms { keeps_folder: !self.arguments.allow.is_empty(), live: None };
-            self.machine.work(&job, (&status, &description), terms, self.stopping()).await
+            let settings =
+                JobSettings { keeps_folder: !self.arguments.allow.is_empty(), live: None };
+            self.machine.work(&job, (&status, &description), settings, self.stopping()).await
         };
         let result: Result<(), Error> = result.await;
         if let Err(error) = &result {

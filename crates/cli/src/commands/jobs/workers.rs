@@ -1,7 +1,7 @@
 //! `althing jobs workers`.
 
 use althing::Althing;
-use althing::jobs::roster::{self, Engagement, Entry};
+use althing::jobs::roster::{self, Entry, JobEntry};
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -31,14 +31,14 @@ pub(super) async fn list(althing: &Althing, format: Format) -> Result<(), Failur
     }
 }
 
-fn row(worker: &Entry, job: Option<&Engagement>) -> [String; 7] {
+fn row(worker: &Entry, job: Option<&JobEntry>) -> [String; 7] {
     let state = match job {
-        Some(Engagement { left: Some(_), .. }) => "left",
+        Some(JobEntry { left: Some(_), .. }) => "left",
         _ if worker.is_draining => "draining",
         Some(_) => "working",
         None => "idle",
     };
-    let Engagement { name, running, tasks, warning, left, .. } = job.cloned().unwrap_or_default();
+    let JobEntry { name, running, tasks, warning, left, .. } = job.cloned().unwrap_or_default();
     let more = (running > tasks.len()).then(|| "…".to_owned());
     let tasks: Vec<_> = tasks.iter().map(u64::to_string).chain(more).collect();
     let note = left.or(warning).unwrap_or_default();

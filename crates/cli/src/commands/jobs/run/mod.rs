@@ -28,7 +28,7 @@ use super::connection::Connection;
 use super::inputs::{Inputs, Sources};
 use super::sent::{Offer, Paths};
 use super::show::{Folder, Printer, status_json};
-use super::worker::{Live, Machine, Terms, cores};
+use super::worker::{JobSettings, Live, Machine, cores};
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::logging::init_logging;
@@ -219,11 +219,11 @@ impl<'a> Run<'a> {
             () = self.leave(Stage::Working) => return Ok(()),
             status = self.own_job() => status?,
         };
-        let terms = Terms { keeps_folder: false, live: self.live.clone() };
+        let settings = JobSettings { keeps_folder: false, live: self.live.clone() };
         let work = machine.work(
             &self.job,
             (&status, &self.description),
-            terms,
+            settings,
             self.leave(Stage::Working),
         );
         tokio::select! {

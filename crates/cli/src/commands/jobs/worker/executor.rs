@@ -21,7 +21,7 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::recording::{Fault, Recording};
-use super::{Live, Machine, Terms};
+use super::{JobSettings, Live, Machine};
 use crate::commands::jobs::needs::find_program;
 use crate::commands::jobs::sent::ChangeWatch;
 use crate::duration;
@@ -37,7 +37,7 @@ const NOT_FOUND: i32 = 127;
 /// The pause before a start is tried again, while other commands use up a resource.
 const RESOURCE_PAUSE: Duration = Duration::from_millis(100);
 
-type Outcome<T = Output> = Result<T, Failed<Output>>;
+type TaskResult<T = Output> = Result<T, Failed<Output>>;
 
 /// Runs the tasks of one job on this machine.
 pub(super) struct Executor {
@@ -76,7 +76,7 @@ impl Executor {
         job: &CommandJob,
         (status, description): (&Status, &Description),
         copy: Option<Arc<ChangeWatch>>,
-        terms: Terms,
+        settings: JobSettings,
     ) -> Result<Arc<Self>, Error> {
         let parameters = Parameters::of(status);
         let is_unset =
@@ -91,8 +91,8 @@ impl Executor {
         let submitters = Path::new(OsStr::from_bytes(&description.folder.0));
         let wanted = copy.as_ref().map_or(submitters, |it| &it.folder);
         let own = std::env::current_dir().unwrap_or_default();
-        let folder = (!terms.keeps_folder && wanted.is_dir()).then(|| wanted.to_owned());
-        let warning = (folder.is_none() && !terms.keeps_folder).then(|| {
+        let folder = (!settings.keeps_folder && wanted.is_dir()).then(|| wanted.to_owned());
+        let warning = (folder.is_none() && !settings.keeps_folder).then(|| {
             let (name, wanted, own) = (&status.name, wanted.display(), own.display());
             format!("there is no folder {wanted}, so `{name}` runs in {own}")
         });
@@ -117,13 +117,13 @@ impl Executor {
             copy,
             warning,
             limits: OnceCell::new(),
-            live: terms.live,
+            live: settings.live,
             next_start: Mutex::new(Instant::now()),
             not_found: AtomicU32::new(0),
         }))
     }
 
-    pub(super) async fn run(self: Arc<Self>, task: Task<Input>) -> Outcome {
+    pub(super) async fn run(self: Arc<Self>, task: Task<Input>) -> TaskResult {
         let slot = self.machine.take_slot(self.id, task.index + 1);
         let limits = self.limits.get_or_try_init(|| self.job.limits()).await;
         let limits = *limits.map_err(Failed::hand_back)?;
@@ -150,7 +150,7 @@ impl Executor {
     }
 
     /// After a change, a task may have read wrong files, or written a result that would be lost.
-    async fn require_same_copy(&self) -> Outcome<()> {
+    async fn require_same_copy(&self) -> TaskResult<()> {
         let Some(copy) = self.copy.clone().filter(|it| !it.is_quiet()) else { return Ok(()) };
         let Some(path) = blocking(move || copy.last_change()).await else { return Ok(()) };
         Err(Failed::hand_back(format!(
@@ -186,7 +186,7 @@ impl Executor {
         Ok(command)
     }
 
-    async fn wait_for_turn(&self, task: &Task<Input>) -> Outcome<()> {
+    async fn wait_for_turn(&self, task: &Task<Input>) -> TaskResult<()> {
         let Some(delay) = self.parameters.delay else { return Ok(()) };
         let start = {
             let mut next = self.next_start.lock();
@@ -205,7 +205,7 @@ impl Executor {
         command: &mut Command,
         task: &Task<Input>,
         limits: Limits,
-    ) -> Outcome<Try> {
+    ) -> TaskResult<Try> {
         let recording = Recording::new(limits);
         let _shown = self.live.as_ref().map(|live| live.show(task, recording.spools()));
         let (start, began) = (SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(), Instant::now());
@@ -288,7 +288,7 @@ impl Executor {
     }
 
     /// Returns why a command that was not cut short has failed, or hands its task back.
-    async fn judge(&self, finished: &Finished, time: Duration) -> Outcome<Option<String>> {
+    async fn judge(&self, finished: &Finished, time: Duration) -> TaskResult<Option<String>> {
         let status = finished.status;
         if finished.was_terminated {
             return Err(stopped());

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use althing::jobs::roster::{self, Engagement};
+use althing::jobs::roster::{self, JobEntry};
 use althing::jobs::{Slots, Status};
 use althing::work::Worker;
 use althing::{Althing, Error, ErrorKind};
@@ -83,12 +83,12 @@ pub(super) struct Machine {
     /// The job and the number of the task in each slot.
     tasks: Mutex<Vec<Option<(u32, u64)>>>,
     /// The jobs for which this process works, and those that it has left, by name.
-    jobs: Mutex<BTreeMap<String, Engagement>>,
+    jobs: Mutex<BTreeMap<String, JobEntry>>,
 }
 
 /// How a machine works for one job.
 #[derive(Default)]
-pub(super) struct Terms {
+pub(super) struct JobSettings {
     /// Whether commands run in this process's folder, and not in the submitter's.
     pub(super) keeps_folder: bool,
     pub(super) live: Option<Arc<Live>>,
@@ -122,11 +122,11 @@ impl Machine {
         self: &Arc<Self>,
         job: &CommandJob,
         (status, description): (&Status, &Description),
-        terms: Terms,
+        settings: JobSettings,
         stop: impl Future<Output = ()>,
     ) -> Result<(), Error> {
         let name = &status.name;
-        self.jobs.lock().insert(name.clone(), Engagement::new(status));
+        self.jobs.lock().insert(name.clone(), JobEntry::new(status));
         let mut stop = pin!(stop);
         let result = async {
             let copy = match description.sent.is_empty() {
@@ -138,7 +138,7 @@ impl Machine {
                 },
             };
             let changes = copy.as_ref().map(|it| it.changes.clone());
-            let executor = Executor::new(self, job, (status, description), changes, terms)?;
+            let executor = Executor::new(self, job, (status, description), changes, settings)?;
             let worker = job.worker().only(status.id).on(self.supervisor.worker.clone());
             // On the thread of the tasks, the end of one starts the next without a wake-up.
             let (alive, ended) = oneshot::channel::<()>();
@@ -230,7 +230,7 @@ impl Machine {
         self.update(job, |it| it.warning = Some(text));
     }
 
-    fn update(&self, job: &str, change: impl FnOnce(&mut Engagement)) {
+    fn update(&self, job: &str, change: impl FnOnce(&mut JobEntry)) {
         self.jobs.lock().get_mut(job).map(change);
     }
 
@@ -240,7 +240,7 @@ impl Machine {
         roster::publish(&self.althing, &self.supervisor.worker, move || machine.listed_jobs()).await
     }
 
-    fn listed_jobs(&self) -> Vec<Engagement> {
+    fn listed_jobs(&self) -> Vec<JobEntry> {
         let (mut jobs, tasks) =
             (Vec::from_iter(self.jobs.lock().values().cloned()), self.tasks.lock());
         for job in &mut jobs {

@@ -21,7 +21,7 @@ const BLOCK_POLL: Duration = Duration::from_millis(20);
 
 /// Connects at its first use, which a consumer that only acknowledges never has.
 #[derive(Debug)]
-pub(super) struct Outlet {
+pub(super) struct Publisher {
     endpoints: Arc<Endpoints>,
     /// The consumer's own connection.
     beside: Arc<Link>,
@@ -53,7 +53,7 @@ pub(super) struct Moves {
     writing: Option<(Vec<u64>, Write)>,
 }
 
-impl Outlet {
+impl Publisher {
     pub(super) fn new(endpoints: Arc<Endpoints>, beside: Arc<Link>, group: Group) -> Arc<Self> {
         Arc::new(Self { endpoints, beside, group, open: Mutex::default() })
     }
@@ -135,7 +135,7 @@ impl Moves {
     }
 
     /// Stores the copies, unless the broker blocks that. Returns the tags that are now replaced.
-    pub(super) async fn flush(&mut self, outlet: &Outlet) -> Result<Vec<u64>, Error> {
+    pub(super) async fn flush(&mut self, publisher: &Publisher) -> Result<Vec<u64>, Error> {
         let mut replaced = Vec::new();
         loop {
             if let Some((tags, write)) = &mut self.writing {
@@ -145,12 +145,12 @@ impl Moves {
                 replaced.append(tags);
                 self.writing = None;
             }
-            if self.waiting.is_empty() || outlet.is_blocked().await {
+            if self.waiting.is_empty() || publisher.is_blocked().await {
                 return Ok(replaced);
             }
             let (tags, copies): (Vec<_>, Vec<_>) = self.waiting.drain(..).unzip();
-            let write =
-                outlet.start(async move |group, open| group.store(&open.confirmed, &copies).await);
+            let write = publisher
+                .start(async move |group, open| group.store(&open.confirmed, &copies).await);
             self.writing = Some((tags, write.await?));
         }
     }

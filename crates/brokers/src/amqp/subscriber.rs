@@ -18,7 +18,7 @@ use crate::broker::Envelope;
 
 /// Closing or dropping it returns the unacknowledged messages to their queue, in order.
 #[derive(Debug)]
-pub(super) struct Intake {
+pub(super) struct Subscriber {
     pub(super) channel: Channel,
     /// The prefetch bounds it.
     arrivals: (mpsc::UnboundedSender<Arrival>, mpsc::UnboundedReceiver<Arrival>),
@@ -51,7 +51,7 @@ struct Running {
     has_ended: Arc<AtomicBool>,
 }
 
-impl Intake {
+impl Subscriber {
     /// Opens a channel that notifies `arrived` of each message.
     pub(super) async fn open(link: &Link, arrived: &Arc<Notify>) -> Result<Self, Error> {
         Ok(Self {
@@ -140,7 +140,7 @@ impl Intake {
         self.unacknowledged.values().map(|(_, identity)| *identity)
     }
 
-    /// Returns a message that has arrived, with its delivery tag. Fails like [`Intake::check`].
+    /// Returns a message that has arrived, with its delivery tag. Fails like [`Subscriber::check`].
     pub(super) fn next(&mut self) -> Result<Option<(u64, Envelope, Identity)>, Error> {
         let Ok((consumer, delivery)) = self.arrivals.1.try_recv() else {
             return self.check().map(|()| None);
@@ -153,7 +153,7 @@ impl Intake {
         Ok(Some((tag, envelope, identity)))
     }
 
-    /// Like [`Intake::next`], for a consumer without acknowledgements.
+    /// Like [`Subscriber::next`], for a consumer without acknowledgements.
     pub(super) fn next_notice(&mut self) -> Result<Option<Delivery>, Error> {
         match self.arrivals.1.try_recv() {
             Ok((_, delivery)) => Ok(Some(delivery)),
