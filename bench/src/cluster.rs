@@ -54,7 +54,8 @@ impl Cluster {
             .with_context(|| format!("cannot create a folder in {}", parent.display()))?;
         let members = Member::numbered(size, folder.path());
         let nodes = members.iter().map(|member| member.node(system.command(member, &members)));
-        let (nodes, certificates) = (nodes.collect(), system.certificates.clone());
+        let nodes = nodes.collect();
+        let certificates = system.certificates.clone();
         let mut cluster =
             Self { nodes, members, certificates, tokens: Vec::new(), _folder: folder };
         cluster.restart(system).await?;
@@ -111,7 +112,8 @@ impl Cluster {
         count: usize,
         method: &str,
     ) -> Result<Vec<UnaryClient>> {
-        let (mut clients, mut tokens) = (Vec::new(), self.tokens.iter().cloned().cycle());
+        let mut clients = Vec::new();
+        let mut tokens = self.tokens.iter().cloned().cycle();
         for address in self.addresses(count).await? {
             let tls = self.certificates.as_deref().map(Certificates::connector);
             clients.push(UnaryClient::connect(address, method, tls, tokens.next()).await?);

@@ -100,7 +100,8 @@ async fn measure(options: &Options, deployment: &Deployment) -> Result<Vec<Vec<f
     let _guards = take_locks(&althing).await?;
     let mut command = Command::new(std::env::current_exe()?.with_file_name("althing"));
     command.args(["console", "--listen", "127.0.0.1:0", "--engine", &deployment.url()]);
-    let (mut console, mut url) = (Process::spawn(command.stdout(Stdio::piped())), String::new());
+    let mut console = Process::spawn(command.stdout(Stdio::piped()));
+    let mut url = String::new();
     BufReader::new(console.stdout.take().context("it is piped")?).read_line(&mut url)?;
     let url = url.trim().trim_start_matches("http://");
     let (address, token) = url.split_once("/?token=").context("the console prints its address")?;
@@ -125,7 +126,9 @@ async fn measure(options: &Options, deployment: &Deployment) -> Result<Vec<Vec<f
 }
 
 async fn fill(althing: &Althing, size: u32) -> Result<()> {
-    let (kv, large, start) = (&althing.kv(), althing.queue("large"), Instant::now());
+    let kv = &althing.kv();
+    let large = althing.queue("large");
+    let start = Instant::now();
     let put = |number: u32| async move { kv.put(&format!("key/{number:07}"), [b'v'; 100]).await };
     stream::iter(0..size).map(put).buffer_unordered(256).try_for_each(async |_| Ok(())).await?;
     eprintln!("{size} keys after {:.0?}", start.elapsed());
@@ -147,8 +150,8 @@ async fn fill(althing: &Althing, size: u32) -> Result<()> {
 async fn take_locks(althing: &Althing) -> Result<Vec<Guard>> {
     let mut guards = Vec::new();
     for number in 0..LOCKS {
-        let (lock, lease) =
-            (althing.lock(&format!("lock/{number}")), Duration::from_secs(600 + number));
+        let lock = althing.lock(&format!("lock/{number}"));
+        let lease = Duration::from_secs(600 + number);
         guards.push(lock.acquire().lease(lease).await?);
         if number % 10 == 0 {
             tokio::spawn(async move { lock.acquire().await });
@@ -158,7 +161,8 @@ async fn take_locks(althing: &Althing) -> Result<Vec<Guard>> {
 }
 
 async fn get(address: &str, token: &str, page: &str) -> Result<String> {
-    let (mut stream, mut text) = (TcpStream::connect(address).await?, String::new());
+    let mut stream = TcpStream::connect(address).await?;
+    let mut text = String::new();
     let headers = format!("Host: {address}\r\nAuthorization: Bearer {token}\r\nConnection: close");
     stream.write_all(format!("GET {page} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).await?;
     stream.read_to_string(&mut text).await?;

@@ -76,7 +76,8 @@ pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
     let channel = cluster.connect(1).await?.remove(0);
     let stubs = cluster.connect_unary(connections, load.operation.method()).await?;
     if load.operation == Operation::Read {
-        let (key, value) = (load.prefix.clone().into(), load.value.clone());
+        let key = load.prefix.clone().into();
+        let value = load.value.clone();
         let put = PutRequest { key, value, ..PutRequest::default() };
         KvClient::new(channel.clone()).put(put).await.context("cannot write the key to read")?;
     }
@@ -90,10 +91,12 @@ pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
     let mut stats = ClientStats::default();
     sleep_unless_failed(&mut clients, load.warm_up, &mut stats).await?;
     phase.set(Phase::Measured);
-    let (before, start) = (UsageSample::now(cluster)?, Instant::now());
+    let before = UsageSample::now(cluster)?;
+    let start = Instant::now();
     sleep_unless_failed(&mut clients, load.measured, &mut stats).await?;
     phase.set(Phase::Over);
-    let (elapsed, after) = (start.elapsed(), UsageSample::now(cluster)?);
+    let elapsed = start.elapsed();
+    let after = UsageSample::now(cluster)?;
     while let Some(client) = clients.join_next().await {
         stats.add(client.context("a client panicked")??);
     }

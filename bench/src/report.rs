@@ -100,7 +100,8 @@ fn figures_json(system: Name, clients: u32, figures: &Figures) -> Value {
 fn row(clients: u32, system: &System, runs: &[Figures]) -> [String; 9] {
     let median = Figures::median(runs);
     let rates = || runs.iter().map(|run| run.per_second);
-    let (least, most) = (rates().fold(f64::MAX, f64::min), rates().fold(0.0, f64::max));
+    let least = rates().fold(f64::MAX, f64::min);
+    let most = rates().fold(0.0, f64::max);
     [
         clients.to_string(),
         system.name.text().to_owned(),

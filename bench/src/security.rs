@@ -30,7 +30,8 @@ impl Certificates {
         let mut authority = CertificateParams::default();
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
-        let (mut own, key) = (CertificateParams::new(["127.0.0.1".into()])?, KeyPair::generate()?);
+        let mut own = CertificateParams::new(["127.0.0.1".into()])?;
+        let key = KeyPair::generate()?;
         own.distinguished_name.push(DnType::CommonName, "root");
         let own = own.signed_by(&key, &authority)?;
         let folder = tempfile::tempdir()?;

@@ -193,7 +193,8 @@ impl Setup {
         let mut tasks = JoinSet::new();
         for mut transfer_fn in transfers {
             tasks.spawn(async move {
-                let (mut times, mut count) = (Vec::new(), 0);
+                let mut times = Vec::new();
+                let mut count = 0;
                 while Instant::now() < end {
                     let began = Instant::now();
                     transfer_fn().await?;
@@ -205,7 +206,8 @@ impl Setup {
                 anyhow::Ok((times, count))
             });
         }
-        let (mut times, mut count) = (Vec::new(), 0);
+        let mut times = Vec::new();
+        let mut count = 0;
         while let Some(task) = tasks.join_next().await {
             let (of_one, moves) = task.context("a client panicked")??;
             times.extend(of_one);
@@ -232,7 +234,8 @@ impl Setup {
             ]);
             let log = self.log.clone();
             return Ok(Box::new(move || {
-                let (clients, log) = (clients.clone(), log.clone());
+                let clients = clients.clone();
+                let log = log.clone();
                 match method {
                     CommitMethod::Independent => Box::pin(transfer_independently(clients)),
                     _ => Box::pin(transfer_with_serial_2pc(clients, log)),

@@ -99,7 +99,8 @@ pub fn gossip(bytes: &[u8]) {
     assert_round_trip(bytes, Datagram::decode, Datagram::encode);
     assert_round_trip(bytes, State::decode, State::encode);
     assert_round_trip(bytes, Member::decode, Member::encode);
-    let ([mut node, _], now) = (seeds::gossip_nodes(), althing_core::Time::ZERO);
+    let [mut node, _] = seeds::gossip_nodes();
+    let now = althing_core::Time::ZERO;
     Datagram::decode(&mut Reader::new(bytes)).into_iter().for_each(|it| node.receive(it, now));
     State::decode(&mut Reader::new(bytes)).iter().for_each(|it| node.merge(it, now));
     (0..50).for_each(|_| node.tick(now));

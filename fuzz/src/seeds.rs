@@ -245,7 +245,8 @@ pub(crate) fn gossip_nodes() -> [althing_gossip::Node; 2] {
 
 /// Returns a state, and a datagram of each size that a node sends to a silent one.
 fn gossip_messages() -> Vec<Vec<u8>> {
-    let ([_, mut node], now) = (gossip_nodes(), althing_core::Time::ZERO);
+    let [_, mut node] = gossip_nodes();
+    let now = althing_core::Time::ZERO;
     let mut messages = vec![encode_to_vec(|writer| node.state(now).encode(writer))];
     (0..50).for_each(|_| node.tick(now));
     for output in node.outputs() {

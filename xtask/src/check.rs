@@ -93,7 +93,8 @@ fn check_links(root: &Path) -> Result<bool> {
 
 /// Checks a program whose sqlx forces the oldest SQLite binding that the library accepts.
 fn check_beside_sqlx(root: &Path) -> Result<bool> {
-    let (folder, library) = (tempfile::tempdir()?, root.join("crates/althing"));
+    let folder = tempfile::tempdir()?;
+    let library = root.join("crates/althing");
     let manifest = format!(
         "package = {{ name = 'user', edition = '2024' }}\nlib.path = 'lib.rs'\n[dependencies]\n\
          althing = {{ path = {library:?}, features = ['sqlite', 'sqlx', 'transactions'] }}\n\

@@ -48,7 +48,8 @@ pub(crate) fn text(root: &Path) -> Result<String> {
             texts.entry(text).or_default().push(name.clone());
         }
         for file in folder.read_dir()? {
-            let (path, starts) = (file?.path(), ["LICEN", "COPY", "NOTICE", "UNLICEN"]);
+            let path = file?.path();
+            let starts = ["LICEN", "COPY", "NOTICE", "UNLICEN"];
             let file = path.file_name().unwrap_or_default().to_string_lossy().to_uppercase();
             if path.is_file() && starts.iter().any(|it| file.starts_with(it)) {
                 texts.entry(fs::read(path)?).or_default().push(name.clone());

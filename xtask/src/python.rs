@@ -185,7 +185,8 @@ fn install(root: &Path, name: &str, packages: &[&str]) -> Result<PathBuf> {
 
 /// Returns a command for `program` of a virtual environment, which it finds first in `PATH`.
 fn tool(root: &Path, environment: &Path, program: impl AsRef<Path>) -> Command {
-    let (programs, path) = (environment.join("bin"), std::env::var("PATH").unwrap_or_default());
+    let programs = environment.join("bin");
+    let path = std::env::var("PATH").unwrap_or_default();
     let mut command = without_package_variables(Command::new(programs.join(program)));
     command.current_dir(root).env("PATH", format!("{}:{path}", programs.display()));
     command

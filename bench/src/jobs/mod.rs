@@ -89,7 +89,8 @@ impl Site {
         let alone = start.elapsed().as_secs_f64();
         println!("| Baseline | word count, {megabytes} MB | one process | {alone:.1} | | |");
         let text = words::parts(&path, size).collect::<Vec<_>>();
-        let (waits, empty) = (vec![Input::Wait(50); 2000], vec![Input::Wait(0); 10_000]);
+        let waits = vec![Input::Wait(50); 2000];
+        let empty = vec![Input::Wait(0); 10_000];
         for (promise, name, inputs, workers, event) in [
             ("Speed", "word count", &text, 1, Event::None),
             ("Speed", "word count", &text, 2, Event::None),
@@ -118,7 +119,8 @@ impl Site {
     /// Times a job from its submission to its last result. The workers are connected before.
     async fn measure(&self, inputs: Vec<Input>, count: usize, event: Event) -> Result<Measured> {
         let name = format!("bench-{:08x}", rand::random::<u32>());
-        let (job, total) = (self.althing.jobs::<Input, Output>(&name), inputs.len());
+        let job = self.althing.jobs::<Input, Output>(&name);
+        let total = inputs.len();
         let spawn = || {
             let mut command = Command::new(std::env::current_exe().expect("this program's path"));
             Process::spawn(
@@ -130,10 +132,13 @@ impl Site {
         };
         let mut workers: Vec<Process> = std::iter::repeat_with(spawn).take(count).collect();
         sleep(Duration::from_millis(200)).await;
-        let (start, cpu_before) = (Instant::now(), process::own_cpu_seconds()?);
+        let start = Instant::now();
+        let cpu_before = process::own_cpu_seconds()?;
         let options = JobOptions::default().lease(LEASE);
         let submit = job.submit_with(&options, stream::iter(inputs.into_iter().map(anyhow::Ok)));
-        let (mut counts, mut repeated, mut finished) = (Output::new(), 0, 0);
+        let mut counts = Output::new();
+        let mut repeated = 0;
+        let mut finished = 0;
         let gather = async {
             let mut results = job.results();
             while finished < total {

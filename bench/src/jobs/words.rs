@@ -18,7 +18,8 @@ const VOCABULARY: f64 = 5000.0;
 pub(super) fn generate(path: &Path, size: u64) -> io::Result<u64> {
     let words: Vec<String> =
         (0..VOCABULARY as u64).map(|rank| format!("w{:x}", rank * rank * 7919)).collect();
-    let (mut file, mut written) = (BufWriter::with_capacity(1 << 20, File::create(path)?), 0);
+    let mut file = BufWriter::with_capacity(1 << 20, File::create(path)?);
+    let mut written = 0;
     while written < size {
         for end in *b"           \n" {
             let word = &words[VOCABULARY.powf(rand::random()) as usize - 1];
@@ -39,11 +40,13 @@ pub(super) fn parts(path: &Path, size: u64) -> impl Iterator<Item = Input> {
 /// Counts the words that start in `bytes`.
 pub(super) fn count_part(path: &Path, bytes: Range<u64>) -> io::Result<Output> {
     // The byte before the part shows whether its first word belongs to the previous part.
-    let (mut file, first, mut text) =
-        (File::open(path)?, bytes.start.saturating_sub(1), Vec::new());
+    let mut file = File::open(path)?;
+    let first = bytes.start.saturating_sub(1);
+    let mut text = Vec::new();
     file.seek(io::SeekFrom::Start(first))?;
     file.take(bytes.end - first + WORD_BYTES_MAX).read_to_end(&mut text)?;
-    let (mut counts, mut offset) = (HashMap::<&[u8], u64>::new(), first);
+    let mut counts = HashMap::<&[u8], u64>::new();
+    let mut offset = first;
     for word in text.split(u8::is_ascii_whitespace) {
         if !word.is_empty() && bytes.contains(&offset) {
             *counts.entry(word).or_default() += 1;

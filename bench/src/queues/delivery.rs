@@ -76,7 +76,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         let [mut ours, mut bare] = runtime.block_on(async {
             measure(&url, "timed", options.samples.into(), Some(engine.writer(&url).await?)).await
         })?;
-        let ([median, p99], [write, _]) = (summarize(&mut ours), summarize(&mut bare));
+        let [median, p99] = summarize(&mut ours);
+        let [write, _] = summarize(&mut bare);
         let figures = [median, p99, write, median / write].map(|it| format!("{it:.2}"));
         table.add_row(std::iter::once(format!("{engine:?}")).chain(figures));
     }
@@ -92,9 +93,11 @@ pub(super) async fn measure(
     writer: Option<Writer>,
 ) -> Result<[Vec<f64>; 2]> {
     let consumer = connect(url).await.queue(queue).consumer().start().await?;
-    let (queue, (arrived, mut arrivals)) = (connect(url).await.queue(queue), mpsc::channel(1));
+    let queue = connect(url).await.queue(queue);
+    let (arrived, mut arrivals) = mpsc::channel(1);
     let sample = async {
-        let (mut ours, mut bare) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+        let mut bare = Vec::new();
         for _ in 0..WARM_UP + samples {
             if let Some(write) = &writer {
                 sleep(GAP).await;

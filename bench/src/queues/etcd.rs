@@ -31,12 +31,14 @@ async fn commit(
 }
 
 fn put(key: impl Into<Vec<u8>>, value: &[u8], lease: i64) -> Request {
-    let (key, value) = (key.into().into(), value.to_vec().into());
+    let key = key.into().into();
+    let value = value.to_vec().into();
     Request::RequestPut(pb::PutRequest { key, value, lease, ..Default::default() })
 }
 
 pub(super) async fn send(url: &str, plan: &Plan) -> Result<()> {
-    let (channel, batch) = (connect(url).await?, plan.batch.min(OPERATIONS_MAX));
+    let channel = connect(url).await?;
+    let batch = plan.batch.min(OPERATIONS_MAX);
     for first in (0..plan.count).step_by(batch) {
         let numbers = first..plan.count.min(first + batch);
         let puts = numbers.map(|number| put(format!("{}/{number:012}", plan.queue), &plan.body, 0));
@@ -46,13 +48,14 @@ pub(super) async fn send(url: &str, plan: &Plan) -> Result<()> {
 }
 
 pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
-    let (channel, mut left) = (connect(url).await?, plan.count);
+    let channel = connect(url).await?;
+    let mut left = plan.count;
     let grant = pb::LeaseGrantRequest { ttl: 600, id: 0 };
     let lease = LeaseClient::new(channel.clone()).lease_grant(grant).await?.into_inner().id;
     let claim = |key: &[u8]| [b"claim/", key].concat();
     while left > 0 {
-        let (key, range_end) =
-            (format!("{}/", plan.queue).into(), format!("{}0", plan.queue).into());
+        let key = format!("{}/", plan.queue).into();
+        let range_end = format!("{}0", plan.queue).into();
         let limit = plan.batch.min(OPERATIONS_MAX) as i64;
         let oldest = pb::RangeRequest { key, range_end, limit, ..Default::default() };
         let messages = KvClient::new(channel.clone()).range(oldest).await?.into_inner().kvs;
@@ -69,7 +72,8 @@ pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
         let end = [&last.key[..], b"\0"].concat();
         let deletes = [(first.key.to_vec(), end.clone()), (claim(&first.key), claim(&end))].map(
             |(key, end)| {
-                let (key, range_end) = (key.into(), end.into());
+                let key = key.into();
+                let range_end = end.into();
                 Request::RequestDeleteRange(pb::DeleteRangeRequest {
                     key,
                     range_end,
@@ -84,9 +88,11 @@ pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
 }
 
 pub(super) async fn writer(url: &str, plan: &Plan) -> Result<Writer> {
-    let (channel, write) = (connect(url).await?, put(plan.queue.clone(), &plan.body, 0));
+    let channel = connect(url).await?;
+    let write = put(plan.queue.clone(), &plan.body, 0);
     Ok(Box::new(move || {
-        let (channel, write) = (channel.clone(), write.clone());
+        let channel = channel.clone();
+        let write = write.clone();
         Box::pin(async move { commit(&channel, Vec::new(), std::iter::once(write)).await })
     }))
 }

@@ -117,13 +117,15 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let engines =
         if options.engines.is_empty() { Engine::value_variants() } else { &options.engines };
-    let (mut rows, outbox) = (Vec::new(), servers::postgres());
+    let mut rows = Vec::new();
+    let outbox = servers::postgres();
     for engine in engines {
         let Some(deployment) = engine.start() else { continue };
         let mut row = runtime.block_on(compare(*engine, &deployment.url(), options))?;
         if let Some(outbox) = &outbox {
             let plan = options.plan("relayed".to_owned());
-            let (from, to) = (outbox.url(), deployment.url());
+            let from = outbox.url();
+            let to = deployment.url();
             let time = runtime.block_on(relay::measure(&from, &to, &plan, None))?;
             row["relay"] = json!((f64::from(options.messages) / time.as_secs_f64()) as u64);
         }
@@ -203,7 +205,9 @@ async fn library(queue: &Queue, plan: &Plan) -> Result<[f64; 2]> {
 /// Consumes until every outcome is stored. Returns when the first message came.
 async fn consume(queue: &Queue, plan: &Plan) -> Result<Instant> {
     let consumer = queue.consumer().prefetch(plan.batch).start().await?;
-    let (count, first, finished) = (Cell::new(0), OnceCell::new(), Notify::new());
+    let count = Cell::new(0);
+    let first = OnceCell::new();
+    let finished = Notify::new();
     let handler = async |_: &_| {
         first.get_or_init(Instant::now);
         count.set(count.get() + 1);

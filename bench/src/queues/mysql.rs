@@ -7,7 +7,8 @@ use mysql_async::prelude::Queryable as _;
 use super::Plan;
 
 pub(super) async fn send(url: &str, plan: &Plan) -> Result<()> {
-    let (mut connection, table) = (Conn::from_url(url).await?, &plan.queue);
+    let mut connection = Conn::from_url(url).await?;
+    let table = &plan.queue;
     let create = format!(
         "CREATE TABLE {table} (
            id BIGINT AUTO_INCREMENT PRIMARY KEY, due DATETIME(6) NOT NULL DEFAULT NOW(6),
@@ -23,7 +24,9 @@ pub(super) async fn send(url: &str, plan: &Plan) -> Result<()> {
 }
 
 pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
-    let (mut connection, table, mut left) = (Conn::from_url(url).await?, &plan.queue, plan.count);
+    let mut connection = Conn::from_url(url).await?;
+    let table = &plan.queue;
+    let mut left = plan.count;
     connection.query_drop("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
     let select = format!(
         "SELECT id, body FROM {table} FORCE INDEX (by_due) WHERE due <= NOW(6)

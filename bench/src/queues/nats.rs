@@ -20,7 +20,8 @@ async fn request(client: &Client, subject: String, body: Vec<u8>) -> Result<()> 
 }
 
 pub(super) async fn send(url: &str, plan: &Plan) -> Result<()> {
-    let (client, queue) = (connect(url).await?, &plan.queue);
+    let client = connect(url).await?;
+    let queue = &plan.queue;
     let stream = json!({ "name": queue, "retention": "workqueue", "storage": "file" });
     request(&client, format!("$JS.API.STREAM.CREATE.{queue}"), stream.to_string().into()).await?;
     let config = json!({ "durable_name": "workers", "ack_policy": "explicit" });
@@ -55,9 +56,11 @@ pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
 
 pub(super) async fn writer(url: &str, plan: &Plan) -> Result<Writer> {
     send(url, plan).await?;
-    let (client, plan) = (connect(url).await?, plan.clone());
+    let client = connect(url).await?;
+    let plan = plan.clone();
     Ok(Box::new(move || {
-        let (client, Plan { queue, body, .. }) = (client.clone(), plan.clone());
+        let client = client.clone();
+        let Plan { queue, body, .. } = plan.clone();
         Box::pin(async move { request(&client, queue, body).await })
     }))
 }

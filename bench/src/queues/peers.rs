@@ -82,7 +82,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 }
 
 fn build(folder: &Path) -> Result<[(&'static str, Vec<PathBuf>); 3]> {
-    let (river, sources) = (folder.join("river"), Path::new(SOURCES));
+    let river = folder.join("river");
+    let sources = Path::new(SOURCES);
     output(Command::new("go").current_dir(sources).args(["build", "-o"]).arg(&river))?;
     for file in ["package.json", "graphile.mjs"] {
         std::fs::copy(sources.join(file), folder.join(file))?;
@@ -93,7 +94,8 @@ fn build(folder: &Path) -> Result<[(&'static str, Vec<PathBuf>); 3]> {
 }
 
 fn measure(side: &mut Side, url: &str, options: &Options) -> Result<()> {
-    let (samples, count) = (usize::from(options.samples), options.messages as usize);
+    let samples = usize::from(options.samples);
+    let count = options.messages as usize;
     let (milliseconds, seconds) = if let [program, arguments @ ..] = &side.command[..] {
         let run = |mode: &str, count: usize| -> Result<Vec<f64>> {
             let mut command = Command::new(program);

@@ -14,7 +14,8 @@ pub(super) async fn connect(url: &str) -> Result<Client> {
 }
 
 pub(super) async fn send(url: &str, plan: &Plan) -> Result<()> {
-    let (client, table) = (connect(url).await?, &plan.queue);
+    let client = connect(url).await?;
+    let table = &plan.queue;
     let create = format!(
         "CREATE TABLE {table} (id bigserial PRIMARY KEY, due timestamptz NOT NULL DEFAULT now(),
                                attempts int NOT NULL DEFAULT 0, body bytea NOT NULL);
@@ -31,7 +32,9 @@ pub(super) async fn send(url: &str, plan: &Plan) -> Result<()> {
 }
 
 pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
-    let (client, table, mut left) = (connect(url).await?, &plan.queue, plan.count);
+    let client = connect(url).await?;
+    let table = &plan.queue;
+    let mut left = plan.count;
     // The table has no statistics yet.
     client.batch_execute("SET enable_seqscan = off; SET enable_bitmapscan = off").await?;
     let claim = format!(
@@ -58,7 +61,9 @@ pub(super) async fn writer(url: &str, plan: &Plan) -> Result<Writer> {
     let insert = client.prepare(&format!("INSERT INTO {} (body) VALUES ($1)", plan.queue)).await?;
     let body = plan.body.clone();
     Ok(Box::new(move || {
-        let (client, insert, body) = (client.clone(), insert.clone(), body.clone());
+        let client = client.clone();
+        let insert = insert.clone();
+        let body = body.clone();
         Box::pin(async move { Ok(client.execute(&insert, &[&body]).await.map(drop)?) })
     }))
 }

@@ -11,7 +11,8 @@ use super::{Plan, Writer};
 
 pub(super) async fn send(url: &str, plan: &Plan) -> Result<()> {
     let connection = Connection::connect(url, ConnectionProperties::default()).await?;
-    let (channel, queue) = (connection.create_channel().await?, plan.queue.as_str());
+    let channel = connection.create_channel().await?;
+    let queue = plan.queue.as_str();
     channel.confirm_select(Default::default()).await?;
     let mut arguments = FieldTable::default();
     arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
@@ -31,7 +32,8 @@ pub(super) async fn send(url: &str, plan: &Plan) -> Result<()> {
 
 pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
     let connection = Connection::connect(url, ConnectionProperties::default()).await?;
-    let (channel, queue) = (connection.create_channel().await?, plan.queue.as_str());
+    let channel = connection.create_channel().await?;
+    let queue = plan.queue.as_str();
     channel.basic_qos(plan.batch as u16, Default::default()).await?;
     let (options, arguments) = Default::default();
     let mut deliveries = channel.basic_consume(queue.into(), "".into(), options, arguments).await?;
@@ -47,11 +49,13 @@ pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
 pub(super) async fn writer(url: &str, plan: &Plan) -> Result<Writer> {
     send(url, plan).await?;
     let connection = Connection::connect(url, ConnectionProperties::default()).await?;
-    let (channel, plan) = (connection.create_channel().await?, plan.clone());
+    let channel = connection.create_channel().await?;
+    let plan = plan.clone();
     channel.confirm_select(Default::default()).await?;
     Ok(Box::new(move || {
-        let (_open, channel, Plan { queue, body, .. }) =
-            (&connection, channel.clone(), plan.clone());
+        let _open = &connection;
+        let channel = channel.clone();
+        let Plan { queue, body, .. } = plan.clone();
         Box::pin(async move {
             let durable = BasicProperties::default().with_delivery_mode(2);
             let publish =

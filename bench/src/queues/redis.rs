@@ -29,7 +29,8 @@ pub(super) async fn send(url: &str, plan: &Plan) -> Result<()> {
 }
 
 pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
-    let (mut connection, mut left) = (connect(url).await?, plan.count);
+    let mut connection = connect(url).await?;
+    let mut left = plan.count;
     while left > 0 {
         let mut read = cmd("XREADGROUP");
         read.arg(&["GROUP", "workers", "one", "COUNT"]).arg(plan.batch);
@@ -52,10 +53,12 @@ pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
 }
 
 pub(super) async fn writer(url: &str, plan: &Plan) -> Result<Writer> {
-    let (connection, mut add) = (connect(url).await?, cmd("XADD"));
+    let connection = connect(url).await?;
+    let mut add = cmd("XADD");
     add.arg(&plan.queue).arg("*").arg("body").arg(&plan.body);
     Ok(Box::new(move || {
-        let (mut connection, add) = (connection.clone(), add.clone());
+        let mut connection = connection.clone();
+        let add = add.clone();
         Box::pin(async move { Ok(add.exec_async(&mut connection).await?) })
     }))
 }

@@ -13,7 +13,8 @@ fn open(url: &str) -> Result<Connection> {
 }
 
 pub(super) async fn send(url: &str, plan: &Plan) -> Result<()> {
-    let (mut connection, table) = (open(url)?, &plan.queue);
+    let mut connection = open(url)?;
+    let table = &plan.queue;
     connection.execute_batch(&format!(
         "CREATE TABLE {table} (id INTEGER PRIMARY KEY, due REAL NOT NULL,
                                attempts INTEGER NOT NULL DEFAULT 0, body BLOB NOT NULL);
@@ -33,7 +34,9 @@ pub(super) async fn send(url: &str, plan: &Plan) -> Result<()> {
 }
 
 pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
-    let (connection, table, mut left) = (open(url)?, &plan.queue, plan.count);
+    let connection = open(url)?;
+    let table = &plan.queue;
+    let mut left = plan.count;
     let claim = format!(
         "UPDATE {table} SET due = unixepoch('subsec') + 30, attempts = attempts + 1
           WHERE id IN (SELECT id FROM {table} WHERE due <= unixepoch('subsec')

@@ -46,7 +46,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     for round in 0..=options.rounds {
         let mut times = [[Duration::ZERO; 2]; 2];
         for side in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
-            let (queue, count) = (format!("side{side}-{round}"), options.messages as usize);
+            let queue = format!("side{side}-{round}");
+            let count = options.messages as usize;
             let plan = Plan { queue, count, batch: BATCH_MESSAGES_MAX, body: vec![b'x'; 100] };
             times[side] = runtime.block_on(async {
                 servers.create_topic(&plan.queue, options.partitions).await?;
@@ -123,7 +124,8 @@ impl Servers {
         let oldest = "SELECT seq, queue, body, id, order_key FROM althing_outbox ORDER BY seq";
         let oldest = client.prepare(&format!("{oldest} LIMIT {}", plan.batch)).await?;
         let delete = client.prepare("DELETE FROM althing_outbox WHERE seq = ANY ($1)").await?;
-        let (start, mut left) = (Instant::now(), plan.count);
+        let start = Instant::now();
+        let mut left = plan.count;
         while left > 0 {
             let rows = client.query(&oldest, &[]).await?;
             ensure!(!rows.is_empty(), "{left} rows are missing");

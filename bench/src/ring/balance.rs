@@ -27,14 +27,16 @@ impl Visitor for Collector<'_> {
             return;
         }
         let sets = (2_000 / self.nodes).clamp(2, 40);
-        let (mut peaks, mut deviations) = (0.0, 0.0);
+        let mut peaks = 0.0;
+        let mut deviations = 0.0;
         for set in 1..=sets {
             let (peak, deviation) = peak_and_deviation::<C>(set * 1_000_000, self.nodes, self.keys);
             peaks += peak / f64::from(sets);
             deviations += deviation / f64::from(sets);
         }
         for (measure, value) in [("peak/mean", peaks), ("deviation/mean", deviations)] {
-            let (contestant, nodes) = (C::NAME, self.nodes);
+            let contestant = C::NAME;
+            let nodes = self.nodes;
             self.figures.push(Figure { measure, unit: "times", contestant, nodes, value });
         }
     }

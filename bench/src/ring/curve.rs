@@ -34,7 +34,8 @@ fn measure_curve_point(points: u32) -> CurvePoint {
         let nodes = (0..NODES).map(|node| set * 1_000_000 + node);
         Ring::with_hasher(settings, RapidHash, nodes).expect("the node numbers are distinct")
     };
-    let (mut peak, mut deviation) = (0.0, 0.0);
+    let mut peak = 0.0;
+    let mut deviation = 0.0;
     for set in 1..=NODE_SETS {
         let shares: Vec<f64> =
             build(set).shares().map(|(_, share)| share * f64::from(NODES)).collect();

@@ -103,7 +103,8 @@ impl Chart {
 
     /// Draws the grid lines at powers of ten, and the axis labels.
     fn draw_grid_and_labels(&self, svg: &mut String, x: &Axis, y: &Axis) {
-        let (bottom, right) = (HEIGHT - MARGIN_BOTTOM, WIDTH - MARGIN_RIGHT);
+        let bottom = HEIGHT - MARGIN_BOTTOM;
+        let right = WIDTH - MARGIN_RIGHT;
         for power in x.powers_of_ten() {
             let at = x.to_pixel(power);
             let _ = writeln!(
@@ -123,8 +124,8 @@ impl Chart {
                 at + 4.0
             );
         }
-        let (middle, height) =
-            (f64::midpoint(MARGIN_LEFT, right), f64::midpoint(MARGIN_TOP, bottom));
+        let middle = f64::midpoint(MARGIN_LEFT, right);
+        let height = f64::midpoint(MARGIN_TOP, bottom);
         let _ = writeln!(
             svg,
             "<text x=\"{middle}\" y=\"{:.1}\" text-anchor=\"middle\">{}</text>\n\

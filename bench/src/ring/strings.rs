@@ -16,7 +16,8 @@ const KEY_COUNT: u64 = 1_000_000;
 pub(super) fn measure(plan: &Plan, nodes: u32) -> [Figure; 3] {
     let strings: Vec<String> =
         keys(KEY_COUNT).iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect();
-    let (bound, ring) = (LowerBound::build(0, nodes), Althing::build(0, nodes));
+    let bound = LowerBound::build(0, nodes);
+    let ring = Althing::build(0, nodes);
     let pingora = Pingora::build(0, nodes);
     let [mut bounds, mut rings, mut pingoras] = [const { Vec::new() }; 3];
     for _ in 0..plan.rounds {

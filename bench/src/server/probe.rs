@@ -60,7 +60,8 @@ impl Probe {
             () = send => unreachable!("a cluster has a node"),
         };
         let seconds = began.elapsed().as_secs_f64();
-        let (mut latencies_us, mut failed) = (Vec::new(), 0);
+        let mut latencies_us = Vec::new();
+        let mut failed = 0;
         for (sent, latency, is_acknowledged) in puts.join_all().await {
             self.acknowledged += u64::from(is_acknowledged);
             if sent + latency >= began {
@@ -76,7 +77,8 @@ impl Probe {
     /// Checks that every node has the acknowledged puts. A failed put may have taken effect.
     pub(super) async fn verify(&self, cluster: &Cluster) -> Result<()> {
         for channel in cluster.connect_to_each().await? {
-            let (found, acknowledged) = (count_keys(&channel, PREFIX).await?, self.acknowledged);
+            let found = count_keys(&channel, PREFIX).await?;
+            let acknowledged = self.acknowledged;
             ensure!(
                 (acknowledged..=self.sent).contains(&found),
                 "{acknowledged} puts were acknowledged but {found} were found; results discarded"
@@ -91,7 +93,8 @@ async fn put(
     mut stub: KvClient<tonic::transport::Channel>,
     number: u64,
 ) -> (Instant, Duration, bool) {
-    let (key, value) = (format!("{PREFIX}{number:010}").into(), vec![b'v'; VALUE_BYTES].into());
+    let key = format!("{PREFIX}{number:010}").into();
+    let value = vec![b'v'; VALUE_BYTES].into();
     let sent = Instant::now();
     let response =
         timeout(PUT_TIMEOUT, stub.put(PutRequest { key, value, ..PutRequest::default() }));

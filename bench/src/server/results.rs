@@ -56,7 +56,8 @@ impl Results {
                 (!values.is_empty()).then(|| median(values))
             };
             if !rows.iter().any(|row| (row.case, row.measure) == (case, measure)) {
-                let (althing, etcd) = (median_of(Name::Althing), median_of(Name::Etcd));
+                let althing = median_of(Name::Althing);
+                let etcd = median_of(Name::Etcd);
                 rows.push(Row { case, measure, althing, etcd });
             }
         }

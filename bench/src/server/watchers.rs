@@ -33,7 +33,8 @@ pub(super) async fn measure(mut run: Run<'_>) -> Result<()> {
     let cluster = Cluster::start(run.system, 3, &run.setup.parent).await?;
     let channels = cluster.connect(CONNECTIONS as usize).await?;
     let puts = run.options.seconds as usize * PUTS_PER_SECOND as usize;
-    let (sent, mut watchers) = (SendTimes::default(), JoinSet::new());
+    let sent = SendTimes::default();
+    let mut watchers = JoinSet::new();
     for channel in channels.iter().cycle().take(WATCHERS) {
         let stream =
             timeout(TIMEOUT, watch(channel.clone())).await.context("a watch is late")??;
@@ -45,7 +46,8 @@ pub(super) async fn measure(mut run: Run<'_>) -> Result<()> {
     let mut ticks = interval(Duration::from_secs(1) / PUTS_PER_SECOND);
     for _ in 0..puts {
         ticks.tick().await;
-        let (key, value) = (KEY.into(), vec![b'v'; VALUE_BYTES].into());
+        let key = KEY.into();
+        let value = vec![b'v'; VALUE_BYTES].into();
         sent.borrow_mut().push(Instant::now());
         writer.put(PutRequest { key, value, ..PutRequest::default() }).await?;
     }

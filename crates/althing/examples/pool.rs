@@ -15,7 +15,8 @@ async fn main() -> Result<(), althing::Error> {
     };
     let a = node("a").join().await?;
     let seed = a.address().to_string();
-    let (b, c) = (node("b").seed(&seed).join().await?, node("c").seed(&seed).join().await?);
+    let b = node("b").seed(&seed).join().await?;
+    let c = node("c").seed(&seed).join().await?;
     let show = || {
         let ring = c.ring();
         let owner = |key: u32| ring.owner(key.to_string()).cloned().unwrap_or_default();

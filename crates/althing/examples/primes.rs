@@ -26,7 +26,8 @@ async fn main() -> Result<(), Error> {
     });
     worker.await?;
 
-    let (mut results, mut total) = (job.results(), 0);
+    let mut results = job.results();
+    let mut total = 0;
     while let Some(task) = results.try_next().await? {
         total += task.into_output()?;
     }

@@ -105,7 +105,8 @@ impl Drop for GaugeGuard {
 /// `althing_transactions_in_doubt_seconds` (age of the oldest).
 #[cfg(feature = "transactions")]
 pub(crate) fn record_sweep(findings: &crate::transaction::SweepReport) {
-    let (resolved, doubts) = (findings.committed + findings.rolled_back, &findings.doubts);
+    let resolved = findings.committed + findings.rolled_back;
+    let doubts = &findings.doubts;
     let oldest = doubts.iter().filter_map(|doubt| doubt.age).max().unwrap_or_default();
     #[cfg(feature = "metrics")]
     {

@@ -86,7 +86,8 @@ async fn resources_and_their_members_are_listed() -> Result {
 #[tokio::test]
 async fn an_observer_continues_after_a_vacancy() -> Result {
     let election = Althing::connect("mem:observer").await?.election("scheduler");
-    let (mut observer, mut stream) = (election.observe()?, election.observe()?.into_stream());
+    let mut observer = election.observe()?;
+    let mut stream = election.observe()?.into_stream();
     let mut check = async |expected: Option<&str>| -> Result {
         let expected = expected.map(str::as_bytes);
         observer.changed().await?;
@@ -109,7 +110,8 @@ async fn an_observer_continues_after_a_vacancy() -> Result {
 #[tokio::test]
 async fn a_group_watch_continues_after_an_empty_group() -> Result {
     let group = Althing::connect("mem:group").await?.group("workers");
-    let (mut watch, mut stream) = (group.watch()?, group.watch()?.into_stream());
+    let mut watch = group.watch()?;
+    let mut stream = group.watch()?.into_stream();
     let mut check = async |expected: usize| -> Result {
         watch.changed().await?;
         assert_eq!(watch.members().len(), expected);
@@ -127,7 +129,8 @@ async fn a_group_watch_continues_after_an_empty_group() -> Result {
 async fn a_kv_watch_reports_expiry() -> Result {
     let kv = Althing::connect("mem:kv").await?.kv();
     kv.put("key", "value").await?;
-    let (mut watch, mut stream) = (kv.watch(""), kv.watch("").into_stream());
+    let mut watch = kv.watch("");
+    let mut stream = kv.watch("").into_stream();
     let existing = [Change::Set(kv.get("key").await?.expect("the key exists"))];
     assert_eq!(watch.changed().await?, existing);
     assert_eq!(stream.next().await.expect("the stream never ends")?, existing);

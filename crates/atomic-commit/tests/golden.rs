@@ -172,7 +172,8 @@ impl Scenario {
             "three-phase" => Box::new(Parties::begin(sites(Termination::Reachable), output)),
             "quorum" => Box::new(Parties::begin(sites(Termination::Quorum), output)),
             "paxos" => {
-                let (leaders, acceptors) = ([10, 11].map(node), [21, 22, 23].map(node));
+                let leaders = [10, 11].map(node);
+                let acceptors = [21, 22, 23].map(node);
                 let votes: Vec<(NodeId, bool)> = able().collect();
                 Box::new(Parties::begin(
                     paxos_commit::Role::all_parties(&leaders, &acceptors, &votes),

@@ -107,7 +107,8 @@ async fn run(arguments: &Arguments) -> ExitCode {
     bank.settle(&transactions).await;
     let [coordinator, postgres, mysql] = kills;
     println!("killed: the coordinator {coordinator}, PostgreSQL {postgres}, MariaDB {mysql} times");
-    let (totals, prepared) = (bank.totals().await, bank.prepared().await);
+    let totals = bank.totals().await;
+    let prepared = bank.prepared().await;
     println!("sums: {} in PostgreSQL, {} in MariaDB", totals[0], totals[1]);
     println!("still prepared: {prepared:?}");
     match bank.check().await {

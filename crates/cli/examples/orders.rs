@@ -50,7 +50,8 @@ async fn run(kills: u32) -> ExitCode {
             continue;
         }
         shop.kill_server(kill % 40 == 30).await;
-        let (orders, emails) = (shop.count("orders").await, shop.count("emails").await);
+        let orders = shop.count("orders").await;
+        let emails = shop.count("emails").await;
         println!("{kill:>4} kills: {orders} orders, {emails} e-mails");
     }
     let counts: Vec<_> = shop.kills.iter().map(|(name, count)| format!("{name} {count}")).collect();

@@ -47,7 +47,8 @@ impl GlobalArguments {
     ) -> Result<(Althing, Duration), Failure> {
         let target = self.target(&self.store.resolve(Need::Engine)?)?;
         let began = Instant::now();
-        let (mut rest, mut previous) = (limit, None);
+        let mut rest = limit;
+        let mut previous = None;
         loop {
             let failure = match target.connect(self, rest).await {
                 Ok(althing) => return Ok((althing, rest)),

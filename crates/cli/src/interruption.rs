@@ -27,7 +27,8 @@ impl Interruption {
         std::thread::spawn(move || {
             // The receiver waits for the one message, so sending cannot fail.
             let failed = crate::runtime::block_on(async {
-                let (signals, this) = (Signals::listen()?, Arc::new(Self::default()));
+                let signals = Signals::listen()?;
+                let this = Arc::new(Self::default());
                 let _ = sender.send(Ok(this.clone()));
                 std::process::exit(this.wait_for_forced_exit(signals).await.into())
             });

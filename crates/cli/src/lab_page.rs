@@ -59,8 +59,8 @@ pub(crate) fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
 pub(crate) fn serve(page: Page, listener: TcpListener) -> Result<String, Failure> {
     let start = || {
         listener.set_nonblocking(true)?;
-        let (address, routes) =
-            (listener.local_addr()?, Router::new().route("/", get(Html(page.html))));
+        let address = listener.local_addr()?;
+        let routes = Router::new().route("/", get(Html(page.html)));
         tokio::spawn(
             axum::serve(tokio::net::TcpListener::from_std(listener)?, routes).into_future(),
         );

@@ -72,7 +72,8 @@ pub(crate) async fn with_progress<T>(
 }
 
 async fn draw(peer: &Peer, bar: &ProgressBar, format: Format) -> Infallible {
-    let (mut shown, mut says_at) = (None, Some(Instant::now() + QUIET_WAIT));
+    let mut shown = None;
+    let mut says_at = Some(Instant::now() + QUIET_WAIT);
     loop {
         sleep(DRAW_INTERVAL).await;
         let Progress { phase, bytes, total, sent, peers, fetching, .. } = peer.progress();

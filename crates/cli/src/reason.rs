@@ -48,8 +48,8 @@ mod tests {
 
     #[test]
     fn the_error_outlasts_a_long_stack_trace() {
-        let (noise, frames) =
-            ("é working\n".repeat(500), "\tat Mail.send(Mail.java:7)\n".repeat(200));
+        let noise = "é working\n".repeat(500);
+        let frames = "\tat Mail.send(Mail.java:7)\n".repeat(200);
         for text in [
             format!("{noise}no such customer\n{frames}"),
             format!("{noise}{frames}no such customer"),

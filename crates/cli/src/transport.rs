@@ -33,8 +33,8 @@ impl Transport {
         let files = files.collect();
         let identity = match (certificate, key) {
             (Some(certificate), Some(key)) => {
-                let (certificate, key) =
-                    (read_pem_file(&certificate, "--cert")?, read_pem_file(&key, "--key")?);
+                let certificate = read_pem_file(&certificate, "--cert")?;
+                let key = read_pem_file(&key, "--key")?;
                 require_pem(PrivateKeyDer::from_pem_slice(&key).is_ok(), "--key", "private key")
                     .map_err(|failure| {
                         failure.cause(private_key_problem(&String::from_utf8_lossy(&key)))

@@ -73,7 +73,8 @@ impl Holder {
 
 /// Runs the holder if [`Holder::start`] started this process, and otherwise returns `None`.
 pub(crate) fn run_if_child() -> Option<ExitCode> {
-    let (url, name) = (std::env::var(URL_VARIABLE).ok()?, std::env::var(NAME_VARIABLE).ok()?);
+    let url = std::env::var(URL_VARIABLE).ok()?;
+    let name = std::env::var(NAME_VARIABLE).ok()?;
     let lease = std::env::var(LEASE_VARIABLE).ok()?.parse().map(Duration::from_millis).ok()?;
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();

@@ -63,7 +63,8 @@ impl Proxy {
         let hang = watch::Sender::new(());
         let target = watch::Sender::new(target.into());
         let replacements = Arc::<Replacements>::default();
-        let (targets, hangs) = (target.subscribe(), hang.subscribe());
+        let targets = target.subscribe();
+        let hangs = hang.subscribe();
         accepting.spawn(accept(listener, targets, state.clone(), hangs, replacements.clone()));
         Self { address, target, state, hang, replacements, _accepting: accepting }
     }
@@ -178,7 +179,8 @@ async fn serve_connection(
     let Ok(to) = TcpStream::connect(&*target).await else { return };
     // Disable Nagle's algorithm, whose delay would be attributed to the engine.
     let _ = (from.set_nodelay(true), to.set_nodelay(true));
-    let ((from_read, from_write), (to_read, to_write)) = (from.into_split(), to.into_split());
+    let (from_read, from_write) = from.into_split();
+    let (to_read, to_write) = to.into_split();
     // Pinned outside the `select!`, so that the sockets of a hanging connection stay open.
     let requests = pin!(forward(from_read, to_write, &state, true, &[]));
     let replacements = replacements.get().map_or(&[][..], Vec::as_slice);

@@ -286,7 +286,8 @@ fn one_value<V: PartialEq>(chosen: &[(Ballot, V)]) -> bool {
 /// The invariant of the register: versions never decrease, and equal versions have equal values.
 fn is_monotonic(chosen: &[(Ballot, Versioned<char>)]) -> bool {
     chosen.windows(2).all(|pair| {
-        let (before, after) = (&pair[0].1, &pair[1].1);
+        let before = &pair[0].1;
+        let after = &pair[1].1;
         before.version < after.version || before == after
     })
 }

@@ -70,7 +70,8 @@ impl Access {
                  `openssl rand -hex 32`",
             ));
         }
-        let (has_tls, port) = (settings.tls.is_some(), address.port());
+        let has_tls = settings.tls.is_some();
+        let port = address.port();
         let public = match &settings.public_url {
             Some(url) => Address::parse(url)?,
             None if address.ip().is_unspecified() => {

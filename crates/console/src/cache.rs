@@ -69,7 +69,8 @@ impl Cache {
         T: Send + Sync + 'static,
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        let (sender, now) = (self.slot(key), Instant::now());
+        let sender = self.slot(key);
+        let now = Instant::now();
         let generation = self.generation.load(Ordering::SeqCst);
         let is_due = sender.send_if_modified(|slot| {
             let has_rested = slot.rests_until.is_none_or(|it| self.beat(now) > self.beat(it));
@@ -83,7 +84,8 @@ impl Cache {
         let known = sender.borrow().known(generation);
         let has_earlier = known.data.is_some() || known.error.is_some();
         if is_due {
-            let (read, sender) = (read(known.data.map(|it| it.0)), sender.clone());
+            let read = read(known.data.map(|it| it.0));
+            let sender = sender.clone();
             // The read goes on if this viewer leaves, and its end is recorded even if it panics.
             tokio::spawn(async move {
                 let result = tokio::spawn(in_time(read)).await.unwrap_or_else(|_| {
@@ -93,8 +95,8 @@ impl Cache {
             });
         }
         let since = sender.borrow().reading_since.unwrap_or(now);
-        let (mut changes, patience) =
-            (sender.subscribe(), if has_earlier { PATIENCE.0 } else { PATIENCE.1 });
+        let mut changes = sender.subscribe();
+        let patience = if has_earlier { PATIENCE.0 } else { PATIENCE.1 };
         let _ =
             timeout_at(since + patience, changes.wait_for(|it| it.reading_since.is_none())).await;
         sender.borrow().known(generation)
@@ -115,7 +117,8 @@ impl Cache {
     }
 
     fn slot(&self, key: String) -> watch::Sender<Slot> {
-        let (mut slots, now) = (self.slots.lock(), Instant::now());
+        let mut slots = self.slots.lock();
+        let now = Instant::now();
         if slots.len() >= SLOTS_MAX && !slots.contains_key(&key) {
             let oldest = slots.iter().min_by_key(|(_, it)| it.1).map(|(key, _)| key.clone());
             slots.remove(&oldest.unwrap_or_default());
@@ -175,7 +178,8 @@ mod tests {
 
     #[test]
     fn only_a_read_that_stays_slow_gives_the_engine_a_rest() {
-        let (mut slot, start) = (Slot::default(), Instant::now() - 2 * BEAT);
+        let mut slot = Slot::default();
+        let start = Instant::now() - 2 * BEAT;
         slot.finish(start, Ok(()));
         assert_eq!(slot.rests_until, Some(start));
         slot.finish(start, Ok(()));

@@ -64,7 +64,8 @@ impl<T: Clone> History<T> {
     }
 
     fn rate_between(&self, start: usize, end: usize, counter: &impl Fn(&T) -> u64) -> f64 {
-        let ((then, before), (now, after)) = (&self.0[start], &self.0[end]);
+        let (then, before) = &self.0[start];
+        let (now, after) = &self.0[end];
         counter(after).saturating_sub(counter(before)) as f64 / (*now - *then).as_secs_f64()
     }
 }

@@ -99,7 +99,9 @@ impl Console {
         let servers = Arc::new(Servers::new(&settings).await?);
         let listener = Listener::bind(address, settings.tls.as_ref()).await?;
         let access = Access::new(listener.address(), &settings)?;
-        let (cache, journal, can_write) = (Cache::new(), Journal::default(), settings.can_write);
+        let cache = Cache::new();
+        let journal = Journal::default();
+        let can_write = settings.can_write;
         Ok(Self { app: Arc::new(App { access, servers, cache, journal, can_write }), listener })
     }
 

@@ -61,7 +61,8 @@ impl Listener {
                 continue;
             };
             let _ = stream.set_nodelay(true);
-            let (app, tls) = (app.clone(), self.tls.clone());
+            let app = app.clone();
+            let tls = self.tls.clone();
             tokio::spawn(async move {
                 if let Some(tls) = tls {
                     if let Ok(Ok(stream)) = timeout(CLIENT_TIMEOUT, tls.accept(stream)).await {

@@ -69,12 +69,15 @@ fn view(app: Arc<App>, head: &Parts) -> View {
     let is_plain = |it: &&str| it.bytes().all(|it| it.is_ascii_lowercase() || b".-".contains(&it));
     let route = Some(app.access.route(head.uri.path())).filter(is_plain).unwrap_or("unknown");
     let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
-    let (route, began, freshness) = (route.to_owned(), Instant::now(), Default::default());
+    let route = route.to_owned();
+    let began = Instant::now();
+    let freshness = Default::default();
     View { app, route, query, language, theme, began, freshness }
 }
 
 async fn check_and_respond(view: View, head: &Parts, body: Incoming, peer: SocketAddr) -> Response {
-    let (access, is_read) = (&view.app.access, matches!(head.method, Method::GET | Method::HEAD));
+    let access = &view.app.access;
+    let is_read = matches!(head.method, Method::GET | Method::HEAD);
     if !access.is_own_host(&head.uri, &head.headers) {
         let text = "the console does not have this name; start it with --public-url";
         return refuse(StatusCode::MISDIRECTED_REQUEST, text);

@@ -44,7 +44,8 @@ impl Servers {
             None => None,
         };
         let database = |(name, url): &(String, String)| {
-            let (name, secret_url) = (name.clone(), url.clone());
+            let name = name.clone();
+            let secret_url = url.clone();
             let url = Store::from_url(url, "--database")?.public_url();
             Ok(Database { name, url, secret_url, connection: OnceCell::new() })
         };

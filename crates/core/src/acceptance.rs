@@ -97,7 +97,8 @@ mod tests {
         for _ in 0..500 {
             let mut acceptances = Acceptances::default();
             let mut list = [Ballot::ZERO; 12];
-            let (mut begin, mut round) = (0, 1);
+            let mut begin = 0;
+            let mut round = 1;
             for _ in 0..20 {
                 let at = begin + random.below(12 - begin);
                 match random.below(4) {

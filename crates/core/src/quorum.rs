@@ -94,7 +94,8 @@ impl Voters {
     /// or `None` for a majority.
     pub fn new(nodes: impl IntoIterator<Item = NodeId>, write_quorum: Option<NonZero<u8>>) -> Self {
         let voters = Self { nodes: nodes.into_iter().collect(), write_quorum };
-        let (count, elect) = (voters.nodes.len(), voters.election_quorum());
+        let count = voters.nodes.len();
+        let elect = voters.election_quorum();
         let meet = elect + voters.write_quorum() > count && elect * 2 > count;
         assert!(
             meet && elect <= count.max(1),
@@ -197,7 +198,8 @@ mod tests {
                 let electing =
                     masks.clone().filter(|mask| voters.is_phase_one_quorum(&subset(*mask)));
                 let writing = masks.filter(|mask| voters.is_phase_two_quorum(&subset(*mask)));
-                let (electing, writing) = (Vec::from_iter(electing), Vec::from_iter(writing));
+                let electing = Vec::from_iter(electing);
+                let writing = Vec::from_iter(writing);
                 assert!(
                     !electing.is_empty() && !writing.is_empty(),
                     "all voters together form a quorum"

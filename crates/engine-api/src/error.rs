@@ -51,7 +51,8 @@ pub enum ErrorKind {
 impl Error {
     /// Creates an error. `message` is one sentence without a final period.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        let (message, stored) = (message.into(), Vec::new());
+        let message = message.into();
+        let stored = Vec::new();
         Self(Box::new(ErrorFields { kind, message, hint: None, source: None, stored }))
     }
 

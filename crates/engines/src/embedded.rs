@@ -119,7 +119,8 @@ impl Drop for EmbeddedNode {
     /// Stops the node on another thread. The node waits for its clients to disconnect, and they may
     /// run on this thread.
     fn drop(&mut self) {
-        let (node, running) = (self.node.take(), std::mem::take(&mut self.running));
+        let node = self.node.take();
+        let running = std::mem::take(&mut self.running);
         let stop = move || {
             drop(node);
             RUNNING_NODES.fetch_sub(1, Ordering::Relaxed);

@@ -197,7 +197,8 @@ fn the_default_permission_type_is_omitted() {
 
 #[test]
 fn debug_output_omits_secrets() {
-    let (name, password) = ("ann".to_owned(), "open sesame".to_owned());
+    let name = "ann".to_owned();
+    let password = "open sesame".to_owned();
     let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
     let added = AuthUserAddRequest { name, password, ..Default::default() };
     let response = AuthenticateResponse { header: None, token: "open sesame".to_owned() };

@@ -143,7 +143,8 @@ impl Client {
     /// still accepts connections, and a write that was sent to it cannot be retried elsewhere.
     fn dial_responsive(&self, position: usize) -> BoxFuture<'_, Result<transport::Channel, Error>> {
         Box::pin(async move {
-            let (endpoint, share) = (&self.endpoints[position], self.timeout_per_endpoint());
+            let endpoint = &self.endpoints[position];
+            let share = self.timeout_per_endpoint();
             let transport = self.connector.dial(endpoint, share).await?;
             let is_last = position + 1 == self.endpoints.len();
             let mut stub = MaintenanceClient::new(transport.clone());

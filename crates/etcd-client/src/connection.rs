@@ -53,7 +53,8 @@ impl Connection {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let _permit = self.in_flight.acquire().await;
-        let (timeout, count) = (self.client.timeout(), self.client.endpoint_count());
+        let timeout = self.client.timeout();
+        let count = self.client.endpoint_count();
         let mut attempts = RetryState::new(retry, timeout, count, Instant::now());
         loop {
             let (generation, session) = self.start_attempt(&mut attempts).await?;

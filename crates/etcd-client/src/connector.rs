@@ -116,7 +116,8 @@ impl Connector {
             let (Some(user), None) = (self.user(), &token.0) else {
                 return Ok(Session { transport, token });
             };
-            let (name, password) = (user.name.clone(), user.password.to_string());
+            let name = user.name.clone();
+            let password = user.password.to_string();
             let request = AuthenticateRequest { name, password };
             let endpoint = address.to_owned();
             match AuthClient::new(transport.clone()).authenticate(request).await {

@@ -47,7 +47,8 @@ impl Rotation {
         if let Some(session) = &self.session {
             return Ok(session.clone());
         }
-        let (connector, endpoint) = (self.client.connector(), self.endpoint());
+        let connector = self.client.connector();
+        let endpoint = self.endpoint();
         let limit = self.client.timeout_per_endpoint();
         let deadline = Instant::now() + limit;
         let transport = connector.dial(endpoint, limit).await?;

@@ -115,7 +115,8 @@ fn an_unknown_outcome_is_still_reported_at_the_deadline() {
 
 #[test]
 fn an_expired_token_is_retried_and_does_not_hide_an_outage() {
-    let (now, expired) = (Instant::now(), || failed(Status::unauthenticated(EXPIRED_TOKEN)));
+    let now = Instant::now();
+    let expired = || failed(Status::unauthenticated(EXPIRED_TOKEN));
     let mut attempts = RetryState::new(Retry::Never, TIMEOUT, 3, now);
     attempts.on_failure(expired(), true, now).expect("a new token can help");
     assert_eq!(reason(&attempts.take_final_error(unavailable(NO_LEADER))), Some(Reason::NoLeader));

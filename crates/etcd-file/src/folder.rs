@@ -57,8 +57,10 @@ impl Database {
     /// some changes without recording their index, so the index alone would refuse good folders.
     fn first_missing_change(&self, changes: &[Item]) -> Result<Option<u64>, Error> {
         let leases: BTreeSet<i64> = self.leases()?.iter().map(|lease| lease.id).collect();
-        let (compacted, is_auth_enabled) = (self.compacted_revision()?, self.is_auth_enabled()?);
-        let (mut revoked_later, mut first) = (BTreeSet::new(), None);
+        let compacted = self.compacted_revision()?;
+        let is_auth_enabled = self.is_auth_enabled()?;
+        let mut revoked_later = BTreeSet::new();
+        let mut first = None;
         for Item { index, effect, .. } in changes.iter().rev() {
             let is_shown = match *effect {
                 Effect::Nothing | Effect::Snapshot => true,

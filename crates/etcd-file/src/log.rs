@@ -151,7 +151,8 @@ fn next_record(segment: &mut BufReader<File>) -> io::Result<Option<Record>> {
         read => read?,
     }
     let header = u64::from_le_bytes(header);
-    let (size, padding) = (header << 8 >> 8, header >> 56 & 7);
+    let size = header << 8 >> 8;
+    let padding = header >> 56 & 7;
     if size == 0 || size > RECORD_SIZE_MAX {
         return Ok(None);
     }

@@ -40,7 +40,9 @@ impl Position {
         let Some(log) = Log::open(folder)? else {
             return Ok(![self, Self::default()].contains(&Self::of(folder)?));
         };
-        let (mut is_found, mut is_changed, mut last_index) = (self == Self::default(), false, 0);
+        let mut is_found = self == Self::default();
+        let mut is_changed = false;
+        let mut last_index = 0;
         log.visit_from(self.index, |item| {
             is_changed |= is_found
                 && match item.effect {

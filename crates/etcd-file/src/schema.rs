@@ -51,7 +51,8 @@ pub(crate) fn parse_revision_key(key: &[u8]) -> Option<(i64, u32, bool)> {
 /// Converts a pair of etcd's database or of its watch events.
 pub fn stored_write(kv: &mvccpb::KeyValue, sub: u32, is_delete: bool) -> StoredWrite {
     let mvccpb::KeyValue { create_revision, mod_revision, version, lease, .. } = *kv;
-    let (key, value) = (kv.key[..].into(), kv.value[..].into());
+    let key = kv.key[..].into();
+    let value = kv.value[..].into();
     let kv = KeyValue { key, create_revision, mod_revision, version, value, lease };
     StoredWrite { kv, sub, is_delete }
 }

@@ -19,7 +19,8 @@ fn keyspace(keys: usize) -> Keyspace {
             let put = Put::new(format!("key {number}").as_str(), vec![b'v'; size]);
             Command::Put(Put { lease: [0, 7, -7][number % 3], ..put })
         }));
-        let (key, range_end) = ("key 1".into(), "key 2".into());
+        let key = "key 1".into();
+        let range_end = "key 2".into();
         commands.push(Command::DeleteRange(DeleteRange { key, range_end, ..Default::default() }));
     }
     // The revision of the first delete, whose tombstones must survive.
@@ -34,7 +35,8 @@ fn keyspace(keys: usize) -> Keyspace {
 }
 
 fn export(keyspace: &Keyspace) -> Vec<u8> {
-    let (snapshot, mut file) = (keyspace.snapshot(), Vec::new());
+    let snapshot = keyspace.snapshot();
+    let mut file = Vec::new();
     let export = Export::new(&snapshot);
     export.write(&mut file).expect("writing to memory succeeds");
     assert_eq!(file.len() as u64, export.size());
@@ -87,7 +89,8 @@ fn a_damaged_file_fails_its_checksum_and_never_panics_without_one() {
 }
 
 fn put(key: &str, [create_revision, mod_revision, version]: [i64; 3], lease: i64) -> StoredWrite {
-    let (key, value) = (key.into(), "value".into());
+    let key = key.into();
+    let value = "value".into();
     let kv = KeyValue { key, create_revision, mod_revision, version, value, lease };
     StoredWrite { kv, sub: 0, is_delete: version == 0 }
 }

@@ -151,7 +151,8 @@ impl Entry {
     }
 
     pub(crate) fn into_member(self) -> Member {
-        let (status, age) = (self.status(), Duration::from_millis(self.age));
+        let status = self.status();
+        let age = Duration::from_millis(self.age);
         let Record { name, tags, .. } = self.record;
         Member { name, address: self.id.address, status, tags, age }
     }
@@ -171,10 +172,15 @@ impl Entry {
     }
 
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (id, has_failed, has_left) = (Id::decode(reader)?, reader.bool()?, reader.bool()?);
-        let (version, started) = (reader.counter()?, reader.counter()?);
-        let (term, age) = (reader.counter()?, reader.counter()?);
-        let (name, tags) = (Name::decode(reader)?, Tags::decode(reader)?);
+        let id = Id::decode(reader)?;
+        let has_failed = reader.bool()?;
+        let has_left = reader.bool()?;
+        let version = reader.counter()?;
+        let started = reader.counter()?;
+        let term = reader.counter()?;
+        let age = reader.counter()?;
+        let name = Name::decode(reader)?;
+        let tags = Tags::decode(reader)?;
         Ok(Self {
             id,
             has_failed,

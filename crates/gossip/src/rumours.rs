@@ -28,7 +28,8 @@ impl Rumours {
     pub(crate) fn take(&mut self, entry_of: impl Fn(SocketAddr) -> Option<Entry>) -> Vec<Entry> {
         let mut order = Vec::from_iter(self.0.iter_mut());
         order.sort_by_key(|(_, left)| Reverse(**left));
-        let (mut entries, mut size) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut size = 0;
         for (member, left) in order {
             let entry = entry_of(*member);
             size += entry.as_ref().map_or(0, Entry::size_max);

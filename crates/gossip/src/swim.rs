@@ -185,7 +185,8 @@ pub(crate) fn encode_belief(belief: &Belief, writer: &mut Writer<'_>) {
 }
 
 pub(crate) fn decode_belief(reader: &mut Reader<'_>) -> Result<Belief, DecodeError> {
-    let (id, incarnation) = (Id::decode(reader)?, u16::from_le_bytes(array(reader)?));
+    let id = Id::decode(reader)?;
+    let incarnation = u16::from_le_bytes(array(reader)?);
     let tag = reader.u8()?;
     let state =
         STATES.get(usize::from(tag)).ok_or(DecodeError::UnknownTag { what: "state", tag })?;
@@ -209,8 +210,10 @@ fn encode_header(header: &Header<Id>, writer: &mut Writer<'_>) {
 }
 
 fn decode_header(reader: &mut Reader<'_>) -> Result<Header<Id>, DecodeError> {
-    let ([tag, probe_number], incarnation) = (array(reader)?, array(reader)?);
-    let (src, dst) = (Id::decode(reader)?, Id::decode(reader)?);
+    let [tag, probe_number] = array(reader)?;
+    let incarnation = array(reader)?;
+    let src = Id::decode(reader)?;
+    let dst = Id::decode(reader)?;
     let message = match tag {
         0 => Message::Ping(probe_number),
         1 => Message::Ack(probe_number),
@@ -250,7 +253,8 @@ impl foca::Codec<Id> for Codec {
 fn write(mut to: impl BufMut, encode: impl FnOnce(&mut Writer<'_>)) -> Result<(), DecodeError> {
     let mut bytes = Vec::new();
     encode(&mut Writer(&mut bytes));
-    let (length, max) = (bytes.len(), to.remaining_mut());
+    let length = bytes.len();
+    let max = to.remaining_mut();
     (length <= max).then(|| to.put_slice(&bytes)).ok_or(DecodeError::TooLong { length, max })
 }
 

@@ -109,7 +109,8 @@ impl Row {
 
     pub(crate) fn entry(&self, now: Time) -> Option<Entry> {
         let Held { record, age: (age, since) } = self.held.as_ref()?;
-        let (age, has_failed) = (age + now.since(*since).as_millis() as u64, self.ended.is_some());
+        let age = age + now.since(*since).as_millis() as u64;
+        let has_failed = self.ended.is_some();
         Some(Entry { id: self.id, has_failed, record: record.clone(), age })
     }
 }

@@ -97,7 +97,8 @@ impl Tags {
     }
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (found, none) = (Self(reader.string(Self::BYTES_MAX)?.into()), Self::default());
+        let found = Self(reader.string(Self::BYTES_MAX)?.into());
+        let none = Self::default();
         let valid = none.changed(found.iter().map(|(key, value)| (key, Some(value))));
         valid.ok().filter(|it| *it == found).ok_or(DecodeError::Invalid { what: "tags" })
     }
@@ -133,7 +134,8 @@ fn tags_keep_any_text_as_a_value_and_refuse_what_would_be_ambiguous() {
     let tags = none.changed([("z", Some("a=b, 名")), ("a", Some("")), ("b", Some("1"))]);
     let tags = tags.and_then(|it| it.changed([("b", None), ("c", None)])).expect("valid");
     assert_eq!(Vec::from_iter(tags.iter()), [("a", ""), ("z", "a=b, 名")]);
-    let (fits, long) = ("x".repeat(509), "x".repeat(510));
+    let fits = "x".repeat(509);
+    let long = "x".repeat(510);
     assert!(none.changed([("k", Some(&*fits))]).is_ok());
     for (key, value) in [("", "v"), ("a b", "v"), ("a=b", "v"), ("k", "v\nx=1"), ("k", &long)] {
         assert!(none.changed([(key, Some(value))]).is_err(), "{key:?}");

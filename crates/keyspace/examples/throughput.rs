@@ -87,7 +87,8 @@ fn txn(number: usize) -> Command {
 fn apply_all(keyspace: &mut Keyspace, what: &str, mut commands: impl Iterator<Item = Command>) {
     const BATCH: usize = 10_000;
     let mut batch: Vec<Vec<u8>> = Vec::new();
-    let (mut seconds, mut count) = (0.0, 0);
+    let mut seconds = 0.0;
+    let mut count = 0;
     loop {
         batch.clear();
         batch.extend(commands.by_ref().take(BATCH).map(|command| {

@@ -99,7 +99,8 @@ mod tests {
         for command in std::iter::once(Command::LeaseGrant { id: 1, ttl: 9 }).chain(puts) {
             original.apply_command(original.applied().next(), command).expect("a valid command");
         }
-        let (hash, index) = (original.hash(), original.applied().next());
+        let hash = original.hash();
+        let index = original.applied().next();
         let delete = DeleteRange { key: "a".into(), range_end: "z".into(), prev_kv: false };
         let txn = |operation| Txn { success: vec![operation], ..Txn::default() };
         for command in [
@@ -108,7 +109,8 @@ mod tests {
             Command::LeaseRevoke { id: 1 },
             Command::LeaseExpire { ids: vec![1] },
         ] {
-            let (mut copy, mut bytes) = (original.clone(), Vec::new());
+            let mut copy = original.clone();
+            let mut bytes = Vec::new();
             command.encode(&mut bytes);
             let bytes = Bytes::from(bytes);
             assert_eq!(copy.apply_within_key_limit(index, &bytes, true, 2), None, "{command:?}");

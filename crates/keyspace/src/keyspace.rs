@@ -248,7 +248,8 @@ impl Keyspace {
         let mut digest = Digest::resume(self.state.applied_hash);
         self.size += version_size(&version) + CHANGE_SIZE;
         let (revision, sub) = version.revision_and_sub();
-        let (mut old_lease, new_lease) = (0, version.lease);
+        let mut old_lease = 0;
+        let new_lease = version.lease;
         let mut stored_key = None;
         self.state.keys.edit(&key, |found| {
             let live = found.as_ref().and_then(|(_, history)| history.latest().unless_tombstone());
@@ -305,7 +306,8 @@ impl Keyspace {
     /// Rolls back the last write.
     pub(crate) fn undo_write(&mut self) {
         let Change { key, .. } = self.changes.pop_latest().expect("every write left a change");
-        let (mut old_lease, mut new_lease) = (0, 0);
+        let mut old_lease = 0;
+        let mut new_lease = 0;
         self.state.keys.edit(&key, |found| {
             let (_, history) = found.expect("the key was just written");
             old_lease = history.latest().lease;

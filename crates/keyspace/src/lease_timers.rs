@@ -239,7 +239,9 @@ impl LeaseTimers {
         let duration = seconds(remaining);
         let duration = if planted(Bug::ExpiresEarly) { duration / 2 } else { duration };
         let deadline = now + duration;
-        let (checkpointed, pending_checkpoints, is_expiring) = (remaining, 0, false);
+        let checkpointed = remaining;
+        let pending_checkpoints = 0;
+        let is_expiring = false;
         let timer =
             Timer { ttl, deadline, checkpointed, pending_checkpoints, is_expiring, inherited };
         self.leases.insert(id, timer);

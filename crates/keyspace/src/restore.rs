@@ -263,7 +263,9 @@ impl SnapshotDecoder {
     }
 
     fn restore_lease(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let (id, ttl, remaining) = (reader.i64()?, reader.i64()?, reader.i64()?);
+        let id = reader.i64()?;
+        let ttl = reader.i64()?;
+        let remaining = reader.i64()?;
         let leases = &self.keyspace.state.leases;
         if leases.get_max().is_some_and(|(last, _)| *last >= id) {
             return Err(RestoreError::Inconsistent("leases out of order"));

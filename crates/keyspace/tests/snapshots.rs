@@ -140,7 +140,8 @@ fn a_snapshot_does_not_see_later_writes() {
     let snapshot = keyspace.snapshot();
     assert_send_sync(&keyspace);
     assert_send_sync(&snapshot);
-    let (range, before) = (Range::all(), keyspace.range(&Range::all()));
+    let range = Range::all();
+    let before = keyspace.range(&Range::all());
     let delete = DeleteRange { range_end: [0_u8].as_slice().into(), ..DeleteRange::key("a") };
     keyspace
         .apply_command(keyspace.applied().next(), Command::DeleteRange(delete))
@@ -174,7 +175,8 @@ fn writes_go_on_while_another_thread_writes_the_snapshot() {
     for number in 0..2_000 {
         apply(&mut keyspace, number);
     }
-    let (snapshot, hash) = (keyspace.snapshot(), keyspace.hash());
+    let snapshot = keyspace.snapshot();
+    let hash = keyspace.hash();
     let writer = std::thread::spawn(move || stream(snapshot));
     for number in 0..2_000 {
         apply(&mut keyspace, number);

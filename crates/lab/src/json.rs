@@ -4,7 +4,8 @@ use althing_sim::stepping::{Flight, Node, Session, Status, Tone};
 use serde_json::{Value, json};
 
 pub(crate) fn state(session: &Session) -> Value {
-    let (view, link) = (session.view(), session.link());
+    let view = session.view();
+    let link = session.link();
     let notes = view.notes.iter().map(|(position, it)| {
         let values = it.values.iter().map(|(name, value)| (*name, value.as_str()));
         json!({ "position": position, "rule": it.rule, "node": it.node, "peer": it.peer,

@@ -97,7 +97,8 @@ fn the_requests_that_move_reach_the_same_states() {
         (state["position"].as_u64().expect("it is a state"), state["hash"].clone())
     };
     moved("open scene=raft");
-    let (first, second) = (moved("step"), moved("step"));
+    let first = moved("step");
+    let second = moved("step");
     assert!(first.0 < second.0 && moved("back") == first);
     let later = moved("until 2000000000");
     assert!(later.0 > second.0 && moved("open scene=raft").0 == 0);

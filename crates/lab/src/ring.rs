@@ -25,7 +25,8 @@ pub(crate) fn describe(request: &str) -> Result<Value, String> {
         _ => return Err(invalid()),
     };
     let nodes = nodes.ok_or_else(invalid)?;
-    let (ring, before) = (build(&nodes, points)?, build(&nodes[..nodes.len() - 1], points)?);
+    let ring = build(&nodes, points)?;
+    let before = build(&nodes[..nodes.len() - 1], points)?;
     let hashes: Vec<u64> = (0..SAMPLE).map(|key| ring.hash(key.to_string())).collect();
     let share = |is_counted: &dyn Fn(u64) -> bool| {
         hashes.iter().filter(|hash| is_counted(**hash)).count() as f64 / f64::from(SAMPLE)

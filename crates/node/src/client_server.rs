@@ -42,7 +42,8 @@ impl ClientServer {
         handle: Handle,
         mut stopped: watch::Receiver<bool>,
     ) -> std::io::Result<Self> {
-        let (limits, tokens) = (settings.limits.clone(), settings.tokens.clone());
+        let limits = settings.limits.clone();
+        let tokens = settings.tokens.clone();
         let origins = settings.allowed_origins.clone();
         let needs_auth = settings.root_password.is_some();
         let threads = settings.client_threads.max(usize::from(tls.is_some()));

@@ -140,8 +140,8 @@ impl<R: Replica> Driver<R> {
     pub(crate) fn new(config: DriverConfig<R>) -> Self {
         let periodic_tasks_at = config.clock.now() + PERIODIC_TASK_INTERVAL;
         config.shared.published.publish_applied_ballot(config.applied.ballot);
-        let (run, members) =
-            (config.first_request_id as u32, config.replica.status().configuration);
+        let run = config.first_request_id as u32;
+        let members = config.replica.status().configuration;
         let snapshot_turns = SnapshotTurns::new(config.shared.node, run, &members);
         Self {
             replica: config.replica,

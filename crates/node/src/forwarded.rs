@@ -23,7 +23,8 @@ impl<A> ForwardedRequests<A> {
     /// Creates a table for at most `capacity` requests, which time out after `timeout`. The first
     /// request ID must differ between runs, because responses for an earlier run can still arrive.
     pub(crate) fn new(capacity: usize, timeout: Duration, first: u64) -> Self {
-        let (pending, deadlines) = (HashMap::new(), VecDeque::new());
+        let pending = HashMap::new();
+        let deadlines = VecDeque::new();
         Self { capacity, timeout, last_id: first, pending, deadlines }
     }
 

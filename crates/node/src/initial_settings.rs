@@ -55,7 +55,8 @@ impl Settings {
             "consensus": self.consensus.to_string(),
             "write_quorum": self.write_quorum.map_or(0, NonZero::get),
         });
-        let (path, text) = (self.data.join(FILE), format!("{record}\n"));
+        let path = self.data.join(FILE);
+        let text = format!("{record}\n");
         if fs::read_to_string(&path).is_ok_and(|stored| stored == text) {
             return Ok(());
         }

@@ -31,7 +31,8 @@ pub(crate) fn has_member_without_identities(shared: &Shared) -> bool {
 }
 
 fn member_without(feature: &str, shared: &Shared) -> Option<String> {
-    let (membership, keyspace) = (shared.membership(), shared.keyspace());
+    let membership = shared.membership();
+    let keyspace = shared.keyspace();
     let members = membership.member_infos(&membership.current).into_keys();
     let mut published = members.filter_map(|id| keyspace.members().get(&id));
     let old = published.find(|member| !member.peer_urls.iter().any(|known| known == feature))?;

@@ -216,7 +216,8 @@ impl LeaseMessage {
                 request: LeaseRequest { lease: reader.i64()?, renews: reader.bool()? },
             },
             2 => {
-                let (number, ballot) = (reader.u64()?, reader.ballot()?);
+                let number = reader.u64()?;
+                let ballot = reader.ballot()?;
                 let time = match reader.bool()? {
                     true => Some(LeaseTtl {
                         ttl: reader.i64()?,
@@ -252,7 +253,8 @@ mod tests {
 
     #[test]
     fn a_follower_forwards_a_request_to_the_leader() {
-        let (mut leader, mut follower) = (leading(), Leases::new(TIMEOUT, 40));
+        let mut leader = leading();
+        let mut follower = Leases::new(TIMEOUT, 40);
         let (respond, mut outcome) = oneshot::channel();
         let sent = follower.serve_or_forward(Time::ZERO, renewal(7), Some(node(1)), respond);
         let (to, request) = sent.expect("there is a leader");

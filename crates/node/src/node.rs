@@ -258,7 +258,8 @@ impl Node {
         &self,
         sockets: Vec<Socket>,
     ) -> impl Future<Output = io::Result<()>> + use<> {
-        let (tls, handle) = (self.client_tls.clone(), self.handle.clone());
+        let tls = self.client_tls.clone();
+        let handle = self.handle.clone();
         serve_monitoring_on(sockets, tls, handle, std::future::pending())
     }
 
@@ -380,7 +381,8 @@ impl ConsensusThread {
         let (deliver, received) = mpsc::channel::<InboundEvent<Message<P>>>(PEER_QUEUE_CAPACITY);
         let (log, log_thread) = log_thread::start(opened.wal, Arc::clone(&shared), report.clone())?;
         let stopping = Arc::new(AtomicBool::new(false));
-        let (newest, initial) = (opened.snapshot, initial_configuration(&settings));
+        let newest = opened.snapshot;
+        let initial = initial_configuration(&settings);
         let applied = replica_state.begin;
         let replica = new_replica::<P>(shared.node, &settings, replica_state, clock);
         publish_recovered_state(&shared, &replica, applied.index);

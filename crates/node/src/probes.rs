@@ -90,7 +90,9 @@ impl Probe {
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         match reader.u8()? {
             1 => {
-                let (number, held, last) = (reader.u64()?, reader.index()?, reader.index()?);
+                let number = reader.u64()?;
+                let held = reader.index()?;
+                let last = reader.index()?;
                 Ok(Self::Request { number, held, last })
             }
             2 => Ok(Self::Response { number: reader.u64()? }),
@@ -108,7 +110,8 @@ mod tests {
     fn only_the_first_response_to_the_latest_probe_is_measured() {
         let mut probes = Probes::new(7);
         assert!(probes.is_due(Time::ZERO));
-        let (held, last) = (Index(5), Index(6));
+        let held = Index(5);
+        let last = Index(6);
         let sent = probes.start_round(Time::ZERO, LogPosition { held, last }, [node(2), node(3)]);
         let probe = Probe::Request { number: 8, held, last };
         assert_eq!(sent, [2, 3].map(|peer| (node(peer), probe)));

@@ -244,7 +244,9 @@ mod tests {
             proposals.park(Time::ZERO, ProposalId(id), half.clone(), respond);
             outcome
         };
-        let (_first, _second, mut third) = (park(1), park(2), park(3));
+        let _first = park(1);
+        let _second = park(2);
+        let mut third = park(3);
         assert_eq!(third.try_recv(), Ok(Err(RequestError::Overloaded)));
         proposals.complete(ProposalId(1), Err(RequestError::NoLeader));
         let (respond, mut fourth) = oneshot::channel();

@@ -102,7 +102,8 @@ mod tests {
 
     #[test]
     fn only_a_snapshot_turn_is_skipped_without_a_log_line() {
-        let (turn, unknown_kind) = ([1; 13], [9; 13]);
+        let turn = [1; 13];
+        let unknown_kind = [9; 13];
         for (payload, lines) in [(&turn[..], 0), (&unknown_kind, 1), (&[], 1)] {
             let count = Arc::new(EventCount::default());
             tracing::subscriber::with_default(Arc::clone(&count), || {

@@ -213,7 +213,8 @@ impl Settings {
         if self.members.iter().any(is_long) {
             return Err(SettingsError::TooLong { max: MemberInfo::STRING_SIZE_MAX });
         }
-        let (election, heartbeat) = (self.election_timeout, self.heartbeat_interval);
+        let election = self.election_timeout;
+        let heartbeat = self.heartbeat_interval;
         if election < heartbeat * 5 {
             return Err(SettingsError::ElectionTimeoutTooShort { election, heartbeat });
         }

@@ -177,7 +177,8 @@ impl SnapshotWorker {
     ) -> Result<(), SaveError> {
         self.remove_all_but_newest();
         let mut writer = self.store.write(id, configuration)?;
-        let (stopping, mut pause) = (&self.stopping, pace.into_pauses());
+        let stopping = &self.stopping;
+        let mut pause = pace.into_pauses();
         snapshot.write(&mut |block| {
             if stopping.load(Ordering::Relaxed) {
                 return Err(SaveError::Stopped);
@@ -262,7 +263,9 @@ mod tests {
         let store =
             Store::open(disk, identity, Options::default(), 1).expect("it is new").snapshots;
         let initial_configuration = Configuration::of([node]);
-        let (newest, last_download, stopping) = (None, None, Arc::default());
+        let newest = None;
+        let last_download = None;
+        let stopping = Arc::default();
         let mut snapshots =
             SnapshotWorker { store, newest, initial_configuration, last_download, stopping };
         let id = |index| LogId::new(Ballot::new(1, node), Index(index));

@@ -188,7 +188,8 @@ mod tests {
     #[test]
     fn tokens_are_unique_and_found_by_digest() {
         let tokens = Tokens::new(HOUR);
-        let ((token, digest), (other, _)) = (new_token(), new_token());
+        let (token, digest) = new_token();
+        let (other, _) = new_token();
         tokens.add_from_log(&sign_in("ann", digest, 0), false);
         assert_eq!(
             tokens.find_and_extend(&token_digest_of(&token)),

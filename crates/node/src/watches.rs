@@ -81,7 +81,8 @@ impl Watches {
         match table.subscribers.get_mut(&bounds) {
             Some(watched) => watched.subscribers.push(subscriber.clone()),
             None => {
-                let (range, subscribers) = (range.clone(), vec![subscriber.clone()]);
+                let range = range.clone();
+                let subscribers = vec![subscriber.clone()];
                 table.subscribers.insert(bounds.clone(), WatchedRange { range, subscribers });
             }
         }
@@ -219,7 +220,8 @@ mod tests {
 
     #[test]
     fn each_watch_learns_the_first_revision_that_concerns_it() {
-        let (watches, mailbox) = (Arc::new(Watches::default()), Arc::new(Mailbox::default()));
+        let watches = Arc::new(Watches::default());
+        let mailbox = Arc::new(Mailbox::default());
         let wanted = [("b", ""), ("a", "c"), ("b", "\0"), ("x", "z"), ("b", "")];
         let subscriptions: Vec<Subscription> = (0..)
             .zip(wanted)
@@ -249,7 +251,8 @@ mod tests {
 
     #[test]
     fn all_watches_are_notified_if_the_history_was_compacted() {
-        let (watches, mailbox) = (Arc::new(Watches::default()), Arc::new(Mailbox::default()));
+        let watches = Arc::new(Watches::default());
+        let mailbox = Arc::new(Mailbox::default());
         let _subscription = watches.subscribe(&range("x", ""), 7, &mailbox);
         let mut keyspace = Keyspace::new();
         (0..5).for_each(|_| write(&mut keyspace, "a"));
@@ -261,7 +264,8 @@ mod tests {
 
     #[test]
     fn a_compaction_after_a_notification_wakes_no_watch() {
-        let (watches, mailbox) = (Arc::new(Watches::default()), Arc::new(Mailbox::default()));
+        let watches = Arc::new(Watches::default());
+        let mailbox = Arc::new(Mailbox::default());
         let mut keyspace = Keyspace::new();
         write(&mut keyspace, "a");
         watches.notify(&keyspace);

@@ -106,7 +106,8 @@ impl Runner {
         let tree = Tree::new(Root::Group(id), mark);
         let mut watched = Watched { tree, watchdog: &self.watchdog, is_running: true };
         self.watchdog.watch(tree)?;
-        let (stdin, pipes) = (child.stdin.take(), (child.stdout.take(), child.stderr.take()));
+        let stdin = child.stdin.take();
+        let pipes = (child.stdout.take(), child.stderr.take());
         let feed = async {
             // A command may exit without reading its input.
             if let Some(mut stdin) = stdin {
@@ -114,7 +115,8 @@ impl Runner {
             }
             Ok(())
         };
-        let (mut output, mut errors) = (Vec::new(), Vec::new());
+        let mut output = Vec::new();
+        let mut errors = Vec::new();
         let mut has_prompted = false;
         let (status, was_terminated) = {
             let mut pipes = pin!(async {

@@ -87,7 +87,8 @@ impl Call {
 impl Call {
     /// Waits until the result is there, while other greenlets run. An exception cancels the call.
     fn wait(this: &Bound<'_, Self>) -> PyResult<Py<PyAny>> {
-        let (py, call) = (this.py(), this.get());
+        let py = this.py();
+        let call = this.get();
         if has_greenlets(py)? {
             let waited = py.import("althing._green")?.call_method1("wait", (this,));
             waited.inspect_err(|_| call.cancel())?;

@@ -53,7 +53,9 @@ impl Resource {
         claim: Fields<Claim>,
         wait: Option<Seconds>,
     ) -> PyResult<Call> {
-        let (process, kind, name) = (Process::current(py)?, self.kind, self.name.clone());
+        let process = Process::current(py)?;
+        let kind = self.kind;
+        let name = self.name.clone();
         self.connection.get().cancellable(py, async move |althing| {
             let request = || claim.0.clone().request(&althing, kind, &name);
             let guard = match wait {
@@ -85,7 +87,8 @@ impl Resource {
     }
 
     fn members(&self, py: Python<'_>) -> PyResult<Call> {
-        let (kind, name) = (self.kind, self.name.clone());
+        let kind = self.kind;
+        let name = self.name.clone();
         let list = async move |it: Althing| it.list_members(kind, &name).await.map(members);
         self.connection.get().cancellable(py, list)
     }
@@ -198,7 +201,8 @@ impl Guard {
 
     /// Like [`Self::release`], but goes on in the background after `wait`.
     fn release_within(&self, wait: Seconds) -> PyResult<Call> {
-        let (guard, process) = (self.guard.handle().map_err(raise)?.take(), self.guard.process());
+        let guard = self.guard.handle().map_err(raise)?.take();
+        let process = self.guard.process();
         let release = async move {
             let Some(guard) = guard.await else { return Ok(()) };
             guard.release().await

@@ -80,7 +80,8 @@ impl Connection {
         if let Ok(url) = url.parse::<EngineUrl>() {
             prepare(url.scheme()).map_err(raise)?;
         }
-        let (link, consumers) = (PerProcess::new(), PerProcess::new());
+        let link = PerProcess::new();
+        let consumers = PerProcess::new();
         Ok(Self { url: url.into(), is_closed: AtomicBool::new(false), link, consumers })
     }
 
@@ -91,7 +92,8 @@ impl Connection {
 
     /// Ends all waits, and releases everything that is held through this connection.
     fn close(&self, py: Python<'_>) -> PyResult<Call> {
-        let (process, link) = (Process::current(py)?, self.end_waits());
+        let process = Process::current(py)?;
+        let link = self.end_waits();
         Ok(Call::finishing(process, async move {
             if let Some(althing) = link.althing.get() {
                 althing.clone().close().await;
@@ -131,7 +133,8 @@ impl Connection {
         operation: impl FnOnce(Althing) -> F + Send + 'static,
     ) -> PyResult<Call> {
         let (process, link) = self.link(py)?;
-        let (url, closed) = (self.url.clone(), link.closed.clone());
+        let url = self.url.clone();
+        let closed = link.closed.clone();
         let running = Box::pin(async move { operation(link.connect(&url).await?).await });
         Ok(Call::cancellable(process, async move {
             closed.run_until_cancelled(running).await.unwrap_or_else(|| Err(closed_error()))
@@ -144,7 +147,8 @@ impl Connection {
         py: Python<'_>,
         operation: impl FnOnce(Althing) -> F + Send + 'static,
     ) -> PyResult<Call> {
-        let ((process, link), url) = (self.link(py)?, self.url.clone());
+        let (process, link) = self.link(py)?;
+        let url = self.url.clone();
         Ok(Call::finishing(process, async move { operation(link.connect(&url).await?).await }))
     }
 

@@ -161,7 +161,8 @@ type MemberRecord = Record<(String, String, &'static str, BTreeMap<String, Strin
 
 fn member(Member { name, address, status, tags, age, .. }: Member) -> MemberRecord {
     let tags = tags.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-    let (name, address) = (name.to_string(), address.to_string());
+    let name = name.to_string();
+    let address = address.to_string();
     Record("GossipMember", (name, address, status.name(), tags, age.as_secs_f64()))
 }
 

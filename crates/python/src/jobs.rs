@@ -43,7 +43,8 @@ impl Job {
 
     /// Creates the job. The call ends when the submission is closed and stored.
     fn submit(&self, py: Python<'_>, lease: Seconds) -> PyResult<(Submission, Call)> {
-        let ((sender, mut inputs), job) = (mpsc::channel(INPUTS_MAX), self.job());
+        let (sender, mut inputs) = mpsc::channel(INPUTS_MAX);
+        let job = self.job();
         let call = self.connection.get().cancellable(py, async move |althing| {
             let options = Options::default().lease(lease.0).description(description());
             let inputs = poll_fn(move |context| inputs.poll_recv(context)).map(Ok);
@@ -72,7 +73,8 @@ impl Job {
 
     /// Streams the tasks of this job and of its successors. Dropping the stream hands them back.
     fn tasks(&self, py: Python<'_>, slots: u32) -> PyResult<Stream> {
-        let (process, job) = (Process::current(py)?, self.job());
+        let process = Process::current(py)?;
+        let job = self.job();
         Ok(Stream::new(self.connection.clone_ref(py), move |althing| {
             let (sender, mut receiver) = mpsc::channel(1);
             // A separate task notices a cancellation while every Python thread is busy.
@@ -121,7 +123,8 @@ async fn work(
 ) -> Result<(), Error> {
     let sender = tasks.clone();
     let handler = move |task: jobs::Task<Json>| {
-        let (tasks, (result, finished)) = (sender.clone(), oneshot::channel());
+        let tasks = sender.clone();
+        let (result, finished) = oneshot::channel();
         let result = Local::new(process, Mutex::new(Some(result)));
         async move {
             let _ = tasks.send(Task { input: task.input.get().to_owned(), result }).await;
@@ -161,7 +164,8 @@ pub(crate) struct Submission(Local<Mutex<Option<mpsc::Sender<Json>>>>);
 impl Submission {
     /// Returns whether the input is accepted. It is not if the submission has ended.
     fn push(&self, input: String) -> PyResult<Call> {
-        let (input, sender) = (json(input)?, lock(self.0.get().map_err(raise)?).clone());
+        let input = json(input)?;
+        let sender = lock(self.0.get().map_err(raise)?).clone();
         Ok(Call::cancellable(self.0.process(), async move {
             let Some(sender) = sender else { return Ok(false) };
             Ok(sender.send(input).await.is_ok())

@@ -61,7 +61,8 @@ impl Process {
         unfinished.close();
         let socket = UnixDatagram::unbound()?;
         let inode = fstat(&socket).map_err(std::io::Error::from)?.st_ino;
-        let (id, witness) = (std::process::id(), (socket, inode));
+        let id = std::process::id();
+        let witness = (socket, inode);
         let has_lost_descriptors = AtomicBool::new(false);
         let process = Self { id, witness, has_lost_descriptors, runtime, unfinished, log };
         Ok(current.insert(Box::leak(Box::new(process))))

@@ -122,10 +122,11 @@ impl Queue {
         overlaps: bool,
         body: Vec<u8>,
     ) -> PyResult<Call> {
-        let (cron, group) =
-            (Cron::new(cron).and_then(|it| it.zone(zone)).map_err(raise)?, self.group());
+        let cron = Cron::new(cron).and_then(|it| it.zone(zone)).map_err(raise)?;
+        let group = self.group();
         self.connection.get().cancellable(py, async move |althing| {
-            let (schedule, queue) = (althing.schedule(&name, cron), group(&althing));
+            let schedule = althing.schedule(&name, cron);
+            let queue = group(&althing);
             let schedule = schedule.missed(if overlaps { Missed::All } else { Missed::Latest });
             schedule.send(&queue, |_| Message::new(body.clone())).await.map(drop)
         })
@@ -133,11 +134,13 @@ impl Queue {
 
     /// Returns `None` after the wait.
     fn receive(&self, py: Python<'_>, wait: Option<Seconds>) -> PyResult<Call> {
-        let ((process, receiver), settings) = (self.receiver.get(py)?, self.settings);
+        let (process, receiver) = self.receiver.get(py)?;
+        let settings = self.settings;
         let (_, consumers) = self.connection.get().consumers.get(py)?;
         let consumer =
             receiver.share.get_or_init(|| consumers.share(&self.name, settings)).0.clone();
-        let (group, closed) = (self.group(), receiver.closed.clone());
+        let group = self.group();
+        let closed = receiver.closed.clone();
         let receive = async move |althing: Althing| {
             let start = async || {
                 let started = settings.apply(group(&althing).consumer()).start().await?;
@@ -369,7 +372,8 @@ impl Delivery {
     fn new(process: &'static Process, mut delivery: queue::Delivery) -> Self {
         // A call can be cancelled after it has received a message, which is no attempt.
         delivery.release_on_drop();
-        let (message, attempt) = (delivery.message().clone(), delivery.attempt());
+        let message = delivery.message().clone();
+        let attempt = delivery.attempt();
         let token = delivery.token().number();
         let limit = delivery.time_limit().map(|limit| (limit, Instant::now()));
         let delivery = Shared::new(process, delivery);

@@ -70,7 +70,9 @@ impl Share {
 
 impl Share {
     fn settings(&self) -> impl FnOnce(&Althing) -> share::Share + Send + use<> {
-        let (name, listen, advertise) = (self.name.clone(), self.listen, self.advertise.clone());
+        let name = self.name.clone();
+        let listen = self.listen;
+        let advertise = self.advertise.clone();
         move |althing| {
             let share = listen.into_iter().fold(althing.share(&name), share::Share::listen);
             advertise.into_iter().fold(share, share::Share::advertise)
@@ -83,7 +85,8 @@ impl Share {
         delay: Duration,
         start: impl FnOnce(share::Share) -> share::Peer + Send + 'static,
     ) -> PyResult<Call> {
-        let (process, share) = (Process::current(py)?, self.settings());
+        let process = Process::current(py)?;
+        let share = self.settings();
         self.connection.get().cancellable(py, async move |althing| {
             sleep(delay).await;
             Ok(Peer(Shared::new(process, start(share(&althing)))))

@@ -21,7 +21,8 @@ pub(crate) struct Handle<T> {
 
 impl<T> Shared<T> {
     pub(crate) fn new(process: &'static Process, value: T) -> Self {
-        let (value, ended) = (Arc::new(RwLock::new(Some(value))), CancellationToken::new());
+        let value = Arc::new(RwLock::new(Some(value)));
+        let ended = CancellationToken::new();
         Self(Local::new(process, (Handle { value, ended: ended.clone() }, ended.drop_guard())))
     }
 

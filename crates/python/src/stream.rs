@@ -71,7 +71,8 @@ impl Stream {
 impl Stream {
     /// Returns the next item in a list, which is empty at the end of the stream.
     fn next(&self, py: Python<'_>) -> PyResult<Call> {
-        let ((process, items), closed) = (self.items.get(py)?, self.closed.clone());
+        let (process, items) = self.items.get(py)?;
+        let closed = self.closed.clone();
         match &self.source {
             Source::Engine(connection, open) => {
                 let open = open.clone();

@@ -19,8 +19,10 @@ fn main() -> Result<(), RingError> {
 
     println!("\nMoved ranges, by the successor rule:");
     for moved in before.diff(&ring) {
-        let (from, to) = (moved.from.unwrap_or(&"none"), moved.to.unwrap_or(&"none"));
-        let (start, end) = (moved.range.start() >> 32, moved.range.end() >> 32);
+        let from = moved.from.unwrap_or(&"none");
+        let to = moved.to.unwrap_or(&"none");
+        let start = moved.range.start() >> 32;
+        let end = moved.range.end() >> 32;
         println!("  hashes above {start} and up to {end}: from {from} to {to}");
     }
     println!("Key 100 does not move: point 90 precedes it. B loses no keys.");

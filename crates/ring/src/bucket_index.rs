@@ -78,13 +78,12 @@ impl BucketIndex {
 
     fn from_starts(starts: Vec<u32>, entries: &[u64]) -> Self {
         let count = starts.len() - 1;
-        let (offsets, slots) = (
-            map_with_wraparound(entries, |entry| offset_of(entry, count)),
-            map_with_wraparound(entries, slot_as_u16),
-        );
+        let offsets = map_with_wraparound(entries, |entry| offset_of(entry, count));
+        let slots = map_with_wraparound(entries, slot_as_u16);
         let is_sparse = is_sparse(entries, count);
         let bucket = |bounds: &[u32]| {
-            let (start, in_range) = (bounds[0] as usize, bounds[1] - bounds[0]);
+            let start = bounds[0] as usize;
+            let in_range = bounds[1] - bounds[0];
             Bucket::new(in_range, &offsets[start..], &slots[start..], is_sparse)
         };
         Self { buckets: starts.windows(2).map(bucket).collect(), starts }
@@ -129,7 +128,8 @@ impl BucketIndex {
             || changed.iter().map(|&entry| locate_bucket(entry, count).0).chain(once(count));
         // Shift each bucket's start by the number of entries inserted or removed before it.
         let step = if entries.len() > self.starts[count] as usize { 1 } else { u32::MAX };
-        let (mut next, mut moved) = (0, 0_u32);
+        let mut next = 0;
+        let mut moved = 0_u32;
         for number in changed_buckets() {
             for start in &mut self.starts[next..=number] {
                 *start = start.wrapping_add(moved);
@@ -148,7 +148,8 @@ impl BucketIndex {
             let first = (done..number).rev().take_while(reaches).last().unwrap_or(number);
             done = number + 1;
             for bucket in first..done.min(count) {
-                let (start, end) = (self.starts[bucket], self.starts[bucket + 1]);
+                let start = self.starts[bucket];
+                let end = self.starts[bucket + 1];
                 let next = bucket_entries_from(entries, start as usize);
                 let offsets = next.map(|entry| offset_of(entry, count));
                 self.buckets[bucket] =

@@ -98,7 +98,9 @@ mod tests {
     #[test]
     fn racks_of_the_same_name_in_different_zones_are_different() {
         let mut domains = Domains::default();
-        let (zone, other, rack) = ("z".to_string(), "y".to_string(), "r".to_string());
+        let zone = "z".to_string();
+        let other = "y".to_string();
+        let rack = "r".to_string();
         domains.join(0, Some(&zone), Some(&rack));
         domains.join(1, Some(&other), Some(&rack));
         let [(zones, _), (racks, of_slot)] = domains.zones_and_racks();

@@ -71,7 +71,8 @@ impl<Id: Ord, H> Ring<Id, H> {
         let mut arcs = self.arcs().peekable();
         let mut first = Some(0);
         core::iter::from_fn(move || {
-            let (start, (mut end, owner)) = (first?, arcs.next()?);
+            let start = first?;
+            let (mut end, owner) = arcs.next()?;
             let owner = owner?;
             while let Some((last, _)) = arcs.next_if(|(_, next)| *next == Some(owner)) {
                 end = last;
@@ -98,7 +99,8 @@ impl<Id: Ord, H> Ring<Id, H> {
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     pub fn diff<'a>(&'a self, after: &'a Self) -> Vec<Move<'a, Id>> {
-        let (mut old, mut new) = (self.arcs().peekable(), after.arcs().peekable());
+        let mut old = self.arcs().peekable();
+        let mut new = after.arcs().peekable();
         let mut moves: Vec<Move<'a, Id>> = Vec::new();
         let mut first = 0;
         while let (Some(&(old_last, from)), Some(&(new_last, to))) = (old.peek(), new.peek()) {

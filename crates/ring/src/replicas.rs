@@ -198,7 +198,8 @@ impl SmallSet {
                 new
             }
             Self::Bits(bits) => {
-                let (index, bit) = (number as usize / 64, 1 << (number % 64));
+                let index = number as usize / 64;
+                let bit = 1 << (number % 64);
                 if bits.len() <= index {
                     bits.resize(index + 1, 0);
                 }

@@ -139,7 +139,8 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         entries: &mut Vec<u64>,
     ) {
         let node = self.node_table.node(slot);
-        let (first, end) = (points.start as usize, points.end as usize);
+        let first = points.start as usize;
+        let end = points.end as usize;
         if let Some(explicit) = &node.points {
             let masked = explicit[first..end].iter().map(|&point| pack(point & self.mask, slot));
             entries.extend(masked);

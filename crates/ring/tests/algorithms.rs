@@ -213,7 +213,8 @@ fn maglev_moves_some_keys_needlessly_and_nearly_all_on_resize() {
         moved_between_others(&table(size_before, equal(100)), &table(size_after, left), 41)
     };
     // The necessary moves are 1% of the keys, or 1,000.
-    let (small, large) = (needless(10_007, 10_007), needless(65_537, 65_537));
+    let small = needless(10_007, 10_007);
+    let large = needless(65_537, 65_537);
     let resized = needless(10_007, 65_537);
     println!(
         "Maglev needless moves: {small} at size 10,007, {large} at 65,537, {resized} on resize"

@@ -30,7 +30,9 @@ fn predecessor(ring: &Ring<&'static str>, hash: u64) -> &'static str {
 }
 
 fn answers(degree: u32) -> String {
-    let (before, after, hash) = (before(), after(), hash_of_u32(degree));
+    let before = before();
+    let after = after();
+    let hash = hash_of_u32(degree);
     let successor = |ring: &Ring<_>| ring.owner_of(hash).copied().expect("there are points");
     let three = |ring: &Ring<_>| ring.replicas_of(hash, 3).into_iter().copied().collect::<String>();
     format!(
@@ -66,7 +68,8 @@ fn the_predecessor_rule_says_b_and_then_d() {
 
 #[test]
 fn d_takes_a_quarter_of_the_circle_and_all_of_it_from_a() {
-    let (before, after) = (before(), after());
+    let before = before();
+    let after = after();
     let moves = before.diff(&after);
     assert!(moves.iter().all(|one| (one.from, one.to) == (Some(&"A"), Some(&"D"))));
     let degrees = |hash: u64| hash >> 32;

@@ -54,7 +54,8 @@ fn every_public_item_has_an_example() {
 
 #[test]
 fn an_item_without_an_example_is_found() {
-    let (shown, text) = ("/// ```\n/// f();\n/// ```\n", "/// ```text\n/// f\n/// ```\n");
+    let shown = "/// ```\n/// f();\n/// ```\n";
+    let text = "/// ```text\n/// f\n/// ```\n";
     let source = format!("{shown}#[must_use]\npub fn f() {{}}\n{text}pub const fn g() {{}}\n");
     assert_eq!(without_example(&source), [9]);
 }

@@ -36,7 +36,8 @@ fn main() -> ExitCode {
     }
     taken.sort_unstable();
     let seconds = |at: usize| taken.get(at).map_or(0.0, Duration::as_secs_f64);
-    let (median, most) = (seconds(taken.len() / 2), seconds(taken.len().saturating_sub(1)));
+    let median = seconds(taken.len() / 2);
+    let most = seconds(taken.len().saturating_sub(1));
     println!("{} bugs; median {median:.2} s of CPU, maximum {most:.2} s", kinds.len());
     let count = mutants.len() + CATALOGUE.len();
     println!("{count} mutants, {} killed", taken.len());

@@ -31,7 +31,8 @@ impl Clock {
     /// Returns the clock's reading at the given simulated time.
     pub(crate) fn local_time(self, world: Time) -> Time {
         // Split into millions and remainder to avoid overflow.
-        let (millions, rest) = (world.nanos() / MILLION, world.nanos() % MILLION);
+        let millions = world.nanos() / MILLION;
+        let rest = world.nanos() % MILLION;
         let passed = millions.saturating_mul(self.rate()) + rest * self.rate() / MILLION;
         Time::from_nanos(self.offset.nanos().saturating_add(passed))
     }
@@ -42,7 +43,8 @@ impl Clock {
             return Time::NEVER;
         }
         let elapsed = local.nanos().saturating_sub(self.offset.nanos());
-        let (millions, rest) = (elapsed / self.rate(), elapsed % self.rate());
+        let millions = elapsed / self.rate();
+        let rest = elapsed % self.rate();
         let world = millions.saturating_mul(MILLION);
         Time::from_nanos(world.saturating_add((rest * MILLION).div_ceil(self.rate())))
     }

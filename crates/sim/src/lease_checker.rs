@@ -66,7 +66,8 @@ impl LeaseChecker {
 
     fn check_early_expiry(&self, id: i64) -> Option<String> {
         let Lease { ttl, requested, ended } = *self.leases.get(&id)?;
-        let (requested, ended) = (requested?, ended?);
+        let requested = requested?;
+        let ended = ended?;
         // On a fast clock, the TTL passes in less simulated time.
         let least = ttl * 1_000_000 / (1_000_000 + self.drift_max);
         let is_early = !self.has_clock_jumped && ended < requested + least;

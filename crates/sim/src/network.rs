@@ -83,7 +83,8 @@ pub(crate) struct Cut(pub(crate) Vec<(usize, usize)>);
 
 impl Network {
     pub(crate) fn new(nodes: usize, conditions: NetworkConditions, random: Random) -> Self {
-        let (cuts, latest) = (vec![vec![0; nodes]; nodes], vec![vec![Time::ZERO; nodes]; nodes]);
+        let cuts = vec![vec![0; nodes]; nodes];
+        let latest = vec![vec![Time::ZERO; nodes]; nodes];
         Self { conditions, cuts, latest, random }
     }
 

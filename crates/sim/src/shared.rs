@@ -311,7 +311,8 @@ impl Shared {
     /// Sends a message through the simulated network.
     pub(crate) fn send<M: Message>(&mut self, from: usize, to: NodeId, message: &M) {
         let to = usize::try_from(to.number() - 1).expect("nodes are numbered from one");
-        let (injector, now) = (&mut self.injector, self.now);
+        let injector = &mut self.injector;
+        let now = self.now;
         let should_inject = |fault| {
             injector.should_inject(now, fault, || format!("n{} → n{} {message}", from + 1, to + 1))
         };

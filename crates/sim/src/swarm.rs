@@ -115,8 +115,10 @@ enum Event {
 
 impl World {
     fn new(seed: u64, options: Options) -> Self {
-        let (random, now) = (Random::new(seed), Time::ZERO);
-        let (events, incomplete) = (Queue::new(), options.receivers);
+        let random = Random::new(seed);
+        let now = Time::ZERO;
+        let events = Queue::new();
+        let incomplete = options.receivers;
         let mut world = Self { options, random, now, events, peers: Vec::new(), incomplete };
         for index in 0..=options.receivers {
             let random = &mut world.random;
@@ -145,7 +147,8 @@ impl World {
     }
 
     fn start_lanes(&mut self, receiver: usize) {
-        let (life, began) = (self.peers[receiver].life, self.now);
+        let life = self.peers[receiver].life;
+        let began = self.now;
         for lane in 0..LANES {
             self.after(LATENCY, Event::Start(Pull { receiver, life, lane, server: 0, began }));
         }
@@ -244,7 +247,8 @@ impl World {
 
     /// Answers the waiting requests for which `server` has a piece.
     fn offer(&mut self, server: usize) {
-        let (Peer { waiting, pieces, .. }, events) = (&mut self.peers[server], &mut self.events);
+        let Peer { waiting, pieces, .. } = &mut self.peers[server];
+        let events = &mut self.events;
         waiting.retain(|(pull, known)| {
             let offer = pieces.offer(known).map(|piece| Event::Offer(*pull, piece));
             offer.map(|event| events.push(self.now + LATENCY, event)).is_none()

@@ -166,7 +166,8 @@ mod tests {
 
     /// Returns a checker and two keyspaces that applied the same puts.
     fn two(keys: &[&str]) -> (WatchChecker, Keyspace, Keyspace) {
-        let (mut one, mut other) = (Keyspace::new(), Keyspace::new());
+        let mut one = Keyspace::new();
+        let mut other = Keyspace::new();
         let mut watches = WatchChecker::new(2);
         for key in keys {
             put(&mut one, key);

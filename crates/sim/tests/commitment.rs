@@ -13,7 +13,9 @@ fn runs(options: Options) -> impl Iterator<Item = Outcome> {
 #[test]
 fn agreement_and_termination_hold_under_faults() {
     for protocol in [Protocol::TwoPhase, Protocol::QuorumThreePhase, Protocol::PaxosCommit] {
-        let (mut messages, mut faults, mut commits) = (0, 0, 0);
+        let mut messages = 0;
+        let mut faults = 0;
+        let mut commits = 0;
         for outcome in runs(Options::of(protocol)) {
             assert_eq!(outcome.violations, [], "{protocol:?}, {outcome}");
             messages += outcome.messages;

@@ -141,7 +141,8 @@ fn run_consensus() {
     });
     let now = replicas[0].wake_at();
     let settle = |replicas: &mut [Raft; 3]| {
-        let (mut outputs, mut outbox) = (Vec::new(), althing_core::Outbox::default());
+        let mut outputs = Vec::new();
+        let mut outbox = althing_core::Outbox::default();
         for from in (0..3).cycle().take(30) {
             replicas[from].drain(now, &mut outputs);
             for output in outputs.drain(..) {

@@ -128,7 +128,8 @@ fn minimising_a_failing_run_removes_most_faults() {
     let least = minimise(seed, &options, 600).expect("the seed fails");
     let invariant = |outcome: &althing_sim::Outcome| outcome.violations[0].invariant;
     assert_eq!(invariant(&least), invariant(&whole));
-    let (few, all) = (least.injected_faults.len() as u64, whole.injected_faults.len() as u64);
+    let few = least.injected_faults.len() as u64;
+    let all = whole.injected_faults.len() as u64;
     println!("{few} of {all} faults reproduce it:\n{least}");
     assert!(few * 2 < all, "{few} of {all}");
 

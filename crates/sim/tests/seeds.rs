@@ -154,7 +154,8 @@ fn a_seed_is_deterministic() {
         for nodes in [3, 5] {
             for consensus in [Consensus::Raft, Consensus::Paxos] {
                 let options = Options { consensus, nodes: Some(nodes), ..Options::default() };
-                let (first, second) = (run(seed, &options), run(seed, &options));
+                let first = run(seed, &options);
+                let second = run(seed, &options);
                 assert_eq!(first, second, "seed {seed}");
                 let traced = run(seed, &Options { trace_level: TraceLevel::Always, ..options });
                 assert_eq!(first.trace_hash, traced.trace_hash, "tracing does not change a run");
@@ -235,7 +236,8 @@ fn a_steady_load_has_the_requested_rate() {
 #[test]
 fn snapshots_take_turns_and_none_waits_forever() {
     for consensus in [Consensus::Raft, Consensus::Paxos] {
-        let (operations, storm) = (NonZero::new(16), Duration::from_secs(45));
+        let operations = NonZero::new(16);
+        let storm = Duration::from_secs(45);
         let options = Options { consensus, operations, storm, ..Options::default() };
         let calm = Options { faults: FaultSet::NONE, ..options.clone() };
         let last = seeds().end / 250;

@@ -77,14 +77,16 @@ pub(crate) fn save<D: Disk>(
 /// Checks that the folder belongs to the expected cluster, node and protocol.
 pub(crate) fn check_matches(found: Identity, expected: &Identity) -> Result<(), OpenError> {
     if found.cluster != expected.cluster {
-        let (found, expected) = (found.cluster, expected.cluster);
+        let found = found.cluster;
+        let expected = expected.cluster;
         return Err(OpenError::OtherCluster { found, expected });
     }
     if found.node != expected.node {
         return Err(OpenError::OtherNode { found: found.node, expected: expected.node });
     }
     if found.protocol != expected.protocol {
-        let (found, expected) = (found.protocol, expected.protocol.clone());
+        let found = found.protocol;
+        let expected = expected.protocol.clone();
         return Err(OpenError::OtherProtocol { found, expected });
     }
     Ok(())

@@ -78,7 +78,8 @@ impl RealDisk {
 
     /// Moves a file to another folder on the same file system. The target must not exist.
     pub(crate) fn move_to(&self, name: &str, to: &Self) -> Result<(), DiskError> {
-        let (old, new) = (self.file_path("move", name)?, to.file_path("move", name)?);
+        let old = self.file_path("move", name)?;
+        let new = to.file_path("move", name)?;
         std::fs::rename(old, new).map_err(|error| disk_error("move", name, &error))
     }
 
@@ -140,7 +141,8 @@ impl Disk for RealDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        let (old, new) = (self.file_path("rename", from)?, self.file_path("rename", to)?);
+        let old = self.file_path("rename", from)?;
+        let new = self.file_path("rename", to)?;
         std::fs::rename(old, new).map_err(|error| disk_error("rename", from, &error))
     }
 

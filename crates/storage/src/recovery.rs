@@ -88,8 +88,9 @@ pub(crate) fn recover<D: Disk>(disk: &D) -> Result<WalResumeState<D::File>, Open
         history.replay_segment(&SegmentScan::read(disk, *number)?)?;
     }
     history.replay_segment(&last)?;
-    let (replay, mut sealed_segments, pending) =
-        (history.replay, history.sealed_segments, history.pending);
+    let replay = history.replay;
+    let mut sealed_segments = history.sealed_segments;
+    let pending = history.pending;
     let current = sealed_segments.pop_back().expect("the newest segment was just replayed");
     let replay = replay.expect("the newest segment was just replayed");
     let ReplayedState { promise, begin, entries, acceptances } = replay
@@ -177,7 +178,8 @@ impl SegmentReplay {
         }
         let replay = self.replay.get_or_insert_with(|| Replay::new(&scan.header));
         let damaged = |offset: usize, why| {
-            let (file, offset) = (scan.file.clone(), offset as u64);
+            let file = scan.file.clone();
+            let offset = offset as u64;
             OpenError::Damaged { file, offset, why }
         };
         if !replay.matches_header(&scan.header) {
@@ -185,7 +187,8 @@ impl SegmentReplay {
         }
         for position in &scan.frames {
             if matches!(position.kind, Kind::Records { first: true, .. }) {
-                let (file, offset) = (scan.file.clone(), position.offset as u64);
+                let file = scan.file.clone();
+                let offset = position.offset as u64;
                 self.pending = Some(TornTail { file, offset });
             }
             replay

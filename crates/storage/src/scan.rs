@@ -63,7 +63,8 @@ impl SegmentScan {
         let mut bytes = vec![0; usize::try_from(header.size).expect("a segment is at most 1 GiB")];
         let read = file.read_at(0, &mut bytes)?;
         bytes.truncate(read);
-        let (salt, sequence) = (frame.salt, frame.sequence);
+        let salt = frame.salt;
+        let sequence = frame.sequence;
         let mut scan =
             Self { file: name, header, salt, frames: Vec::new(), end: BLOCK, sequence, bytes };
         scan.find_frames();
@@ -120,7 +121,9 @@ impl SegmentScan {
                 break;
             }
             let start = self.end + frame::HEADER_SIZE;
-            let (kind, offset, size) = (frame.kind, self.end, frame.size);
+            let kind = frame.kind;
+            let offset = self.end;
+            let size = frame.size;
             let body = start..start + frame.body.len();
             self.frames.push(FramePosition { kind, offset, body });
             self.end += size;

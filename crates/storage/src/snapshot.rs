@@ -360,7 +360,9 @@ pub(crate) fn snapshot_file_name(id: LogId) -> String {
 pub(crate) fn parse_snapshot_file_name(name: &str) -> Option<LogId> {
     let mut parts = name.strip_prefix("snapshot-")?.split('-');
     let mut number = || parse_hex_suffix("", parts.next()?);
-    let (index, round, node) = (Index(number()?), number()?, number()?);
+    let index = Index(number()?);
+    let round = number()?;
+    let node = number()?;
     let id = LogId::new(Ballot { round, node: NodeId::new(node) }, index);
     parts.next().is_none().then_some(id)
 }

@@ -191,7 +191,8 @@ mod tests {
     /// snapshots of each node, and the maximum number of concurrent ones.
     fn run_busy_cluster(voters: usize) -> (Vec<u32>, usize) {
         let mut nodes: Vec<_> = (1..=voters as u64).map(|node| turns(node, 0, voters)).collect();
-        let (mut ends, mut counts) = (vec![Time::ZERO; voters], vec![0; voters]);
+        let mut ends = vec![Time::ZERO; voters];
+        let mut counts = vec![0; voters];
         let mut concurrent_max = 0;
         for step in 1..=1000 {
             let now = Time::ZERO + Duration::from_millis(100) * step;

@@ -344,7 +344,9 @@ fn every_flipped_bit_of_a_snapshot_and_every_shortening_is_noticed() {
     }
     check([&bytes[..], &[0]].concat(), &|| "a byte more".into());
     let header = 73;
-    let (first, second, rest) = (header, header + 65_544, header + 2 * 65_544);
+    let first = header;
+    let second = header + 65_544;
+    let rest = header + 2 * 65_544;
     let parts = [&bytes[..first], &bytes[second..rest], &bytes[first..second], &bytes[rest..]];
     check(parts.concat(), &|| "two blocks exchanged".into());
 }

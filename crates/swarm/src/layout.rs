@@ -77,9 +77,12 @@ impl Layout {
     /// # Errors
     /// An entry is out of place, leads out of the first one, or exceeds a limit.
     pub fn new(entries: Vec<Entry>) -> Result<Self, InvalidLayout> {
-        let (mut ends, mut folders, mut size) = (Vec::new(), BTreeSet::new(), 0_u64);
+        let mut ends = Vec::new();
+        let mut folders = BTreeSet::new();
+        let mut size = 0_u64;
         for (index, entry) in entries.iter().enumerate() {
-            let (path, previous) = (&entry.path[..], index.checked_sub(1).map(|it| &entries[it]));
+            let path = &entry.path[..];
+            let previous = index.checked_sub(1).map(|it| &entries[it]);
             let parent = path.iter().rposition(|byte| *byte == b'/').map(|end| &path[..end]);
             let has_place = match (previous, parent) {
                 (Some(previous), Some(parent)) => {

@@ -50,7 +50,8 @@ impl Manifest {
         let mut entries = Vec::new();
         // One entry too many fails the layout.
         for _ in 0..(reader.u32()? as usize).min(Layout::ENTRIES_MAX + 1) {
-            let (path, is_private) = (reader.bytes(Layout::PATH_BYTES_MAX)?.into(), reader.bool()?);
+            let path = reader.bytes(Layout::PATH_BYTES_MAX)?.into();
+            let is_private = reader.bool()?;
             let kind = match reader.u8()? {
                 0 => Kind::Folder,
                 1 => Kind::File { size: reader.u64()?, is_executable: reader.bool()? },

@@ -92,7 +92,8 @@ fn every_member_serves_one_peer_on_each_lane_and_a_bad_one_none() {
         servers.sort_unstable();
         assert!(servers.into_iter().eq(0..50));
     }
-    let (mut view, later) = (view(0), now + Duration::from_secs(60));
+    let mut view = view(0);
+    let later = now + Duration::from_secs(60);
     let first = view.choose(0, now);
     let mut is_chosen = |trouble| {
         view.report(first.expect("there are members"), trouble, now);

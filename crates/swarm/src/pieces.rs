@@ -100,7 +100,8 @@ impl Pieces {
 
 #[test]
 fn each_piece_goes_out_once_before_any_repeats() {
-    let (mut source, mut receiver) = (Pieces::new(3, 1), Pieces::new(3, 0));
+    let mut source = Pieces::new(3, 1);
+    let mut receiver = Pieces::new(3, 0);
     assert_eq!(source.offer(receiver.known()), None);
     (0..3).for_each(|piece| source.store(piece));
     assert_eq!([(); 4].map(|()| source.offer(receiver.known())), [1, 2, 0, 1].map(Some));

@@ -22,7 +22,8 @@ impl Member {
     /// Assigns free ports and a data folder below `folder`. Members may share a name, as a
     /// replacement node does, and still get different data folders.
     pub fn new(name: &str, folder: &Path) -> Self {
-        let (client, peer) = (free_port(), free_port());
+        let client = free_port();
+        let peer = free_port();
         Self { name: name.to_owned(), client, peer, data: folder.join(format!("{name}-{peer}")) }
     }
 
@@ -90,7 +91,8 @@ impl Member {
         let peer_url = |member: &Self| format!("{peer_scheme}://{}", member.peer_address());
         let peers =
             join_with_commas(members, |member| format!("{}={}", member.name, peer_url(member)));
-        let (client, peer) = (format!("{scheme}://{}", self.endpoint()), peer_url(self));
+        let client = format!("{scheme}://{}", self.endpoint());
+        let peer = peer_url(self);
         let mut command = clean_command(program);
         command
             .args(["--name", &self.name, "--logger", "zap", "--initial-cluster", &peers])

@@ -57,8 +57,8 @@ fn check_architecture(files: &[File]) -> Vec<Finding> {
 
 /// Checks that a translation has the same heading levels and code blocks as its original.
 fn check_translation_structure(original: &File, translation: &File) -> Vec<Finding> {
-    let (one, other) =
-        (DocumentStructure::of(&original.text), DocumentStructure::of(&translation.text));
+    let one = DocumentStructure::of(&original.text);
+    let other = DocumentStructure::of(&translation.text);
     let mut findings = Vec::new();
     if one.headings != other.headings {
         let message = format!(

@@ -25,7 +25,8 @@ const READ_TIME: Duration = Duration::from_secs(1);
 
 /// Fills a cluster of `nodes` nodes with `keys` keys, and measures it.
 pub(super) async fn measure(run: Run<'_>, nodes: usize, keys: u64) -> Result<()> {
-    let (system, changed) = (run.system, run.options.keys);
+    let system = run.system;
+    let changed = run.options.keys;
     let cluster = Cluster::start(system, nodes, &run.setup.parent).await?;
     let mut store = Store { run, cluster, keys, probe: Probe::default() };
     store.fill().await?;
@@ -86,7 +87,8 @@ impl Store<'_> {
     async fn measure_reads(&mut self) -> Result<()> {
         let channel = self.cluster.connect(1).await?.remove(0);
         let revision = status(&channel).await?.header.map_or(0, |header| header.revision);
-        let (mut stub, all) = (KvClient::new(channel), prefix_range(PREFIX));
+        let mut stub = KvClient::new(channel);
+        let all = prefix_range(PREFIX);
         for (case, request) in [
             ("range, limit 1", RangeRequest { limit: 1, ..all.clone() }),
             ("range, count only", RangeRequest { count_only: true, ..all.clone() }),
@@ -95,7 +97,8 @@ impl Store<'_> {
                 RangeRequest { limit: 500, revision: revision - 100, ..all },
             ),
         ] {
-            let (start, mut times_ms) = (Instant::now(), Vec::new());
+            let start = Instant::now();
+            let mut times_ms = Vec::new();
             while start.elapsed() < READ_TIME {
                 let sent = Instant::now();
                 let response = stub.range(request.clone()).await?.into_inner();

@@ -129,7 +129,8 @@ pub(super) async fn watch_snapshots(cluster: &Cluster, concurrent: &mut usize) -
 
 /// Waits until no node has been saving a snapshot for `time`.
 pub(super) async fn wait_until_idle(cluster: &Cluster, time: Duration) -> Result<()> {
-    let (start, mut busy_at) = (Instant::now(), Instant::now());
+    let start = Instant::now();
+    let mut busy_at = Instant::now();
     while busy_at.elapsed() < time {
         ensure!(start.elapsed() < TIMEOUT, "a snapshot does not end");
         if cluster.data_folders().any(is_saving) {

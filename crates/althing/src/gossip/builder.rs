@@ -34,7 +34,9 @@ pub struct Builder {
 
 impl Builder {
     pub(super) fn new(name: String, listen: String) -> Self {
-        let (seeds, tags, probe_interval) = (Vec::new(), Vec::new(), Duration::from_secs(1));
+        let seeds = Vec::new();
+        let tags = Vec::new();
+        let probe_interval = Duration::from_secs(1);
         Self { name, listen, advertise: None, seeds, tags, keys: None, probe_interval }
     }
 
@@ -78,10 +80,12 @@ impl Builder {
         if !(PROBE_INTERVAL_MIN..=PROBE_INTERVAL_MAX).contains(&probe_interval) {
             return Err(Error::new(ErrorKind::Input, "a probe interval is from 50 ms to a minute"));
         }
-        let (name, none) = (Name::new(&name).map_err(invalid)?, Tags::default());
+        let name = Name::new(&name).map_err(invalid)?;
+        let none = Tags::default();
         let tags = none.changed(tags.iter().map(|it| (&*it.0, Some(&*it.1)))).map_err(invalid)?;
         let sockets = address::bind(&listen, advertise.as_deref(), &seeds, keys.is_some()).await?;
-        let (address, seeds) = (sockets.address, Seeds::new(seeds, sockets.address));
+        let address = sockets.address;
+        let seeds = Seeds::new(seeds, sockets.address);
         let unix_millis = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
         let random = Random::new(rand::random());
         let start = Start { name: name.clone(), address, tags, unix_millis, random };

@@ -68,7 +68,8 @@ impl Driver {
             failure: watch::Sender::new(None),
             last_warning: Mutex::new(None),
         });
-        let (running, lookup_pause) = (Running(driver.clone()), probe_interval * LOOKUP_PROBES);
+        let running = Running(driver.clone());
+        let lookup_pause = probe_interval * LOOKUP_PROBES;
         let task = tokio::spawn(async move {
             let driver = &running.0;
             tokio::select! {
@@ -163,7 +164,8 @@ impl Driver {
 
     /// Passes datagrams and ticks to the node until it has left.
     async fn run(&self, socket: tokio::net::UdpSocket, tick: Duration) {
-        let (mut ticks, mut deaf_ticks) = (interval(tick), 0_u32);
+        let mut ticks = interval(tick);
+        let mut deaf_ticks = 0_u32;
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut buffer = [0; Datagram::BYTES_MAX + OVERHEAD];
         while !self.node.lock().has_left() {

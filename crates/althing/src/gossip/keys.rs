@@ -55,7 +55,8 @@ impl Keys {
     /// `context` is not sent, and must be the same for opening.
     pub(super) fn seal(&self, context: &[u8], mut bytes: Vec<u8>) -> Vec<u8> {
         let nonce: [u8; NONCE_LEN] = rand::random();
-        let (unique, context) = (Nonce::assume_unique_for_key(nonce), Aad::from(context));
+        let unique = Nonce::assume_unique_for_key(nonce);
+        let context = Aad::from(context);
         self.0[0]
             .seal_in_place_append_tag(unique, context, &mut bytes)
             .expect("it is short enough");
@@ -67,7 +68,8 @@ impl Keys {
     pub(super) fn open(&self, context: &[u8], sealed: &[u8]) -> Option<(Vec<u8>, Self)> {
         let (sealed, nonce) = sealed.split_last_chunk()?;
         self.0.iter().find_map(|key| {
-            let (mut bytes, nonce) = (sealed.to_vec(), Nonce::assume_unique_for_key(*nonce));
+            let mut bytes = sealed.to_vec();
+            let nonce = Nonce::assume_unique_for_key(*nonce);
             let length = key.open_in_place(nonce, Aad::from(context), &mut bytes).ok()?.len();
             bytes.truncate(length);
             Some((bytes, Self([key.clone()].into())))

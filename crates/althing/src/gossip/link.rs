@@ -74,7 +74,8 @@ impl Link {
     }
 
     async fn greet(mut stream: TcpStream, peer: SocketAddr, keys: Keys) -> Result<Self, Error> {
-        let (own, mut theirs) = (rand::random::<[u8; 16]>(), [[0; 16]; 2]);
+        let own = rand::random::<[u8; 16]>();
+        let mut theirs = [[0; 16]; 2];
         let exchange = async {
             stream.set_nodelay(true)?;
             stream.write_all([*PROTOCOL, own].as_flattened()).await?;
@@ -88,7 +89,8 @@ impl Link {
             [_, challenge] if challenge == own => "repeats what it receives",
             [_, challenge] => {
                 let pair = |pair: [[u8; 16]; 2]| (pair.as_flattened().as_chunks().0[0], 0);
-                let (sending, receiving) = (pair([challenge, own]), pair([own, challenge]));
+                let sending = pair([challenge, own]);
+                let receiving = pair([own, challenge]);
                 return Ok(Self { stream, peer, keys, sending, receiving });
             }
         };
@@ -107,7 +109,8 @@ impl Link {
     }
 
     async fn receive_at_most<T>(&mut self, max: usize, decode: Decode<T>) -> Result<T, Error> {
-        let (peer, mut sealed) = (self.peer, Vec::new());
+        let peer = self.peer;
+        let mut sealed = Vec::new();
         let read = async {
             let length = self.stream.read_u32().await? as usize;
             let mut frame = (&mut self.stream).take(length.min(max) as u64);

@@ -80,7 +80,8 @@ impl Gossip {
     /// Returns a hash ring of the living members' names. Nodes with the same members have the same
     /// ring. It is built only when they have changed, so call this for each key.
     pub fn ring(&self) -> Arc<Ring<String>> {
-        let (mut cached, revision) = (self.ring.lock(), *self.driver.revision.borrow());
+        let mut cached = self.ring.lock();
+        let revision = *self.driver.revision.borrow();
         cached.take_if(|it| it.0 != revision);
         let build = || {
             let names = self.members().into_iter().map(|it| it.name.to_string());

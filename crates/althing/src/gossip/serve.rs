@@ -25,7 +25,8 @@ const REQUESTS_MAX: usize = 256;
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn accept(driver: &Arc<Driver>, listener: TcpListener) -> Infallible {
-    let (mut strangers, mut requests) = (JoinSet::new(), JoinSet::new());
+    let mut strangers = JoinSet::new();
+    let mut requests = JoinSet::new();
     let mut oldest_first = VecDeque::<AbortHandle>::new();
     loop {
         tokio::select! {
@@ -52,7 +53,8 @@ pub(super) async fn accept(driver: &Arc<Driver>, listener: TcpListener) -> Infal
 type Call = (Link, Request, SocketAddr);
 
 async fn admit(driver: Arc<Driver>, connection: (TcpStream, SocketAddr)) -> Option<Call> {
-    let (peer, keys) = (connection.1, driver.keys.lock().clone());
+    let peer = connection.1;
+    let keys = driver.keys.lock().clone();
     let answered = within(TIMEOUT, peer, Link::answer(connection, keys)).await;
     if answered.as_ref().is_err_and(|it| it.kind() == ErrorKind::Denied) {
         driver.note_stranger(peer);

@@ -72,7 +72,8 @@ impl Store {
             let message = format!("the attachment has {bytes} bytes, the limit is {limit}");
             return Err(Error::new(ErrorKind::Input, message).with_hint("pass a path or a URL"));
         }
-        let (record, kv) = (self.require().await?, self.althing.kv());
+        let record = self.require().await?;
+        let kv = self.althing.kv();
         let first = self.reserve_parts(record.id, bytes.div_ceil(PART_BYTES)).await?;
         let attachment = Attachment { job: record.id, first, bytes };
         let ttl = record.settings.retention.min(Message::DELAY_MAX) + RETENTION_MARGIN;
@@ -100,7 +101,8 @@ impl Store {
     ) -> BoxStream<'static, Result<Vec<u8>, Error>> {
         let store = self.clone();
         let read = move |number| {
-            let (key, kv) = (store.part_key(attachment.job, number), store.althing.kv());
+            let key = store.part_key(attachment.job, number);
+            let kv = store.althing.kv();
             async move {
                 let gone = || Error::new(ErrorKind::Aborted, "the attachment has expired");
                 Ok(persist(|| kv.get(&key)).await?.ok_or_else(gone)?.value)
@@ -112,7 +114,8 @@ impl Store {
     pub(super) async fn delete_attachments(&self, record: &Record) -> Result<(), Error> {
         let Some((count, _)) = self.part_count(record.id).await? else { return Ok(()) };
         self.delete_parts(record.id, 0..count).await?;
-        let (key, kv) = (self.counter_key(record.id), self.althing.kv());
+        let key = self.counter_key(record.id);
+        let kv = self.althing.kv();
         persist(|| kv.delete(&key)).await
     }
 
@@ -142,7 +145,8 @@ impl Store {
 
     /// Returns the number of reserved parts, and its revision.
     async fn part_count(&self, job: u32) -> Result<Option<(u64, u64)>, Error> {
-        let (key, kv) = (self.counter_key(job), self.althing.kv());
+        let key = self.counter_key(job);
+        let kv = self.althing.kv();
         let Some(entry) = persist(|| kv.get(&key)).await? else { return Ok(None) };
         let count = String::from_utf8_lossy(&entry.value).parse().map_err(|error| {
             Error::new(ErrorKind::Server, format!("the key `{key}` is no number"))

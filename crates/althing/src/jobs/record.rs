@@ -124,7 +124,8 @@ impl Store {
     }
 
     pub(super) async fn read(&self) -> Result<Option<Record>, Error> {
-        let (key, kv) = (self.key()?, self.althing.kv());
+        let key = self.key()?;
+        let kv = self.althing.kv();
         let Some(entry) = persist(|| kv.get(&key)).await? else { return Ok(None) };
         let record: Record = serde_json::from_slice(&entry.value).map_err(|error| {
             Error::new(ErrorKind::Server, format!("the key `{key}` does not describe a job"))
@@ -189,8 +190,8 @@ impl Store {
 
     /// Deletes the record, unless another job has the name by now.
     pub(super) async fn remove(&self, record: &Record) -> Result<(), Error> {
-        let (delete, kv) =
-            (Write::delete(self.key()?).if_revision(record.revision), self.althing.kv());
+        let delete = Write::delete(self.key()?).if_revision(record.revision);
+        let kv = self.althing.kv();
         persist(|| kv.write(delete.clone())).await.map(drop)
     }
 

@@ -75,7 +75,8 @@ struct Partition {
 impl Reader {
     async fn next(&mut self) -> Result<Option<Record>, Error> {
         // Directly after a result, a further one is more likely than the end.
-        let (mut backoff, mut may_have_ended) = (POLL_INTERVAL, self.next_index == 0);
+        let mut backoff = POLL_INTERVAL;
+        let mut may_have_ended = self.next_index == 0;
         if self.id.is_none() && self.is_final {
             self.store.require().await?;
             self.refresh().await?;
@@ -147,7 +148,8 @@ impl Reader {
     fn end(&self) -> Result<(), Error> {
         let is_whole = matches!(self.reading, Reading::AsTheyCome | Reading::InOrder);
         let Some(status) = self.finished.as_ref().filter(|_| is_whole) else { return Ok(()) };
-        let (name, total) = (&status.name, status.total.unwrap_or(0));
+        let name = &status.name;
+        let total = status.total.unwrap_or(0);
         let fault = match (status.missing(), total.saturating_sub(self.next_index)) {
             (0, 0) if status.done + status.failed == total => return Ok(()),
             (0, 0) => "has more results than inputs".to_owned(),

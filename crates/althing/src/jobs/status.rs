@@ -74,7 +74,8 @@ impl Phase {
 impl Status {
     pub(super) fn new(name: &str, record: &Record, partitions: &[Counts]) -> Self {
         let sum = |count: fn(&Counts) -> u64| partitions.iter().map(count).sum::<u64>();
-        let (running, open) = (sum(|it| it.leased), sum(|it| it.ready + it.delayed));
+        let running = sum(|it| it.leased);
+        let open = sum(|it| it.ready + it.delayed);
         let phase = match record.control {
             Control::Cancelled => Phase::Cancelled,
             _ if record.is_complete && running + open == 0 => Phase::Finished,

@@ -44,8 +44,11 @@ pub(super) async fn submit<I: Serialize, E: From<Error>>(
     let guarantees = store.queues(&record)[0].guarantees().await?.clone();
     let known = record.stored;
     let partitions = vec![Partition::default(); record.partitions as usize];
-    let (on_accepted, is_accepted) = (options.on_accepted.as_deref(), false);
-    let (count, digest, bytes) = (0, FNV_START, 0);
+    let on_accepted = options.on_accepted.as_deref();
+    let is_accepted = false;
+    let count = 0;
+    let digest = FNV_START;
+    let bytes = 0;
     let mut submission =
         Submission { store, record, count, digest, partitions, bytes, on_accepted, is_accepted };
     // A slow producer's inputs do not wait for a full batch.
@@ -79,8 +82,14 @@ pub(super) async fn submit<I: Serialize, E: From<Error>>(
 /// Creates the job, or checks that the existing one does the same.
 async fn open<I>(store: &Store, options: &Options<I>) -> Result<Record, Error> {
     let partitions = if options.sticky_key.is_some() { STICKY_PARTITIONS } else { 1 };
-    let (id, settings, control) = (rand::random(), options.settings.clone(), Control::Open);
-    let (stored, announced, digest, is_complete, revision) = (0, 0, FNV_START, false, 0);
+    let id = rand::random();
+    let settings = options.settings.clone();
+    let control = Control::Open;
+    let stored = 0;
+    let announced = 0;
+    let digest = FNV_START;
+    let is_complete = false;
+    let revision = 0;
     let new = Record {
         id,
         partitions,
@@ -200,7 +209,8 @@ impl Submission<'_> {
     }
 
     async fn record_progress(&mut self, stored: u64, is_complete: bool) -> Result<(), Error> {
-        let (announced, digest) = (self.count, self.digest);
+        let announced = self.count;
+        let digest = self.digest;
         loop {
             let mut record =
                 Record { stored, announced, digest, is_complete, ..self.record.clone() };

@@ -247,7 +247,8 @@ impl JobSource {
     async fn watch(&self, machine: &str) -> Result<(), Error> {
         let Shared { store, record: first, control, .. } = &*self.job;
         let mut backoff = Backoff::new(CHECK_INTERVAL.0, CHECK_INTERVAL.1);
-        let (mut membership, mut previous) = (None, None);
+        let mut membership = None;
+        let mut previous = None;
         loop {
             // This also sees the failures that no worker stores, and those before the last input.
             let Some((record, status)) = store.check(first.id).await? else {
@@ -277,7 +278,8 @@ impl JobSource {
         machine: &str,
         membership: &mut Option<Guard>,
     ) -> Result<(), Error> {
-        let (workers, lease) = (self.job.store.workers(), self.job.record.settings.lease);
+        let workers = self.job.store.workers();
+        let lease = self.job.record.settings.lease;
         let mut members = persist(|| workers.members()).await?;
         if membership.as_ref().is_none_or(|own| members.iter().all(|it| it.token != own.token())) {
             *membership = Some(persist(|| workers.join(machine).lease(lease).into_future()).await?);

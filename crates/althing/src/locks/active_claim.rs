@@ -171,7 +171,8 @@ impl ActiveClaim {
         loop {
             let slot = self.pending_enter.get_mut();
             let pending_enter = slot.get_or_insert_with(|| {
-                let (engine, claim) = (self.session.engine().clone(), self.own.claim.clone());
+                let engine = self.session.engine().clone();
+                let claim = self.own.claim.clone();
                 async move { engine.enter(&claim).await }.boxed()
             });
             let response = pending_enter.await;
@@ -326,7 +327,8 @@ impl Drop for ActiveClaim {
         let session = self.session.clone();
         let own = self.own.clone();
         let slot = self.pending_enter.get_mut();
-        let (pending_enter, mut enter_may_arrive) = (slot.take(), self.enter_may_arrive);
+        let pending_enter = slot.take();
+        let mut enter_may_arrive = self.enter_may_arrive;
         let update_may_arrive = self.stop_resending_payload();
         let may_arrive = self.leave_was_sent || update_may_arrive;
         let home = client.runtime().clone();

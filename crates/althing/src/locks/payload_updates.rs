@@ -91,7 +91,9 @@ mod tests {
     fn a_stale_resend_is_followed_by_the_newer_payload() {
         let resource = Resource::new(Kind::Election, "leader").expect("a name");
         let lease = Lease { id: "lease".into(), ttl: Duration::from_secs(1) };
-        let (id, access, payload) = (ClaimId::new(1), Access::Exclusive, Arc::default());
+        let id = ClaimId::new(1);
+        let access = Access::Exclusive;
+        let payload = Arc::default();
         let claim = Arc::new(Claim { line: resource, id, lease, access, waits: true, payload });
         let updates = PendingUpdates::default();
         updates.record(&claim, b"old", true);

@@ -252,7 +252,9 @@ impl Drop for Session {
         if *self.has_ended.get_mut() || self.must_not_revoke() {
             return;
         }
-        let (engine, lease, term) = (self.engine.clone(), self.lease.clone(), self.term());
+        let engine = self.engine.clone();
+        let lease = self.lease.clone();
+        let term = self.term();
         background::spawn(&self.runtime, async move {
             revoke_with_retries(&*engine, &lease, term).await
         });

@@ -42,7 +42,8 @@ impl Inbox {
         mut transaction: E,
         message: &Message,
     ) -> Result<bool, Error> {
-        let (consumer, id) = (self.consumer()?, id_of(message)?);
+        let consumer = self.consumer()?;
+        let id = id_of(message)?;
         let parameters = [Parameter::Text(Some(&consumer)), Parameter::Text(Some(id))];
         transaction.check_in_sync().await?;
         Ok(self.is_new(transaction.execute(insert(E::DIALECT), &parameters).await?))
@@ -58,7 +59,8 @@ impl Inbox {
         transaction: &rusqlite::Connection,
         message: &Message,
     ) -> Result<bool, Error> {
-        let (consumer, id) = (self.consumer()?, id_of(message)?);
+        let consumer = self.consumer()?;
+        let id = id_of(message)?;
         let parameters = [Parameter::Text(Some(&consumer)), Parameter::Text(Some(id))];
         let insert = insert(Dialect::Sqlite);
         Ok(self.is_new(super::executor::execute_blocking(transaction, insert, &parameters)?))
@@ -74,7 +76,8 @@ impl Inbox {
         mut connection: E,
         age: Duration,
     ) -> Result<u64, Error> {
-        let (consumer, mut total) = (self.consumer()?, 0);
+        let consumer = self.consumer()?;
+        let mut total = 0;
         let parameters = forget_parameters(&consumer, age);
         loop {
             let count = connection.execute(delete(E::DIALECT), &parameters).await?;
@@ -95,8 +98,10 @@ impl Inbox {
         connection: &rusqlite::Connection,
         age: Duration,
     ) -> Result<u64, Error> {
-        let (consumer, mut total) = (self.consumer()?, 0);
-        let (delete, parameters) = (delete(Dialect::Sqlite), forget_parameters(&consumer, age));
+        let consumer = self.consumer()?;
+        let mut total = 0;
+        let delete = delete(Dialect::Sqlite);
+        let parameters = forget_parameters(&consumer, age);
         loop {
             let count = super::executor::execute_blocking(connection, delete, &parameters)?;
             total += count;
@@ -112,7 +117,8 @@ impl Inbox {
 
     fn is_new(&self, inserted: u64) -> bool {
         if let (0, Ok(name)) = (inserted, &self.name) {
-            let (queue, group) = (name.queue(), Some(name.group()));
+            let queue = name.queue();
+            let group = Some(name.group());
             let series = Series { queue, group, operation: None, error: None };
             series.count("messaging.althing.inbox.duplicates", 1);
         }

@@ -64,7 +64,8 @@ pub fn send_blocking(
     queue: &str,
     message: impl Into<Message>,
 ) -> Result<(), Error> {
-    let (row, insert) = (NewRow::new(queue, message.into())?, NewRow::insert(Dialect::Sqlite));
+    let row = NewRow::new(queue, message.into())?;
+    let insert = NewRow::insert(Dialect::Sqlite);
     executor::execute_blocking(transaction, insert, &row.parameters()).map(drop)
 }
 

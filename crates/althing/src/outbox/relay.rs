@@ -132,8 +132,11 @@ impl Relay {
     ) -> Result<Infallible, Error> {
         let has_trigger = self.table.has_trigger().await?;
         let membership = self.relays.join("").lease(self.lease).await?;
-        let (mut share, mut shared_at) = (self.share(&membership).await?, clock::now());
-        let (mut pause, mut report, mut ahead) = (POLL_FIRST, String::new(), None);
+        let mut share = self.share(&membership).await?;
+        let mut shared_at = clock::now();
+        let mut pause = POLL_FIRST;
+        let mut report = String::new();
+        let mut ahead = None;
         loop {
             let start = clock::now();
             let is_busy = self.relay_once(share, &mut ahead, progress).await?;
@@ -254,10 +257,12 @@ impl Relay {
         rows: Vec<Pending>,
         obstacles: &mut Obstacles,
     ) -> Result<bool, Error> {
-        let (mut handled, start) = (rows.len(), clock::now());
+        let mut handled = rows.len();
+        let start = clock::now();
         let (sequences, messages) = self.sort_out(rows).await?.remove(queue).unwrap_or_default();
         handled -= sequences.len();
-        let (mut stored, mut failure) = (Vec::new(), None);
+        let mut stored = Vec::new();
+        let mut failure = None;
         for (sequence, message) in sequences.into_iter().zip(messages) {
             match self.destination.queue(queue).send(message).await {
                 Ok(_) => stored.push(sequence),

@@ -78,9 +78,12 @@ impl Source {
     ///
     /// A claim is never cancelled, because its messages would wait for their lease.
     pub(super) async fn claim(&self, subscribed: &Subscribed, wait: Duration) {
-        let (inventory, Subscribed { engine, isolates, .. }) = (&self.inventory, subscribed);
+        let inventory = &self.inventory;
+        let Subscribed { engine, isolates, .. } = subscribed;
         let prefetch_max = inventory.settings.prefetch_max;
-        let (mut failures, mut checked, mut is_stale) = (Failures::default(), clock::now(), false);
+        let mut failures = Failures::default();
+        let mut checked = clock::now();
+        let mut is_stale = false;
         loop {
             let demand = |state: &mut State| {
                 let is_outdated = is_stale || must_isolate(state) != *isolates;
@@ -138,7 +141,8 @@ impl Source {
         wait: Duration,
         options: ClaimOptions,
     ) -> Result<usize, Error> {
-        let (inventory, start) = (&self.inventory, clock::now());
+        let inventory = &self.inventory;
+        let start = clock::now();
         let (attempts_max, is_awaited) = inventory.with(|state| {
             (state.rules.attempts_max, state.has_lower && start >= state.drained_until)
         });

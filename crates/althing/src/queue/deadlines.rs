@@ -52,7 +52,8 @@ impl Deadlines {
 impl Deadline {
     /// Logs the failure, and returns its outcome.
     pub(super) fn report(&self, queue: &GroupName) -> Outcome {
-        let (id, reason) = (self.id.as_deref(), &overdue_reason(self.limit));
+        let id = self.id.as_deref();
+        let reason = &overdue_reason(self.limit);
         Failure { id, attempt: self.attempt, reason, delay: self.delay }.report(Some(queue))
     }
 }

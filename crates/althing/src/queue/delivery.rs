@@ -132,7 +132,9 @@ impl Delivery {
         }
         self.rules.time_limit = limit;
         let Some(limit) = limit else { return };
-        let (id, attempt, start) = (self.message().id.clone(), self.attempt(), self.received);
+        let id = self.message().id.clone();
+        let attempt = self.attempt();
+        let start = self.received;
         let delay = (!self.is_last_attempt()).then(|| self.rules.delay_after(attempt));
         let deadline = Deadline { start, limit, cleanup: Duration::ZERO, id, attempt, delay };
         self.inventory.with(|state| state.deadlines.insert(self.claimed.receipt, deadline));
@@ -187,7 +189,9 @@ impl Delivery {
             return self.retry(overdue_reason(limit));
         }
         // The engine may not accept the outcome, so the log promises neither a retry nor a death.
-        let (queue, id, attempt) = (self.source(), self.message().id.as_deref(), self.attempt());
+        let queue = self.source();
+        let id = self.message().id.as_deref();
+        let attempt = self.attempt();
         tracing::warn!(%queue, id, attempt, "an attempt has lost its lease, or was cancelled");
         let delay = (!self.is_last_attempt()).then_some(Duration::ZERO);
         let failure = Failure { id: None, attempt, reason: &"the consumer lost its lease", delay };
@@ -209,7 +213,8 @@ impl Delivery {
             return self.reject(error);
         }
         if result.len() > guarantees.message_bytes_max {
-            let (size, limit) = (result.len(), guarantees.message_bytes_max);
+            let size = result.len();
+            let limit = guarantees.message_bytes_max;
             return self.reject(format!("the result has {size} bytes, the limit is {limit}"));
         }
         let result = Some(result);
@@ -278,7 +283,8 @@ impl Delivery {
 
     fn failure(&self, delay: Option<Duration>, reason: &dyn fmt::Display) -> Outcome {
         self.record(Some(reason));
-        let (id, delay) = (self.message().id.as_deref(), delay.filter(|_| !self.is_last_attempt()));
+        let id = self.message().id.as_deref();
+        let delay = delay.filter(|_| !self.is_last_attempt());
         let queue = self.inventory.is_logging.then_some(&self.inventory.name);
         Failure { id, attempt: self.attempt(), reason, delay }.report(queue)
     }

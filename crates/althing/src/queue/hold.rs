@@ -81,7 +81,8 @@ mod tests {
     #[tokio::test]
     async fn a_message_is_lost_before_its_lease_ends() {
         // Three quarters of the lease have passed.
-        let (now, lease) = (clock::now(), clock::now().min(Duration::from_secs(8)));
+        let now = clock::now();
+        let lease = clock::now().min(Duration::from_secs(8));
         let hold = Hold::new(Term::new(now - lease * 3 / 4, lease));
         assert!(hold.ends_at() > now && !hold.is_valid());
         assert_eq!(hold.lost().now_or_never(), Some(()));

@@ -307,7 +307,8 @@ impl State {
         term: Term,
         (attempts_max, isolates): (u32, bool),
     ) {
-        let (since, mut receivers) = (clock::now(), self.receivers);
+        let since = clock::now();
+        let mut receivers = self.receivers;
         self.is_claiming = false;
         self.wants_look &= messages.is_empty();
         self.filled_at = (messages.len() == limit).then_some(since);

@@ -127,7 +127,9 @@ impl Queue {
         messages: impl IntoIterator<Item = M>,
     ) -> Result<Sent, Error> {
         let (queues, name) = self.open().await?;
-        let (mut sent, mut batch, mut bytes) = (Sent::default(), Vec::new(), 0);
+        let mut sent = Sent::default();
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         let bytes_max = queues.send_bytes_max();
         for message in messages {
             let mut message = message.into();
@@ -297,7 +299,8 @@ async fn send_batch(
     if batch.is_empty() {
         return Ok(());
     }
-    let (span, start) = (telemetry::send_span(name, &mut batch), clock::now());
+    let span = telemetry::send_span(name, &mut batch);
+    let start = clock::now();
     let duplicates = queues.send(name.queue(), &batch).instrument(span).await;
     telemetry::record_send(name, batch.len(), start, &duplicates);
     let duplicates = duplicates.map_err(|error| after_batches(error, sent))?;

@@ -122,7 +122,8 @@ impl Queue {
 }
 
 fn not_found(name: &GroupName, names: &[GroupName]) -> Error {
-    let (queue, group) = (name.queue(), name.group());
+    let queue = name.queue();
+    let group = name.group();
     let groups: Vec<_> =
         names.iter().filter(|it| it.queue() == queue).map(GroupName::group).collect();
     let (message, nearest) = match &groups[..] {

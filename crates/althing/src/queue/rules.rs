@@ -73,7 +73,8 @@ pub(super) struct Failure<'a> {
 impl Failure<'_> {
     /// Logs the failure if there is a `queue` to name, and returns its outcome.
     pub(super) fn report(self, queue: Option<&GroupName>) -> Outcome {
-        let (Self { id, attempt, delay, .. }, reason) = (&self, storable_reason(self.reason));
+        let Self { id, attempt, delay, .. } = &self;
+        let reason = storable_reason(self.reason);
         let delay = delay.map(|it| it.min(Message::DELAY_MAX));
         match (queue, delay) {
             (None, _) => {}

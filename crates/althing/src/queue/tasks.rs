@@ -77,7 +77,9 @@ async fn settle(inventory: &Inventory, engine: &dyn Subscription, linger: Durati
         let deadline = batch.iter().map(|it| it.hold.ends_at()).max().unwrap_or_default();
         let (requests, responses): (Vec<_>, Vec<_>) =
             batch.into_iter().map(|it| (it.request, (it.hold, it.response))).unzip();
-        let (start, mut failures, mut unknown) = (clock::now(), Failures::default(), None);
+        let start = clock::now();
+        let mut failures = Failures::default();
+        let mut unknown = None;
         let result = loop {
             match engine.settle_with(&requests, is_counted).await {
                 Err(error) if failures.may_retry(&error) && clock::now() < deadline => {

@@ -177,7 +177,8 @@ mod tests {
 
     #[test]
     fn a_time_of_day_ticks_once_when_the_clocks_change() {
-        let (spring, autumn) = ("2027-03-27T00:00:00Z", "2027-10-30T00:00:00Z");
+        let spring = "2027-03-27T00:00:00Z";
+        let autumn = "2027-10-30T00:00:00Z";
         assert_eq!(next("30 2 * * *", spring), "27T02:30+01 28T03:00+02 29T02:30+02");
         assert_eq!(next("30 2 * * *", autumn), "30T02:30+02 31T02:30+02 01T02:30+01");
         assert_eq!(next("30 2,14 31 * *", autumn), "31T02:30+02 31T14:30+01 31T02:30+01");
@@ -187,7 +188,8 @@ mod tests {
 
     #[test]
     fn an_interval_follows_the_clock() {
-        let (spring, autumn) = ("2027-03-28T00:00:00.5Z", "2027-10-31T00:00:00.5Z");
+        let spring = "2027-03-28T00:00:00.5Z";
+        let autumn = "2027-10-31T00:00:00.5Z";
         assert_eq!(next("30 * * * *", spring), "28T01:30+01 28T03:30+02 28T04:30+02");
         assert_eq!(next("30 * * * *", autumn), "31T02:30+02 31T02:30+01 31T03:30+01");
     }
@@ -217,7 +219,8 @@ mod tests {
 
     #[test]
     fn the_last_ticks_of_a_long_outage_are_found() {
-        let (since, until) = (time("2020-01-01T00:00:00Z"), time("2027-01-01T00:00:00.5Z"));
+        let since = time("2020-01-01T00:00:00Z");
+        let until = time("2027-01-01T00:00:00.5Z");
         let last = |text, count| Cron::new(text).expect("valid").last_ticks(since, until, count);
         assert_eq!(last("* * * * * *", 1), [time("2027-01-01T00:00:00Z")]);
         assert_eq!(last("0 0 29 2 *", 9), ["2020-02-29T00:00Z", "2024-02-29T00:00Z"].map(time));

@@ -80,7 +80,8 @@ pub struct Tick {
 
 impl Schedule {
     pub(crate) fn new(althing: &Althing, name: &str, cron: Cron) -> Self {
-        let (althing, name) = (althing.clone(), name.to_owned());
+        let althing = althing.clone();
+        let name = name.to_owned();
         Self {
             althing,
             name,

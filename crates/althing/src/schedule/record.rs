@@ -126,7 +126,8 @@ pub(crate) async fn list(althing: &Althing) -> Result<Vec<Status>, Error> {
 }
 
 pub(crate) async fn list_page(althing: &Althing, page: &Page) -> Result<Vec<Status>, Error> {
-    let (kv, mut entries) = (althing.kv(), Vec::new());
+    let kv = althing.kv();
+    let mut entries = Vec::new();
     for listed in kv.list_keys(&page.under(PREFIX)).await? {
         entries.extend(kv.get(&listed.key).await?);
     }
@@ -145,8 +146,8 @@ async fn describe(althing: &Althing, entries: Vec<Entry>) -> Result<Vec<Status>,
                 is_free && althing.kv().get(&entry.key).await?.as_ref() == Some(&entry);
             outcome = is_abandoned.then(|| Err("its process has ended".to_owned()));
         }
-        let (name, last) =
-            (entry.key[PREFIX.len()..].to_owned(), last.map(|it| (time(it.0), it.1)));
+        let name = entry.key[PREFIX.len()..].to_owned();
+        let last = last.map(|it| (time(it.0), it.1));
         let processes = althing.group(&entry.key).members().await?.len();
         schedules.push(Status { name, expression, zone, last, outcome, processes });
     }

@@ -40,7 +40,8 @@ impl Turn {
 impl Schedule {
     /// Joins the other processes, and stores the expression if it is new. It has missed no tick.
     pub(super) async fn begin(&self) -> Result<Peers, Error> {
-        let (key, schedule) = (self.key(), &self.name);
+        let key = self.key();
+        let schedule = &self.name;
         let peers = Peers::join(self.althing.group(&key), self.lease, &self.cron).await?;
         loop {
             let mut record = Record::read_or_start(&self.althing, &key, &self.cron).await?;
@@ -135,7 +136,8 @@ impl Schedule {
         };
         let chosen = self.cron.last_ticks(since, now, count).first().copied();
         if chosen != Some(first) {
-            let (from, until) = (self.cron.format(first), self.cron.format(chosen.unwrap_or(now)));
+            let from = self.cron.format(first);
+            let until = self.cron.format(chosen.unwrap_or(now));
             tracing::warn!(schedule = self.name, from, until, "missed ticks are skipped");
         }
         chosen

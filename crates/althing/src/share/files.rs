@@ -28,9 +28,11 @@ impl Root {
     }
 
     pub(super) fn read(&self, layout: &Layout, piece: u32) -> Result<Vec<u8>, Error> {
-        let (mut data, mut at) = (vec![0; layout.piece_length(piece)], 0);
+        let mut data = vec![0; layout.piece_length(piece)];
+        let mut at = 0;
         for part in layout.parts(piece) {
-            let (path, room) = (self.path(part.entry), &mut data[at..at + part.length]);
+            let path = self.path(part.entry);
+            let room = &mut data[at..at + part.length];
             let read = File::open(&path).and_then(|file| file.read_exact_at(room, part.offset));
             read.map_err(|error| match error.kind() {
                 io::ErrorKind::UnexpectedEof => changed(&path, ""),
@@ -43,7 +45,8 @@ impl Root {
 
     pub(super) fn write(&self, layout: &Layout, piece: u32, mut data: &[u8]) -> Result<(), Error> {
         for part in layout.parts(piece) {
-            let (path, bytes) = (self.path(part.entry), &data[..part.length]);
+            let path = self.path(part.entry);
+            let bytes = &data[..part.length];
             self.require_size(part.entry)?;
             let file = File::options().write(true).open(&path);
             let written = file.and_then(|file| file.write_all_at(bytes, part.offset));

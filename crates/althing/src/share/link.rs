@@ -144,7 +144,8 @@ async fn limited<T>(call: impl Future<Output = io::Result<T>>) -> io::Result<T> 
 #[tokio::test]
 async fn each_side_proves_what_the_engine_says_of_it() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let (identity, address) = (Identity::new(), listener.local_addr().expect("it is bound"));
+    let identity = Identity::new();
+    let address = listener.local_addr().expect("it is bound");
     for (fingerprint, secret, expected) in [
         (identity.fingerprint, [1; 32], (true, true)),
         (identity.fingerprint, [2; 32], (true, false)),

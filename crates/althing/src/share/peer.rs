@@ -90,7 +90,8 @@ impl Peer {
         F: Future<Output = Result<Infallible, Error>> + Send + 'static,
     {
         let report = Arc::<Report>::default();
-        let (run, error) = (run(report.clone()), report.error.clone());
+        let run = run(report.clone());
+        let error = report.error.clone();
         let task = tokio::spawn(async move { drop(error.send_replace(run.await.err())) });
         Self { report, task }
     }

@@ -31,7 +31,8 @@ struct Activity(Mutex<(Duration, Option<String>)>);
 
 /// Waits until the name has a peer.
 pub(super) async fn manifest(share: &Share) -> Result<(Record, Content), Error> {
-    let (activity, name) = (Activity::new(), &share.name);
+    let activity = Activity::new();
+    let name = &share.name;
     loop {
         // The name can get new content while its old one has no peer.
         let record = share.record().await?;
@@ -70,7 +71,8 @@ fn decode(encoded: Vec<u8>, name: &str) -> Result<Content, Error> {
 
 /// Returns when all pieces are stored.
 pub(super) async fn pieces(swarm: &Arc<Swarm>) -> Result<(), Error> {
-    let (activity, mut lanes) = (Arc::new(Activity::new()), JoinSet::new());
+    let activity = Arc::new(Activity::new());
+    let mut lanes = JoinSet::new();
     for lane in 0..LANES {
         lanes.spawn(run_lane(swarm.clone(), lane, activity.clone()));
     }

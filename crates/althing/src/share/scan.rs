@@ -59,7 +59,9 @@ pub(super) fn difference(
 /// Follows `root` if it is a link, and no other.
 fn list(root: &Root, name: &[u8], work: &Work) -> Result<(Layout, Vec<Stamp>, Modes), Error> {
     let mut modes = Vec::new();
-    let (mut entries, mut stamps, mut unread) = (Vec::new(), Vec::new(), vec![name.to_vec()]);
+    let mut entries = Vec::new();
+    let mut stamps = Vec::new();
+    let mut unread = vec![name.to_vec()];
     while let Some(path) = unread.pop().filter(|_| entries.len() <= Layout::ENTRIES_MAX) {
         work.check()?;
         let mut entry = Entry { path, kind: Kind::Folder, is_private: false };

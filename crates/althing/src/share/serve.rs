@@ -32,7 +32,8 @@ pub(super) enum Fault {
 
 /// Returns when a file of this peer is damaged.
 pub(super) async fn accept(swarm: &Arc<Swarm>, listener: TcpListener) -> Error {
-    let (mut connections, buffers) = (JoinSet::new(), Arc::new(Semaphore::new(BUFFERS_MAX)));
+    let mut connections = JoinSet::new();
+    let buffers = Arc::new(Semaphore::new(BUFFERS_MAX));
     loop {
         tokio::select! {
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {

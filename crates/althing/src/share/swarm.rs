@@ -121,7 +121,8 @@ pub(super) async fn fetch(
 impl Swarm {
     fn new(share: Share, start: Start, address: String, report: Arc<Report>) -> Arc<Self> {
         let Start { record, content, root, stored, role } = start;
-        let (identity, layout) = (Identity::new(), &content.manifest.layout);
+        let identity = Identity::new();
+        let layout = &content.manifest.layout;
         report.progress.lock().address = Some(address.clone());
         let own = Contact { role, address, fingerprint: identity.fingerprint };
         let mut pieces = Pieces::new(layout.piece_count(), own.id());
@@ -130,7 +131,9 @@ impl Swarm {
         report.begin(Phase::Fetching, bytes, layout.size());
         let neighbours = Neighbours::new(own.id(), now());
         let state = Mutex::new(State { own, pieces, neighbours, contacts: BTreeMap::new() });
-        let (root, stored, receivers) = (RwLock::new(root), Notify::new(), AtomicUsize::new(0));
+        let root = RwLock::new(root);
+        let stored = Notify::new();
+        let receivers = AtomicUsize::new(0);
         Arc::new(Self { share, record, content, identity, root, state, stored, receivers, report })
     }
 
@@ -176,9 +179,11 @@ impl Swarm {
     }
 
     fn report_complete(&self) {
-        let (layout, digest) = (&self.content.manifest.layout, hex(&self.record.digest));
+        let layout = &self.content.manifest.layout;
+        let digest = hex(&self.record.digest);
         let files = layout.entries().iter().filter(|it| matches!(it.kind, Kind::File { .. }));
-        let (files, bytes) = (files.count() as u64, layout.size());
+        let files = files.count() as u64;
+        let bytes = layout.size();
         self.report.begin(Phase::Serving, bytes, bytes);
         let path = self.with_root(|root| root.0.clone());
         self.report.complete.send_replace(Some(Complete { path, digest, files, bytes }));
@@ -190,7 +195,8 @@ impl Swarm {
 
     /// Follows the members. While the engine fails, the transfer goes on among the known ones.
     async fn stay_listed(&self, mut membership: Guard, mut listed: Contact) -> Infallible {
-        let (mut is_failing, mut is_newest) = (false, listed.role == Role::Source);
+        let mut is_failing = false;
+        let mut is_newest = listed.role == Role::Source;
         loop {
             let own = self.state.lock().own.clone();
             let refresh = async {

@@ -33,7 +33,8 @@ pub struct Status {
 }
 
 pub(crate) async fn list(althing: &Althing, page: &Page) -> Result<Vec<Status>, Error> {
-    let (kv, mut shares) = (althing.kv(), Vec::new());
+    let kv = althing.kv();
+    let mut shares = Vec::new();
     for (name, _) in kv.list_names(PREFIX, page).await? {
         let share = althing.share(&name);
         let Some(entry) = kv.get(&share.key()?).await? else { continue };
@@ -91,7 +92,8 @@ impl Share {
 
     /// Makes the name stand for `digest`. The same content keeps its secret, and so its peers.
     pub(super) async fn publish(&self, digest: Digest) -> Result<Record, Error> {
-        let (kv, key) = (self.althing.kv(), self.key()?);
+        let kv = self.althing.kv();
+        let key = self.key()?;
         loop {
             let found = kv.get(&key).await?;
             let former = found.as_ref().and_then(|it| Record::parse(&it.value));

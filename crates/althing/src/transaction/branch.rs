@@ -91,7 +91,9 @@ impl<C: Connection> SqlBranch<C> {
             let (mut connection, is_alive) = inner.take_connection().await?;
             let can_pipeline = is_alive && !is_read_only && inner.is_dedicated();
             let is_sent = can_pipeline && connection.send(&statements);
-            let (inner, id, connection) = (inner.clone(), id.clone(), Some(connection));
+            let inner = inner.clone();
+            let id = id.clone();
+            let connection = Some(connection);
             let mut branch = Self { inner, connection, id, is_read_only, is_open: true };
             let begun = if is_sent { Ok(()) } else { branch.run(&statements).await };
             Ok::<_, Error>(begun.map(|()| branch))

@@ -168,7 +168,8 @@ async fn execute_message(
     decider: Option<String>,
 ) -> ParticipantResponse {
     let id = participant.id().transaction;
-    let (mut error, mut needs_sweep) = (None, false);
+    let mut error = None;
+    let mut needs_sweep = false;
     let response = match message {
         Message::Prepare => {
             let vote = match participant.prepare(decider).await {

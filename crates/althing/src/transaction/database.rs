@@ -81,8 +81,10 @@ impl<C: Connection> Database<C> {
         idle_max: usize,
         dial: impl Fn() -> BoxFuture<'static, Result<C, Error>> + Send + Sync + 'static,
     ) -> Result<Self, Error> {
-        let (name, dial) = (check_name(name)?, Box::new(dial));
-        let (idle, capabilities) = (Mutex::default(), Capabilities::default());
+        let name = check_name(name)?;
+        let dial = Box::new(dial);
+        let idle = Mutex::default();
+        let capabilities = Capabilities::default();
         let non_durable = Vec::new();
         let mut inner = DatabaseState {
             name,
@@ -95,7 +97,8 @@ impl<C: Connection> Database<C> {
         };
         (inner.capabilities, inner.non_durable) = inner.create_table_and_probe().await?;
         if !inner.non_durable.is_empty() {
-            let (name, settings) = (&inner.name, inner.non_durable.join(", "));
+            let name = &inner.name;
+            let settings = inner.non_durable.join(", ");
             tracing::warn!(
                 "{name} does not sync commits to disk ({settings}): a machine crash can undo \
                  its branch of a transaction while the other branches stay committed"
@@ -291,8 +294,8 @@ impl<C: Connection> DatabaseState<C> {
         transaction: TransactionId,
         markers: &[String],
     ) -> Result<bool, StatementError> {
-        let (fence_last_agent, find) =
-            (C::DIALECT.fence_last_agent_sql(transaction), C::DIALECT.find_marker_sql(markers));
+        let fence_last_agent = C::DIALECT.fence_last_agent_sql(transaction);
+        let find = C::DIALECT.find_marker_sql(markers);
         Ok(!self
             .run(&C::DIALECT.allow_writes_sql(&format!("{fence_last_agent}; {find}")))
             .await?

@@ -59,7 +59,8 @@ impl BranchId {
 
     /// Parses the two parts of an XA name. MySQL allows 64 bytes for each.
     pub(crate) fn from_xid(transaction: &str, branch: &str) -> Option<Self> {
-        let (transaction, branch) = (transaction.parse().ok()?, branch.parse().ok()?);
+        let transaction = transaction.parse().ok()?;
+        let branch = branch.parse().ok()?;
         Some(Self { transaction, branch, decider: None })
     }
 }

@@ -38,7 +38,8 @@ impl<'a> Xid<'a> {
 
     /// Returns the branch ID, if Althing prepared the branch.
     pub(super) fn branch(&self) -> Option<BranchId> {
-        let (global, qualifier) = (str::from_utf8(&self.global), str::from_utf8(&self.qualifier));
+        let global = str::from_utf8(&self.global);
+        let qualifier = str::from_utf8(&self.qualifier);
         BranchId::from_xid(global.ok()?, qualifier.ok()?).filter(|_| self.format == FORMAT_ID)
     }
 }

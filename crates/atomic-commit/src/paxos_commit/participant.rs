@@ -26,7 +26,8 @@ enum State {
 impl Participant {
     /// Creates a participant that has done its work and votes yes if `can_commit`.
     pub fn new(me: NodeId, leaders: &[NodeId], acceptors: &[NodeId], can_commit: bool) -> Self {
-        let (leaders, acceptors) = (leaders.to_vec(), acceptors.to_vec());
+        let leaders = leaders.to_vec();
+        let acceptors = acceptors.to_vec();
         Self { me, leaders, acceptors, can_commit, state: State::Working }
     }
 

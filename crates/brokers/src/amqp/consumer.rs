@@ -112,7 +112,8 @@ impl State {
 #[async_trait]
 impl Subscription for Consumer {
     async fn claim(&self, limit: usize, wait: Duration) -> Result<Vec<Claimed>, Error> {
-        let (deadline, mut is_quiet) = (clock::now() + wait, false);
+        let deadline = clock::now() + wait;
+        let mut is_quiet = false;
         loop {
             let mut state = self.state.lock().await;
             if state.session.is_none() {
@@ -130,7 +131,8 @@ impl Subscription for Consumer {
             }
             if has_credit {
                 let pause = if offered > 0 { LINGER } else { TICK.min(remaining) };
-                let (start, arrival) = (clock::now(), self.signals.messages.notified());
+                let start = clock::now();
+                let arrival = self.signals.messages.notified();
                 // A message that ends a long silence has no batch to wait for.
                 is_quiet =
                     timeout(pause, arrival).await.is_err() || clock::since(start) > 2 * LINGER;

@@ -22,7 +22,9 @@ pub(super) async fn list(
     limit: usize,
 ) -> Result<Vec<(u64, Envelope)>, Error> {
     let mut scan = Scan::start(link, group, false).await?;
-    let (mut page, mut bytes, mut end) = (BTreeMap::new(), 0, u64::MAX);
+    let mut page = BTreeMap::new();
+    let mut bytes = 0;
+    let mut end = u64::MAX;
     while let Some((tag, envelope)) = scan.next().await? {
         // A message that another client put here has no serial.
         let cursor = if envelope.serial == 0 { tag } else { envelope.serial };
@@ -41,7 +43,9 @@ pub(super) async fn list(
 /// Makes all dead messages ready, or those with `id`. Returns their number.
 pub(super) async fn replay(link: &Link, group: &Group, id: Option<&str>) -> Result<u64, Error> {
     let mut scan = Scan::start(link, group, id.is_none()).await?;
-    let (mut tags, mut copies, mut count) = (Vec::new(), Vec::new(), 0);
+    let mut tags = Vec::new();
+    let mut copies = Vec::new();
+    let mut count = 0;
     while let Some((tag, envelope)) = scan.next().await? {
         if id.is_none() || envelope.message.id.as_deref() == id {
             tags.push(tag);

@@ -141,7 +141,8 @@ impl Keyed {
         outcomes: &[(u64, &Outcome)],
         is_counted: bool,
     ) -> Result<(), Error> {
-        let (mut finished, mut is_changed) = (Vec::new(), false);
+        let mut finished = Vec::new();
+        let mut is_changed = false;
         for (tag, outcome) in outcomes {
             let Some(entry) = self.window.0.iter_mut().find(|it| it.number == *tag) else {
                 continue;

@@ -87,7 +87,8 @@ impl Endpoints {
             let node = &self.nodes[index];
             let mut uri = node.clone();
             uri.query.heartbeat = Some(heartbeat);
-            let (host, port) = (&node.authority.host, node.authority.port);
+            let host = &node.authority.host;
+            let port = node.authority.port;
             let message = format!("cannot connect to RabbitMQ at {host}:{port}");
             let error = Error::new(ErrorKind::Unreachable, message);
             failure = Some(match timeout(TIMEOUT / 2, self.dial(index, uri)).await {
@@ -106,7 +107,8 @@ impl Endpoints {
 
     async fn dial(&self, node: usize, uri: AMQPUri) -> lapin::Result<Link> {
         let socket = Socket::default();
-        let (slot, tls) = (socket.0.clone(), self.tls.clone());
+        let slot = socket.0.clone();
+        let tls = self.tls.clone();
         let connection = Connection::connector(
             uri,
             lapin::runtime::default_runtime()?,

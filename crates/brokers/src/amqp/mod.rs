@@ -55,7 +55,8 @@ pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let endpoints = Arc::new(Endpoints::new(url)?);
     let link = endpoints.connect(HEARTBEAT_MAX).await?;
     let lease_max = Duration::from_secs(2) * link.connection.configuration().heartbeat().into();
-    let (description, pool) = (format!("RabbitMQ at {url}"), Pool::new(endpoints, link));
+    let description = format!("RabbitMQ at {url}");
+    let pool = Pool::new(endpoints, link);
     if let Some(settings) = plain {
         return Ok(broker::engine(description, existing::open(pool, lease_max, settings)));
     }
@@ -138,7 +139,8 @@ impl Shared {
     }
 
     async fn send(&self, queue: &str, mut copies: &[Envelope]) -> Result<Answers, Error> {
-        let (mut channel, mut answers) = (self.channel().await?, Answers::new());
+        let mut channel = self.channel().await?;
+        let mut answers = Answers::new();
         if self.cache.lock().known_queues.remove(queue) {
             answers =
                 self.publish(&channel, queue, copies).await.unwrap_or_else(|it| vec![Err(it)]);
@@ -218,7 +220,8 @@ impl RabbitMq {
         if message.key.is_none() || message.delay <= self.keyed_delay_max {
             return Ok(());
         }
-        let (limit, window) = (humantime::format_duration(self.keyed_delay_max), keyed::WINDOW);
+        let limit = humantime::format_duration(self.keyed_delay_max);
+        let window = keyed::WINDOW;
         let message = format!(
             "RabbitMQ cannot delay a message with a key for more than {limit}: {window} of them \
              would stop all other keys"
@@ -230,7 +233,8 @@ impl RabbitMq {
 
     /// Returns the connection and the group, if that exists.
     async fn find(&self, name: &GroupName) -> Result<Option<(Arc<Shared>, Group)>, Error> {
-        let (shared, group) = (self.pool.shared().await?, Group(name.clone()));
+        let shared = self.pool.shared().await?;
+        let group = Group(name.clone());
         Ok(broker::look_twice(|| shared.has(&group)).await?.then_some((shared, group)))
     }
 
@@ -253,7 +257,8 @@ impl MessageQueues for RabbitMq {
     }
 
     async fn create_group(&self, group: &GroupName) -> Result<(), Error> {
-        let (shared, group) = (self.pool.shared().await?, Group(group.clone()));
+        let shared = self.pool.shared().await?;
+        let group = Group(group.clone());
         if !shared.has(&group).await? {
             return shared.create(&group).await;
         }
@@ -273,7 +278,8 @@ impl MessageQueues for RabbitMq {
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
         messages.iter().try_for_each(|message| self.check_delay(message))?;
         let _permit = self.pool.sends.acquire().await;
-        let (shared, mut waves) = (self.pool.shared().await?, Waves::new(messages));
+        let shared = self.pool.shared().await?;
+        let mut waves = Waves::new(messages);
         while let Some(wave) = waves.next_wave() {
             let copies: Vec<_> = wave.iter().map(Envelope::new).collect();
             waves.record(shared.send(queue, &copies).await)?;

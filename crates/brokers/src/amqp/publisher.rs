@@ -75,7 +75,8 @@ impl Publisher {
     /// Starts to send `body` to all consumers of the group.
     pub(super) async fn announce(&self, body: String) -> Result<Write, Error> {
         self.start(async move |group, open| {
-            let (exchange, (options, properties)) = (group.consumers(), Default::default());
+            let exchange = group.consumers();
+            let (options, properties) = Default::default();
             let channel = &open.unconfirmed;
             let sent =
                 channel.basic_publish(exchange, "".into(), options, body.as_ref(), properties);
@@ -97,7 +98,8 @@ impl Publisher {
                 Arc::new(Open { confirmed: link.channel().await?, unconfirmed, link })
             }
         };
-        let (open, mut task) = (slot.insert(open).clone(), JoinSet::new());
+        let open = slot.insert(open).clone();
+        let mut task = JoinSet::new();
         task.spawn(write(self.group.clone(), open.clone()));
         Ok(Write { open, task, has_warned: false })
     }

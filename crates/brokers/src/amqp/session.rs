@@ -66,7 +66,8 @@ impl Session {
     ) -> Result<Self, Error> {
         let mut requests = Subscriber::open(&link, &signals.requests).await?;
         let inbox = group.part(&format!("consumer-{:016x}", rand::random::<u64>()));
-        let (channel, none) = (&requests.channel, FieldTable::default);
+        let channel = &requests.channel;
+        let none = FieldTable::default;
         let exclusive = QueueDeclareOptions::exclusive();
         channel.queue_declare(inbox.clone(), exclusive, none()).await.map_err(failed)?;
         let options = Default::default();
@@ -160,7 +161,8 @@ impl Session {
         is_counted: bool,
     ) -> Result<Vec<bool>, Error> {
         let held: Vec<bool> = outcomes.iter().map(|(receipt, _)| self.holds(*receipt)).collect();
-        let (mut unkeyed, mut keyed) = (Vec::new(), Vec::new());
+        let mut unkeyed = Vec::new();
+        let mut keyed = Vec::new();
         for ((receipt, outcome), _) in outcomes.iter().zip(&held).filter(|(_, held)| **held) {
             let list = if receipt.handle & KEYED_BIT == 0 { &mut unkeyed } else { &mut keyed };
             list.push((receipt.handle % KEYED_BIT, outcome));
@@ -218,7 +220,8 @@ impl Session {
             self.keyed.count(&mut counts);
             let Counts { ready, leased, delayed, purged, .. } = counts;
             let reply = format!("{ready} {leased} {delayed} {purged}");
-            let (options, properties) = (Default::default(), BasicProperties::default());
+            let options = Default::default();
+            let properties = BasicProperties::default();
             let channel = &self.requests.channel;
             let sent =
                 channel.basic_publish("".into(), sender, options, reply.as_bytes(), properties);

@@ -88,7 +88,8 @@ impl Subscriber {
         let options = BasicConsumeOptions { no_ack: prefetch == 0, ..Default::default() };
         let started =
             self.channel.basic_consume(queue, consumer.name(), options, FieldTable::default());
-        let (sender, arrived) = (self.arrivals.0.clone(), self.arrived.clone());
+        let sender = self.arrivals.0.clone();
+        let arrived = self.arrived.clone();
         let has_ended = Arc::new(AtomicBool::new(false));
         let flag = has_ended.clone();
         // Without a delegate, dropping the handle would cancel the consumer. The next consumer of

@@ -60,7 +60,9 @@ async fn depths(channel: &Channel, group: &Group) -> Result<Counts, Error> {
 
 /// Returns the sum of the replies of all consumers.
 async fn ask(link: &Link, group: &Group, request: &str) -> Result<Counts, Error> {
-    let (start, mut purged, mut was_incomplete) = (clock::now(), 0, false);
+    let start = clock::now();
+    let mut purged = 0;
+    let mut was_incomplete = false;
     while clock::since(start) < TIMEOUT {
         let Replies { counts, senders, members, active } =
             link.limit(ask_once(link, group, request)).await?;
@@ -90,14 +92,18 @@ struct Replies {
 }
 
 async fn ask_once(link: &Link, group: &Group, request: &str) -> Result<Replies, Error> {
-    let (arrived, mut counts, mut senders) = (Arc::new(Notify::new()), Counts::default(), 0);
+    let arrived = Arc::new(Notify::new());
+    let mut counts = Counts::default();
+    let mut senders = 0;
     let mut replies = Subscriber::open(link, &arrived).await?;
     let active = group.depth(&replies.channel, KEYED).await?.1;
     let members = if active > 0 { group.members(&link.channel().await?).await? } else { 0 };
     if active > 0 {
         replies.consume(REPLY_TO.into(), 0).await?;
         let properties = BasicProperties::default().with_reply_to(REPLY_TO.into());
-        let (exchange, options, body) = (group.consumers(), Default::default(), request.as_bytes());
+        let exchange = group.consumers();
+        let options = Default::default();
+        let body = request.as_bytes();
         let sent = replies.channel.basic_publish(exchange, "".into(), options, body, properties);
         // The inbox of a consumer on a lost node stays, and fails the confirm. The replies count.
         drop(sent.await.map_err(failed)?);

@@ -118,15 +118,18 @@ impl Group {
     }
 
     async fn create_part(&self, channel: &Channel, part: &str) -> Result<(), Error> {
-        let (name, durable) = (self.part(part), QueueDeclareOptions::durable());
+        let name = self.part(part);
+        let durable = QueueDeclareOptions::durable();
         channel.queue_declare(name.clone(), durable, self.arguments(part)).await.map_err(failed)?;
-        let (options, none) = (Default::default(), FieldTable::default());
+        let options = Default::default();
+        let none = FieldTable::default();
         channel.queue_bind(name, self.exchange(), part.into(), options, none).await.map_err(failed)
     }
 
     /// Creates the queue [`MEMBERS`], which a group has from its first consumer on.
     pub(super) async fn create_members(&self, channel: &Channel) -> Result<(), Error> {
-        let (name, durable) = (self.part(MEMBERS), QueueDeclareOptions::durable());
+        let name = self.part(MEMBERS);
+        let durable = QueueDeclareOptions::durable();
         channel
             .queue_declare(name, durable, self.arguments(MEMBERS))
             .await

@@ -118,7 +118,8 @@ impl Unkeyed {
     /// Buffers the arrived messages, and moves those that are not due or have no attempt left.
     /// Returns the size of the buffer.
     pub(super) async fn collect(&mut self, takeovers: &mut Takeovers) -> Result<usize, Error> {
-        let (was_careful, now) = (self.is_careful(), now_ms());
+        let was_careful = self.is_careful();
+        let now = now_ms();
         // A copy that an alarm holds back need not leave to be delivered again.
         let is_ready = |(_, it): &mut (_, Envelope)| it.reason.is_none() && it.due <= now;
         for (tag, envelope) in self.moves.waiting.extract_if(.., is_ready).collect::<Vec<_>>() {
@@ -304,7 +305,8 @@ impl Unkeyed {
     async fn replace(&mut self, mut tags: Vec<u64>) -> Result<(), Error> {
         tags.extend(self.moves.flush(&self.publisher).await?);
         // A buffer that never runs empty shows that the prefetch exceeds the claims.
-        let (is_shrinking, mut cancelled) = (self.is_stale(), Vec::new());
+        let is_shrinking = self.is_stale();
+        let mut cancelled = Vec::new();
         for Load { consumer, unacknowledged, credit } in self.subscriber.loads().collect::<Vec<_>>()
         {
             let left = unacknowledged - self.subscriber.share(consumer, &tags);

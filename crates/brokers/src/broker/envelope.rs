@@ -72,7 +72,8 @@ impl Envelope {
 
     /// Returns the headers to store. The values are printable ASCII.
     pub(crate) fn headers(&self) -> Vec<(String, String)> {
-        let (mut headers, mut escaped) = (Vec::new(), Message::default());
+        let mut headers = Vec::new();
+        let mut escaped = Message::default();
         for (name, value) in self.message.headers.clone() {
             let is_plain = !value.is_empty() && value.is_ascii() && value.trim() == value;
             match is_plain && !is_reserved(&name) {

@@ -189,7 +189,9 @@ impl<L: Log> Ledger<L> {
     pub(crate) async fn purge(&self, keeps_leased: bool) -> Result<u64, Error> {
         for attempt in 0..TRIES {
             let (version, Some(mut state)) = self.load(attempt).await? else { return Ok(0) };
-            let (end, before, now) = (self.log.range().await?.end, state.window.0.len(), now_ms());
+            let end = self.log.range().await?.end;
+            let before = state.window.0.len();
+            let now = now_ms();
             state.window.0.retain(|entry| keeps_leased && entry.is_leased && entry.until > now);
             let count = (before - state.window.0.len()) as u64 + end.saturating_sub(state.next);
             state.next = state.next.max(end);
@@ -267,7 +269,9 @@ impl<L: Log> Ledger<L> {
                 _ => self.load(attempt).await?,
             };
             let Some(mut state) = state else { return Ok(vec![false; outcomes.len()]) };
-            let (mut held, mut finished, mut dead) = (Vec::new(), HashSet::new(), Vec::new());
+            let mut held = Vec::new();
+            let mut finished = HashSet::new();
+            let mut dead = Vec::new();
             for (receipt, outcome) in outcomes {
                 let entry = state.held(*receipt);
                 held.push(entry.is_some());
@@ -325,17 +329,20 @@ impl<L: Log> Ledger<L> {
     ) -> Result<(), Error> {
         self.report_missing(range.start.saturating_sub(state.next));
         if cache.finds_lost_end(state.next, range.end) {
-            let (group, count) = (&self.name, state.next - range.end);
+            let group = &self.name;
+            let count = state.next - range.end;
             let hint = "delete the group and create it again";
             tracing::warn!(%group, count, hint, "the log has lost its end; new messages are lost");
         }
         state.next = state.next.max(range.start);
-        let (mut bytes, end) = (0, range.end.min(state.next + WINDOW_MAX as u64));
+        let mut bytes = 0;
+        let end = range.end.min(state.next + WINDOW_MAX as u64);
         let entries_max = WINDOW_MAX.max(self.log.record_bytes_max().unwrap_or(0) / ENTRY_BYTES);
         while state.next < end && bytes < BATCH_BYTES_MAX {
-            let (window, now) = (&state.window, now_ms());
-            let (missing, waiting) =
-                (limit.saturating_sub(window.offered(now).len()), window.waiting(now));
+            let window = &state.window;
+            let now = now_ms();
+            let missing = limit.saturating_sub(window.offered(now).len());
+            let waiting = window.waiting(now);
             let room = entries_max.min(WINDOW_MAX + waiting).saturating_sub(window.0.len());
             let is_stuck = room == 0 && waiting == window.0.len();
             if is_stuck && !cache.is_stuck {
@@ -374,8 +381,11 @@ impl<L: Log> Ledger<L> {
         offered.truncate(limit);
         let numbers: Vec<u64> = offered.iter().map(|index| state.window.0[*index].number).collect();
         offered.truncate(self.fetch(&numbers, cache).await?);
-        let (mut claimed, mut dead, mut missing) = (Vec::new(), Vec::new(), HashSet::new());
-        let (until, mut bytes) = (after(settings.lease), 0);
+        let mut claimed = Vec::new();
+        let mut dead = Vec::new();
+        let mut missing = HashSet::new();
+        let until = after(settings.lease);
+        let mut bytes = 0;
         for index in offered {
             let entry = &mut state.window.0[index];
             let Some(Envelope { message, .. }) = cache.bodies.get(&entry.number) else {

@@ -140,7 +140,8 @@ impl Window {
         let (entries, []) = entries.as_chunks() else { return Err(invalid()) };
         let mut last = Entry::default();
         let entries = entries.iter().map(|&[number, key, attempts, token, until]| {
-            let (number, until) = (last.number.wrapping_add(number), last.until ^ until);
+            let number = last.number.wrapping_add(number);
+            let until = last.until ^ until;
             let (attempts, is_leased) = ((attempts >> 1) as u32, attempts & 1 == 1);
             last = Entry { number, key, attempts, token, until, is_leased };
             last

@@ -51,7 +51,8 @@ impl Client {
         #[cfg(feature = "kafka-tls")]
         openssl_sys::init();
         let config = shared_config(url)?;
-        let (mut consumer, mut producer) = (config.clone(), config.clone());
+        let mut consumer = config.clone();
+        let mut producer = config.clone();
         consumer.set("enable.auto.commit", "false").set("auto.offset.reset", "earliest");
         consumer.set("fetch.wait.max.ms", "100").set("fetch.queue.backoff.ms", "10");
         producer.set("enable.idempotence", "true").set("acks", "all").set("linger.ms", "0");
@@ -66,7 +67,8 @@ impl Client {
         }
         let auto_creates = !is_plain && url.take_parsed("allow.auto.create.topics")? == Some(true);
         url.finish()?;
-        let (consumer_config, producer_config) = (consumer, producer);
+        let consumer_config = consumer;
+        let producer_config = producer;
         let (listener, producer, admin) = Default::default();
         Ok(Self {
             config,
@@ -81,9 +83,11 @@ impl Client {
 
     /// Fails unless a broker answers, with the cause that librdkafka has reported meanwhile.
     pub(super) async fn connect(self: &Arc<Self>, description: &str) -> Result<(), Error> {
-        let (client, start) = (self.clone(), clock::now());
+        let client = self.clone();
+        let start = clock::now();
         let connected = blocking(move || {
-            let (producer, mut wait) = (client.producer()?, Duration::from_millis(500));
+            let producer = client.producer()?;
+            let mut wait = Duration::from_millis(500);
             while let Err(error) = producer.client().fetch_metadata(None, wait) {
                 let reported = client.listener.0.lock().clone();
                 // A caller's own time limit must not hide what the brokers have said.
@@ -134,7 +138,9 @@ impl Client {
         &self,
         records: Vec<FutureRecord<'_, [u8], [u8]>>,
     ) -> Result<i64, Error> {
-        let (producer, mut deliveries, mut stored) = (self.producer()?, Vec::new(), 0);
+        let producer = self.producer()?;
+        let mut deliveries = Vec::new();
+        let mut stored = 0;
         let topic = records.first().map_or("", |record| record.topic);
         let queued = records.into_iter().try_for_each(|record| {
             producer.send_result(record).map(|it| deliveries.push(it)).map_err(|it| it.0)

@@ -135,7 +135,8 @@ impl Group {
 
     /// Creates all topics except that of the messages.
     pub(super) async fn create_topics(&self) -> Result<(), Error> {
-        let (groups, state) = (self.groups.create(), self.state.create());
+        let groups = self.groups.create();
+        let state = self.state.create();
         tokio::try_join!(self.dead.create(None), groups, state, self.removed.create()).map(drop)
     }
 

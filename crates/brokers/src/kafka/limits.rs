@@ -34,13 +34,15 @@ impl Checked {
     }
 
     async fn check(&self, topic: &Topic, needed: &[(&str, &str)]) -> Result<(), Error> {
-        let (name, start) = (topic.name(), clock::now());
+        let name = topic.name();
+        let start = clock::now();
         let is_recent = |time: &Duration| clock::since(*time) < CHECK_INTERVAL;
         if self.0.lock().get(name).is_some_and(is_recent) {
             return Ok(());
         }
         let settings = topic.settings().await?;
-        let (mut found, mut remedies) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut remedies = Vec::new();
         for (key, wanted) in needed {
             if let Some(value) = settings.get(*key).filter(|it| it != wanted) {
                 found.push(format!("{key}={value}"));
@@ -48,7 +50,8 @@ impl Checked {
             }
         }
         if !found.is_empty() {
-            let (found, remedy) = (found.join(" and "), remedies.join(","));
+            let found = found.join(" and ");
+            let remedy = remedies.join(",");
             let message = format!("Kafka would drop records of the topic {name} by its {found}");
             return Err(Error::new(ErrorKind::Server, message).with_hint(format!(
                 "run `kafka-configs.sh --bootstrap-server HOST --alter --topic {name} \

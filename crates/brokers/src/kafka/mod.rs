@@ -78,7 +78,8 @@ impl Kafka {
         limit: usize,
     ) -> Result<Vec<(u64, Envelope)>, Error> {
         let group = Group::new(&self.cluster, name);
-        let (dead, mut records) = (group.dead().await?, Vec::new());
+        let dead = group.dead().await?;
+        let mut records = Vec::new();
         // A cursor is an offset plus one.
         while records.is_empty() && limit > 0 && dead.offsets(after).next().is_some() {
             let offsets: Vec<u64> = dead.offsets(after).take(limit).collect();
@@ -176,7 +177,8 @@ impl MessageQueues for Kafka {
         settings: &ConsumerSettings,
     ) -> Result<Arc<dyn Subscription>, Error> {
         self.create_group(name).await?;
-        let (ledger, settings) = (self.ledger(name), settings.clone());
+        let ledger = self.ledger(name);
+        let settings = settings.clone();
         // A backlog must drain whatever the limits are.
         if let Some(error) = ledger.log.check_limits().await.err().filter(|it| !it.is_transient()) {
             tracing::warn!(queue = %name, %error, hint = error.next_step(), "messages can be lost");
@@ -231,10 +233,13 @@ impl MessageQueues for Kafka {
 
     async fn replay(&self, name: &GroupName, id: Option<&str>) -> Result<u64, Error> {
         let group = Group::new(&self.cluster, name);
-        let (dead, mut next, mut count) = (group.dead().await?, 0, 0);
+        let dead = group.dead().await?;
+        let mut next = 0;
+        let mut count = 0;
         while dead.offsets(next).next().is_some() {
             let offsets: Vec<u64> = dead.offsets(next).take(BATCH_MESSAGES_MAX).collect();
-            let (mut replayed, mut copies) = (Vec::new(), Vec::new());
+            let mut replayed = Vec::new();
+            let mut copies = Vec::new();
             for (offset, envelope) in offsets.iter().zip(group.dead.read(offsets.clone()).await?) {
                 next = offset + 1;
                 if let Some(it) =

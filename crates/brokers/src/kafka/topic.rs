@@ -70,7 +70,8 @@ impl Topic {
         settings.insert("segment.bytes", SEGMENT_BYTES);
         let mut topic = NewTopic::new(&self.name, 1, TopicReplication::Fixed(-1));
         topic.config.extend(settings);
-        let (admin, options) = (self.client.admin()?, admin_options());
+        let admin = self.client.admin()?;
+        let options = admin_options();
         let created = admin.create_topics([&topic], &options).await;
         match created.map_err(|it| self.client.admin_failed(it))?.pop() {
             None | Some(Ok(_) | Err((_, Code::TopicAlreadyExists))) => Ok(()),
@@ -96,7 +97,8 @@ impl Topic {
 
     /// Returns no settings if the topic is missing, or if the user may not read them.
     pub(super) async fn settings(&self) -> Result<HashMap<String, String>, Error> {
-        let (admin, options) = (self.client.admin()?, admin_options());
+        let admin = self.client.admin()?;
+        let options = admin_options();
         let topic = [ResourceSpecifier::Topic(&self.name)];
         let described = admin.describe_configs(&topic, &options);
         let entries = described
@@ -183,7 +185,8 @@ impl Topic {
                 Some(reader) => reader,
                 None => (topic.consumer()?, u64::MAX),
             };
-            let (mut records, mut bytes) = (Vec::new(), 0);
+            let mut records = Vec::new();
+            let mut bytes = 0;
             while let Some(&wanted) = offsets.get(records.len()).filter(|_| bytes < BATCH_BYTES_MAX)
             {
                 if !(position..position.saturating_add(SKIP_MAX)).contains(&wanted) {
@@ -210,7 +213,8 @@ impl Topic {
         if offset <= range.start {
             return Ok(());
         }
-        let (admin, options) = (self.client.admin()?, admin_options());
+        let admin = self.client.admin()?;
+        let options = admin_options();
         let deleted = admin.delete_records(&self.at(offset)?, &options);
         let partitions = deleted.await.map_err(|it| self.client.admin_failed(it))?;
         partitions.elements().iter().try_for_each(|it| it.error()).map_err(failed)
@@ -261,7 +265,8 @@ fn is_moving(error: &KafkaError) -> bool {
 
 /// Returns the first record from the offset `wanted` on, with its offset.
 fn next_from(consumer: &BaseConsumer<Listener>, wanted: u64) -> Result<(u64, Envelope), Error> {
-    let (start, mut failure) = (Instant::now(), KafkaError::Global(Code::OperationTimedOut));
+    let start = Instant::now();
+    let mut failure = KafkaError::Global(Code::OperationTimedOut);
     while start.elapsed() < TIMEOUT {
         match consumer.poll(Duration::from_millis(500)) {
             Some(Ok(record)) if (record.offset() as u64) < wanted => {}

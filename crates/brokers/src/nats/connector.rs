@@ -114,7 +114,8 @@ enum Login {
 impl Login {
     fn take(url: &mut EngineUrl) -> Result<Self, Error> {
         let refuse = |message, hint| Err(Error::new(ErrorKind::Input, message).with_hint(hint));
-        let (creds, nkey) = (url.take("creds"), url.take("nkey"));
+        let creds = url.take("creds");
+        let nkey = url.take("nkey");
         match (url.user().map(str::to_owned), url.password().map(str::to_owned), creds, nkey) {
             (None, None, None, None) => Ok(Self::Nobody),
             (Some(user), Some(password), None, None) => Ok(Self::Password(user, password)),

@@ -109,7 +109,8 @@ impl Consumer {
         if let Some((_, is_longer)) = checked.filter(|it| clock::since(it.0) < CHECK_INTERVAL) {
             return Ok(is_longer);
         }
-        let (lease, mut is_longer) = (self.settings.lease, false);
+        let lease = self.settings.lease;
+        let mut is_longer = false;
         for consumer in [self.group().main_consumer(), self.group().own_consumer(AGAIN)] {
             is_longer |= streams::raise_timeout(link, &consumer, lease).await? > lease;
         }
@@ -135,15 +136,18 @@ impl Consumer {
         limit: usize,
         wait: Duration,
     ) -> Result<Vec<Claimed>, Error> {
-        let (needs_timers, lease) = (self.check_timeout(link).await?, self.settings.lease);
+        let needs_timers = self.check_timeout(link).await?;
+        let lease = self.settings.lease;
         let deadline = clock::now() + lease;
         // A message that is not due fills no claim, so the caller's limit does not grow with it.
         let is_main = consumer == self.group().main_consumer();
         let extended = if is_main { 2 * self.state.lock().postponed } else { 0 };
         let pulled =
             pull(link, &consumer, limit.max(extended.min(BATCH_MESSAGES_MAX)), wait).await?;
-        let (mut claimed, mut moves, mut timers, now) =
-            (Vec::new(), Vec::new(), Vec::new(), now_ms());
+        let mut claimed = Vec::new();
+        let mut moves = Vec::new();
+        let mut timers = Vec::new();
+        let now = now_ms();
         if is_main {
             self.state.lock().postponed = pulled.iter().filter(|it| it.envelope.due > now).count();
         }
@@ -165,7 +169,8 @@ impl Consumer {
                 moves.push(pulled);
                 continue;
             }
-            let (mut entry, is_due) = (Entry::new(0, &pulled.envelope), pulled.envelope.due <= now);
+            let mut entry = Entry::new(0, &pulled.envelope);
+            let is_due = pulled.envelope.due <= now;
             let token = entry.lease(0);
             if is_due {
                 (pulled.envelope.attempts, pulled.envelope.token) = (entry.attempts, entry.token);
@@ -204,7 +209,9 @@ impl Consumer {
         if !moves.is_empty() {
             limits::check(link, self.group().own_stream(), None).await?;
         }
-        let (now, mut copies, mut replies) = (now_ms(), Vec::new(), Vec::new());
+        let now = now_ms();
+        let mut copies = Vec::new();
+        let mut replies = Vec::new();
         for Pulled { reply, origin, envelope, .. } in moves {
             let part = match envelope.reason {
                 Some(_) => DEAD,
@@ -214,7 +221,8 @@ impl Consumer {
             replies.push(reply);
             copies.push((self.group().own_subject(part), origin, envelope));
         }
-        let (mut are_first, mut full) = (Vec::new(), None);
+        let mut are_first = Vec::new();
+        let mut full = None;
         for (reply, answer) in replies.into_iter().zip(reserve::store_copies(link, &copies).await) {
             are_first.push(matches!(answer, Ok(true)));
             match answer {
@@ -270,7 +278,9 @@ impl Consumer {
         outcomes: &[(Receipt, Outcome)],
         is_counted: bool,
     ) -> Result<Vec<bool>, Error> {
-        let (mut held, mut moves, mut acks) = (Vec::new(), Vec::new(), Vec::new());
+        let mut held = Vec::new();
+        let mut moves = Vec::new();
+        let mut acks = Vec::new();
         for (receipt, outcome) in outcomes {
             let pulled = self.held(*receipt);
             held.push(pulled.is_some());
@@ -296,7 +306,8 @@ impl Consumer {
             let link = self.keyed.log.connector.link().await?;
             are_first = link.limit(self.finish(&link, moves, acks)).await?.into_iter();
         }
-        let (mut state, now) = (self.state.lock(), clock::now());
+        let mut state = self.state.lock();
+        let now = clock::now();
         for ((receipt, outcome), is_held) in outcomes.iter().zip(&mut held) {
             let deadline = state.held.remove(&receipt.handle).map(|(_, deadline)| deadline);
             *is_held = *is_held
@@ -352,7 +363,8 @@ impl Subscription for Consumer {
             }
         }
         // A wait on the server cannot end early when an outcome frees the next message of a key.
-        let (start, on_server) = (clock::now(), if expects_others { Duration::ZERO } else { wait });
+        let start = clock::now();
+        let on_server = if expects_others { Duration::ZERO } else { wait };
         let claimed = link.limit(self.pull(&link, main(), limit, on_server)).await?;
         if claimed.is_empty() {
             let _ =
@@ -364,7 +376,8 @@ impl Subscription for Consumer {
     async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
         let (keyed, unkeyed): (Vec<Receipt>, Vec<_>) =
             receipts.iter().partition(|it| it.handle < UNKEYED);
-        let (lease, start) = (self.settings.lease, clock::now());
+        let lease = self.settings.lease;
+        let start = clock::now();
         let replies = unkeyed.iter().filter_map(|receipt| self.held(*receipt));
         let timers = replies.map(|pulled| (pulled.reply, timer(lease))).collect();
         let link = self.keyed.log.connector.link().await?;

@@ -103,7 +103,8 @@ impl Log for KeyedLog {
     }
 
     async fn read(&self, numbers: &[u64]) -> Result<Vec<Option<Envelope>>, Error> {
-        let (link, stream) = (self.connector.link().await?, self.group.stream("keyed"));
+        let link = self.connector.link().await?;
+        let stream = self.group.stream("keyed");
         let gets = numbers.iter().take(READ_MAX).map(|it| link.get(&stream, json!({ "seq": it })));
         let stored = link.limit(try_join_all(gets)).await?;
         // The serial tells the message from that with its number in a deleted stream.

@@ -54,8 +54,8 @@ pub(super) struct Published {
 impl Link {
     pub(super) fn new(client: Client, domain: Option<&str>, broken: watch::Sender<bool>) -> Self {
         let api_prefix = domain.map_or_else(|| "$JS.API".to_owned(), |it| format!("$JS.{it}.API"));
-        let (runtime, (consumers, checked, reserve)) =
-            (RuntimeProbe::current(), Default::default());
+        let runtime = RuntimeProbe::current();
+        let (consumers, checked, reserve) = Default::default();
         Self { client, api_prefix, broken, runtime, consumers, checked, reserve }
     }
 
@@ -186,7 +186,8 @@ impl Link {
         let headers = String::from_utf8_lossy(&bytes("hdrs")?).into_owned();
         let headers = headers.lines().filter_map(|line| line.split_once(':'));
         let envelope = Envelope::parse(bytes("data")?, headers.map(|(n, it)| (n, it.trim())));
-        let (sequence, time) = (number(&message["seq"]), message["time"].as_str().unwrap_or(""));
+        let sequence = number(&message["seq"]);
+        let time = message["time"].as_str().unwrap_or("");
         Ok(Some(Stored { sequence, origin: format!("{stream}/{sequence}/{time}"), envelope }))
     }
 

@@ -39,7 +39,8 @@ const OVERHEAD_BYTES: usize = 64 << 10;
 
 /// Connects to NATS.
 pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
-    let (connector, plain) = (Arc::new(Connector::new(url)?), existing::Settings::take(url)?);
+    let connector = Arc::new(Connector::new(url)?);
+    let plain = existing::Settings::take(url)?;
     if plain.is_some() {
         url.finish()?;
     }
@@ -97,14 +98,16 @@ struct Nats {
 
 impl Nats {
     fn ledger(&self, name: &GroupName) -> Ledger<KeyedLog> {
-        let (connector, group) = (self.connector.clone(), Group::new(name));
+        let connector = self.connector.clone();
+        let group = Group::new(name);
         let record_bytes_max = self.guarantees.message_bytes_max;
         Ledger::new(KeyedLog { connector, group, record_bytes_max }, name)
     }
 
     /// Returns whether the group has all its parts. An operator can delete each by itself.
     async fn is_complete(&self, name: &GroupName) -> Result<bool, Error> {
-        let (link, ledger) = (self.connector.link().await?, self.ledger(name));
+        let link = self.connector.link().await?;
+        let ledger = self.ledger(name);
         let consumers = ledger.log.group.consumers();
         let infos = try_join_all(consumers.iter().map(|it| streams::consumer_info(&link, it)));
         Ok(!link.limit(infos).await?.contains(&None)
@@ -128,7 +131,8 @@ impl Nats {
     }
 
     async fn complete(&self, link: &Link, name: &GroupName) -> Result<(), Error> {
-        let (ledger, group) = (self.ledger(name), Group::new(name));
+        let ledger = self.ledger(name);
+        let group = Group::new(name);
         let consumer = group.main_consumer();
         let is_established = link.limit(streams::consumer_info(link, &consumer)).await?.is_some();
         self.create_log(link, name).await?;
@@ -144,8 +148,10 @@ impl Nats {
         mut after: u64,
         limit: usize,
     ) -> Result<Vec<(u64, Envelope)>, Error> {
-        let (link, group) = (self.connector.link().await?, Group::new(name));
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let link = self.connector.link().await?;
+        let group = Group::new(name);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         while records.len() < limit
             && let Some(dead) = next_dead(&link, &group, after).await?
         {
@@ -166,7 +172,8 @@ impl MessageQueues for Nats {
     }
 
     async fn create_group(&self, name: &GroupName) -> Result<(), Error> {
-        let (link, group) = (self.connector.link().await?, Group::new(name));
+        let link = self.connector.link().await?;
+        let group = Group::new(name);
         if !self.is_complete(name).await? {
             self.complete(&link, name).await?;
         }
@@ -191,8 +198,10 @@ impl MessageQueues for Nats {
     }
 
     async fn delete_group(&self, name: &GroupName) -> Result<(), Error> {
-        let (link, group) = (self.connector.link().await?, Group::new(name));
-        let (consumer, stream) = (group.main_consumer(), group.own_stream());
+        let link = self.connector.link().await?;
+        let group = Group::new(name);
+        let consumer = group.main_consumer();
+        let stream = group.own_stream();
         for call in [format!("CONSUMER.DELETE.{consumer}"), format!("STREAM.DELETE.{stream}")] {
             link.limit(link.api(call, Value::Null)).await?;
         }
@@ -200,7 +209,9 @@ impl MessageQueues for Nats {
     }
 
     async fn groups(&self) -> Result<Vec<GroupName>, Error> {
-        let (link, mut groups, mut offset) = (self.connector.link().await?, Vec::new(), 0);
+        let link = self.connector.link().await?;
+        let mut groups = Vec::new();
+        let mut offset = 0;
         loop {
             let page = link.api("STREAM.NAMES".to_owned(), json!({ "offset": offset }));
             let page = link.limit(page).await?.unwrap_or_default();
@@ -216,7 +227,8 @@ impl MessageQueues for Nats {
 
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
         let name = GroupName::new(queue, GroupName::DEFAULT)?;
-        let (link, group) = (self.connector.link().await?, Group::new(&name));
+        let link = self.connector.link().await?;
+        let group = Group::new(&name);
         // A stream without a consumer acknowledges a message and drops it.
         if !link.limit(link.has_consumer(&group.stream("queue"))).await? {
             self.create_group(&name).await?;
@@ -263,7 +275,8 @@ impl MessageQueues for Nats {
         if !self.has_group(name).await? {
             return Ok(None);
         }
-        let (link, group) = (self.connector.link().await?, Group::new(name));
+        let link = self.connector.link().await?;
+        let group = Group::new(name);
         let mut counts = self.ledger(name).counts().await?.ok_or_else(|| broker::vanished(name))?;
         // A message that moves meanwhile is rather counted twice than not at all.
         let [waited, _] = link.limit(group.count_copies(&link)).await?;
@@ -309,8 +322,11 @@ impl MessageQueues for Nats {
     }
 
     async fn replay(&self, name: &GroupName, id: Option<&str>) -> Result<u64, Error> {
-        let (link, group) = (self.connector.link().await?, Group::new(name));
-        let (stream, mut after, mut count) = (group.own_stream(), 0, 0);
+        let link = self.connector.link().await?;
+        let group = Group::new(name);
+        let stream = group.own_stream();
+        let mut after = 0;
+        let mut count = 0;
         let last = number(&link.limit(streams::state(&link, &stream)).await?["last_seq"]);
         while let Some(dead) =
             next_dead(&link, &group, after).await?.filter(|it| it.sequence <= last)
@@ -336,7 +352,8 @@ impl MessageQueues for Nats {
     }
 
     async fn purge(&self, name: &GroupName, what: Purge) -> Result<u64, Error> {
-        let (link, group) = (self.connector.link().await?, Group::new(name));
+        let link = self.connector.link().await?;
+        let group = Group::new(name);
         if what == Purge::Dead {
             return link.limit(group.purge_copies(&link, DEAD)).await;
         }
@@ -356,7 +373,8 @@ async fn next_dead(link: &Link, group: &Group, after: u64) -> Result<Option<Stor
 /// Acknowledges the messages that `consumer` has now, except the leased. Returns their number.
 async fn drain(link: &Link, consumer: &str) -> Result<u64, Error> {
     let info = link.limit(streams::consumer_info(link, consumer)).await?.unwrap_or_default();
-    let (total, mut count) = (number(&info["num_pending"]) + number(&info["num_ack_pending"]), 0);
+    let total = number(&info["num_pending"]) + number(&info["num_ack_pending"]);
+    let mut count = 0;
     while count < total {
         let limit = BATCH_MESSAGES_MAX.min((total - count) as usize);
         let pulled = link.limit(pull(link, consumer, limit, Duration::ZERO)).await?;

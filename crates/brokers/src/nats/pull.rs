@@ -99,7 +99,9 @@ async fn receive(
     );
     sent.await.map_err(|_| no_response())?;
     let batch = request["batch"].as_u64().unwrap_or(0) as usize;
-    let (mut pulled, mut expected, mut end) = (Vec::new(), batch, None);
+    let mut pulled = Vec::new();
+    let mut expected = batch;
+    let mut end = None;
     while pulled.len() < expected {
         // The server forgets a request when its consumer changes the leader, and says nothing.
         let Ok(message) = timeout(wait + TIMEOUT / 4, messages.next()).await else { break };

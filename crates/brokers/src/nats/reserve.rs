@@ -45,7 +45,8 @@ pub(super) async fn keep(link: &Link, settings: &Settings, size: usize) -> Resul
     // A server accepts the message that exceeds its limit.
     let needed =
         (ROOM_BYTES + size.next_multiple_of(ROOM_BYTES / 8)).min(link.client.max_payload());
-    let (start, (until, known)) = (clock::now(), *link.reserve.0.lock());
+    let start = clock::now();
+    let (until, known) = *link.reserve.0.lock();
     if start < until && needed <= known {
         return Ok(());
     }

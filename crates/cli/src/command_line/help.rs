@@ -53,12 +53,14 @@ pub(crate) const CHILD_EXIT_CODE_HELP: &str =
 /// clap cannot group subcommands, so the list is written into the help template.
 pub(crate) fn root_command() -> Command {
     let grammar = Arguments::command();
-    let (header, literal) = (grammar.get_styles().get_header(), grammar.get_styles().get_literal());
+    let header = grammar.get_styles().get_header();
+    let literal = grammar.get_styles().get_literal();
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
     for (heading, names) in COMMAND_GROUPS {
         template += &format!("\n{header}{heading}:{header:#}\n");
         for command in names.iter().filter_map(|name| grammar.find_subcommand(name)) {
-            let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
+            let name = command.get_name();
+            let about = command.get_about().unwrap_or_default();
             template += &format!("  {literal}{name:<12}{literal:#} {about}\n");
         }
     }

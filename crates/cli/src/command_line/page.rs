@@ -103,7 +103,8 @@ fn argument_row(argument: &Arg) -> String {
     };
     let help = argument.get_help().unwrap_or_default().to_string();
     let (description, default) = split_default(&help);
-    let (mut description, mut default) = (format!("{description}."), default.to_owned());
+    let mut description = format!("{description}.");
+    let mut default = default.to_owned();
     if argument.get_action().takes_values() {
         let defaults = argument.get_default_values().iter().filter(|it| !it.is_empty());
         default.extend(defaults.map(|it| format!("`{}`", it.display())));

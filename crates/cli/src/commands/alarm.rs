@@ -75,7 +75,8 @@ pub(crate) async fn run(
     let alarms = match command {
         AlarmCommand::List => send_request(&client, AlarmRequest::default(), Effect::Read).await?,
         AlarmCommand::Raise(RaiseArguments { kind, member }) => {
-            let (kind, member_id) = (kind.into(), member.unwrap_or(0));
+            let kind = kind.into();
+            let member_id = member.unwrap_or(0);
             match &set_alarm(&client, AlarmAction::Activate, kind, member_id).await?[..] {
                 // An empty response means that the alarm was already active.
                 [] => vec![AlarmMember { member_id, alarm: kind.into() }],
@@ -98,7 +99,8 @@ async fn fetch_member_names(client: &Client) -> BTreeMap<u64, String> {
 /// per request.
 async fn clear(client: &Client, filter: &ClearArguments) -> Result<Vec<AlarmMember>, Failure> {
     let raised = send_request(client, AlarmRequest::default(), Effect::Read).await?;
-    let (mut cleared, mut unchanged) = (Vec::new(), Vec::new());
+    let mut cleared = Vec::new();
+    let mut unchanged = Vec::new();
     for AlarmMember { member_id, alarm } in raised {
         let is_of_kind = filter.kind.is_none_or(|kind| AlarmType::from(kind) as i32 == alarm);
         if is_of_kind && filter.member.is_none_or(|member| member == member_id) {

@@ -67,7 +67,8 @@ pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: &ConsoleArguments,
 ) -> Result<Outcome, Failure> {
-    let (format, mut stop) = (global.format(), Signals::listen()?);
+    let format = global.format();
+    let mut stop = Signals::listen()?;
     init_logging("warn");
     let console = Console::bind(address(arguments), settings(global, arguments)?).await?;
     match console.connect().await {
@@ -83,7 +84,8 @@ pub(crate) async fn run(
             _ => tracing::warn!(%error, "cannot connect yet; each page tries again"),
         },
     }
-    let (url, listen) = (console.url(), console.address().to_string());
+    let url = console.url();
+    let listen = console.address().to_string();
     match format {
         Format::Json => {
             print_json(json!({ "url": url, "listen": listen, "write": arguments.write }))

@@ -97,7 +97,8 @@ pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: &CronArguments,
 ) -> Result<Outcome, Failure> {
-    let (name, format) = (arguments.name.as_deref().unwrap_or_default(), global.format());
+    let name = arguments.name.as_deref().unwrap_or_default();
+    let format = global.format();
     if arguments.list {
         list(&global.connect().await?.list_schedules().await?, format)?;
         return Ok(Outcome::Done);

@@ -31,7 +31,8 @@ pub(crate) async fn run(global: &GlobalArguments, _: HealthArguments) -> Result<
     let client = global.client()?;
     let mut checks = JoinSet::new();
     for (position, endpoint) in client.endpoints().iter().enumerate() {
-        let (client, endpoint) = (client.for_endpoint(endpoint.clone()), endpoint.clone());
+        let client = client.for_endpoint(endpoint.clone());
+        let endpoint = endpoint.clone();
         checks.spawn(async move { (position, EndpointHealth::measure(&client, endpoint).await) });
     }
     let mut results = checks.join_all().await;

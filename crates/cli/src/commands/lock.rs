@@ -86,7 +86,8 @@ pub(crate) async fn run(
 }
 
 fn format_holder(guard: &Guard, lease: &str, name: &str, format: Format) -> String {
-    let (token, key) = (guard.token(), guard.key());
+    let token = guard.token();
+    let key = guard.key();
     match format {
         Format::Json => escaped_json(
             json!({ "name": name, "key": key, "token": token.number(), "lease": lease }),

@@ -150,7 +150,8 @@ fn as_table(resources: &[(Resource, Vec<(Member, MemberState)>)]) -> String {
         for (member, state) in members {
             let age = member.age.map_or_else(|| "-".to_owned(), format_age);
             let owner = printable_truncated(&member.payload, OWNER_COLUMNS_MAX);
-            let (kind, token) = (resource.kind().word(), member.token.to_string());
+            let kind = resource.kind().word();
+            let token = member.token.to_string();
             table.add_row([kind, resource.name(), state, &owner, &age, &token]);
         }
     }
@@ -161,7 +162,8 @@ fn as_raw(resources: &[(Resource, Vec<(Member, MemberState)>)]) -> String {
     let mut text = String::new();
     for (resource, members) in resources {
         for (member, state) in members {
-            let (kind, name) = (resource.kind().word(), resource.name());
+            let kind = resource.kind().word();
+            let name = resource.name();
             let owner = printable(&member.payload);
             text.push_str(&format!("{kind}\t{name}\t{state}\t{}\t{owner}\n", member.token));
         }

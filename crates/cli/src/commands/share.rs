@@ -81,8 +81,10 @@ pub(crate) async fn share(
     global: &GlobalArguments,
     arguments: &ShareArguments,
 ) -> Result<Outcome, Failure> {
-    let (ShareArguments { name, path, address }, format) = (arguments, global.format());
-    let (althing, mut signals) = (global.connect().await?, Signals::listen()?);
+    let ShareArguments { name, path, address } = arguments;
+    let format = global.format();
+    let althing = global.connect().await?;
+    let mut signals = Signals::listen()?;
     let peer = address.share(&althing, name).serve(path);
     let serve = async {
         let complete = with_progress(&peer, name, format, peer.complete()).await?;
@@ -108,8 +110,11 @@ pub(crate) async fn fetch(
     global: &GlobalArguments,
     arguments: &FetchArguments,
 ) -> Result<Outcome, Failure> {
-    let (name, format, began) = (&arguments.name, global.format(), Instant::now());
-    let (althing, mut signals) = (global.connect().await?, Signals::listen()?);
+    let name = &arguments.name;
+    let format = global.format();
+    let began = Instant::now();
+    let althing = global.connect().await?;
+    let mut signals = Signals::listen()?;
     let share = arguments.address.share(&althing, name).replace(arguments.replace);
     let share = arguments.local_name.iter().fold(share, Share::local_name);
     let peer =
@@ -120,7 +125,8 @@ pub(crate) async fn fetch(
             global.store.name_at_exit();
         }
         let complete = complete?;
-        let (progress, seconds) = (peer.progress(), began.elapsed().as_secs_f64());
+        let progress = peer.progress();
+        let seconds = began.elapsed().as_secs_f64();
         let received = format_size(progress.received);
         note(format, &format!("{}; received {received} in {seconds:.1}s", contents(&complete)));
         let path = complete.path.as_os_str().as_encoded_bytes();
@@ -166,7 +172,8 @@ async fn leave(althing: Althing, peer: Peer) {
 }
 
 fn contents(complete: &Complete) -> String {
-    let (path, size) = (complete.path.as_os_str().as_encoded_bytes(), format_size(complete.bytes));
+    let path = complete.path.as_os_str().as_encoded_bytes();
+    let size = format_size(complete.bytes);
     match complete.files {
         1 => format!("{} ({size})", printable(path)),
         files => format!("{} ({files} files, {size})", printable(path)),

@@ -185,7 +185,8 @@ impl ClusterStatus {
     }
 
     fn as_json(&self) -> Value {
-        let (leader, commit) = (self.leader(), self.max_commit_index());
+        let leader = self.leader();
+        let commit = self.max_commit_index();
         let nodes = self.nodes.iter().map(|node| node.as_json(leader, commit));
         json!({
             "cluster_id": format!("{:x}", self.id),

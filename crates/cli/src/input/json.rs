@@ -7,7 +7,8 @@ use super::{CURLY_QUOTES_ERROR, is_comment, is_curly_quote};
 pub(crate) fn to_strict_json(text: &str) -> Result<String, String> {
     let mut strict = String::with_capacity(text.len());
     for (number, line) in (1..).zip(text.lines().map(str::trim_end)) {
-        let (mut is_quoted, mut is_escaped) = (false, false);
+        let mut is_quoted = false;
+        let mut is_escaped = false;
         for (at, c) in line.char_indices() {
             match c {
                 _ if is_escaped => is_escaped = false,

@@ -52,7 +52,8 @@ impl<R: Read> Records<R> {
             }
         }
         self.number += 1;
-        let (mut record, limit) = (Vec::new(), RECORD_BYTES_MAX as u64 + 1);
+        let mut record = Vec::new();
+        let limit = RECORD_BYTES_MAX as u64 + 1;
         match self.source.by_ref().take(limit).read_until(self.end, &mut record)? {
             0 => return Ok(None),
             1..=RECORD_BYTES_MAX => {}
@@ -110,7 +111,8 @@ fn read_batches(
     separator: Separator,
     mut emit: impl FnMut(Vec<Vec<u8>>) -> bool,
 ) -> io::Result<()> {
-    let (mut records, mut batch) = (Records::new(source, separator), Vec::new());
+    let mut records = Records::new(source, separator);
+    let mut batch = Vec::new();
     while let Some(record) = records.read()? {
         batch.extend((!record.is_empty()).then_some(record));
         let is_due = batch.len() == BATCH_MAX || !records.has_buffered();

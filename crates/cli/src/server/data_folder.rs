@@ -64,7 +64,8 @@ pub(super) const RIGHTS_HINT: &str =
 
 /// Returns the folder, its nearest parent that exists, or one of its files.
 pub(super) fn first_unwritable(data: &Path) -> Option<(PathBuf, Errno)> {
-    let (data, rights) = (Path::new(".").join(data), Access::READ_OK | Access::WRITE_OK);
+    let data = Path::new(".").join(data);
+    let rights = Access::READ_OK | Access::WRITE_OK;
     let existing = data.ancestors().find(|it| it.exists()).unwrap_or(&data).to_owned();
     let entries = data.read_dir().into_iter().flatten().flatten();
     let files = entries.map(|it| (it.path(), rights)).filter(|(path, _)| path.is_file());

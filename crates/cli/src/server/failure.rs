@@ -10,7 +10,8 @@ use crate::failure::{Failure, Kind};
 
 /// Converts a node's fatal error to a failure with a next step.
 pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
-    let (folder, kind) = (data.display(), exit_kind(error));
+    let folder = data.display();
+    let kind = exit_kind(error);
     let (message, hint) = match error {
         NodeError::Removed => {
             let message = format!("this node was removed from the cluster ({folder})");

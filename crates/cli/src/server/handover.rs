@@ -112,7 +112,8 @@ impl Handover {
 
     /// Writes the record, after Althing's data.
     pub(crate) fn finish(self) -> Result<(), Failure> {
-        let (Position { index, checksum }, path) = (self.position, self.data.join(FILE));
+        let Position { index, checksum } = self.position;
+        let path = self.data.join(FILE);
         let write = || {
             let partial = path.with_extension("partial");
             let mut file = File::create(&partial)?;

@@ -73,7 +73,8 @@ pub(super) fn bind_sockets(
     addresses: &[ListenAddress],
     flag: &str,
 ) -> Result<(Vec<Socket>, Vec<SocketFile>), Failure> {
-    let (mut sockets, mut files) = (Vec::new(), Vec::new());
+    let mut sockets = Vec::new();
+    let mut files = Vec::new();
     for ListenAddress { place, is_plain } in addresses {
         let socket: Socket = match place {
             Place::Tcp(address) => bind(address, flag)?.into(),

@@ -38,7 +38,8 @@ pub(crate) async fn serve(
     let (client, _client_files) = bind_sockets(&addresses.client, "--listen-client")?;
     let sockets = Sockets { client, peer: bind_all(&addresses.peer, "--listen-peer")? };
     let (metrics, _metrics_files) = bind_sockets(&addresses.metrics, "--listen-metrics")?;
-    let (name, data) = (settings.name.clone(), settings.data.clone());
+    let name = settings.name.clone();
+    let data = settings.data.clone();
     settings.limits.connections =
         raise_file_limit_and_cap_connections(settings.limits.connections, 1);
     let readiness = Readiness::new(althing_node::has_data(&data));

@@ -212,7 +212,8 @@ impl Settings {
                 .hint("set a reachable address with --advertise-client HOST:PORT"));
         }
         if self.election_timeout < self.heartbeat_interval * 5 {
-            let (election, heartbeat) = (self.election_timeout, self.heartbeat_interval);
+            let election = self.election_timeout;
+            let heartbeat = self.heartbeat_interval;
             let message = format!(
                 "an election timeout of {} is too short for a heartbeat every {}",
                 duration::show(election),

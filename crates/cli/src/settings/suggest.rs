@@ -15,7 +15,8 @@ pub(super) fn suggest(word: &str, known: &[&'static str]) -> Option<&'static str
 pub(crate) fn resembles(name: &str, known: &str) -> bool {
     let name = name.to_lowercase();
     let words: Vec<_> = name.split(['-', '_', '.', ' ']).collect();
-    let (letters, known_letters) = (words.concat(), known.replace('-', ""));
+    let letters = words.concat();
+    let known_letters = known.replace('-', "");
     let sorted = |text: &str| {
         let mut bytes = text.as_bytes().to_vec();
         bytes.sort_unstable();

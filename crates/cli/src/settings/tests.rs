@@ -194,7 +194,8 @@ fn listening_beyond_loopback_needs_tls_and_authentication() {
         assert!(error_text.contains(expected), "{arguments:?}: {error_text}");
     }
     let (settings, _) = resolve(&whole, &[]).expect("the TLS settings are complete");
-    let (client, peer) = (settings.security.client_tls(), settings.security.peer_tls());
+    let client = settings.security.client_tls();
+    let peer = settings.security.peer_tls();
     assert_eq!(client, peer, "one certificate serves both");
     let users = [&tls[..], &["--peer-ca", "a", "--root-password-file", "p"]].concat();
     resolve(&users, &[]).expect("passwords authenticate the clients");

@@ -25,7 +25,9 @@ const TTL_DEFAULT: Duration = Duration::from_secs(300);
 pub(crate) fn parse(text: &str) -> Result<AuthTokenSetting, String> {
     let mut parts = input::split_list(text);
     let kind = &*input::normalize(parts.next().unwrap_or_default());
-    let (mut method, mut key, mut ttl) = (None, None, TTL_DEFAULT);
+    let mut method = None;
+    let mut key = None;
+    let mut ttl = TTL_DEFAULT;
     for part in parts {
         let (name, text) = input::split_pair(part).unwrap_or((part, ""));
         match &*input::normalize(name) {
@@ -57,7 +59,8 @@ impl AuthTokenSetting {
         match self {
             Self::Simple { ttl } => format!("simple,ttl={}", duration::show(*ttl)),
             Self::Jwt { method, key, ttl } => {
-                let (key, ttl) = (key.display(), duration::show(*ttl));
+                let key = key.display();
+                let ttl = duration::show(*ttl);
                 format!("jwt,sign-method={method},priv-key={key},ttl={ttl}")
             }
         }

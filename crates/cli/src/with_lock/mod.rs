@@ -74,7 +74,8 @@ impl HeldLock {
             }
             Err(error) => {
                 althing.close().await;
-                let (is_busy, failure) = (error.is_busy(), Failure::from(error));
+                let is_busy = error.is_busy();
+                let failure = Failure::from(error);
                 Err(if is_busy { failure.hint(HOLDER_HINT) } else { failure })
             }
         }

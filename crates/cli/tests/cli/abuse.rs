@@ -131,7 +131,8 @@ async fn unread_responses_share_a_memory_budget() {
     let server = &mut cluster.servers[0];
     let mut kv = server.kv();
     for key in 0..KEYS {
-        let (key, value) = (format!("big-{key}").into(), vec![7; 1 << 20].into());
+        let key = format!("big-{key}").into();
+        let value = vec![7; 1 << 20].into();
         let request = pb::PutRequest { key, value, ..Default::default() };
         kv.put(request).await.expect("the write succeeds");
     }
@@ -139,14 +140,16 @@ async fn unread_responses_share_a_memory_budget() {
     let mut client = tonic::client::Grpc::new(server.channel());
     let mut ask = async || {
         client.ready().await.expect("the server listens");
-        let (key, range_end) = (b"big-".to_vec().into(), b"big.".to_vec().into());
+        let key = b"big-".to_vec().into();
+        let range_end = b"big.".to_vec().into();
         let request = pb::RangeRequest { key, range_end, ..Default::default() };
         let path = PathAndQuery::from_static("/etcdserverpb.KV/Range");
         let codec = SmallBufferCodec::<_, pb::RangeResponse>::default();
         let response = client.server_streaming(tonic::Request::new(request), path, codec).await;
         response.map(tonic::Response::into_inner)
     };
-    let (mut responses, mut refused) = (Vec::new(), 0);
+    let mut responses = Vec::new();
+    let mut refused = 0;
     for _ in 0..ANSWERS {
         match ask().await {
             Ok(response) => responses.push(response),
@@ -249,7 +252,8 @@ async fn a_crowd_of_watchers_that_read_nothing_is_bounded() {
     const VALUE: usize = 1400 << 10;
     let mut cluster = Cluster::start(1, &["--retention", "all"]);
     let server = &mut cluster.servers[0];
-    let (key, value) = (b"big".to_vec(), vec![7; VALUE].into());
+    let key = b"big".to_vec();
+    let value = vec![7; VALUE].into();
     let request = pb::PutRequest { key: key.clone().into(), value, ..Default::default() };
     server.kv().put(request).await.expect("the write succeeds");
     // The connection window fits all messages, and each stream window almost nothing.
@@ -269,7 +273,8 @@ async fn a_crowd_of_watchers_that_read_nothing_is_bounded() {
         streams.push(client.watch(requests).await.expect("it watches").into_inner());
     }
     // Wait until memory stops growing.
-    let (mut last, mut quiet) = (memory(server), 0);
+    let mut last = memory(server);
+    let mut quiet = 0;
     while quiet < 5 {
         tokio::time::sleep(Duration::from_millis(100)).await;
         let now = memory(server);

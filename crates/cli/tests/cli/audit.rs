@@ -30,7 +30,8 @@ fn only_administrative_calls_and_denials_are_audited() {
     let file = folder.path().join("audit.jsonl");
     let password = folder.path().join("password");
     fs::write(&password, "secret\n").expect("writable");
-    let (log, first) = (file.display().to_string(), password.display().to_string());
+    let log = file.display().to_string();
+    let first = password.display().to_string();
     let cluster = Cluster::plan(1, &["--audit-log", &log, "--root-password-file", &first]);
     let mut cluster = cluster;
     cluster.servers[0].start();
@@ -74,7 +75,8 @@ fn denials_are_rate_limited_in_the_audit_log() {
     let file = folder.path().join("audit.jsonl");
     let password = folder.path().join("password");
     fs::write(&password, "secret\n").expect("writable");
-    let (log, first) = (file.display().to_string(), password.display().to_string());
+    let log = file.display().to_string();
+    let first = password.display().to_string();
     let mut cluster = Cluster::plan(1, &["--audit-log", &log, "--root-password-file", &first]);
     cluster.servers[0].start();
     cluster.servers[0].wait_until_ready();

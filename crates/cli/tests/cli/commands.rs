@@ -128,7 +128,8 @@ fn a_transaction_takes_one_branch_and_says_which(server: System) {
 }
 
 fn dead_endpoints_are_skipped_until_none_is_left(server: System) {
-    let (dead, other) = (dead_address(), dead_address());
+    let dead = dead_address();
+    let other = dead_address();
     let both = format!("{dead},http://{}", server.endpoint);
     assert_eq!(code(&run(&both, &["kv", "put", "a", "b"], b"")), Some(0));
     assert_eq!(run(&both, &["kv", "get", "a"], b"").stdout, b"b");

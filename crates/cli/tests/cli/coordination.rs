@@ -138,7 +138,8 @@ async fn watch(
     until: impl Fn() -> Option<i64>,
     shared: Arc<Shared>,
 ) -> Events {
-    let (mut events, mut next): (Events, i64) = (Vec::new(), 2);
+    let mut events: Events = Vec::new();
+    let mut next: i64 = 2;
     while until().is_none_or(|until| next <= until) {
         turn += 1;
         let create = pb::WatchCreateRequest {
@@ -240,7 +241,8 @@ async fn lock(locker: usize, channels: Channels, shared: Arc<Shared>) {
         let Some(lease) = grant(&channels, turn).await else { continue };
         let until = Arc::new(Mutex::new(asked + TTL));
         let keeping = {
-            let (channels, until) = (channels.clone(), Arc::clone(&until));
+            let channels = channels.clone();
+            let until = Arc::clone(&until);
             tokio::spawn(async move {
                 for turn in turn.. {
                     if let Some(later) = keep_alive(&channels, turn, lease).await {

@@ -18,7 +18,8 @@ fn unix(tick: &str) -> u64 {
 
 #[test]
 fn no_tick_runs_twice_among_processes_that_are_killed() {
-    let (site, count) = (Site::new(), if is_soak() { 200 } else { 12 });
+    let site = Site::new();
+    let count = if is_soak() { 200 } else { 12 };
     let start = |index: usize| {
         Background::of(match index {
             0..3 => site.command(
@@ -32,7 +33,8 @@ fn no_tick_runs_twice_among_processes_that_are_killed() {
         })
     };
     let ran = || site.file("ticks").lines().map(unix).collect::<Vec<_>>();
-    let (mut processes, mut kills): (Vec<_>, u32) = ((0..6).map(start).collect(), 0);
+    let mut processes: Vec<_> = (0..6).map(start).collect();
+    let mut kills: u32 = 0;
     while ran().len() < count {
         std::thread::sleep(Duration::from_millis(rand::random_range(50..400)));
         let index = rand::random_range(0..processes.len());
@@ -44,8 +46,8 @@ fn no_tick_runs_twice_among_processes_that_are_killed() {
         process.ended();
     }
     std::thread::sleep(Duration::from_secs(3));
-    let (before, restart) =
-        (ran().len(), std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs());
+    let before = ran().len();
+    let restart = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
     let _restarted = [start(0), start(3)];
     wait_until("a tick runs", || ran().len() > before);
     let ran = ran();

@@ -219,7 +219,8 @@ fn a_member_joins_with_what_etcdctl_prints_and_restarts_with_any_initial_flags()
 fn etcds_folder_is_refused_until_althings_data_is_beside_it() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (folder, members) = (folder.path(), Member::numbered(2, folder.path()));
-    let (source, target) = (&members[0], &members[1]);
+    let source = &members[0];
+    let target = &members[1];
     let data = target.data.display();
     let etcds_data = || fs::create_dir_all(target.data.join("member/wal")).expect("a folder");
     etcds_data();
@@ -258,11 +259,13 @@ fn etcds_folder_is_refused_until_althings_data_is_beside_it() {
 fn tls_follows_the_scheme_and_etcds_restrictions() {
     let curl = program("curl");
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (member, pki) = (Member::new("n1", folder.path()), folder.path().display());
+    let member = Member::new("n1", folder.path());
+    let pki = folder.path().display();
     for kind in ["authority", "node n1", "client root"] {
         run(althing(), &format!("certificate {kind} --folder {pki}")).expect(kind);
     }
-    let (secure, plain) = (format!("https://localhost:{}", free_port()), member.endpoint());
+    let secure = format!("https://localhost:{}", free_port());
+    let plain = member.endpoint();
     let start_with = |flags: &str| {
         let flags = format!(
             "--listen-client-urls {secure},http://{plain} --cert-file {pki}/n1.crt \
@@ -313,7 +316,8 @@ fn unix_sockets_and_https_metrics_work_as_in_etcd() {
         run(inside(ours, "certificate"), &format!("{kind} --folder .")).expect(kind);
     }
     let absolute = folder.path().join("etcd.sock");
-    let (plain, metrics) = (format!("unix://{}", absolute.display()), free_port());
+    let plain = format!("unix://{}", absolute.display());
+    let metrics = free_port();
     let flags = |member: &Member| {
         format!(
             "--data-dir {} --listen-peer-urls http://{} --advertise-client-urls {plain} \
@@ -375,9 +379,11 @@ fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
     let openssl = |words: &str| inside(clean_command(&openssl), words).expect(words);
     openssl(&format!("req -x509 {} -out ca.crt -addext {name}", key("ca")));
     let member = Member::new("n1", folder.path());
-    let (url, pki) = (format!("https://{}", member.endpoint()), folder.path().display());
+    let url = format!("https://{}", member.endpoint());
+    let pki = folder.path().display();
     let files = |port: &str, name: &str| {
-        let (own, ca) = (format!("{pki}/{name}"), format!("{pki}/ca.crt"));
+        let own = format!("{pki}/{name}");
+        let ca = format!("{pki}/ca.crt");
         format!(
             "--{port}cert-file {own}.crt --{port}key-file {own}.key --{port}trusted-ca-file {ca}"
         )
@@ -389,7 +395,8 @@ fn a_certificate_that_etcd_accepts_is_accepted_or_explained() {
         inside(clean_command(&curl), &format!("-fsS --noproxy * {} {url}/version", login(name)))
     };
     let check = |name: &str, host: &str| {
-        let (own, other) = (format!("https://{host}:1"), "b=https://127.0.0.1:2");
+        let own = format!("https://{host}:1");
+        let other = "b=https://127.0.0.1:2";
         let cluster =
             format!("--name a --listen-peer-urls {own} --initial-cluster a={own},{other}");
         inside(althing(), &format!("etcd --check {cluster} {}", files("peer-", name)))
@@ -443,7 +450,8 @@ fn a_config_file_means_the_same_to_etcd_and_althing() {
     ours.arg("etcd");
     for mut program in [clean_command(etcd), ours] {
         let member = Member::new("n1", folder.path());
-        let (client, peer) = (member.endpoint(), member.peer_address());
+        let client = member.endpoint();
+        let peer = member.peer_address();
         let yaml = format!(
             "name: first\nname: repeated\n<<: [{{name: merged}}, {{name: last}}]\n\
              Data-Dir: {}\nquota-backend-bytes: 8.589934592e+09\n\

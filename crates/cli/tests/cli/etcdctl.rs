@@ -169,7 +169,8 @@ fn manages_users(ctl: &Etcdctl<'_>) {
 }
 
 fn requests_as_users(ctl: &Etcdctl<'_>) {
-    let (root, ann) = (["--user", "root:r"], ["--user", "ann:a"]);
+    let root = ["--user", "root:r"];
+    let ann = ["--user", "ann:a"];
     let by = |user: [&'static str; 2], rest: &[&'static str]| [&user[..], rest].concat();
     ctl.prints(&by(root, &["put", "a/1", "one"]), "OK");
     ctl.prints(&by(ann, &["get", "a/1"]), "a/1\none");

@@ -56,7 +56,8 @@ async fn kafka_beside_its_console_clients() {
     // Java's producer adds to the partitions that the relay has chosen, so each key stays in one.
     broker.run("write", "out", &lines(1000..1000 + KEYS).concat());
     let consumer = broker.althing.queue("out").consumer().start().await.expect("it starts");
-    let (sent, mut seen) = ([lines(0..ROWS), lines(1000..1000 + KEYS)].concat(), Vec::new());
+    let sent = [lines(0..ROWS), lines(1000..1000 + KEYS)].concat();
+    let mut seen = Vec::new();
     while seen.len() < sent.len() {
         let delivery = receive(&consumer).await;
         seen.extend(Some(line(delivery.message())).filter(|it| !seen.contains(it)));
@@ -164,10 +165,12 @@ impl<C: Fn(&str, &str) -> Command> Broker<C> {
 
     /// Returns the first `count` different messages, as the broker's own client reads them.
     async fn read(&self, name: &str, count: usize) -> Vec<String> {
-        let (file, start) = (File::create(self.site.path(name)).expect("a file"), Instant::now());
+        let file = File::create(self.site.path(name)).expect("a file");
+        let start = Instant::now();
         let _reader = Process::spawn((self.client)("read", name).stdout(file));
         loop {
-            let (text, mut known) = (self.site.file(name), BTreeSet::new());
+            let text = self.site.file(name);
+            let mut known = BTreeSet::new();
             let found =
                 text.split_inclusive('\n').filter(|it| it.ends_with('\n') && it.contains('\t'));
             let found: Vec<_> = found.filter(|it| known.insert(*it)).map(str::to_owned).collect();
@@ -214,9 +217,11 @@ impl<C: Fn(&str, &str) -> Command> Broker<C> {
 
     /// Every message is sent twice. A second consumer joins and the first leaves meanwhile.
     async fn what_others_send_takes_effect_once_while_consumers_change(&self) {
-        let (sent, (_, database)) = (lines(0..200), self.database("inbox.db").await);
+        let sent = lines(0..200);
+        let (_, database) = self.database("inbox.db").await;
         self.run("write", "in", &[&sent[..150], &sent[..]].concat().concat());
-        let (queue, effects) = (self.althing.queue("in"), std::sync::Mutex::new(Vec::new()));
+        let queue = self.althing.queue("in");
+        let effects = std::sync::Mutex::new(Vec::new());
         let count = || effects.lock().expect("no panic").len();
         let consume = async |from: usize, until: usize| {
             while count() < from {

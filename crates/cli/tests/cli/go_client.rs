@@ -124,7 +124,8 @@ async fn run_under_faults(
 
     drop(input);
     let is_well = is_well && lines.recv_timeout(2 * TEST_TIMEOUT).is_ok_and(|line| line == "ok");
-    let (mut errors, mut log) = (client.stderr.take().expect("it is piped"), String::new());
+    let mut errors = client.stderr.take().expect("it is piped");
+    let mut log = String::new();
     drop(client);
     errors.read_to_string(&mut log).expect("the log is text");
     if is_well { Ok(log) } else { Err(log) }

@@ -100,8 +100,8 @@ fn a_data_folder_is_imported_only_if_it_holds_every_write() {
     let mut cluster = Cluster::plan(1, &[]);
     let member = Member::new("etcd", cluster.servers[0].data.parent().expect("it has a parent"));
     let (member, mut etcd) = tools.start_etcd(member);
-    let (source, database) =
-        (member.data.display().to_string(), member.data.join("member/snap/db"));
+    let source = member.data.display().to_string();
+    let database = member.data.join("member/snap/db");
     cluster.servers[0].move_data(member.data.clone());
     let is_refused = |reason: &str| {
         let output = import(&source, &cluster, 0).output().expect("the binary starts");
@@ -138,7 +138,8 @@ fn a_crashed_folder_is_refused_whatever_change_its_database_lacks() {
     for tools in Tools::of_each_version() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let (member, mut etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
-        let (endpoint, database) = (member.endpoint(), member.data.join("member/snap/db"));
+        let endpoint = member.endpoint();
+        let database = member.data.join("member/snap/db");
         let grant = |id: i64| {
             let body = format!(r#"{{"ID": {id}, "TTL": 3600}}"#);
             let response = support::http(member.client, "POST", "/v3/lease/grant", &body);
@@ -174,7 +175,8 @@ fn a_crashed_folder_is_refused_whatever_change_its_database_lacks() {
                 tools.script(&endpoint, &["user list", "user get root", "alarm list"]);
             }
             stop(&mut etcd);
-            let (clean, case) = (status(), format!("{change} on {}", tools.etcd.display()));
+            let clean = status();
+            let case = format!("{change} on {}", tools.etcd.display());
             assert_eq!(code(&clean), Some(0), "{case}: {clean:?}");
             let current = fs::read(&database).expect("readable");
             fs::write(&database, outdated).expect("writable");
@@ -190,10 +192,12 @@ fn a_log_in_another_folder_must_be_linked_and_is_then_compared() {
     let tools = Tools::of("etcd-3.7");
     let cluster = Cluster::plan(1, &[]);
     let member = Member::clone(&cluster.servers[0]);
-    let (log, file) = (member.data.with_extension("wal"), member.data.with_extension("db"));
+    let log = member.data.with_extension("wal");
+    let file = member.data.with_extension("db");
     let mut command = member.etcd_command(&tools.etcd, std::slice::from_ref(&member), "http");
     command.arg("--backend-batch-interval=1h").arg("--wal-dir").arg(&log);
-    let (mut etcd, file) = (member.node(command), file.display().to_string());
+    let mut etcd = member.node(command);
+    let file = file.display().to_string();
     etcd.start();
     wait_for_etcd(&member);
     tools
@@ -222,7 +226,8 @@ fn a_snapshot_without_its_hash_needs_skip_hash_check() {
     for (bytes, reason) in [(cut, "--skip-hash-check"), (&[cut, &[0; 32]].concat(), "mismatch")] {
         fs::write(&file, bytes).expect("writable");
         for words in ["import", "snapshot restore", "snapshot status"] {
-            let (mut command, here) = (althing(), tempfile::tempdir().expect("a folder"));
+            let mut command = althing();
+            let here = tempfile::tempdir().expect("a folder");
             command.current_dir(&here).args(words.split(' ')).arg(&file);
             let refused = command.output().expect("the binary starts");
             assert!(code(&refused) == Some(1) && stderr(&refused).contains(reason), "{refused:?}");
@@ -379,7 +384,8 @@ fn a_second_switch_serves_etcds_later_writes_or_stops() {
         let mut cluster = Cluster::plan(1, &[]);
         let folder = cluster.servers[0].data.parent().expect("it has a parent").to_owned();
         let (member, mut etcd) = tools.start_etcd(Member::new("etcd", &folder));
-        let (data, file) = (member.data.display().to_string(), folder.join("first.db"));
+        let data = member.data.display().to_string();
+        let file = folder.join("first.db");
         let file = file.display().to_string();
         cluster.servers[0].move_data(member.data.clone());
         tools.script(&member.endpoint(), &["put key first", &format!("snapshot save {file}")]);
@@ -521,7 +527,8 @@ fn an_imported_member_that_lost_its_data_exits_with_11() {
     cluster.servers[0].kill();
     let server = &cluster.servers[0];
     for (name, code) in [("origin", 11), ("initial-settings.json", 1)] {
-        let (path, aside) = (server.data.join(name), folder.path().join(name));
+        let path = server.data.join(name);
+        let aside = folder.path().join(name);
         fs::rename(&path, &aside).expect("it exists");
         refuses_to_start(server, althing_as_etcd(server, &cluster.servers), code, name);
         fs::rename(&aside, &path).expect("it exists");
@@ -541,18 +548,21 @@ fn a_source_is_imported_beside_etcds_data_only_if_it_holds_every_change() {
         tools.script(&other.endpoint(), &[&format!("snapshot save {}", path("compacted.db"))]);
 
         let (member, mut etcd) = tools.start_etcd(Member::new("etcd", folder.path()));
-        let (endpoint, database) = (member.endpoint(), member.data.join("member/snap/db"));
+        let endpoint = member.endpoint();
+        let database = member.data.join("member/snap/db");
         let grant =
             support::http(member.client, "POST", "/v3/lease/grant", r#"{"ID":1,"TTL":999}"#);
         assert_eq!(grant.expect("a response").0, 200);
-        let (before, after) = (path("before.db"), path("after.db"));
+        let before = path("before.db");
+        let after = path("after.db");
         let save = format!("snapshot save {after}");
         tools.script(&endpoint, &["put leased 1 --lease=1", "put key 1", "put gone 1", &save]);
         stop(&mut etcd);
         let check = |source: &str, is_whole: bool, case: &str| {
             let mut import = althing();
             let output = import.args(["import", source, "--data"]).arg(&member.data).output();
-            let (output, etcd) = (output.expect("the binary starts"), tools.etcd.display());
+            let output = output.expect("the binary starts");
+            let etcd = tools.etcd.display();
             assert_eq!(output.status.success(), is_whole, "{case} on {etcd}: {output:?}");
             assert!(is_whole || stderr(&output).contains("move `member` out"), "{output:?}");
             for entry in fs::read_dir(&member.data).expect("it exists").flatten() {
@@ -574,7 +584,8 @@ fn a_source_is_imported_beside_etcds_data_only_if_it_holds_every_change() {
             (&["user add root:secret", "user grant-role root root"], false),
             (&["auth enable"], false),
         ] {
-            let (outdated, case) = (fs::read(&database).expect("readable"), changes[0]);
+            let outdated = fs::read(&database).expect("readable");
+            let case = changes[0];
             fs::rename(&after, &before).expect("it exists");
             etcd.start();
             wait_for_etcd(&member);
@@ -666,7 +677,8 @@ async fn follow_while_changing(tools: &Tools, endpoint: &str, folder: &TempDir) 
     ] {
         tools.etcdctl(endpoint, &[&[ROOT], command].concat());
     }
-    let (name, password) = ("reader".to_owned(), "second password".to_owned());
+    let name = "reader".to_owned();
+    let password = "second password".to_owned();
     let change = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
     let mut auth = AuthClient::new(connect(endpoint, Some("root")).await);
     auth.user_change_password(change).await.expect("the password changes");
@@ -695,7 +707,8 @@ impl Contents {
     async fn of(endpoint: &str) -> Self {
         let channel = connect(endpoint, Some("root")).await;
         let range = async |revision| {
-            let (key, range_end) = (vec![0].into(), vec![0].into());
+            let key = vec![0].into();
+            let range_end = vec![0].into();
             let request = pb::RangeRequest { key, range_end, revision, ..Default::default() };
             let mut stub = KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
             stub.range(request).await.expect("the keys are readable").into_inner()
@@ -718,7 +731,8 @@ impl Contents {
     }
 
     async fn read_leases_and_auth(&mut self, channel: Channel) -> Result<(), tonic::Status> {
-        let (mut leases, mut auth) = (LeaseClient::new(channel.clone()), AuthClient::new(channel));
+        let mut leases = LeaseClient::new(channel.clone());
+        let mut auth = AuthClient::new(channel);
         for lease in leases.lease_leases(pb::LeaseLeasesRequest {}).await?.into_inner().leases {
             let request = pb::LeaseTimeToLiveRequest { id: lease.id, keys: true };
             let lease = leases.lease_time_to_live(request).await?.into_inner();
@@ -756,14 +770,16 @@ fn assert_same_items<T: PartialEq + std::fmt::Debug>(left: &[T], right: &[T]) {
 
 /// Returns the events of revisions `first..=last`, or the compacted revision if `first` is older.
 async fn events(channel: &Channel, first: i64, last: i64) -> Result<Vec<mvccpb::Event>, i64> {
-    let (key, range_end) = (vec![0].into(), vec![0].into());
+    let key = vec![0].into();
+    let range_end = vec![0].into();
     let all =
         pb::WatchCreateRequest { key, range_end, start_revision: first, ..Default::default() };
     let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(all));
     let requests = stream::iter([pb::WatchRequest { request_union }]).chain(stream::pending());
     let stub = pb::watch_client::WatchClient::new(channel.clone());
     let watch = stub.max_decoding_message_size(usize::MAX).watch(requests).await;
-    let (mut watch, mut events) = (watch.expect("a watch").into_inner(), Vec::new());
+    let mut watch = watch.expect("a watch").into_inner();
+    let mut events = Vec::new();
     let revision = |event: &mvccpb::Event| event.kv.as_ref().map(|kv| kv.mod_revision);
     while events.last().and_then(revision) != Some(last) {
         let response = tokio::time::timeout(TEST_TIMEOUT, watch.message()).await;
@@ -865,7 +881,8 @@ impl Tools {
     fn restore_etcd(&self, file: &str, member: Member, flags: &[&str]) -> (Member, Node) {
         // `status` runs bbolt's consistency check on every page.
         succeeds(etcd_tool(&self.etcdutl).args(["snapshot", "status", file]));
-        let (name, peer) = (&member.name, format!("http://{}", member.peer_address()));
+        let name = &member.name;
+        let peer = format!("http://{}", member.peer_address());
         let mut restore = etcd_tool(&self.etcdutl);
         restore.args(["snapshot", "restore", file, "--name", name, "--data-dir"]).arg(&member.data);
         restore.args(["--initial-advertise-peer-urls", &peer]).args(flags);

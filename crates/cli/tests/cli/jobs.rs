@@ -18,8 +18,8 @@ fn results_come_in_order_and_a_second_run_repeats_nothing() {
     let site = Site::new();
     let script = "sleep 0.0$((4 - {#})); echo {#} {/.} {//}; echo {} >> ran";
     let run = |input: &str| site.run_script("run parts -j 3 --joblog +log", script, input);
-    let (input, expected) =
-        ("a/b c.png\r\n\r\n$(x).tar.gz\n/d\n", "1 b c a\n2 $(x).tar .\n3 d /\n");
+    let input = "a/b c.png\r\n\r\n$(x).tar.gz\n/d\n";
+    let expected = "1 b c a\n2 $(x).tar .\n3 d /\n";
     assert_eq!(run(input).stdout, expected.as_bytes());
     let again = run(&format!("{input}more\n"));
     assert_eq!((code(&again), again.stdout), (Some(0), format!("{expected}4 more .\n").into()));

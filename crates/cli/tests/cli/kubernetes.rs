@@ -114,7 +114,8 @@ impl ControlPlane {
         });
         let list: Value = serde_json::from_slice(&output.expect("a list").stdout).expect("JSON");
         let entry = |object: &Value| {
-            let (kind, about) = (&object["kind"], &object["metadata"]);
+            let kind = &object["kind"];
+            let about = &object["metadata"];
             (format!("{kind} {} {}", about["namespace"], about["name"]), object.clone())
         };
         list["items"].as_array().expect("items").iter().map(entry).collect()

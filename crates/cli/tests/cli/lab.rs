@@ -50,7 +50,8 @@ fn the_page_is_saved_and_served() {
 #[test]
 fn an_installed_command_has_the_committed_page() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder");
-    let (program, file) = (folder.path().join("althing"), folder.path().join("lab.html"));
+    let program = folder.path().join("althing");
+    let file = folder.path().join("lab.html");
     std::fs::hard_link(althing().get_program(), &program).expect("it is in the same folder tree");
     let saved = clean_command(program).args(["lab", "--save"]).arg(&file).status();
     assert!(saved.expect("it runs").success());

@@ -18,7 +18,8 @@ pub(crate) fn puts(count: usize) -> pb::TxnRequest {
 
 /// Returns the number of keys and their hash, once the node has every acknowledged write.
 pub(crate) async fn contents(server: &Server) -> (i64, u32) {
-    let (key, range_end) = (vec![0].into(), vec![0].into());
+    let key = vec![0].into();
+    let range_end = vec![0].into();
     let all = pb::RangeRequest { key, range_end, count_only: true, ..Default::default() };
     server.wait_until_ready();
     let count = server.kv().range(all).await.expect("the node reads").into_inner().count;

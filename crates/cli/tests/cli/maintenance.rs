@@ -132,7 +132,8 @@ fn requiring_leader<T>(message: T) -> tonic::Request<T> {
 #[tokio::test]
 async fn a_node_without_a_leader_rejects_every_request_that_requires_one() {
     let mut cluster = Cluster::start(2, &[]);
-    let (channel, mut kv) = (cluster.servers[0].channel(), cluster.servers[0].kv());
+    let channel = cluster.servers[0].channel();
+    let mut kv = cluster.servers[0].kv();
     let mut leases = pb::lease_client::LeaseClient::new(channel.clone());
     let renewals = leases.lease_keep_alive(requiring_leader(tokio_stream::pending())).await;
     let mut renewals = renewals.expect("the node has a leader").into_inner();

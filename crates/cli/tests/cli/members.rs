@@ -68,7 +68,8 @@ impl Clients {
 
     /// Waits for 20 more acknowledged writes, which is several per endpoint.
     async fn wait_for_progress(&self) {
-        let (written, start) = (self.written(), Instant::now());
+        let written = self.written();
+        let start = Instant::now();
         while self.written() < written + 20 {
             assert!(start.elapsed() < TEST_TIMEOUT, "writes make no progress");
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -93,7 +94,9 @@ impl Clients {
 
     /// Watches all writes from the first revision to the end marker. Returns each key's revision.
     async fn watch(self: Arc<Self>) -> BTreeMap<String, i64> {
-        let (mut events, mut next, mut turn) = (BTreeMap::new(), 1_i64, 0_usize);
+        let mut events = BTreeMap::new();
+        let mut next = 1_i64;
+        let mut turn = 0_usize;
         loop {
             turn += 1;
             let create = pb::WatchCreateRequest {
@@ -367,7 +370,8 @@ async fn a_membership_change_is_atomic_if_the_leader_is_killed_or_paused() {
         cluster.servers[newcomer].start();
         // Kill or pause the leader while the change is in progress.
         let id = {
-            let (one, other) = (&cluster.servers[via], &cluster.servers[newcomer]);
+            let one = &cluster.servers[via];
+            let other = &cluster.servers[newcomer];
             let leader = &cluster.servers[leader];
             let fault = async {
                 tokio::time::sleep(Duration::from_millis(round * 3)).await;
@@ -581,8 +585,10 @@ async fn the_command_that_adds_a_member_prints_the_one_that_starts_it() {
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         (output.status.code().expect("an exit code"), text, stderr)
     };
-    let (peer, client) = (support::free_port(), support::free_port());
-    let (peer, at) = (format!("127.0.0.1:{peer}"), format!("127.0.0.1:{client}"));
+    let peer = support::free_port();
+    let client = support::free_port();
+    let peer = format!("127.0.0.1:{peer}");
+    let at = format!("127.0.0.1:{client}");
     let add = ["member", "add", "n2", "--peer", &peer, "--client", &at, "--learner", "-o", "json"];
     let (code, text, stderr) = run(&add);
     assert_eq!(code, 0, "{stderr}");

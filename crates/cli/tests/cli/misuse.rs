@@ -149,7 +149,8 @@ fn a_folder_in_use_or_of_another_cluster_is_refused() {
     let mut cluster = Cluster::start(1, &[]);
     let folder = cluster.servers[0].data.display().to_string();
     let start_beside = |token: &str, name: &str| {
-        let (client, peer) = (support::free_port(), support::free_port());
+        let client = support::free_port();
+        let peer = support::free_port();
         let output = althing()
             .args(["serve", "--name", name, "--data", &folder, "--cluster-token", token])
             .args(["--listen-client", &format!("127.0.0.1:{client}")])

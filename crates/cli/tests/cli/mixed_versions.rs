@@ -167,7 +167,8 @@ fn newest_snapshot(server: &Server) -> u64 {
 async fn write(server: &Server, prefix: &str) {
     for first in (0..WRITES).step_by(10) {
         let put = |number| {
-            let (key, value) = (format!("{prefix}/{number}").into(), vec![7; VALUE_BYTES].into());
+            let key = format!("{prefix}/{number}").into();
+            let value = vec![7; VALUE_BYTES].into();
             let request = pb::PutRequest { key, value, ..Default::default() };
             async move { server.kv().put(request).await }
         };

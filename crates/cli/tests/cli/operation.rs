@@ -54,7 +54,8 @@ fn every_metric_in_the_alerts_dashboard_and_runbook_is_exported() {
 }
 
 fn page_of_a_coordinator() -> String {
-    let (folder, port) = (tempfile::tempdir().expect("a temporary folder"), free_port());
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let port = free_port();
     let address = format!("127.0.0.1:{port}");
     let engine = format!("sqlite:{}", folder.path().join("transactions.db").display());
     let mut command = althing();

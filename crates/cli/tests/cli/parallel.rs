@@ -121,8 +121,8 @@ fn run_althing(line: &str) -> Output {
 fn everyday_uses_give_the_result_of_gnu_parallel() {
     let parallel = program("parallel");
     for line in SAME {
-        let (ours, theirs) =
-            (run_althing(line), run(line, &format!("{} -k -r", parallel.display()), ""));
+        let ours = run_althing(line);
+        let theirs = run(line, &format!("{} -k -r", parallel.display()), "");
         let text =
             |output: &Output| (code(output), String::from_utf8_lossy(&output.stdout).into_owned());
         assert_eq!(text(&ours), text(&theirs), "{line}: {}", stderr(&ours));

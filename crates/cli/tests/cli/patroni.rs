@@ -24,7 +24,8 @@ struct Postgres {
 
 impl Postgres {
     fn new(name: &'static str, folder: &Path, althing: &str, programs: &Path) -> Self {
-        let (api, port) = (free_port(), free_port());
+        let api = free_port();
+        let port = free_port();
         let at = folder.display();
         let settings = format!(
             r#"
@@ -87,7 +88,8 @@ postgresql:
         let cluster: Value = serde_json::from_str(&body).ok()?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let members = cluster["members"].as_array()?.iter().map(|member| {
-            let (name, role) = (text(&member["name"]), text(&member["role"]));
+            let name = text(&member["name"]);
+            let role = text(&member["role"]);
             (name, role, text(&member["state"]), member["timeline"].clone())
         });
         Some(members.collect())

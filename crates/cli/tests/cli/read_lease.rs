@@ -129,7 +129,8 @@ async fn survive(consensus: &str) {
     }
 
     let start = Instant::now();
-    let (mut rounds, mut read_alone) = (0, 0);
+    let mut rounds = 0;
+    let mut read_alone = 0;
     while rounds < ROUNDS || read_alone == 0 {
         assert!(start.elapsed() < TEST_TIMEOUT, "no partitioned leader served a lease read");
         read_alone += usize::from(cut_off(&cluster, &links, &shared).await);

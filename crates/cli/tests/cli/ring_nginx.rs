@@ -95,7 +95,8 @@ fn configuration(folder: &Path, port: u16, upstreams: &[Vec<Member>]) -> String 
     listens.sort_unstable();
     listens.dedup();
     let listens: String = listens.iter().map(|listen| format!("listen {listen};\n")).collect();
-    let (mut blocks, mut locations) = (String::new(), String::new());
+    let mut blocks = String::new();
+    let mut locations = String::new();
     for (number, members) in upstreams.iter().enumerate() {
         blocks += &format!("upstream u{number} {{\nhash $http_x_key consistent;\n");
         for (address, weight, is_down) in members {
@@ -183,7 +184,8 @@ fn a_running_nginx_sends_every_key_to_the_same_server() {
     let nginx = Nginx::start(&program, folder.path(), &upstreams);
     let keys = keys();
     for (number, members) in upstreams.iter().enumerate() {
-        let (theirs, ours) = (nginx.owners(number, &keys), ask_althing(members, &keys));
+        let theirs = nginx.owners(number, &keys);
+        let ours = ask_althing(members, &keys);
         assert_eq!((theirs.len(), ours.len()), (keys.len(), keys.len()));
         let differing = theirs.iter().zip(&ours).filter(|(theirs, ours)| theirs != ours).count();
         assert_eq!(differing, 0, "of {} keys in upstream {number}", keys.len());

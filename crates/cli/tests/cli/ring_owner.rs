@@ -98,7 +98,8 @@ fn every_key_of_every_vector_agrees() {
             include_str!("../../../ring/tests/vectors/twemproxy-md5_weighted_plain.csv"),
         ),
     ] {
-        let (mut keys, mut expected) = (String::new(), String::new());
+        let mut keys = String::new();
+        let mut expected = String::new();
         for row in vectors.lines().skip(1) {
             let fields: Vec<&str> = row.split(',').collect();
             writeln!(keys, "{}", fields[0]).expect("writing to a string succeeds");

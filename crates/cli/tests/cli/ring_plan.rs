@@ -89,10 +89,13 @@ fn the_figures_add_up_and_the_keys_bear_them_out() {
         "--keys",
         "400000",
     ]);
-    let (mut gained, mut lost) = (BTreeMap::new(), BTreeMap::new());
+    let mut gained = BTreeMap::new();
+    let mut lost = BTreeMap::new();
     for moved in list(&plan["moves"]) {
-        let (from, to) = (moved["from"].as_str(), moved["to"].as_str());
-        let (from, to) = (from.expect("a name"), to.expect("a name"));
+        let from = moved["from"].as_str();
+        let to = moved["to"].as_str();
+        let from = from.expect("a name");
+        let to = to.expect("a name");
         *gained.entry(to).or_insert(0.0) += number(&moved["share"]);
         *lost.entry(from).or_insert(0.0) += number(&moved["share"]);
         // Keys move only to a node that gains weight or from a node that loses it.
@@ -100,7 +103,9 @@ fn the_figures_add_up_and_the_keys_bear_them_out() {
         assert!(is_changed(from) || is_changed(to), "{from} to {to}");
         assert!(!["n3", "n4", "n6"].contains(&to) && !["x", "y"].contains(&from));
     }
-    let (mut before, mut after, mut keys) = (0.0, 0.0, 0.0);
+    let mut before = 0.0;
+    let mut after = 0.0;
+    let mut keys = 0.0;
     for node in list(&plan["nodes"]) {
         let name = node["name"].as_str().expect("a name");
         let shares = (number(&node["share_before"]), number(&node["share_after"]));

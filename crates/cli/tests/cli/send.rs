@@ -126,7 +126,8 @@ fn the_cache_drops_the_copy_that_was_used_least_recently() {
         run.args([command, ":::", name]);
         Background::of(run)
     };
-    let (started, go) = (site.path("started"), site.path("go"));
+    let started = site.path("started");
+    let go = site.path("go");
     let _first = run("a", &format!("touch {started:?}; until [ -e {go:?} ]; do sleep .1; done; :"));
     wait_until("the first job runs", || started.exists());
     let second = run("b", "wc -c");

@@ -151,8 +151,10 @@ fn the_newest_source_restores_a_name_that_the_engine_has_lost_or_rolled_back() {
     let kv = runtime.block_on(althing::Althing::connect(&url)).expect("it opens").kv();
     let key = "althing/shares/m";
     let read = || runtime.block_on(kv.get(key)).expect("readable").map(|it| it.value);
-    let (_old, first) = (serving(&site, "share m one/m"), read().expect("it is shared"));
-    let (_new, second) = (serving(&site, "share m two/m"), read());
+    let _old = serving(&site, "share m one/m");
+    let first = read().expect("it is shared");
+    let _new = serving(&site, "share m two/m");
+    let second = read();
     for write in [Write::put(key, first), Write::delete(key)] {
         runtime.block_on(kv.write(write)).expect("writable");
         wait_until("the name is restored", || read() == second);

@@ -20,8 +20,8 @@ const AS_ETCD: &str = "setpriv --reuid etcd --regid etcd --init-groups";
 #[ignore = "needs etcd, etcd-3.7, ip, root"]
 fn a_cluster_switches_goes_back_and_switches_again() {
     let mut site = Site::new();
-    let (etcd, althing) =
-        ("etcd", written("ExecStart=/usr/bin/althing").replace("ExecStart=/usr/bin/", ""));
+    let etcd = "etcd";
+    let althing = written("ExecStart=/usr/bin/althing").replace("ExecStart=/usr/bin/", "");
     site.start(etcd);
     site.run(1, "etcdctl put key first");
     site.rehearse();

@@ -88,7 +88,8 @@ fn start(count: usize, arguments: &[String]) -> Cluster {
 /// Probes and Prometheus need no certificate, and cannot read keys.
 #[tokio::test]
 async fn monitoring_has_a_separate_port() {
-    let (certificates, port) = (Certificates::new(), free_port());
+    let certificates = Certificates::new();
+    let port = free_port();
     let mut arguments = certificates.of_node();
     arguments.extend(["--listen-metrics".to_owned(), format!("127.0.0.1:{port}")]);
     let cluster = start(1, &arguments);
@@ -272,7 +273,8 @@ fn other_clients_speak_tls_too() {
 
 #[test]
 fn a_node_without_the_right_certificate_is_no_member() {
-    let (ours, theirs) = (Certificates::new(), Certificates::new());
+    let ours = Certificates::new();
+    let theirs = Certificates::new();
     let arguments = ours.of_node();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let mut cluster = Cluster::plan(3, &arguments);
@@ -307,7 +309,8 @@ fn certificates_are_reloaded_without_a_restart() {
     let after = Certificates::new();
     assert!(!served(&after));
     for name in ["node.key", "node.crt", "ca.crt"] {
-        let (from, to) = (after.path(name), certificates.path(name));
+        let from = after.path(name);
+        let to = certificates.path(name);
         let beside = to.with_extension("beside");
         fs::copy(from, &beside).expect("writable");
         fs::rename(beside, to).expect("writable");
@@ -400,7 +403,8 @@ fn a_ca_is_never_replaced_and_keys_are_private() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_embedded_member_demands_client_certificates() {
-    let (certificates, address) = (Certificates::new(), format!("127.0.0.1:{}", free_port()));
+    let certificates = Certificates::new();
+    let address = format!("127.0.0.1:{}", free_port());
     let [data, certificate, key, ca] =
         ["data", "node.crt", "node.key", "ca.crt"].map(|name| certificates.text(name));
     let tls = format!("cert={certificate}&key={key}&client_ca={ca}");

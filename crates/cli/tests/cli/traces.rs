@@ -77,7 +77,8 @@ fn request_spans_nest_under_the_clients_span() {
     assert_eq!(code(&run(&endpoint, &["kv", "put", "a", "1"], b"")), Some(0));
 
     // A client passes its trace context in the `traceparent` header.
-    let (trace, parent) = ("0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331");
+    let trace = "0af7651916cd43dd8448eb211c80319c";
+    let parent = "b7ad6b7169203331";
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let response = runtime.expect("a runtime").block_on(async {
         let channel = cluster.servers[0].channel();
@@ -112,7 +113,9 @@ fn request_spans_nest_under_the_clients_span() {
 
 #[test]
 fn a_queue_consumer_continues_the_senders_trace_and_serves_metrics() {
-    let (collector, site, port) = (Collector::default(), Site::new(), free_port());
+    let collector = Collector::default();
+    let site = Site::new();
+    let port = free_port();
     let context = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let sent = site.command("queue send mail hello", "").env("TRACEPARENT", context).output();
     assert_eq!(code(&sent.expect("it starts")), Some(0));

@@ -19,7 +19,8 @@ async fn two_of_five_write_and_four_elect() {
 
     // Kill three nodes, which a majority quorum would not survive.
     let others: Vec<usize> = (0..5).filter(|node| *node != leader).collect();
-    let (keeper, down) = (others[0], &others[1..]);
+    let keeper = others[0];
+    let down = &others[1..];
     down.iter().for_each(|node| cluster.servers[*node].kill());
     stdout_of(&cluster, leader, &["kv", "put", "k", "v"]);
     assert_eq!(stdout_of(&cluster, leader, &["kv", "get", "k"]).trim(), "v");

@@ -39,7 +39,9 @@ pub fn find_doubt(
     let words: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
     let usages = shells::usages(&words);
     let code = (1..words.len()).find(|at| {
-        let (before, word, next) = (&words[..*at], words[*at], words.get(at + 1));
+        let before = &words[..*at];
+        let word = words[*at];
+        let next = words.get(at + 1);
         let is_code_of_a_shell = usages[*at].is_code() && has_space(word);
         match word {
             b";" if before.iter().any(|it| is_among(it, "-exec -execdir -ok -okdir")) => false,

@@ -199,7 +199,8 @@ impl Template {
     /// Fills in the values. Fails if the command would not receive one of them as data.
     pub fn expand(&self, values: Values<'_>) -> Result<Expanded, Invalid> {
         self.refusal.map_or(Ok(()), Err)?;
-        let (mut words, mut variables) = (Vec::new(), Vec::new());
+        let mut words = Vec::new();
+        let mut variables = Vec::new();
         for word in &self.words {
             match word {
                 Word::Ordinary(pieces, usage) => {

@@ -242,7 +242,9 @@ fn without_final_slashes(path: &[u8]) -> &[u8] {
 
 /// Splits a word at its replacement strings. Other braces, such as awk's, stay text.
 pub(super) fn parse_word(word: &[u8], syntax: &Syntax) -> Vec<Piece> {
-    let (mut pieces, mut text, mut rest) = (Vec::new(), Vec::new(), word);
+    let mut pieces = Vec::new();
+    let mut text = Vec::new();
+    let mut rest = word;
     while let Some((first, after)) = rest.split_first() {
         let name = after.strip_prefix(b"#").unwrap_or(after);
         let is_variable =

@@ -165,7 +165,9 @@ impl Reader<'_> {
 
     /// Reads up to `]]`. Operators do not end a command there.
     fn condition(&mut self) {
-        let (start, mut words, mut first_operator) = (self.at, Vec::new(), None);
+        let start = self.at;
+        let mut words = Vec::new();
+        let mut first_operator = None;
         while !self.rest().is_empty() {
             let word = self.word();
             match &self.text[word.range.clone()] {
@@ -202,7 +204,8 @@ impl Reader<'_> {
         match operator.unwrap_or_default() {
             operator @ ("<<" | "<<-") => {
                 self.narrow(range.clone(), Accepts::Nothing(Refusal::LiteralDocument));
-                let (strips_tabs, expands) = (operator == "<<-", self.text[range.clone()] == text);
+                let strips_tabs = operator == "<<-";
+                let expands = self.text[range.clone()] == text;
                 let document = Document { delimiter: text, strips_tabs, expands };
                 command.documents.push(document);
             }
@@ -261,7 +264,9 @@ impl Reader<'_> {
 
     /// Reads the lines of a here-document, and its delimiter.
     fn document(&mut self, document: &Document) {
-        let (start, mut end, mut is_continued) = (self.at, self.text.len(), false);
+        let start = self.at;
+        let mut end = self.text.len();
+        let mut is_continued = false;
         for line in self.rest().split_inclusive(|byte| *byte == b'\n') {
             let line_start = self.at;
             self.skip(line.len());

@@ -27,7 +27,8 @@ impl ScriptWord {
     pub(super) fn new(pieces: Vec<Piece>, start: &[&[u8]], splits_columns: bool) -> Self {
         let (shell, wrappers) = start.split_last().expect("there is a shell");
         let script = Script::read(with_holes(&pieces), shells::is_minimal(shell));
-        let (mut at, mut holes) = (0, BTreeMap::new());
+        let mut at = 0;
+        let mut holes = BTreeMap::new();
         for piece in pieces {
             let length = if let Piece::Text(text) = &piece { text.len() } else { 1 };
             holes.extend((!piece.is_text()).then_some((at, piece)));
@@ -103,7 +104,8 @@ impl ScriptWord {
 
     /// Returns whether a value may be in backticks or `${ }`, where quotes follow other rules.
     fn has_other_quoting(&self) -> bool {
-        let (text, mut depth) = (&self.script.text, 0_usize);
+        let text = &self.script.text;
+        let mut depth = 0_usize;
         let is_in_braces = |pair: &[u8]| {
             depth = (depth + usize::from(pair == b"${")).saturating_sub((pair[1] == b'}').into());
             depth > 0 && pair[1] == HOLE
@@ -216,7 +218,8 @@ impl Writer<'_> {
 /// text, as in GNU parallel.
 fn reads_only_text(before: &[u8], after: &[u8]) -> bool {
     let mut words = before.rsplit(u8::is_ascii_whitespace);
-    let (start, previous) = (words.next().unwrap_or_default(), words.find(|it| !it.is_empty()));
+    let start = words.next().unwrap_or_default();
+    let previous = words.find(|it| !it.is_empty());
     let is_in_braces = start.iter().rfind(|it| b"{}".contains(it)) == Some(&b'{');
     is_in_braces && (start.ends_with(b"..") || after.starts_with(b".."))
         || start == b"~"

@@ -43,7 +43,8 @@ pub(super) fn usages(words: &[&[u8]]) -> Vec<Usage> {
         if usages[at] != DATA {
             continue;
         }
-        let (name, rest) = (program(word), &words[at + 1..]);
+        let name = program(word);
+        let rest = &words[at + 1..];
         let after = &mut usages[at + 1..];
         // Any program can start a shell. The other names are too common to count everywhere.
         if let Some(index) = script_index(&words[..=at], rest) {
@@ -69,7 +70,8 @@ pub(super) fn runs_its_input(words: &[&[u8]]) -> bool {
     let is_remote = words.first().is_some_and(|first| program(first) == b"ssh");
     let searched = if is_wrapped || is_remote { words.len() } else { words.len().min(1) };
     (0..searched).any(|at| {
-        let (name, rest) = (program(words[at]), &words[at + 1..]);
+        let name = program(words[at]);
+        let rest = &words[at + 1..];
         let (operand, flags) = shell_options(rest);
         is_among(name, SHELLS) && (operand == rest.len() || flags.contains(&b's'))
             || name == b"ssh" && ssh_command_index(rest) == rest.len()
@@ -107,7 +109,8 @@ fn script_index(start: &[&[u8]], rest: &[&[u8]]) -> Option<usize> {
 
 /// Reads a shell's options. Returns the index of the first operand, and the one-letter options.
 fn shell_options(arguments: &[&[u8]]) -> (usize, Vec<u8>) {
-    let (mut index, mut flags) = (0, Vec::new());
+    let mut index = 0;
+    let mut flags = Vec::new();
     while let Some(argument) = arguments.get(index) {
         index += match *argument {
             b"-" | b"--" => return (index + 1, flags),
@@ -166,7 +169,8 @@ fn is_flock_option(word: &[u8]) -> bool {
 
 /// Skips the options and the destination.
 fn ssh_command_index(arguments: &[&[u8]]) -> usize {
-    let (mut index, mut has_destination) = (0, false);
+    let mut index = 0;
+    let mut has_destination = false;
     while let Some(argument) = arguments.get(index) {
         if let [b'-', letters @ ..] = argument {
             let option = letters.iter().position(|it| SSH_VALUE_OPTIONS.contains(it));

@@ -16,7 +16,8 @@ pub(super) struct Substitution {
 impl Substitution {
     /// Parses substitutions that semicolons separate. Returns `None` for any other Perl.
     pub(super) fn parse_all(code: &[u8]) -> Option<Vec<Self>> {
-        let (code, mut all) = (to_characters(code), Vec::new());
+        let code = to_characters(code);
+        let mut all = Vec::new();
         let mut rest = code.trim_ascii();
         while !rest.is_empty() {
             let mut characters = rest.strip_prefix('s')?.chars();
@@ -30,7 +31,8 @@ impl Substitution {
             }
             let is_anchored = pattern.starts_with('^');
             let pattern = RegexBuilder::new(pattern).case_insensitive(flags.contains('i')).build();
-            let (pattern, is_global) = (pattern.ok()?, flags.contains('g'));
+            let pattern = pattern.ok()?;
+            let is_global = flags.contains('g');
             // Only Perl finds an empty match right after another match.
             if is_global && !is_anchored && !replacement.is_empty() && pattern.is_match("") {
                 return None;
@@ -42,7 +44,8 @@ impl Substitution {
     }
 
     pub(super) fn apply(&self, input: &[u8]) -> Vec<u8> {
-        let (input, limit) = (to_characters(input), usize::from(!self.is_global));
+        let input = to_characters(input);
+        let limit = usize::from(!self.is_global);
         let edited = self.pattern.replacen(&input, limit, self.replacement.as_str());
         edited.chars().map(|it| it as u8).collect()
     }
@@ -79,7 +82,8 @@ fn has_variable(pattern: &str) -> bool {
 
 /// Accepts text, escaped punctuation, `$1`, `${1}`, `\1` and `$&`.
 fn translate(replacement: &str) -> Option<String> {
-    let (mut characters, mut translated) = (replacement.chars().peekable(), String::new());
+    let mut characters = replacement.chars().peekable();
+    let mut translated = String::new();
     while let Some(character) = characters.next() {
         if !"$\\@".contains(character) {
             translated.push(character);

@@ -218,17 +218,20 @@ fn shown(bytes: &[u8]) -> &Path {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn hostile_inputs_arrive_as_data_in_every_form_or_are_refused() {
-    let (folder, mut random) = (Folder::new(), StdRng::seed_from_u64(46_656));
+    let folder = Folder::new();
+    let mut random = StdRng::seed_from_u64(46_656);
     let rounds = if std::env::var_os("ALTHING_SOAK").is_some() { 40 } else { 1 };
     let starts = || std::iter::repeat_n(STARTS, rounds).flatten();
     let in_dash = SCRIPTS.iter().map(|it| ("dash", it));
     let in_bash = SCRIPTS.iter().chain(&BASH_SCRIPTS).map(|it| ("bash", it));
     for (shell, (script, expected)) in in_dash.chain(in_bash) {
         for form in starts().chain((shell == "dash").then_some("S")) {
-            let (command, input) = (start(form, shell, script), hostile(&mut random));
+            let command = start(form, shell, script);
+            let input = hostile(&mut random);
             let expected: Vec<_> = expected.as_bytes().split(|it| *it == b'@').collect();
             let printed = folder.prints(&command, &[vec![input.clone()]]);
-            let (printed, expected) = (printed.as_deref().map(shown), expected.join(&input[..]));
+            let printed = printed.as_deref().map(shown);
+            let expected = expected.join(&input[..]);
             let is_same = printed.map(Path::as_os_str) == Some(shown(&expected).as_os_str());
             assert!(is_same, "{command:?} with {:?} prints {printed:?}", shown(&input));
         }
@@ -251,7 +254,8 @@ fn hostile_inputs_arrive_as_data_in_every_form_or_are_refused() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn a_batch_repeats_the_words_of_a_script_as_it_does_those_of_a_command() {
-    let (folder, mut random) = (Folder::new(), StdRng::seed_from_u64(7776));
+    let folder = Folder::new();
+    let mut random = StdRng::seed_from_u64(7776);
     for (shell, form) in ["dash", "bash"].into_iter().flat_map(|it| STARTS.map(|form| (it, form))) {
         let rows: Vec<Row> = (0..3).map(|_| vec![hostile(&mut random)]).collect();
         let script = r#"P out/{}.tmp {#} "a {}" '{/}'-"$(P {} | wc -c)" # {}"#;
@@ -379,7 +383,8 @@ fn columns_and_batches_become_words() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs linux")]
 fn a_shown_command_does_in_a_shell_what_the_expanded_one_does() {
-    let (folder, mut random) = (Folder::new(), StdRng::seed_from_u64(216));
+    let folder = Folder::new();
+    let mut random = StdRng::seed_from_u64(216);
     for (script, _) in (0..5).flat_map(|_| SCRIPTS.iter().chain(&BASH_SCRIPTS)) {
         let script = script.replace("P ", "printf [%s] ");
         for command in [&["bash", "-c", &script][..], &["printf", "[%s]", "it's {}", "{}"]] {

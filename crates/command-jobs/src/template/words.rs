@@ -40,14 +40,18 @@ impl<'a> Reader<'a> {
         let unread = Place { quoting: Quoting::None, accepts, role: None };
         let holes = (0..text.len()).filter(|at| text[*at] == HOLE);
         let places = holes.map(|at| (at, unread.clone())).collect();
-        let (is_unclear, reads_arguments) = (false, false);
-        let (escaped, maps, depth) = (Vec::new(), Vec::new(), 0);
+        let is_unclear = false;
+        let reads_arguments = false;
+        let escaped = Vec::new();
+        let maps = Vec::new();
+        let depth = 0;
         Self { text, at: 0, places, is_minimal, is_unclear, reads_arguments, escaped, maps, depth }
     }
 
     /// Reads up to a blank or an operator. The word is empty if one of them comes first.
     pub(super) fn word(&mut self) -> Word {
-        let (start, mut text) = (self.at, Vec::new());
+        let start = self.at;
+        let mut text = Vec::new();
         loop {
             match self.rest() {
                 // A process substitution, or a pattern of bash's `extglob`.
@@ -311,7 +315,8 @@ impl<'a> Reader<'a> {
 
     /// The shell removes some escapes between backticks before it reads the commands there.
     fn backticks(&mut self) {
-        let (start, mut first_escape) = (self.at, None);
+        let start = self.at;
+        let mut first_escape = None;
         while !matches!(self.rest(), [] | [b'`', ..]) {
             if let [b'\\', b'\\' | b'$' | b'`' | b'"', ..] = self.rest() {
                 first_escape.get_or_insert(self.at);
@@ -319,7 +324,8 @@ impl<'a> Reader<'a> {
             }
             self.skip(1);
         }
-        let (end, was_unclear) = (self.at, self.is_unclear);
+        let end = self.at;
+        let was_unclear = self.is_unclear;
         self.within(start..end, |it| it.commands(End::Text));
         if let Some(escape) = first_escape {
             self.refuse(escape..end, Refusal::EscapeInBackticks);

@@ -137,8 +137,9 @@ async fn run_transfers(postgres: &str, mysql: &str, log: &str, decider: Decider,
     let counts = Arc::new([const { AtomicU64::new(0) }; 3]);
     let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..clients {
-        let (transactions, is_over, counts) =
-            (transactions.clone(), is_over.clone(), counts.clone());
+        let transactions = transactions.clone();
+        let is_over = is_over.clone();
+        let counts = counts.clone();
         let databases = (postgres.clone(), mysql.clone());
         tasks.spawn(async move {
             while !is_over.load(Ordering::Relaxed) {

@@ -52,7 +52,8 @@ impl Bank {
         let postgres = servers::postgres_with(&["max_prepared_transactions=400"])?;
         let mysql = start_mysql()?;
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let (postgres_url, mysql_url) = (postgres.url(), mysql.url());
+        let postgres_url = postgres.url();
+        let mysql_url = mysql.url();
         let bank = Self { postgres, mysql, postgres_url, mysql_url, folder };
         let rows: Vec<String> = (0..ACCOUNTS).map(|id| format!("({id}, 0)")).collect();
         let accounts = format!("INSERT INTO accounts VALUES {}", rows.join(", "));

@@ -28,7 +28,8 @@ pub(super) async fn a_cut_connection_is_survived(
     deployment: &mut Deployment,
 ) {
     let (proxies, url) = open_proxies(deployment).await;
-    let (far, near) = (connect(&url).await, context.connect().await);
+    let far = connect(&url).await;
+    let near = context.connect().await;
     let lock = far.lock(&context.name("lock"));
     let guard = lock.acquire().lease(Duration::from_secs(20)).await.expect("the lock is free");
     for _ in 0..2 {
@@ -60,8 +61,8 @@ pub(super) async fn a_retried_enter_finds_its_queue_member(
     deployment: &mut Deployment,
 ) {
     let (proxies, url) = open_proxies(deployment).await;
-    let (far, near) =
-        (connect(&url).await.engine().clone(), context.connect().await.engine().clone());
+    let far = connect(&url).await.engine().clone();
+    let near = context.connect().await.engine().clone();
     let resource = Resource::new(Kind::Lock, &context.name("lock")).expect("a name");
     let lease = far.grant(Duration::from_secs(20)).await.expect("a lease");
     let id = ClaimId::new(rand::random());
@@ -75,7 +76,8 @@ pub(super) async fn a_retried_enter_finds_its_queue_member(
     proxies.iter().for_each(Proxy::mute);
     let start = Instant::now();
     let unheard = tokio::spawn({
-        let (far, claim) = (far.clone(), claim.clone());
+        let far = far.clone();
+        let claim = claim.clone();
         async move { far.enter(&claim).await }
     });
     while near.members(&resource).await.expect("a response").is_empty() {
@@ -170,7 +172,8 @@ pub(super) async fn a_loss_is_noticed_before_another_holds(
     deployment: &mut Deployment,
 ) {
     let (proxies, url) = open_proxies(deployment).await;
-    let (far, near) = (connect(&url).await, context.connect().await);
+    let far = connect(&url).await;
+    let near = context.connect().await;
     let name = context.name("lock");
     let guard = far.lock(&name).acquire().lease(context.lease()).await.expect("the lock is free");
     let token = guard.token();
@@ -204,9 +207,11 @@ pub(super) async fn the_lock_delay_outlasts_a_healed_partition(
         does_not_apply("a lock ends with its connection");
     }
     let (proxies, url) = open_proxies(deployment).await;
-    let (far, near) = (connect(&url).await, context.connect().await);
+    let far = connect(&url).await;
+    let near = context.connect().await;
     let name = context.name("lock");
-    let (lease, delay) = (context.lease(), context.lease());
+    let lease = context.lease();
+    let delay = context.lease();
     let guard =
         far.lock(&name).acquire().lease(lease).delay(delay).await.expect("the lock is free");
     let began = Instant::now();

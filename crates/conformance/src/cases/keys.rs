@@ -8,7 +8,8 @@ use crate::suite::does_not_apply;
 use crate::{CaseContext, TEST_TIMEOUT};
 
 pub(super) async fn a_key_holds_what_was_written_last(context: CaseContext) {
-    let (one, other) = (context.connect().await.kv(), context.connect().await.kv());
+    let one = context.connect().await.kv();
+    let other = context.connect().await.kv();
     let key = context.name("key");
     assert_eq!(one.get(&key).await.expect("a response"), None);
     let every_byte: Vec<u8> = (0..=255).collect();
@@ -96,11 +97,13 @@ pub(super) async fn keys_are_listed_by_prefix(context: CaseContext) {
 
 pub(super) async fn keys_are_listed_in_pages(context: CaseContext) {
     let althing = context.connect().await;
-    let (kv, has_expiry) = (althing.kv(), context.guarantees().has_expiring_entries);
+    let kv = althing.kv();
+    let has_expiry = context.guarantees().has_expiring_entries;
     let mut expected = Vec::new();
     for name in ["a/", "a/ ", "a/%", "a/1", "a/1 ", "a/1/x", "a/B", "a/_", "a/b", "a/é", "a/🦀"]
     {
-        let (key, expires) = (context.name(name), has_expiry && name == "a/B");
+        let key = context.name(name);
+        let expires = has_expiry && name == "a/B";
         let write = Write { ttl: expires.then_some(10 * TEST_TIMEOUT), ..Write::put(&key, "v") };
         let revision = kv.write(write).await.expect("a response").expect("it is written");
         expected.push(althing::kv::ListedKey { key, revision, expires });
@@ -129,7 +132,8 @@ pub(super) async fn keys_are_listed_in_pages(context: CaseContext) {
 
 pub(super) async fn locks_are_not_listed_as_keys(context: CaseContext) {
     let althing = context.connect().await;
-    let (kv, name) = (althing.kv(), context.name("job"));
+    let kv = althing.kv();
+    let name = context.name("job");
     let state = format!("{name}/state");
     kv.put(&state, "done").await.expect("the write succeeds");
     let guard = althing.lock(&name).acquire().await.expect("the lock is free");
@@ -160,7 +164,8 @@ pub(super) async fn a_key_with_a_ttl_expires(context: CaseContext) {
 }
 
 pub(super) async fn a_watch_reports_the_latest_state(context: CaseContext) {
-    let (one, other) = (context.connect().await.kv(), context.connect().await.kv());
+    let one = context.connect().await.kv();
+    let other = context.connect().await.kv();
     let prefix = context.name("dir/");
     let key = |name: &str| format!("{prefix}{name}");
     one.put(&key("a"), "1").await.expect("the write succeeds");

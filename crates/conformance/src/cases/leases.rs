@@ -48,7 +48,8 @@ pub(super) async fn a_paused_holder_notices_its_loss_on_resume(context: CaseCont
 }
 
 pub(super) async fn a_lease_is_renewed(context: CaseContext) {
-    let (one, other) = (context.connect().await, context.connect().await);
+    let one = context.connect().await;
+    let other = context.connect().await;
     let lock = one.lock(&context.name("lock"));
     let guard = lock.acquire().lease(context.lease()).await.expect("the lock is free");
     let start = Instant::now();
@@ -65,7 +66,8 @@ pub(super) async fn a_long_lease_is_clamped_to_the_maximum(context: CaseContext)
     let lock = context.connect().await.lock(&context.name("lock"));
     let guard = lock.acquire().lease(Duration::MAX).await.expect("the lock is free");
     let day = Duration::from_secs(86_400);
-    let (remaining, longest) = (guard.remaining(), context.guarantees().lease.1);
+    let remaining = guard.remaining();
+    let longest = context.guarantees().lease.1;
     assert!(remaining >= longest.min(day) / 2, "{remaining:?} of {longest:?}");
     guard.release().await.expect("the release succeeds");
 }
@@ -73,7 +75,8 @@ pub(super) async fn a_long_lease_is_clamped_to_the_maximum(context: CaseContext)
 pub(super) async fn the_lock_delay_applies_only_after_a_crash(context: CaseContext) {
     let althing = context.connect().await;
     let name = context.name("lock");
-    let (lease, delay) = (context.lease(), context.lease());
+    let lease = context.lease();
+    let delay = context.lease();
     let acquire = althing.lock(&name).acquire().lease(lease).delay(delay);
     if context.guarantees().ends_with_connection {
         let refused = acquire.await.expect_err("the engine does not support it");
@@ -138,7 +141,8 @@ pub(super) async fn two_processes_take_turns(context: CaseContext) {
 }
 
 pub(super) async fn closing_frees_everything(context: CaseContext) {
-    let (one, other) = (context.connect().await, context.connect().await);
+    let one = context.connect().await;
+    let other = context.connect().await;
     let name = context.name("lock");
     let guard = one.lock(&name).acquire().await.expect("the lock is free");
     one.close().await;
@@ -169,7 +173,8 @@ async fn is_free_after_main_returns(
     mut builder: Builder,
     name: String,
 ) -> bool {
-    let (lock, context) = (context.connect().await.lock(&name), context.clone());
+    let lock = context.connect().await.lock(&name);
+    let context = context.clone();
     let main = async move {
         let guard = context.connect().await.lock(&name).acquire().lease(TEST_TIMEOUT).await;
         guard.expect("the lock is free").remaining()
@@ -183,7 +188,8 @@ async fn is_free_after_main_returns(
 /// Covers tests that share one client while each has its own runtime.
 pub(super) async fn a_client_outlives_the_runtime_that_it_was_opened_on(context: CaseContext) {
     let runtime = runtime();
-    let (former, name) = (context.clone(), context.name("lock"));
+    let former = context.clone();
+    let name = context.name("lock");
     let opened = runtime.spawn(async move {
         let althing = former.connect().await;
         hand_over(&former, &althing, &name).await;
@@ -210,7 +216,8 @@ pub(super) async fn a_client_outlives_the_runtime_that_it_was_opened_on(context:
 
 /// Covers concurrent tests that share one client while each has its own runtime.
 pub(super) async fn a_lock_survives_the_shutdown_of_another_runtime(context: CaseContext) {
-    let (althing, other) = (context.connect().await, runtime());
+    let althing = context.connect().await;
+    let other = runtime();
     let acquire = |name: &str| {
         althing
             .lock(&context.name(name))

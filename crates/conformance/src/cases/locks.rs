@@ -18,10 +18,13 @@ use crate::{CaseContext, TEST_TIMEOUT};
 pub(super) async fn one_holds_at_a_time_and_tokens_grow(context: CaseContext) {
     const ROUNDS: usize = 5;
     let name = context.name("lock");
-    let (inside, tokens) = (Arc::new(AtomicUsize::new(0)), Arc::new(Mutex::new(Vec::new())));
+    let inside = Arc::new(AtomicUsize::new(0));
+    let tokens = Arc::new(Mutex::new(Vec::new()));
     let clients = join_all((0..3).map(|_| context.connect())).await;
     let tasks = clients.iter().cycle().take(9).map(|althing| {
-        let (lock, inside, tokens) = (althing.lock(&name), inside.clone(), tokens.clone());
+        let lock = althing.lock(&name);
+        let inside = inside.clone();
+        let tokens = tokens.clone();
         tokio::spawn(async move {
             for _ in 0..ROUNDS {
                 let guard = lock.acquire().await.expect("the waiter acquires");
@@ -42,7 +45,8 @@ pub(super) async fn one_holds_at_a_time_and_tokens_grow(context: CaseContext) {
 }
 
 pub(super) async fn a_busy_lock_fails_immediately_or_at_the_timeout(context: CaseContext) {
-    let (one, other) = (context.connect().await, context.connect().await);
+    let one = context.connect().await;
+    let other = context.connect().await;
     let name = context.name("lock");
     let guard = one.lock(&name).acquire().await.expect("the lock is free");
     assert!(other.lock(&name).try_acquire().await.expect("a response").is_none());
@@ -73,7 +77,9 @@ pub(super) async fn waiters_acquire_in_fifo_order(context: CaseContext) {
     let served = Arc::new(Mutex::new(Vec::new()));
     let mut waiting = Vec::new();
     for number in 0..5 {
-        let (client, name, served) = (context.connect().await, name.clone(), served.clone());
+        let client = context.connect().await;
+        let name = name.clone();
+        let served = served.clone();
         waiting.push(tokio::spawn(async move {
             let guard = client.lock(&name).acquire().await.expect("the waiter acquires");
             served.lock().expect("no panic").push(number);
@@ -91,7 +97,8 @@ pub(super) async fn waiters_acquire_in_fifo_order(context: CaseContext) {
 /// Cancels an acquire after 1, 2, 3 ... polls, until one completes. The client keeps renewing its
 /// lease, so a leaked queue member would never expire.
 pub(super) async fn a_wait_that_is_cancelled_anywhere_leaves_nothing(context: CaseContext) {
-    let (one, other) = (context.connect().await, context.connect().await);
+    let one = context.connect().await;
+    let other = context.connect().await;
     let name = context.name("lock");
     for is_held in [false, true] {
         for steps in 1..40 {
@@ -129,7 +136,8 @@ pub(super) async fn a_wait_that_is_cancelled_anywhere_leaves_nothing(context: Ca
 
 pub(super) async fn a_release_wakes_few(context: CaseContext) {
     const WAITERS: usize = 20;
-    let (holder, watcher) = (context.connect().await, context.connect().await);
+    let holder = context.connect().await;
+    let watcher = context.connect().await;
     let counted = FaultyEngine::new(watcher.engine().clone());
     let waiters = Althing::with_engine(counted.clone());
     let name = context.name("lock");
@@ -222,7 +230,8 @@ pub(super) async fn a_lock_is_reentrant_for_its_owner(context: CaseContext) {
 }
 
 pub(super) async fn a_dropped_guard_frees_the_lock(context: CaseContext) {
-    let (one, other) = (context.connect().await, context.connect().await);
+    let one = context.connect().await;
+    let other = context.connect().await;
     let name = context.name("lock");
     drop(one.lock(&name).acquire().await.expect("the lock is free"));
     let guard =
@@ -232,7 +241,8 @@ pub(super) async fn a_dropped_guard_frees_the_lock(context: CaseContext) {
 
 /// A failed release is retried until it succeeds, and no longer.
 pub(super) async fn a_failed_release_is_retried(context: CaseContext) {
-    let (one, other) = (context.connect().await, context.connect().await);
+    let one = context.connect().await;
+    let other = context.connect().await;
     let faulty = FaultyEngine::new(one.engine().clone());
     let althing = Althing::with_engine(faulty.clone());
     let acquire = |name| althing.lock(&context.name(name)).acquire().lease(context.lease());
@@ -244,7 +254,8 @@ pub(super) async fn a_failed_release_is_retried(context: CaseContext) {
     free.expect("the release was retried").release().await.expect("the release succeeds");
     let start = Instant::now();
     loop {
-        let (leaves, renewals) = (faulty.leave_count(), faulty.renewal_count());
+        let leaves = faulty.leave_count();
+        let renewals = faulty.renewal_count();
         while faulty.renewal_count() < renewals + 2 {
             assert!(start.elapsed() < TEST_TIMEOUT, "the lease is no longer renewed");
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -259,7 +270,8 @@ pub(super) async fn a_failed_release_is_retried(context: CaseContext) {
 
 /// A delayed `enter` request arrives after its claim has left, while the lease is still live.
 pub(super) async fn a_delayed_enter_does_not_hold_the_lock(context: CaseContext) {
-    let (one, other) = (context.connect().await, context.connect().await);
+    let one = context.connect().await;
+    let other = context.connect().await;
     let faulty = FaultyEngine::new(one.engine().clone());
     let althing = Althing::with_engine(faulty.clone());
     let acquire = |name| althing.lock(&context.name(name)).acquire().lease(context.lease());
@@ -289,7 +301,8 @@ pub(super) async fn a_delayed_leave_does_not_release_the_next_claim(context: Cas
 }
 
 pub(super) async fn holders_and_waiters_are_listed(context: CaseContext) {
-    let (one, other) = (context.connect().await, context.connect().await);
+    let one = context.connect().await;
+    let other = context.connect().await;
     let name = context.name("lock");
     let resource = Resource::new(Kind::Lock, &name).expect("a name");
     let guard = one.lock(&name).acquire().owner("ann").await.expect("the lock is free");

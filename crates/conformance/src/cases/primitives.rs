@@ -18,8 +18,10 @@ pub(super) async fn readers_share_and_a_writer_is_alone(context: CaseContext) {
     if context.refuses(Kind::ReadWriteLock).await {
         does_not_apply("the engine refuses the feature");
     }
-    let (one, other) = (context.connect().await, context.connect().await);
-    let (one, other) = (one.rw_lock(&context.name("lock")), other.rw_lock(&context.name("lock")));
+    let one = context.connect().await;
+    let other = context.connect().await;
+    let one = one.rw_lock(&context.name("lock"));
+    let other = other.rw_lock(&context.name("lock"));
     let first = one.read().await.expect("the lock is free");
     let second = other.read().no_wait().await.expect("readers share");
     assert!(other.write().no_wait().await.is_err_and(|error| error.is_busy()));
@@ -80,11 +82,13 @@ pub(super) async fn a_semaphore_limits_concurrent_holders(context: CaseContext) 
         does_not_apply("the engine refuses the feature");
     }
     let clients = join_all((0..2).map(|_| context.connect())).await;
-    let (inside, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let inside = Arc::new(AtomicUsize::new(0));
+    let most = Arc::new(AtomicUsize::new(0));
     let tasks = clients.iter().cycle().take(8).map(|althing| {
         let permits = NonZeroU32::new(PERMITS as u32).expect("not zero");
         let semaphore = althing.semaphore(&context.name("semaphore"), permits);
-        let (inside, most) = (inside.clone(), most.clone());
+        let inside = inside.clone();
+        let most = most.clone();
         tokio::spawn(async move {
             for _ in 0..4 {
                 let permit = semaphore.acquire().await.expect("the waiter acquires");
@@ -137,8 +141,10 @@ pub(super) async fn observers_see_each_leader(context: CaseContext) {
     if context.refuses(Kind::Election).await {
         does_not_apply("the engine refuses the feature");
     }
-    let (one, other) = (context.connect().await, context.connect().await);
-    let (one, other) = (one.election(&context.name("seat")), other.election(&context.name("seat")));
+    let one = context.connect().await;
+    let other = context.connect().await;
+    let one = one.election(&context.name("seat"));
+    let other = other.election(&context.name("seat"));
     let mut observer = other.observe().expect("a name");
     assert_eq!(next_leader(&mut observer).await, None);
     let leadership = one.campaign("ann").await.expect("there is no leader");
@@ -168,7 +174,8 @@ pub(super) async fn a_share_outlives_its_source(context: CaseContext) {
     if context.refuses(Kind::Group).await {
         does_not_apply("the engine refuses the feature");
     }
-    let (folder, name) = (tempfile::tempdir().expect("a folder"), context.name("file"));
+    let folder = tempfile::tempdir().expect("a folder");
+    let name = context.name("file");
     let path = |name| folder.path().join(name);
     std::fs::write(path("file"), "content").expect("writable");
     let mut last = context.connect().await.share(&name).serve(path("file"));
@@ -184,7 +191,8 @@ pub(super) async fn a_group_tracks_its_members(context: CaseContext) {
     if context.refuses(Kind::Group).await {
         does_not_apply("the engine refuses the feature");
     }
-    let (one, other) = (context.connect().await, context.connect().await);
+    let one = context.connect().await;
+    let other = context.connect().await;
     let group = one.group(&context.name("workers"));
     let mut watch = other.group(&context.name("workers")).watch().expect("a name");
     watch.changed().await.expect("a response");

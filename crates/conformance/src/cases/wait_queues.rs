@@ -14,7 +14,8 @@ const LONG_LEASE: Duration = Duration::from_secs(30);
 
 fn claim(resource: &Resource, lease: &Lease, access: Access) -> Claim {
     let id = ClaimId::new(rand::random());
-    let (resource, lease) = (resource.clone(), lease.clone());
+    let resource = resource.clone();
+    let lease = lease.clone();
     Claim { line: resource, id, lease, access, waits: true, payload: b"payload"[..].into() }
 }
 
@@ -86,7 +87,8 @@ pub(super) async fn a_waiter_with_an_expired_lease_is_not_admitted(context: Case
 
 /// The lease must expire even if it is backed by a connection that stays open.
 pub(super) async fn an_unrenewed_lease_expires(context: CaseContext) {
-    let (one, other) = (context.connect().await, context.connect().await);
+    let one = context.connect().await;
+    let other = context.connect().await;
     let resource = Resource::new(Kind::Lock, &context.name("lock")).expect("a name");
     let lease = one.engine().grant(context.lease()).await.expect("a lease");
     let claim = claim(&resource, &lease, Access::Exclusive);

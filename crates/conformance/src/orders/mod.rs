@@ -83,7 +83,8 @@ impl Shop {
         *self.kills.entry(name).or_default() += 1;
         // The broker may take much longer to start than its consumers take to finish.
         connect(&self.task.broker).await;
-        let (before, start) = (self.count("emails").await, Instant::now());
+        let before = self.count("emails").await;
+        let start = Instant::now();
         while self.count("emails").await == before {
             assert!(start.elapsed() < 2 * TEST_TIMEOUT, "no e-mail since the {name} was killed");
             sleep(Duration::from_millis(100)).await;
@@ -107,10 +108,13 @@ impl Shop {
         self.processes.retain(|(role, _)| *role != Role::Producer);
         // A commit of a killed producer can still be under way.
         query(&self.task.database, "LOCK TABLE orders").await;
-        let (queue, start) = (connect(&self.task.broker).await.queue(QUEUE), Instant::now());
+        let queue = connect(&self.task.broker).await.queue(QUEUE);
+        let start = Instant::now();
         let counts = loop {
-            let (waiting, counts) = (self.count("althing_outbox").await, queue.counts().await);
-            let (orders, emails) = (self.count("orders").await, self.count("emails").await);
+            let waiting = self.count("althing_outbox").await;
+            let counts = queue.counts().await;
+            let orders = self.count("orders").await;
+            let emails = self.count("emails").await;
             match counts {
                 Ok(it) if waiting + it.unfinished() == 0 && emails >= orders => break it,
                 _ => assert!(

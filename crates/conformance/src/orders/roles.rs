@@ -132,7 +132,8 @@ async fn consume(task: &Task) -> Result<Infallible, Failure> {
         let transaction = client.transaction().await?;
         if inbox.accept(&transaction, delivery.message()).await? {
             let order = str::from_utf8(delivery.body())?.split_once(' ').ok_or("not an order")?;
-            let (customer, number): (i64, i64) = (order.0.parse()?, order.1.parse()?);
+            let customer: i64 = order.0.parse()?;
+            let number: i64 = order.1.parse()?;
             let insert = "INSERT INTO emails (customer, number) VALUES ($1, $2)";
             transaction.execute(insert, &[&customer, &number]).await?;
         }

@@ -41,7 +41,8 @@ impl Report {
 
     /// Starts a child. It exits when its standard input closes, so it cannot outlive the suite.
     pub(super) fn spawn(&self, role: &str, context: &Context) -> Process {
-        let (lease, path) = (context.short_lease().as_millis(), self.path.display());
+        let lease = context.short_lease().as_millis();
+        let path = self.path.display();
         let task = format!("{role}\n{}\n{lease}\n{path}\n{}", context.name, context.url);
         let program = std::env::current_exe().expect("the path of this executable");
         Process::spawn(Command::new(program).env(VARIABLE, task).stdin(Stdio::piped()))

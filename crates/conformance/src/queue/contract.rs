@@ -64,7 +64,8 @@ pub(super) async fn a_message_arrives_unchanged(context: Context) {
         assert!(head.id.is_some());
         head.id.take_if(|id| Message::is_generated_id(id));
         let found = sent.iter().position(|message| *message == head);
-        let (headers, size) = (&head.headers, head.size());
+        let headers = &head.headers;
+        let size = head.size();
         sent.remove(
             found.unwrap_or_else(|| panic!("{:?} {:?} {headers:?} {size}", head.id, head.key)),
         );
@@ -75,7 +76,8 @@ pub(super) async fn a_message_arrives_unchanged(context: Context) {
 }
 
 pub(super) async fn invalid_messages_and_names_are_rejected(context: Context) {
-    let (althing, queue) = (context.connect().await, context.queue().await);
+    let althing = context.connect().await;
+    let queue = context.queue().await;
     for message in [
         Message::new(vec![0; context.guarantees.message_bytes_max + 1]),
         Message::new("").id(""),
@@ -234,7 +236,8 @@ pub(super) async fn delayed_messages_arrive_after_their_time(context: Context) {
     let (count, first_ms) = if is_soak() { (10_000, 8000) } else { (300, 1000) };
     let due = |number: u64| Duration::from_millis(first_ms + number * 7919 % count / 2);
     let begin = Instant::now();
-    let (arrived, latest) = (Cell::new(0), Cell::new(Duration::ZERO));
+    let arrived = Cell::new(0);
+    let latest = Cell::new(Duration::ZERO);
     let handler = async |_, delivery: &Delivery| {
         let due = due(text(delivery).parse().expect("a number"));
         // The engine's clock can have a coarser resolution.
@@ -254,7 +257,8 @@ pub(super) async fn delayed_messages_arrive_after_their_time(context: Context) {
 }
 
 pub(super) async fn a_lease_renews_itself(context: Context) {
-    let (queue, lease) = (context.queue().await, context.short_lease());
+    let queue = context.queue().await;
+    let lease = context.short_lease();
     send(&queue, ["long"]).await;
     let consumer = start(queue.consumer().lease(lease)).await;
     let delivery = receive(&consumer).await;
@@ -328,7 +332,8 @@ pub(super) async fn a_stop_costs_no_attempt_and_a_panic_only_its_own(context: Co
     let queue = context.queue().await;
     send(&queue, ["healthy", "panics"]).await;
     for panics in [false, true] {
-        let (consumer, started) = (start(queue.consumer().attempts(1)).await, Barrier::new(3));
+        let consumer = start(queue.consumer().attempts(1)).await;
+        let started = Barrier::new(3);
         let handler = async |delivery: &Delivery| {
             started.wait().await;
             if panics && text(delivery) == "panics" {
@@ -358,8 +363,10 @@ pub(super) async fn a_stop_costs_no_attempt_and_a_panic_only_its_own(context: Co
 
 pub(super) async fn a_consumer_outlives_the_deletion_of_its_group(context: Context) {
     let consumer = start(context.queue().await.group("billing").consumer()).await;
-    let (althing, name) = (context.connect().await, GroupName::new(context.name, "billing"));
-    let (queue, name) = (althing.queue(context.name).group("billing"), name.expect("valid"));
+    let althing = context.connect().await;
+    let name = GroupName::new(context.name, "billing");
+    let queue = althing.queue(context.name).group("billing");
+    let name = name.expect("valid");
     let engine = althing.engine().queues().await.expect("the queues open");
     // Another client can create the group again before the consumer notices.
     for (round, is_created_by_another) in [false, false, true].into_iter().enumerate() {
@@ -412,7 +419,8 @@ pub(super) async fn the_counts_add_up_after_a_purge(context: Context) {
         leased.lost().await;
     }
     assert_eq!(kind(leased.done().await), (recalled == 1).then_some(ErrorKind::Lost));
-    let (done, purged) = (2 - recalled, 1101 + waits + recalled);
+    let done = 2 - recalled;
+    let purged = 1101 + waits + recalled;
     context.expect_counts(&queue, Counts { done, purged, ..Counts::default() }).await;
     receives_nothing(&consumer, BRIEFLY).await;
 }
@@ -421,7 +429,8 @@ pub(super) async fn results_are_listed_by_position_and_by_completion(context: Co
     if !context.supports(Feature::Results) {
         does_not_apply("the engine lacks the feature");
     }
-    let (althing, queue) = (context.connect().await, context.queue().await);
+    let althing = context.connect().await;
+    let queue = context.queue().await;
     // A duplicate takes no position.
     send(&queue, ["a", "b", "a", "c", "d"].map(|it| Message::new(it).id(it))).await;
     let consumer = start(queue.consumer()).await;

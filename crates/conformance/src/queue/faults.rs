@@ -40,7 +40,8 @@ pub(super) async fn a_stopped_consumer_cannot_complete_what_another_took_over(co
 /// Claims through the engine itself, which renews nothing.
 async fn without_renewals(context: &Context, queue: &Queue) {
     let engine = context.connect().await.engine().queues().await.expect("the queues open");
-    let (lease, retention) = (context.guarantees.lease.0, Duration::ZERO);
+    let lease = context.guarantees.lease.0;
+    let retention = Duration::ZERO;
     let settings = ConsumerSettings { lease, attempts_max: 2, prefetch_max: 1, retention };
     let name = GroupName::new(context.name, GroupName::DEFAULT).expect("a valid name");
     let stopped = engine.subscribe(&name, &settings).await.expect("a consumer");
@@ -58,7 +59,8 @@ pub(super) async fn a_message_that_kills_its_consumers_ends_among_the_dead(conte
     if !context.has_processes {
         does_not_apply("the engine serves one process");
     }
-    let (queue, report) = (context.queue().await, Report::new());
+    let queue = context.queue().await;
+    let report = Report::new();
     queue.send("killer").await.expect("it is stored");
     for attempt in 1..=2 {
         let _killed_on_drop = report.spawn("hold", &context);
@@ -77,7 +79,8 @@ pub(super) async fn a_crash_makes_only_the_message_dead_that_causes_it(context: 
     if !context.has_processes {
         does_not_apply("the engine serves one process");
     }
-    let (queue, report) = (context.queue().await, Report::new());
+    let queue = context.queue().await;
+    let report = Report::new();
     queue.send_all(["a", "killer", "b", "c"]).await.expect("they are stored");
     let mut consumer = report.spawn("crash", &context);
     while queue.counts().await.is_ok_and(|counts| counts.dead == 0 || counts.unfinished() > 0) {
@@ -130,7 +133,8 @@ pub(super) async fn a_hundred_kills_lose_nothing(context: Context, servers: &mut
     if !context.has_processes {
         does_not_apply("the engine serves one process");
     }
-    let (queue, report) = (context.queue().await, Report::new());
+    let queue = context.queue().await;
+    let report = Report::new();
     let roles = ["produce", "apply", "apply"];
     let mut children = roles.map(|role| report.spawn(role, &context));
     // A server takes seconds to restart.
@@ -167,7 +171,8 @@ pub(super) async fn a_cluster_works_without_any_node(
     if servers.nodes().len() != 3 {
         does_not_apply("it is no cluster of three");
     }
-    let (queue, report) = (context.queue().await, Report::new());
+    let queue = context.queue().await;
+    let report = Report::new();
     let mut children = ["produce", "apply", "apply"].map(|role| report.spawn(role, &context));
     wait_for_new_messages(&report).await.expect("the whole cluster works");
     for (index, node) in servers.nodes().iter_mut().enumerate() {
@@ -185,7 +190,8 @@ pub(super) async fn a_cluster_works_without_any_node(
 
 /// Returns the time until a batch that is sent from now on is applied.
 async fn wait_for_new_messages(report: &Report) -> Result<Duration, String> {
-    let (start, first) = (Instant::now(), (report.lines("sent").len() as u64 + 1) * BATCH);
+    let start = Instant::now();
+    let first = (report.lines("sent").len() as u64 + 1) * BATCH;
     while start.elapsed() < 3 * TEST_TIMEOUT {
         let applied = report.lines("applied");
         if (first..first + BATCH).all(|number| applied.contains(&number.to_string())) {
@@ -193,8 +199,8 @@ async fn wait_for_new_messages(report: &Report) -> Result<Duration, String> {
         }
         sleep(Duration::from_millis(200)).await;
     }
-    let (sent, applied) =
-        (report.lines("sent").len() as u64 * BATCH, report.lines("applied").len());
+    let sent = report.lines("sent").len() as u64 * BATCH;
+    let applied = report.lines("applied").len();
     let failures: Vec<_> = report.lines("fails").into_iter().rev().take(5).collect();
     Err(format!("{first} is not applied; {sent} are sent, {applied} applied; last: {failures:?}"))
 }
@@ -202,8 +208,8 @@ async fn wait_for_new_messages(report: &Report) -> Result<Duration, String> {
 /// Checks the deliveries after the producer has ended.
 async fn assert_nothing_is_lost(context: &Context, queue: &Queue, report: &Report) {
     // The last producer may have stored one more batch than it reported.
-    let (last, has_keys) =
-        (report.lines("sent").len() as u64, context.supports(Feature::OrderByKey));
+    let last = report.lines("sent").len() as u64;
+    let has_keys = context.supports(Feature::OrderByKey);
     send_until_stored(queue, numbered(last * BATCH, has_keys).collect()).await;
     let sent = (last + 1) * BATCH;
 

@@ -44,7 +44,8 @@ pub(super) async fn a_time_limit_frees_the_key_of_a_hung_handler(context: Contex
 pub(super) async fn a_graceful_stop_finishes_what_runs_and_costs_no_attempt(context: Context) {
     let queue = context.queue().await;
     send(&queue, ["a", "b", "c", "d"]).await;
-    let (consumer, started) = (start(queue.consumer()).await, watch::Sender::new(0));
+    let consumer = start(queue.consumer()).await;
+    let started = watch::Sender::new(0);
     let handler = async |_: &Delivery| {
         started.send_modify(|count| *count += 1);
         drop(started.subscribe().wait_for(|count| *count >= 2).await);
@@ -91,7 +92,9 @@ pub(super) async fn a_limit_of_running_messages_holds_across_consumers(context: 
         does_not_apply("the engine refuses the feature");
     }
     send(&queue, vec![""; COUNT]).await;
-    let (running, most, done) = (Cell::new(0), watch::Sender::new(0), watch::Sender::new(0));
+    let running = Cell::new(0);
+    let most = watch::Sender::new(0);
+    let done = watch::Sender::new(0);
     let handler = async |_: &Delivery| {
         running.set(running.get() + 1);
         most.send_modify(|most| *most = running.get().max(*most));
@@ -183,7 +186,8 @@ pub(super) async fn an_idle_consumer_is_woken_without_polling(context: Context) 
             .map(|it| Message::new(it.0).key(it.1)),
     )
     .await;
-    let (given_back, first) = (receive(&busy).await, receive(&busy).await);
+    let given_back = receive(&busy).await;
+    let first = receive(&busy).await;
     settle().await;
     given_back.release().await.expect("the lease is held");
     expect("given back").await;

@@ -246,7 +246,8 @@ pub(super) async fn a_halt_sees_every_failure(context: Context) {
         }
         1
     });
-    let (share, inputs) = (options(Threshold::Percent(50)), stream::iter([0]).chain(last));
+    let share = options(Threshold::Percent(50));
+    let inputs = stream::iter([0]).chain(last);
     let (submitted, ()) = tokio::join!(job.submit_with(&share, inputs.map(Ok::<_, Error>)), work());
     submitted.expect("the inputs are stored");
     // A job that continues does not halt for the same failure again.
@@ -327,8 +328,8 @@ pub(super) async fn an_attachment_is_read_whole_until_its_job_is_deleted(context
     assert_eq!(late, Err(ErrorKind::Aborted));
     job.delete().await.expect("the job exists");
     let gone = job.read_attachment(first).try_concat().await.map_err(|error| error.kind());
-    let (kv, prefix) =
-        (context.connect().await.kv(), format!("althing/job-parts/{}/", context.name));
+    let kv = context.connect().await.kv();
+    let prefix = format!("althing/job-parts/{}/", context.name);
     assert_eq!((gone, kv.list(&prefix).await.expect("listed").len()), (Err(ErrorKind::Aborted), 0));
 }
 
@@ -368,7 +369,8 @@ pub(super) async fn sticky_keys_stay_on_one_machine(context: Context) {
     };
     let submit = job.submit_with(&options, to_submit);
     tokio::try_join!(submit, worker("a"), worker("b"), feed).expect("the job finishes");
-    let (results, mut machines) = (collect(job.results_in_order()).await, BTreeMap::new());
+    let results = collect(job.results_in_order()).await;
+    let mut machines = BTreeMap::new();
     assert!(results.iter().map(|it| it.input).eq(0..200));
     for Finished { input, output, .. } in results {
         assert_eq!(*machines.entry(input % 20).or_insert_with(|| output.clone()), output);

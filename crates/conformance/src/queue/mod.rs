@@ -128,7 +128,8 @@ const SOAK_CASES: &[FaultCase] = &[
     }),
     ("a_cluster_works_while_any_node_is_cut_off", |context, deployment| {
         // A stopped process keeps its connections, and answers neither peers nor clients.
-        let (cut, heal) = (|node: &mut Node| node.pause(), |node: &mut Node| node.resume());
+        let cut = |node: &mut Node| node.pause();
+        let heal = |node: &mut Node| node.resume();
         Box::pin(faults::a_cluster_works_without_any_node(context, deployment, cut, heal))
     }),
 ];

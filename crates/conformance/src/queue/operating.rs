@@ -147,7 +147,8 @@ pub(super) async fn a_paused_group_delivers_nothing(context: Context) {
 }
 
 pub(super) async fn a_missing_name_is_an_error_with_the_nearest(context: Context) {
-    let (althing, queue) = (context.connect().await, context.queue().await);
+    let althing = context.connect().await;
+    let queue = context.queue().await;
     queue.group("billing").create().await.expect("a new group");
     let mistyped = althing.queue(&context.name.replace("name", "nmae")).group("billing");
     for (missing, nearest) in [(mistyped, context.name), (queue.group("biling"), "billing")] {

@@ -28,7 +28,8 @@ pub(super) async fn each_tick_runs_once_and_alone(context: Context) {
         assert_eq!(kind(refused), Some(ErrorKind::Unsupported));
         does_not_apply("the engine refuses the feature");
     }
-    let (ticks, is_running) = (watch::Sender::new(Vec::<Tick>::new()), Cell::new(false));
+    let ticks = watch::Sender::new(Vec::<Tick>::new());
+    let is_running = Cell::new(false);
     let handler = async |tick| {
         assert!(!is_running.replace(true), "two ticks overlap");
         ticks.send_modify(|ticks| ticks.push(tick));
@@ -65,9 +66,10 @@ pub(super) async fn missed_ticks_follow_their_rule(context: Context) {
     let althing = context.connect().await;
     let check = async |missed: Missed| {
         let name = format!("{}.{missed:?}", context.name);
-        let (schedule, ticks) =
-            (althing.schedule(&name, every_second()).missed(missed), RefCell::new(Vec::new()));
-        let (enough, ended) = (Notify::new(), Cell::new(SystemTime::now()));
+        let schedule = althing.schedule(&name, every_second()).missed(missed);
+        let ticks = RefCell::new(Vec::new());
+        let enough = Notify::new();
+        let ended = Cell::new(SystemTime::now());
         let handler = async |tick: Tick| {
             ticks.borrow_mut().push(tick.time);
             if ticks.borrow().len() > 1 {
@@ -93,7 +95,8 @@ pub(super) async fn the_times_of_the_newest_process_hold_while_it_runs(context: 
     if !context.supports(Feature::Control) {
         does_not_apply("the engine lacks the feature");
     }
-    let (althing, ticks) = (context.connect().await, watch::Sender::new(0));
+    let althing = context.connect().await;
+    let ticks = watch::Sender::new(0);
     let count = async |_| {
         ticks.send_modify(|count| *count += 1);
         Ok::<_, Error>(())
@@ -121,7 +124,8 @@ pub(super) async fn the_times_of_the_newest_process_hold_while_it_runs(context: 
         newer.run_until(watch, &count).await.expect("the engine works");
         more().await;
     };
-    let (older, deployed) = (althing.schedule(context.name, every_second()), Notify::new());
+    let older = althing.schedule(context.name, every_second());
+    let deployed = Notify::new();
     let deploy = deploy.map(|()| deployed.notify_one());
     tokio::join!(older.run_until(deployed.notified(), &count), deploy).0.expect("the engine works");
 }

@@ -53,7 +53,9 @@ pub struct SecuredKafka {
 impl SecuredKafka {
     /// Does not wait until it is ready. Returns `None` if Kafka or OpenSSL is not installed.
     pub fn start() -> Option<Self> {
-        let (java, certificates, port) = (Java::find()?, certificate()?, free_port());
+        let java = Java::find()?;
+        let certificates = certificate()?;
+        let port = free_port();
         let read = |name| fs::read(certificates.path().join(name)).expect("a file");
         let store = certificates.path().join("store.pem");
         fs::write(&store, [read("key.pem"), read("certificate.pem")].concat()).expect("a file");
@@ -75,7 +77,8 @@ impl SecuredKafka {
 
     /// Returns the URL of the second listener, with options. `login` is `USER:PASSWORD`.
     pub fn url(&self, login: &str) -> String {
-        let (port, ca) = (self.port, self.certificates.path().join("certificate.pem"));
+        let port = self.port;
+        let ca = self.certificates.path().join("certificate.pem");
         let options = "security.protocol=sasl_ssl&sasl.mechanism=SCRAM-SHA-512";
         format!("kafka://{login}@127.0.0.1:{port}?{options}&ssl.ca.location={}", ca.display())
     }
@@ -114,7 +117,8 @@ impl Java {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let ports: Vec<[u16; 2]> = (0..count).map(|_| [free_port(), free_port()]).collect();
         let nodes = (0..count).map(|id| {
-            let (name, address) = (format!("n{id}"), format!("127.0.0.1:{}", ports[id][0]));
+            let name = format!("n{id}");
+            let address = format!("127.0.0.1:{}", ports[id][0]);
             let file = folder.path().join(format!("{name}.properties"));
             let settings = settings(id, &ports, &folder.path().join(&name));
             fs::write(&file, settings + more).expect("a file");
@@ -137,8 +141,11 @@ fn run(tool: &mut Command) {
 /// `ports` has those of each node's broker and controller.
 fn settings(id: usize, ports: &[[u16; 2]], data: &Path) -> String {
     let voters = ports.iter().enumerate().map(|(id, it)| format!("{id}@127.0.0.1:{}", it[1]));
-    let (voters, [broker, controller]) = (voters.collect::<Vec<_>>().join(","), ports[id]);
-    let (data, replicas, majority) = (data.display(), ports.len(), ports.len() / 2 + 1);
+    let voters = voters.collect::<Vec<_>>().join(",");
+    let [broker, controller] = ports[id];
+    let data = data.display();
+    let replicas = ports.len();
+    let majority = ports.len() / 2 + 1;
     format!(
         "node.id={id}\nprocess.roles=broker,controller\nlog.dirs={data}\n\
          controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n\

@@ -27,7 +27,8 @@ pub fn nats_current_with(configuration: &str) -> Option<Deployment> {
 
 fn single(program: &Path, configuration: &str) -> Deployment {
     let mut command = Command::new(program);
-    let (folder, port) = (tempfile::tempdir().expect("a temporary folder"), free_port());
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let port = free_port();
     command.args(["--addr", "127.0.0.1", "--port", &port.to_string(), "--jetstream"]);
     command.arg("--store_dir").arg(folder.path());
     if !configuration.is_empty() {
@@ -55,7 +56,9 @@ fn cluster(program: &Path) -> Deployment {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let routes = [(); 3].map(|()| format!("nats://127.0.0.1:{}", free_port()));
     let nodes = routes.iter().enumerate().map(|(index, route)| {
-        let (name, port, mut command) = (format!("n{index}"), free_port(), Command::new(program));
+        let name = format!("n{index}");
+        let port = free_port();
+        let mut command = Command::new(program);
         command.args(["--addr", "127.0.0.1", "--port", &port.to_string(), "--jetstream"]);
         command.args(["--server_name", &name, "--cluster_name", "test", "--cluster", route]);
         command.args(["--routes", &routes.join(",")]);
@@ -79,7 +82,8 @@ fn cluster(program: &Path) -> Deployment {
 
 /// Succeeds once the cluster can store a queue.
 pub(super) async fn create_queue(url: &str) -> Result<(), althing::Error> {
-    let (queue, start) = (connect(url).await.queue("ready"), Instant::now());
+    let queue = connect(url).await.queue("ready");
+    let start = Instant::now();
     loop {
         match queue.create().await {
             Err(_) if start.elapsed() < TEST_TIMEOUT / 2 => sleep(Duration::from_millis(200)).await,

@@ -26,7 +26,8 @@ pub fn rabbitmq_cluster() -> Option<Deployment> {
     let deployment = start(3)?.0;
     // A queue that is declared earlier has no replica on a later node.
     for address in deployment.addresses().chunks(1) {
-        let (url, start) = (deployment.url_through(address), Instant::now());
+        let url = deployment.url_through(address);
+        let start = Instant::now();
         while let Err(error) = runtime().block_on(Althing::connect(&url)) {
             assert!(start.elapsed() < 4 * TEST_TIMEOUT, "{error:?}");
             std::thread::sleep(Duration::from_millis(200));
@@ -89,7 +90,8 @@ struct Erlang {
 fn start(count: usize) -> Option<(Deployment, Erlang)> {
     let program = need("rabbitmq").find("rabbitmq-server")?;
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (home, mapper_port) = (folder.path().to_owned(), free_port().to_string());
+    let home = folder.path().to_owned();
+    let mapper_port = free_port().to_string();
     fs::write(home.join("plugins"), "[].").expect("a file");
     // Nodes that start together would each write a cookie of their own.
     let cookie = home.join(".erlang.cookie");
@@ -106,7 +108,8 @@ fn start(count: usize) -> Option<(Deployment, Erlang)> {
 
 impl Erlang {
     fn node(&self, index: usize, count: usize) -> Node {
-        let (name, address) = (format!("rabbitmq{index}"), format!("127.0.0.1:{}", free_port()));
+        let name = format!("rabbitmq{index}");
+        let address = format!("127.0.0.1:{}", free_port());
         let mut settings = vec![format!("listeners.tcp.1 = {address}\n")];
         settings.extend((0..count).filter(|_| count > 1).map(|peer| {
             format!("cluster_formation.classic_config.nodes.{peer} = {}\n", node_name(peer))

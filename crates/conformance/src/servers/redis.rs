@@ -116,7 +116,8 @@ impl RedisSetup {
 
     /// Describes a process with this configuration file, which it can rewrite.
     pub(super) fn node(&self, parent: &Path, port: u16, file: &str, arguments: &[&str]) -> Node {
-        let (name, folder) = (format!("redis-{port}"), parent.join(port.to_string()));
+        let name = format!("redis-{port}");
+        let folder = parent.join(port.to_string());
         std::fs::create_dir(&folder).expect("the folder is new");
         let listening = match self.certificate_files() {
             Some((certificate, key)) => format!(

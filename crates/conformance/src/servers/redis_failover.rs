@@ -14,7 +14,8 @@ impl RedisSetup {
     pub fn sentinel(&self) -> Deployment {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let [servers, sentinels] = [(); 2].map(|()| [(); 3].map(|()| free_port()));
-        let (primary, patience_ms) = (servers[0], self.patience.as_millis());
+        let primary = servers[0];
+        let patience_ms = self.patience.as_millis();
         let mut nodes = vec![self.server(folder.path(), primary, &[])];
         for port in &servers[1..] {
             let follow = ["--replicaof", "127.0.0.1", &primary.to_string()];

@@ -71,7 +71,8 @@ pub(super) async fn a_dead_message_takes_no_other_to_the_delivery_limit(server: 
     let messages: Vec<_> = (0..60).map(|number| Message::new([number]).key("k")).collect();
     queues.send("limited", &messages).await.expect("they are stored");
     // Two consumers end after ten messages, and each later one at the dead message.
-    let (mut next, dead) = (0, Outcome::Dead { reason: "bad".into(), result: None });
+    let mut next = 0;
+    let dead = Outcome::Dead { reason: "bad".into(), result: None };
     for round in 0..20 {
         let consumer = subscribe(&*queues, "limited", LEASE).await;
         while next < if round < 2 { 10 * (round + 1) } else { 60 } {
@@ -109,7 +110,8 @@ pub(super) async fn options_of_a_stream(server: Deployment) {
     let request = json!({ "stream_name": "old", "config": config });
     api(&server, "CONSUMER.DURABLE.CREATE.old.theirs", &request.to_string()).await;
     let join = async |queues: &dyn MessageQueues, seconds| {
-        let (lease, retention) = (Duration::from_secs(seconds), Duration::ZERO);
+        let lease = Duration::from_secs(seconds);
+        let retention = Duration::ZERO;
         let settings = ConsumerSettings { lease, attempts_max: 5, prefetch_max: 9, retention };
         queues.subscribe(&GroupName::new("a", "theirs").expect("a valid name"), &settings).await
     };

@@ -70,8 +70,10 @@ async fn a_user_needs_one_right_and_is_told_of_a_missing_one(kafka: &Kafka, brok
         broker.allow(user, operation, topic);
     }
     let url = |login| format!("{}&topic={{queue}}", broker.url(login));
-    let (writer, reader) = (open(&url("writer:secret")).await, open(&url("reader:secret")).await);
-    let (batch, start) = ([Message::new("a").key("k"), Message::new("b").key("k")], Instant::now());
+    let writer = open(&url("writer:secret")).await;
+    let reader = open(&url("reader:secret")).await;
+    let batch = [Message::new("a").key("k"), Message::new("b").key("k")];
+    let start = Instant::now();
     while let Err(error) = writer.send("open", &batch).await {
         assert!(start.elapsed() < TEST_TIMEOUT, "{error}");
     }
@@ -126,7 +128,8 @@ async fn finished_messages_are_deleted_except_the_last(kafka: &Kafka) {
         queues.send(queue, &vec![Message::new("a"); 4]).await.expect("they are stored");
         let consumer = subscribe(&*queues, queue, TEST_TIMEOUT).await;
         finish(&*consumer, &claim(&*consumer, 4).await[..finished]).await;
-        let (topic, start) = (format!("althing.queue.{queue}"), Instant::now());
+        let topic = format!("althing.queue.{queue}");
+        let start = Instant::now();
         let range = || kafka.admin.inner().fetch_watermarks(&topic, 0, TEST_TIMEOUT);
         while !range().is_ok_and(|it| it.0 > 0) {
             assert!(start.elapsed() < TEST_TIMEOUT, "{topic} keeps all messages");

@@ -125,7 +125,9 @@ async fn subscribe(
 
 /// Claims until it has `count` messages, also after errors.
 async fn claim(consumer: &dyn Subscription, count: usize) -> Vec<Claimed> {
-    let (start, mut claimed, mut failure) = (Instant::now(), Vec::new(), None);
+    let start = Instant::now();
+    let mut claimed = Vec::new();
+    let mut failure = None;
     while claimed.len() < count {
         let found = claimed.len();
         assert!(start.elapsed() < TEST_TIMEOUT, "{found} of {count} arrived: {failure:?}");
@@ -157,7 +159,8 @@ async fn assert_works(queues: &dyn MessageQueues, queue: &str, body: &str) {
     queues.send(queue, &messages).await.expect("they are stored");
     let consumer = subscribe(queues, queue, Duration::from_secs(30)).await;
     assert!(queues.has_group(&group(queue)).await.expect("an answer"));
-    let (mut keys, start) = (Vec::new(), Instant::now());
+    let mut keys = Vec::new();
+    let start = Instant::now();
     while keys.len() < 2 {
         assert!(start.elapsed() < TEST_TIMEOUT, "{queue} delivers only {keys:?}");
         let claimed = claim(&*consumer, 1).await;

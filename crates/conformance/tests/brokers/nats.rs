@@ -35,7 +35,8 @@ pub(super) async fn a_rejected_message_is_no_duplicate(servers: Deployment) {
     queues.create_group(&group("q")).await.expect("a new group");
     configure(&servers, "althing-queue+q", json!({ "max_msgs": 1 })).await;
     // Each replica applies the limit by itself.
-    let (start, mut number) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut number = 0;
     let message = |number: u32| [Message::new("row").id(number.to_string())];
     while queues.send("q", &message(number)).await.is_ok() {
         assert!(start.elapsed() < TEST_TIMEOUT, "the stream has no limit");
@@ -83,7 +84,8 @@ pub(super) async fn a_limit_that_drops_messages_stops_the_sender(servers: Deploy
 }
 
 pub(super) async fn no_group_inherits_a_limit_on_idle_consumers(servers: Deployment) {
-    let (queues, late) = (open(&servers.url()).await, GroupName::new("q", "late").expect("a name"));
+    let queues = open(&servers.url()).await;
+    let late = GroupName::new("q", "late").expect("a name");
     queues.create_group(&group("q")).await.expect("a new group");
     let limit = json!({ "consumer_limits": { "inactive_threshold": 3_600_000_000_000_u64 } });
     configure(&servers, "althing-queue+q", limit).await;
@@ -100,7 +102,8 @@ pub(super) async fn finished_messages_do_not_fill_a_stream(servers: Deployment) 
     let consumer = subscribe(&*open(&servers.url()).await, "q", 2 * TEST_TIMEOUT).await;
     configure(&servers, "althing-keyed+q", json!({ "max_msgs": 2 })).await;
     for _ in 0..6 {
-        let (queues, message) = (open(&servers.url()).await, Message::new("a").key("k"));
+        let queues = open(&servers.url()).await;
+        let message = Message::new("a").key("k");
         queues.send("q", &[message]).await.expect("the stream has room");
         finish(&*consumer, &claim(&*consumer, 1).await).await;
     }
@@ -162,7 +165,8 @@ pub(super) async fn a_group_that_lost_a_part_is_gone_until_it_is_used_again(serv
 }
 
 pub(super) async fn a_group_is_never_gone_while_servers_restart(mut servers: Deployment) {
-    let (queues, name) = (open(&servers.url()).await, group("q"));
+    let queues = open(&servers.url()).await;
+    let name = group("q");
     queues.create_group(&name).await.expect("a new group");
     let restart = async {
         for round in 0..6 {

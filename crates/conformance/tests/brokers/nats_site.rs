@@ -96,8 +96,10 @@ async fn a_file_logs_a_user_in(start: Start) {
         let path = folder.path().join(rand::random::<u64>().to_string());
         std::fs::write(&path, text).map(|()| path.display().to_string()).expect("a file")
     };
-    let (operator, user) = (KeyPair::new_operator(), KeyPair::new_user());
-    let (system, account) = (KeyPair::new_account(), KeyPair::new_account());
+    let operator = KeyPair::new_operator();
+    let user = KeyPair::new_user();
+    let system = KeyPair::new_account();
+    let account = KeyPair::new_account();
     let seed = user.seed().expect("it has one");
     let connect =
         async |url: String| -> Error { Althing::connect(&url).await.expect_err("no login") };
@@ -146,7 +148,8 @@ fn jwt(issuer: &KeyPair, subject: &KeyPair, mut nats: Value) -> String {
 }
 
 pub(super) async fn a_ready_message_waits_for_no_copy_of_a_delayed_one(server: Deployment) {
-    let (queues, lease) = (open(&server.url()).await, Duration::from_secs(3600));
+    let queues = open(&server.url()).await;
+    let lease = Duration::from_secs(3600);
     let reminders = vec![Message::new("reminder").delay(24 * lease); 600];
     queues.send("q", &reminders).await.expect("they are stored");
     let delayed = async || queues.counts(&group("q")).await.ok().flatten().map(|it| it.delayed);
@@ -164,7 +167,8 @@ pub(super) async fn a_ready_message_waits_for_no_copy_of_a_delayed_one(server: D
 }
 
 pub(super) async fn waiting_keys_hold_up_no_other(server: Deployment) {
-    let (queues, tomorrow) = (open(&server.url()).await, Duration::from_secs(86_400));
+    let queues = open(&server.url()).await;
+    let tomorrow = Duration::from_secs(86_400);
     let reminder = |number: u32| Message::new("reminder").key(number.to_string()).delay(tomorrow);
     for first in [0, 900, 1800] {
         let batch: Vec<_> = (first..first + 900).map(reminder).collect();

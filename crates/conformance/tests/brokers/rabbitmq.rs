@@ -71,7 +71,8 @@ async fn an_interrupted_takeover_leaves_one_message(server: &Deployment) {
 
 /// A sender or another group creates the exchange again, and knows nothing of the idle group.
 async fn an_idle_group_outlives_the_exchange_of_its_queue(server: &Deployment) {
-    let (queues, (_connection, operator)) = (open(&server.url()).await, operate(server).await);
+    let queues = open(&server.url()).await;
+    let (_connection, operator) = operate(server).await;
     let groups = ["idle", "busy"].map(|name| GroupName::new("fans", name).expect("a valid name"));
     for name in &groups {
         queues.create_group(name).await.expect("a new group");
@@ -100,7 +101,8 @@ pub(super) async fn operate(server: &Deployment) -> (lapin::Connection, lapin::C
 }
 
 async fn a_group_that_lost_a_part_is_gone_until_it_is_used_again(server: &Deployment) {
-    let (queues, (_connection, operator)) = (open(&server.url()).await, operate(server).await);
+    let queues = open(&server.url()).await;
+    let (_connection, operator) = operate(server).await;
     let parts = ["", ":default", ":default:ready", ":default:keyed", ":default:state"];
     for (index, part) in parts.into_iter().enumerate() {
         let queue = format!("q{index}");
@@ -150,7 +152,8 @@ pub(super) async fn a_short_partition_gives_no_message_two_holders(cluster: Rabb
 async fn partition(cluster: RabbitMqCluster, seconds: u32) {
     let urls = node_urls(&cluster).await;
     let pairs = Pair::start_both(&urls[2], &urls[0]).await;
-    let (cluster, minority) = (Arc::new(cluster), open(&urls[2]).await);
+    let cluster = Arc::new(cluster);
+    let minority = open(&urls[2]).await;
     let cut = async {
         let cluster = cluster.clone();
         tokio::task::spawn_blocking(move || cluster.cut_off(2, seconds)).await.expect("it is cut");
@@ -203,7 +206,8 @@ impl Pair {
     /// Returns a pair for a message with a key, and one for a message without. The queues have
     /// their leaders on the node of the `second` URL.
     async fn start_both(first: &str, second: &str) -> Vec<Self> {
-        let (near, far) = (open(second).await, open(first).await);
+        let near = open(second).await;
+        let far = open(first).await;
         let mut pairs = Vec::new();
         for (queue, message) in
             [("keyed", Message::new("a").key("k")), ("plain", Message::new("a"))]
@@ -222,7 +226,8 @@ impl Pair {
     async fn hold(&self) {
         let mut deadline = Instant::now() + LEASE * 7 / 10;
         loop {
-            let (start, receipts) = (Instant::now(), [self.held.receipt]);
+            let start = Instant::now();
+            let receipts = [self.held.receipt];
             match timeout_at(deadline, self.first.renew(&receipts)).await {
                 Ok(Ok(held)) if held[0] => deadline = start + LEASE * 7 / 10,
                 Ok(Err(_)) if start < deadline => {}

@@ -25,7 +25,8 @@ const POLICIES: &str = r#"
                         {<<"dead-letter-routing-key">>, <<"site-letters">>}])."#;
 
 pub(super) async fn under_policies_and_alarms(node: &RabbitMqCluster) {
-    let (server, queues) = (&node.deployment, open(&node.deployment.url()).await);
+    let server = &node.deployment;
+    let queues = open(&node.deployment.url()).await;
     node.control(0, &["eval", POLICIES]);
     tokio::join!(
         a_policy_neither_stops_keys_nor_gets_records(server),
@@ -36,7 +37,8 @@ pub(super) async fn under_policies_and_alarms(node: &RabbitMqCluster) {
 }
 
 pub(super) async fn all_consumers_count_and_an_idle_one_gets_the_keys(server: &Deployment) {
-    let (queues, mut busy) = (open(&server.url()).await, Vec::new());
+    let queues = open(&server.url()).await;
+    let mut busy = Vec::new();
     queues.send("busy", &vec![Message::new("long"); 3]).await.expect("they are stored");
     for _ in 0..3 {
         let consumer = subscribe(&*queues, "busy", 2 * TEST_TIMEOUT).await;
@@ -51,7 +53,8 @@ pub(super) async fn all_consumers_count_and_an_idle_one_gets_the_keys(server: &D
 }
 
 async fn a_policy_neither_stops_keys_nor_gets_records(server: &Deployment) {
-    let (queues, (_connection, operator)) = (open(&server.url()).await, operate(server).await);
+    let queues = open(&server.url()).await;
+    let (_connection, operator) = operate(server).await;
     let durable = QueueDeclareOptions::durable();
     let letters = || operator.queue_declare("site-letters".into(), durable, Default::default());
     letters().await.expect("a queue");
@@ -71,7 +74,8 @@ async fn a_policy_neither_stops_keys_nor_gets_records(server: &Deployment) {
 }
 
 async fn a_full_queue_tells_what_it_has_stored(queues: &dyn MessageQueues) {
-    let (messages, mut stored) = (numbered(250, None), BTreeSet::new());
+    let messages = numbered(250, None);
+    let mut stored = BTreeSet::new();
     // RabbitMQ notices the limit only after some more messages.
     for (index, batch) in messages.chunks(50).enumerate() {
         let positions = match queues.send("rejects-some", batch).await {
@@ -100,9 +104,11 @@ async fn a_long_delay_with_a_key_needs_an_option(server: &Deployment) {
 }
 
 async fn a_backlog_drains_during_an_alarm(node: &RabbitMqCluster) {
-    let (queues, retry) = (open(&node.deployment.url()).await, Duration::from_millis(1));
+    let queues = open(&node.deployment.url()).await;
+    let retry = Duration::from_millis(1);
     let dead = || Outcome::Dead { reason: "bad".to_owned(), result: None };
-    let (keyed, plain) = (numbered(10, Some("k")), numbered(10, None));
+    let keyed = numbered(10, Some("k"));
+    let plain = numbered(10, None);
     queues.send("alarm-keyed", &keyed).await.expect("they are stored");
     queues.send("alarm-plain", &plain).await.expect("they are stored");
     let mut consumer = subscribe(&*queues, "alarm-keyed", LEASE).await;
@@ -136,7 +142,8 @@ async fn a_backlog_drains_during_an_alarm(node: &RabbitMqCluster) {
 
     node.control(0, &["set_vm_memory_high_watermark", "0.9"]);
     for queue in ["alarm-keyed", "alarm-plain"] {
-        let (start, name) = (Instant::now(), group(queue));
+        let start = Instant::now();
+        let name = group(queue);
         let counts = async || queues.counts(&name).await.ok().flatten();
         while counts().await.map(|it| (it.dead, it.unfinished())) != Some((1, 0)) {
             assert!(start.elapsed() < TEST_TIMEOUT, "{queue}: {:?}", counts().await);

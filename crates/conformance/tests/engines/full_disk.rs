@@ -32,7 +32,8 @@ async fn sqlite_reports_a_full_disk_and_recovers() {
 async fn check_full_disk(megabytes: u32, start: impl FnOnce(&Path) -> Option<Deployment>) {
     let disk = SmallDisk::mount(megabytes).expect("root mounts it");
     let deployment = start(disk.path()).expect("it is installed");
-    let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
+    let one = connect(&deployment.url()).await;
+    let other = connect(&deployment.url()).await;
     let acquire = |althing: &Althing| althing.lock("held").acquire().lease(2 * TEST_TIMEOUT);
     let held = acquire(&one).await.expect("the lock is free");
     one.kv().put("small", "1").await.expect("the write succeeds");

@@ -44,7 +44,8 @@ async fn an_idle_consumer_makes_at_most_one_query_a_second() {
         connect(&server.url()).await.queue("mail").consumer().start().await.expect("it starts");
     let measure = async {
         sleep(Duration::from_secs(2)).await;
-        let (start, before) = (Instant::now(), calls(&client, "").await);
+        let start = Instant::now();
+        let before = calls(&client, "").await;
         sleep(Duration::from_secs(15)).await;
         (calls(&client, "").await - before, start.elapsed().as_secs())
     };
@@ -96,7 +97,8 @@ async fn a_burst_of_sends_shares_notifications_outside_their_transactions() {
 #[ignore = "needs postgres"]
 async fn a_consumer_is_woken_again_after_its_listening_connection_breaks() {
     let (server, client) = start().await;
-    let (theirs, ours) = (connect(&server.url()).await, connect(&server.url()).await);
+    let theirs = connect(&server.url()).await;
+    let ours = connect(&server.url()).await;
     let consumer = theirs.queue("mail").consumer().poll(HOUR).start().await.expect("it starts");
     let cut =
         "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE query LIKE 'LISTEN%'";
@@ -114,8 +116,8 @@ async fn a_consumer_is_woken_again_after_its_listening_connection_breaks() {
 #[ignore = "needs postgres"]
 async fn a_relay_is_woken_by_the_trigger_or_by_a_notification() {
     let (server, client) = start().await;
-    let (outbox, broker) =
-        (Outbox::open(&server.url()).await.expect("a URL"), connect("mem:woken").await);
+    let outbox = Outbox::open(&server.url()).await.expect("a URL");
+    let broker = connect("mem:woken").await;
     outbox.create_tables().await.expect("created");
     for _ in 0..2 {
         outbox.create_trigger().await.expect("created");

@@ -50,7 +50,8 @@ async fn wait_for_queue(althing: &Althing, lock: &str, count: usize) {
 
 /// Passes the lock from one client to a waiting one.
 async fn hands_over(url: &str, lock: &str) {
-    let (one, other) = (connect(url).await, connect(url).await);
+    let one = connect(url).await;
+    let other = connect(url).await;
     let guard = one.lock(lock).acquire().await.expect("the lock is free");
     let next = other.lock(lock);
     let waiting = tokio::spawn(async move { next.acquire().await });
@@ -178,7 +179,8 @@ async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
 #[ignore = "needs postgres"]
 async fn a_release_lost_in_a_crash_is_repeated() {
     let (mut deployment, _) = start(&["wal_writer_delay=10s"]).await;
-    let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
+    let one = connect(&deployment.url()).await;
+    let other = connect(&deployment.url()).await;
     let acquire = |name| one.lock(name).acquire().lease(10 * TEST_TIMEOUT);
     let held = acquire("held").await.expect("the lock is free");
     let guard = acquire("lock").await.expect("the lock is free");
@@ -222,7 +224,8 @@ async fn tokens_of_advisory_locks_grow_over_a_crash() {
 async fn a_cancelled_wait_leaves_no_waiting_session() {
     let (deployment, administrator) = start(&[]).await;
     let url = format!("{}?mode=advisory", deployment.url());
-    let (one, other) = (connect(&url).await, connect(&url).await);
+    let one = connect(&url).await;
+    let other = connect(&url).await;
     let guard = one.lock("lock").acquire().await.expect("the lock is free");
     let waiting = "SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
     let wait_until = async |count: usize| {
@@ -251,13 +254,15 @@ async fn many_waiters_in_one_process_use_two_connections() {
     const CROWD: usize = 100;
     let (deployment, administrator) = start(&[]).await;
     let url = format!("{}?mode=advisory", deployment.url());
-    let (one, other) = (connect(&url).await, connect(&url).await);
+    let one = connect(&url).await;
+    let other = connect(&url).await;
     let guard = one.lock("lock").acquire().await.expect("the lock is free");
     // Create the lease first. Otherwise the first waiter would wait for it and could be overtaken.
     let _lease = other.lock("another").acquire().await.expect("the lock is free");
     let served = Arc::new(Mutex::new(Vec::new()));
     let acquire = |number| {
-        let (lock, served) = (other.lock("lock"), served.clone());
+        let lock = other.lock("lock");
+        let served = served.clone();
         async move {
             let guard = lock.acquire().wait(TEST_TIMEOUT).await.expect("the waiter acquires");
             served.lock().expect("no panic").push(number);
@@ -338,7 +343,8 @@ fn a_lock_can_be_released_on_another_runtime() {
 async fn an_unresponsive_session_does_not_block_the_queue() {
     let (deployment, administrator) = start(&[]).await;
     let url = format!("{}?mode=advisory", deployment.url());
-    let (one, other) = (connect(&url).await, connect(&url).await);
+    let one = connect(&url).await;
+    let other = connect(&url).await;
     let silent = other.lock("a").acquire().await.expect("the lock is free");
     let process = holder(&administrator).await;
     let well = other.lock("b").acquire().await.expect("the lock is free");
@@ -369,7 +375,8 @@ async fn an_unresponsive_session_does_not_block_the_queue() {
 async fn an_advisory_waiter_survives_a_lost_connection() {
     let (deployment, administrator) = start(&[]).await;
     let url = format!("{}?mode=advisory", deployment.url());
-    let (one, other) = (connect(&url).await, connect(&url).await);
+    let one = connect(&url).await;
+    let other = connect(&url).await;
     let guard = one.lock("lock").acquire().await.expect("the lock is free");
     let acquire = || {
         let lock = other.lock("lock");
@@ -398,7 +405,8 @@ async fn an_advisory_waiter_survives_a_lost_connection() {
 #[ignore = "needs postgres"]
 async fn a_waiter_is_notified_after_its_listener_reconnects() {
     let (deployment, administrator) = start(&[]).await;
-    let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
+    let one = connect(&deployment.url()).await;
+    let other = connect(&deployment.url()).await;
     let guard = one.lock("lock").acquire().await.expect("the lock is free");
     let waiting = tokio::spawn({
         let lock = other.lock("lock");
@@ -421,7 +429,8 @@ async fn a_waiter_is_notified_after_its_listener_reconnects() {
 #[ignore = "needs postgres"]
 async fn a_hanging_request_blocks_no_other() {
     let (deployment, administrator) = start(&[]).await;
-    let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
+    let one = connect(&deployment.url()).await;
+    let other = connect(&deployment.url()).await;
     let lease = Duration::from_secs(2);
     let held = one.lock("held").acquire().lease(lease).await.expect("the lock is free");
     let block = "BEGIN; SELECT pg_advisory_xact_lock(hashtextextended('althing lock/blocked', 0))";

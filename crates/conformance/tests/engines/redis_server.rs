@@ -154,7 +154,8 @@ fn a_replica_is_refused_and_weakens_its_primary() {
 fn a_release_lost_in_a_failover_is_repeated() {
     let mut deployment = servers::redis_with(&[]).expect("it is installed");
     runtime().block_on(async {
-        let (one, other) = (open(&deployment).await, open(&deployment).await);
+        let one = open(&deployment).await;
+        let other = open(&deployment).await;
         let lease = 4 * LEASE;
         let held = one.lock("held").acquire().lease(lease).await.expect("the lock is free");
         let guard = one.lock("lock").acquire().lease(lease).await.expect("the lock is free");
@@ -225,7 +226,8 @@ fn authentication_and_acl_errors_name_their_cause() {
 #[ignore = "needs redis"]
 fn held_locks_survive_maxmemory() {
     on_redis(&[], async |deployment| {
-        let (one, other) = (open(deployment).await, open(deployment).await);
+        let one = open(deployment).await;
+        let other = open(deployment).await;
         let guard = one.lock("held").acquire().lease(LEASE).await.expect("the lock is free");
         command(deployment, &["CONFIG", "SET", "maxmemory", "1"]);
         let refused = other.kv().put("key", "value").await.expect_err("there is no room");
@@ -269,7 +271,8 @@ fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
 #[ignore = "needs redis"]
 fn a_holder_learns_that_the_clock_has_jumped_ahead() {
     on_redis(&[], async |deployment| {
-        let (one, other) = (open(deployment).await, open(deployment).await);
+        let one = open(deployment).await;
+        let other = open(deployment).await;
         let guard = one.lock("lock").acquire().await.expect("the lock is free");
         move_clock_back(deployment, -3600);
         let next = other.lock("lock").acquire().await.expect("the lease has expired");
@@ -284,7 +287,8 @@ fn a_holder_learns_that_the_clock_has_jumped_ahead() {
 #[ignore = "needs redis"]
 fn tokens_grow_though_the_server_forgets_everything() {
     on_redis(&[], async |deployment| {
-        let (one, other) = (open(deployment).await, open(deployment).await);
+        let one = open(deployment).await;
+        let other = open(deployment).await;
         let guard = one.lock("lock").acquire().lease(LEASE).await.expect("the lock is free");
         let revision = one.kv().put("key", "").await.expect("the write succeeds");
         command(deployment, &["FLUSHALL"]);
@@ -383,7 +387,8 @@ fn a_connection_that_hangs_loses_no_lock() {
         let proxy = Proxy::open(&deployment.addresses()[0]).await;
         let far = try_open(&deployment.url_through(&[proxy.address().to_string()])).await;
         let far = far.expect("the server is ready");
-        let (held, wanted) = (far.lock("held"), far.lock("wanted"));
+        let held = far.lock("held");
+        let wanted = far.lock("wanted");
         let lease = Duration::from_secs(10);
         let guard = held.acquire().lease(lease).await.expect("the lock is free");
         let other = near.lock("wanted").acquire().await.expect("the lock is free");

@@ -70,9 +70,12 @@ async fn a_url_of_the_wrong_topology_says_what_to_write_on_valkey() {
 }
 
 async fn check_wrong_topologies(setup: RedisSetup) {
-    let (monitored, cluster) = (setup.sentinel(), setup.cluster());
-    let (addresses, node) = (monitored.addresses(), &cluster.addresses()[0]);
-    let (server, sentinel) = (&addresses[0], &addresses[3]);
+    let monitored = setup.sentinel();
+    let cluster = setup.cluster();
+    let addresses = monitored.addresses();
+    let node = &cluster.addresses()[0];
+    let server = &addresses[0];
+    let sentinel = &addresses[3];
     for (url, advice) in [
         (format!("redis://{sentinel}"), "redis+sentinel://"),
         (format!("redis://{sentinel}/1"), "redis+sentinel://"),

@@ -53,7 +53,8 @@ async fn a_deleted_or_replaced_file_ends_the_lease() {
         let url = format!("sqlite:{}", folder.path().join("db").display());
         let lock = Althing::connect(&url).await.expect("a file").lock("lock");
         let guard = lock.acquire().lease(Duration::from_secs(2)).await.expect("the lock is free");
-        let (file, moved) = (folder.path().join(name), folder.path().join("moved"));
+        let file = folder.path().join(name);
+        let moved = folder.path().join("moved");
         std::fs::rename(&file, &moved).expect(name);
         if is_replaced {
             std::fs::copy(moved, file).expect(name);

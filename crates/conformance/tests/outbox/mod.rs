@@ -180,7 +180,8 @@ async fn check_database(url: &str, mut one: impl Driver, mut two: impl Driver) {
 }
 
 async fn a_failing_queue_holds_up_no_other(url: &str) {
-    let (outbox, broker) = (Outbox::open(url).await.expect("a valid URL"), connect(url).await);
+    let outbox = Outbox::open(url).await.expect("a valid URL");
+    let broker = connect(url).await;
     outbox.create_tables().await.expect("the tables exist");
     broker.queue("full").create().await.expect("a new group");
     let (mut client, connection) =
@@ -234,7 +235,8 @@ async fn next(consumer: &Consumer) -> Message {
 }
 
 async fn the_inbox_follows_the_transaction(driver: &mut impl Driver, queue: &str) {
-    let (inbox, message) = (Inbox::new(queue), Message::new("").id("'a' é"));
+    let inbox = Inbox::new(queue);
+    let message = Message::new("").id("'a' é");
     for (end, is_new) in [("ROLLBACK", true), ("COMMIT", true), ("COMMIT", false)] {
         driver.sql("BEGIN").await;
         assert_eq!(driver.accept(&inbox, &message).await.expect("answered"), is_new);
@@ -262,7 +264,8 @@ async fn only_committed_messages_arrive(driver: &mut impl Driver, consumer: &Con
     driver
         .sql("INSERT INTO althing_outbox (queue, body) VALUES ('mail', 'a'), ('mail', 'a')")
         .await;
-    let (first, second) = (next(consumer).await, next(consumer).await);
+    let first = next(consumer).await;
+    let second = next(consumer).await;
     assert!(first.body == b"a" && first.id.is_some() && first.id != second.id, "{first:?}");
 }
 
@@ -326,7 +329,8 @@ async fn two_relays_keep_the_order_of_each_key(url: &str, to: &mut impl Driver, 
         for broker in &brokers {
             let queue = broker.queue("shared");
             let consumer = queue.consumer().start().await.expect("a consumer");
-            let (count, mut last) = (queue.counts().await.expect("counted").ready, BTreeMap::new());
+            let count = queue.counts().await.expect("counted").ready;
+            let mut last = BTreeMap::new();
             for _ in 0..count {
                 let body = String::from_utf8(next(&consumer).await.body).expect("text");
                 let number: usize = body.parse().expect("a number");

@@ -81,9 +81,10 @@ pub(crate) async fn a_cluster_decides_for_a_server(bank: Bank) {
     // A commit fails if a key that it read has changed.
     for reads_only in [false, true] {
         let [mut first, mut second] = [(); 2].map(|()| reader.begin(Protocol::TwoPhase));
-        let (one, two) = (first.on_keys(keyspace), second.on_keys(keyspace));
-        let (one, two) =
-            (one.expect("the keyspace is registered"), two.expect("the keyspace is registered"));
+        let one = first.on_keys(keyspace);
+        let two = second.on_keys(keyspace);
+        let one = one.expect("the keyspace is registered");
+        let two = two.expect("the keyspace is registered");
         first[one].get("stock").await.expect("it can be read");
         second[two].get("stock").await.expect("it can be read");
         second[two].put("stock", "7");
@@ -219,7 +220,8 @@ async fn decides_for_a_server(
     };
     let check = async |(id, result): (String, Result<(), Error>)| {
         bank.settle(transactions).await;
-        let (here, there) = (bank.has_transfer(&id).await, has(&id).await);
+        let here = bank.has_transfer(&id).await;
+        let there = has(&id).await;
         println!("{here}, {there}: {result:?}");
         assert_eq!(here, there, "{result:?}");
         match result {

@@ -55,9 +55,11 @@ pub(crate) async fn any_prepared_name_is_listed_and_resolved(bank: Bank) {
 
 pub(crate) async fn a_sweep_skips_a_transaction_that_began_during_it(bank: &Bank) {
     let gate = Arc::new(Gate::default());
-    let (url, shared) = (bank.postgres.url(), gate.clone());
+    let url = bank.postgres.url();
+    let shared = gate.clone();
     let dial = move || {
-        let (url, gate) = (url.clone(), shared.clone());
+        let url = url.clone();
+        let gate = shared.clone();
         Box::pin(async move {
             let (client, connection) =
                 tokio_postgres::connect(&url, NoTls).await.expect("a server");

@@ -16,7 +16,8 @@ pub(crate) async fn exhausted_max_prepared_transactions_is_reported(bank: &Bank)
         // A starting server briefly rejects all connections.
         let connect =
             async |name| retry(async || Postgres::connect(name, &server.url()).await).await;
-        let (one, two) = (connect("one").await, connect("two").await);
+        let one = connect("one").await;
+        let two = connect("two").await;
         let (_, mysql) = bank.databases().await;
         let builder = Transactions::with_log(bank.log(&setting)).database(&one).database(&two);
         let transactions = builder.database(&mysql).open().await.expect("a new log");

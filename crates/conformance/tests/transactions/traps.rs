@@ -42,13 +42,15 @@ pub(crate) async fn money_is_moved_and_outcomes_are_known(bank: &Bank) {
     }
     // A single branch needs no other participant, and a rollback leaves nothing behind.
     let mut transaction = transactions.begin(Protocol::TwoPhase);
-    let (id, statement) = (transaction.id(), insert(&transaction));
+    let id = transaction.id();
+    let statement = insert(&transaction);
     let west = transaction.on(&mysql).await.expect("the branch begins");
     transaction[west].query_drop(&statement).await.expect("the write succeeds");
     transaction.commit().await.unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(transactions.outcome(id).await.expect("a response"), Outcome::Committed);
     let mut transaction = transactions.begin(Protocol::TwoPhase);
-    let (id, statement) = (transaction.id(), insert(&transaction));
+    let id = transaction.id();
+    let statement = insert(&transaction);
     let east = transaction.on(&postgres).await.expect("the branch begins");
     transaction[east].execute(&statement, &[]).await.expect("the write succeeds");
     transaction.rollback().await;
@@ -62,7 +64,8 @@ pub(crate) async fn an_error_that_was_swallowed_is_found_at_the_end(bank: &Bank)
     let (postgres, mysql) = bank.databases().await;
     for protocol in [Protocol::TwoPhase, Protocol::LastAgent] {
         let mut transaction = transactions.begin(protocol);
-        let (id, statement) = (transaction.id(), insert(&transaction));
+        let id = transaction.id();
+        let statement = insert(&transaction);
         // The last agent is the branch that began last.
         let west = transaction.on(&mysql).await.expect("the branch begins");
         let east = transaction.on(&postgres).await.expect("the branch begins");
@@ -123,7 +126,8 @@ pub(crate) async fn a_session_that_was_reset_is_replaced(bank: &Bank) {
     let (postgres, _) = bank.databases().await;
     for (reset, is_committed) in [("DEALLOCATE ALL", false), ("", true)] {
         let mut transaction = transactions.begin(Protocol::default());
-        let (id, statement) = (transaction.id(), insert(&transaction));
+        let id = transaction.id();
+        let statement = insert(&transaction);
         let east = transaction.on(&postgres).await.expect("the branch begins");
         transaction[east].batch_execute(&statement).await.expect("the write succeeds");
         transaction[east].batch_execute(reset).await.expect("the statement succeeds");
@@ -138,7 +142,8 @@ pub(crate) async fn nothing_is_written_outside_a_transaction(bank: &Bank) {
     let transactions = bank.transactions(&bank.log("unbegun")).await;
     let (postgres, _) = bank.databases().await;
     let mut transaction = transactions.begin(Protocol::default());
-    let (id, statement) = (transaction.id(), insert(&transaction));
+    let id = transaction.id();
+    let statement = insert(&transaction);
     let east = transaction.on(&postgres).await.expect("the branch begins");
     transaction[east].batch_execute("ROLLBACK").await.expect("the statement succeeds");
     let refused = transaction[east].execute(&statement, &[]).await;
@@ -248,7 +253,8 @@ pub(crate) async fn readers_leave_without_being_prepared(bank: &Bank) {
     let transactions = bank.transactions(&bank.log("readers")).await;
     let (postgres, mysql) = bank.databases().await;
     let mut transaction = transactions.begin(Protocol::TwoPhase);
-    let (id, statement) = (transaction.id(), insert(&transaction));
+    let id = transaction.id();
+    let statement = insert(&transaction);
     let reader = transaction.on_read_only(&mysql).await.expect("the branch begins");
     let other = transaction.on_read_only(&postgres).await.expect("the branch begins");
     let writer = transaction.on(&postgres).await.expect("the branch begins");
@@ -297,8 +303,9 @@ pub(crate) async fn sweeps_leave_live_transactions_alone(bank: &Bank) {
     let (postgres, mysql) = bank.databases().await;
     let mut tasks = tokio::task::JoinSet::new();
     for worker in 0..6 {
-        let (transactions, postgres, mysql) =
-            (transactions.clone(), postgres.clone(), mysql.clone());
+        let transactions = transactions.clone();
+        let postgres = postgres.clone();
+        let mysql = mysql.clone();
         let protocol = if worker % 2 == 0 { Protocol::TwoPhase } else { Protocol::LastAgent };
         tasks.spawn(async move {
             for _ in 0..30 {
@@ -421,10 +428,8 @@ pub(crate) async fn connections_of_other_pools_take_part(bank: &Bank) {
     let transactions = builder.open().await.expect("a new log");
     let mut transaction = transactions.begin(Protocol::TwoPhase);
     let id = transaction.id();
-    let (one, two) = (
-        transaction.on(&pooled).await.expect("the branch begins"),
-        transaction.on(&own).await.expect("the branch begins"),
-    );
+    let one = transaction.on(&pooled).await.expect("the branch begins");
+    let two = transaction.on(&own).await.expect("the branch begins");
     let statement = insert(&transaction);
     transaction[one].0.execute(&statement, &[]).await.expect("the write succeeds");
     let other = format!("INSERT INTO journal VALUES ('{id}-2', 0)");
@@ -458,7 +463,8 @@ pub(crate) async fn databases_of_sqlx_take_part(bank: &Bank) {
     let transactions = builder.open().await.expect("a new log");
     for is_whole in [true, false] {
         let mut transaction = transactions.begin(Protocol::TwoPhase);
-        let (id, statement) = (transaction.id(), insert(&transaction));
+        let id = transaction.id();
+        let statement = insert(&transaction);
         let (one, two) = transaction.on_both(&east, &west).await.expect("the branches begin");
         let insert = || sqlx::raw_sql(sqlx::AssertSqlSafe(statement.clone()));
         insert().execute(&mut transaction[one]).await.expect("the write succeeds");

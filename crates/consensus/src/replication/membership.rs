@@ -224,7 +224,8 @@ impl<P: Protocol> Machine<P> {
     /// longest log, and the others may be unable to elect any other node. It then campaigns without
     /// counting its own vote (thesis, section 4.2.2).
     fn is_voter(&self) -> bool {
-        let (id, current) = (self.id, self.configurations.current());
+        let id = self.id;
+        let current = self.configurations.current();
         let was_voter = || self.configurations.since(self.commit).any(|c| c.is_voter(id));
         let is_leaving = !current.contains(id) && was_voter();
         let is_leaving = is_leaving && !self.planted(Bug::LeavesSilently);

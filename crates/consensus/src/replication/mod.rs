@@ -284,7 +284,8 @@ impl<P: Protocol> Machine<P> {
             self.reported.commit = self.commit;
             outputs.push(Output::Commit { to: self.commit });
         }
-        let (epoch, leader) = (self.epoch(), self.leader());
+        let epoch = self.epoch();
+        let leader = self.leader();
         if (self.reported.epoch, self.reported.leader) != (epoch, leader) {
             self.reported.epoch = epoch;
             self.reported.leader = leader;

@@ -89,7 +89,8 @@ impl<P: Protocol> Machine<P> {
 
     /// Returns whether the full members alone are stalled or lag too far behind the commit index.
     fn needs_witness(&mut self, now: Time, reached: Index) -> bool {
-        let (timeout, last) = (self.options.election_timeout, self.log.last().index);
+        let timeout = self.options.election_timeout;
+        let last = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else { return false };
         let before = &mut leader.without_witness;
         if reached > before.reached || reached == last {

@@ -131,7 +131,8 @@ impl<P: Protocol> Cluster<P> {
     }
 
     fn inject(&mut self, fault: Fault, envelope: Envelope<P>) {
-        let (from, to) = (envelope.from, envelope.to);
+        let from = envelope.from;
+        let to = envelope.to;
         match fault {
             Fault::Drop => return,
             Fault::Duplicate => {

@@ -173,7 +173,8 @@ impl<P: Protocol> Member<P> {
         for command in commands {
             self.requests += 1;
             let id = ProposalId(self.requests);
-            let (me, now) = (self.id, self.now);
+            let me = self.id;
+            let now = self.now;
             let Some(machine) = &mut self.machine else { continue };
             match machine.propose(now, id, command.as_bytes().into()) {
                 Ok(ballot) => {
@@ -368,7 +369,8 @@ impl<P: Protocol> Member<P> {
     }
 
     fn serve_reads(&mut self, effects: &mut Effects<P>) {
-        let (me, state) = (self.id, &self.state);
+        let me = self.id;
+        let state = &self.state;
         self.ready.retain(|(id, index)| {
             let waits = !state.has_applied(*index);
             if !waits {

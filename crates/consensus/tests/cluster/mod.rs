@@ -156,7 +156,8 @@ impl<P: Protocol> Cluster<P> {
     fn deliver(&mut self, envelopes: Vec<Envelope<P>>) -> String {
         let mut lines = String::new();
         for envelope in envelopes {
-            let (from, to) = (envelope.from, envelope.to);
+            let from = envelope.from;
+            let to = envelope.to;
             let reaches = self.network.reaches(from, to);
             match self.members.get_mut(&to).filter(|member| reaches && member.is_alive()) {
                 Some(member) => {

@@ -49,7 +49,8 @@ pub(crate) async fn confirmation(view: &View) -> Option<Content> {
 }
 
 fn form(view: &View, action: &Action, question: &Question) -> Markup {
-    let (verb, expected) = (action.verb, question.expected.to_string());
+    let verb = action.verb;
+    let expected = question.expected.to_string();
     let is_harmless =
         matches!(verb, Verb::ReplaySome | Verb::ReplayAll | Verb::RetryJob | Verb::RetryOutbox);
     html! {
@@ -133,8 +134,8 @@ async fn about_queue(view: &View, action: &Action) -> Result<Question, Error> {
     if action.verb == Verb::ReplayAll {
         return Ok(replay(count, command("replay")));
     }
-    let (dead, consequence) =
-        (dead(count), t!(view, "They cannot be brought back.", "删除后无法恢复。"));
+    let dead = dead(count);
+    let consequence = t!(view, "They cannot be brought back.", "删除后无法恢复。");
     Ok(Question::new(
         t!(view, "Delete {dead}?", "删除 {dead}？"),
         consequence,
@@ -189,7 +190,8 @@ async fn about_job(view: &View, action: &Action) -> Result<Question, Error> {
 }
 
 async fn about_other(view: &View, action: &Action) -> Result<Question, Error> {
-    let (name, servers) = (action.name(), view.servers());
+    let name = action.name();
+    let servers = view.servers();
     let on_saga = |command| Command::on_engine(view, command).argument(name);
     Ok(match action.verb {
         Verb::RetryOutbox => {
@@ -234,7 +236,8 @@ async fn about_other(view: &View, action: &Action) -> Result<Question, Error> {
             )
         }
         _ => {
-            let (revision, key) = (key::load(servers, name).await?.revision, line(name));
+            let revision = key::load(servers, name).await?.revision;
+            let key = line(name);
             let consequence = t!(
                 view,
                 "It is deleted only if it still has revision {revision}.",

@@ -38,16 +38,20 @@ impl Journal {
         result: &Result<u64, Error>,
         peer: SocketAddr,
     ) -> String {
-        let (verb, name, from) = (action.verb, line(action.subject()), peer.ip());
+        let verb = action.verb;
+        let name = line(action.subject());
+        let from = peer.ip();
         let ids =
             Some(Vec::from_iter(action.fields.all("id").map(line))).filter(|it| !it.is_empty());
-        let (action, ids) = (verb.word(), ids.map(tracing::field::debug));
+        let action = verb.word();
+        let ids = ids.map(tracing::field::debug);
         let error = result.as_ref().err().map(|it| line(it.to_string()));
-        let (count, outcome) =
-            (result.as_ref().ok(), error.as_ref().map_or("is done", |_| "has failed"));
+        let count = result.as_ref().ok();
+        let outcome = error.as_ref().map_or("is done", |_| "has failed");
         // At this level, the usual filters keep it.
         tracing::warn!(action, name, ids, %from, count, error, "an action {outcome}");
-        let (id, time) = (format!("{:08x}", rand::random::<u32>()), SystemTime::now());
+        let id = format!("{:08x}", rand::random::<u32>());
+        let time = SystemTime::now();
         let mut records = self.0.lock();
         records.truncate(RECORDS_MAX - 1);
         records.push_front(Record {

@@ -49,7 +49,8 @@ pub(crate) fn button(view: &View, verb: Verb, fields: &[(&str, &str)]) -> Markup
 /// Performs and logs the action of a form.
 pub(crate) async fn submit(view: &View, form: &Fields, peer: SocketAddr) -> Ending {
     let Some(action) = Action::parse(form) else { return Ending::Invalid };
-    let (app, task) = (view.app.clone(), action.clone());
+    let app = view.app.clone();
+    let task = action.clone();
     // The action ends and is logged even if the viewer closes the tab.
     let task = tokio::spawn(async move {
         let result = task.perform(&app.servers).await;

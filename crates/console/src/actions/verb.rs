@@ -72,7 +72,8 @@ impl Verb {
     /// Says what it has done to `count` things.
     pub(super) fn done(self, view: &View, count: u64) -> String {
         let messages = view.count(count, "message", "条消息");
-        let (tasks, rows) = (view.count(count, "task", "个任务"), view.count(count, "row", "行"));
+        let tasks = view.count(count, "task", "个任务");
+        let rows = view.count(count, "row", "行");
         match self {
             Self::Replay | Self::ReplaySome | Self::ReplayAll => {
                 t!(view, "Replayed {messages}", "已重放 {messages}")

@@ -74,7 +74,8 @@ impl Command {
                 .argument(&format!("{prefix}{slash}{key}"));
         }
         let url = servers.engine_option.as_deref().unwrap_or("URL");
-        let (url, key) = (serde_json::Value::from(url), serde_json::Value::from(key).to_string());
+        let url = serde_json::Value::from(url);
+        let key = serde_json::Value::from(key).to_string();
         let code = format!(
             "import althing; print(althing.connect({url}).kv.{})",
             call.replace("KEY", &key)

@@ -85,7 +85,8 @@ impl Body {
     }
 
     pub(crate) fn show(&self, view: &View) -> Markup {
-        let (shown, all) = (size(BODY_BYTES_MAX), size(self.bytes));
+        let shown = size(BODY_BYTES_MAX);
+        let all = size(self.bytes);
         html! {
             // The parser drops the first line end after the tag.
             pre.body { "\n" (self.text) }

@@ -30,7 +30,8 @@ pub(crate) fn document(view: &View, content: &Content) -> Markup {
         false => view.app.cache.until_beat_after(view.began) + BEAT_MARGIN,
     };
     let next = (!freshness.is_still).then_some(next.as_millis());
-    let (section, asset) = (content.section.title(view.language), |name| view.link(name, &[]));
+    let section = content.section.title(view.language);
+    let asset = |name| view.link(name, &[]);
     html! {
         (DOCTYPE)
         html lang=(view.language.pick("en", "zh-CN")) data-theme=(view.theme) {

@@ -164,7 +164,9 @@ pub(crate) fn page_by_position<'a, T>(view: &View, rows: &'a [T]) -> (&'a [T], M
 pub(crate) fn position_pager(view: &View, total: usize) -> Markup {
     let end = view.offset().saturating_add(ROWS).min(total);
     let next = (end < total).then(|| view.link_here(&[("from", &end.to_string())]));
-    let (first, last, all) = (number(view.offset().saturating_add(1)), number(end), number(total));
+    let first = number(view.offset().saturating_add(1));
+    let last = number(end);
+    let all = number(total);
     let note = t!(view, "{first} to {last} of {all}", "第 {first} 至 {last} 项，共 {all} 项");
     pager(view, if total > ROWS && view.offset() < total { &note } else { "" }, next)
 }

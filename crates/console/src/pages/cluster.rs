@@ -31,9 +31,12 @@ struct Cluster {
 }
 
 async fn load(servers: Arc<Servers>, (): (), last: Option<Arc<Cluster>>) -> Result<Cluster, Error> {
-    let (status, last) = (servers.cluster()?.status().await?, last.as_deref());
+    let status = servers.cluster()?.status().await?;
+    let last = last.as_deref();
     let last = last.filter(|it| it.commits.is_recent());
-    let (mut lags, mut down_since, mut commit) = (BTreeMap::new(), BTreeMap::new(), 0);
+    let mut lags = BTreeMap::new();
+    let mut down_since = BTreeMap::new();
+    let mut commit = 0;
     for Node { id, report, .. } in &status.nodes {
         if let Ok(report) = report {
             lags.insert(*id, History::extend(last.and_then(|it| it.lags.get(id)), report.lag));
@@ -67,7 +70,8 @@ impl Cluster {
 
 pub(super) async fn page(view: &View) -> Markup {
     let content = |cluster: &Cluster| {
-        let (up, all) = (cluster.up(), cluster.status.nodes.len());
+        let up = cluster.up();
+        let all = cluster.status.nodes.len();
         let leader = match cluster.leader() {
             Some(node) => quoted(&node.name),
             None => html! { span.bad { (t!(view, "None", "无")) } },
@@ -139,7 +143,9 @@ fn nodes_table(view: &View, cluster: &Cluster) -> Markup {
 
 pub(super) async fn survey(view: &View) -> Result<Survey, Missing> {
     let cluster = read(view).await?;
-    let (link, up, all) = (view.link("cluster", &[]), cluster.up(), cluster.status.nodes.len());
+    let link = view.link("cluster", &[]);
+    let up = cluster.up();
+    let all = cluster.status.nodes.len();
     let mut findings = Vec::new();
     let finding = |tone, name: &str, problem, runbook: &str, command| {
         let runbook =
@@ -153,10 +159,8 @@ pub(super) async fn survey(view: &View) -> Result<Survey, Missing> {
         findings.push(finding(Tone::Bad, "", problem, "no-leader", "status"));
     }
     for (name, kind) in &cluster.status.alarms {
-        let (problem, runbook) = (
-            t!(view, "Alarm {kind}", "告警 {kind}"),
-            if kind == "NOSPACE" { "space" } else { "corrupt" },
-        );
+        let problem = t!(view, "Alarm {kind}", "告警 {kind}");
+        let runbook = if kind == "NOSPACE" { "space" } else { "corrupt" };
         findings.push(finding(Tone::Bad, name, problem, runbook, "alarm list"));
     }
     for Node { id, name, report, .. } in &cluster.status.nodes {

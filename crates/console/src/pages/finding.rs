@@ -28,7 +28,8 @@ pub(super) struct Finding {
 
 impl Finding {
     pub(super) fn new(tone: Tone, link: &str, name: &str, problem: String) -> Self {
-        let (link, name) = (link.to_owned(), name.to_owned());
+        let link = link.to_owned();
+        let name = name.to_owned();
         Self { tone, link, name, problem, why: None, since: None, button: None, command: None }
     }
 

@@ -138,7 +138,9 @@ pub(super) async fn survey(view: &View) -> Result<Survey, Missing> {
             "the console has no --database",
         )));
     }
-    let (mut findings, mut total, link) = (Vec::new(), Some(0), view.link("in-doubt", &[]));
+    let mut findings = Vec::new();
+    let mut total = Some(0);
+    let link = view.link("in-doubt", &[]);
     for (database, read) in read(view).await {
         let finding = |problem| Finding::new(Tone::Bad, &link, &database.name, problem);
         total = total.zip(read.as_ref().ok()).map(|(total, it)| total + it.len());

@@ -76,7 +76,8 @@ pub(super) async fn page(view: &View) -> Markup {
     let (read, workers) =
         tokio::join!(view.read(Section::JOBS, name.to_owned(), load), workers(view, Some(name)));
     let content = |Details { job, failures }: &Details| {
-        let (status, fields) = (&job.status, [("name", name)]);
+        let status = &job.status;
+        let fields = [("name", name)];
         let done = html! { (number(status.done)) span.soft { " / " (number(job.total())) } };
         let failed = html! { span.bad[status.failed > 0] { (number(status.failed)) } };
         let can_retry =
@@ -140,8 +141,9 @@ fn failures_by_reason(view: &View, failures: &[Failure], total: u64) -> Markup {
         text("Machine", "机器"),
         figure("Attempts", "尝试次数"),
     ];
-    let ((shown, pager), read, all) =
-        (parts::page_by_position(view, &found), number(failures.len()), number(total));
+    let (shown, pager) = parts::page_by_position(view, &found);
+    let read = number(failures.len());
+    let all = number(total);
     html! {
         h2 { (t!(view, "Failed tasks", "失败的任务")) }
         (parts::search(view, &t!(view, "Part of an input, a machine or a reason", "输入、机器或原因的一部分")))

@@ -136,7 +136,8 @@ impl Job {
 
     /// Returns for how long no task has run although some are open.
     fn stall(&self) -> Option<Duration> {
-        let (status, finished) = (&self.status, self.progress.last().0);
+        let status = &self.status;
+        let finished = self.progress.last().0;
         let can_run = status.open > 0
             && !status.phase.has_stopped()
             && self.predecessor == Predecessor::NoneOrSucceeded;
@@ -149,7 +150,8 @@ async fn load(
     page: Page,
     last: Option<Arc<Vec<Job>>>,
 ) -> Result<Vec<Job>, Error> {
-    let (althing, last) = (servers.althing().await?, last.as_deref());
+    let althing = servers.althing().await?;
+    let last = last.as_deref();
     let request = |(name, _): (String, u64)| {
         let last = last.and_then(|it| it.iter().find(|it| it.status.name == name));
         Job::load(althing, name, last)
@@ -250,7 +252,8 @@ pub(super) async fn survey(view: &View) -> Result<Survey, Missing> {
     let jobs = view.read(Section::JOBS, Page::new("", SURVEYED_MAX + 1), load).await?;
     let mut findings = Vec::new();
     for job in jobs.iter().take(SURVEYED_MAX).filter(|it| it.status.phase != Phase::Cancelled) {
-        let (status, name) = (&job.status, &*job.status.name);
+        let status = &job.status;
+        let name = &*job.status.name;
         let finding = |tone, problem, command| {
             Finding::new(tone, &view.link_to("job", name), name, problem)
                 .command(Command::on_engine(view, command).argument(name))
@@ -296,7 +299,8 @@ pub(super) async fn survey(view: &View) -> Result<Survey, Missing> {
         findings.push(Finding::incomplete(view, "jobs", SURVEYED_MAX));
     }
     let active: Vec<_> = jobs.iter().filter(|it| !it.status.phase.has_stopped()).collect();
-    let (running, stopped) = (active.len(), jobs.len() - active.len());
+    let running = active.len();
+    let stopped = jobs.len() - active.len();
     let summary =
         t!(view, "{running} running, {stopped} ended", "{running} 个运行中，{stopped} 个已结束");
     let (done, total) =

@@ -165,7 +165,8 @@ fn expiry_warning(view: &View, key: &Key) -> Markup {
 
 /// With the revision 0, it creates a key that must not exist.
 fn editor(view: &View, name: &str, revision: u64, draft: &Draft) -> Markup {
-    let (expected, ends) = (revision.to_string(), if draft.has_crlf { "crlf" } else { "lf" });
+    let expected = revision.to_string();
+    let ends = if draft.has_crlf { "crlf" } else { "lf" };
     let back = if revision == 0 { view.link("keys", &[]) } else { view.link_to("key", name) };
     html! {
         form.card method="post" action=(view.link("act", &[])) {

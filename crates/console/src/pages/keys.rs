@@ -19,7 +19,8 @@ async fn load(
     mut page: Page,
     _: Option<Arc<Vec<ListedKey>>>,
 ) -> Result<Vec<ListedKey>, Error> {
-    let (kv, mut keys) = (servers.althing().await?.kv(), Vec::new());
+    let kv = servers.althing().await?.kv();
+    let mut keys = Vec::new();
     let is_shown = |key: &str, page: &Page| page.prefix().contains("althing") || !is_reserved(key);
     while keys.len() < page.limit() {
         let found = kv.list_keys(&page).await?;

@@ -59,8 +59,9 @@ impl WaitQueue {
         kept: usize,
     ) -> Result<Self, Error> {
         let members = althing.list_members(resource.kind(), resource.name()).await?;
-        let (holders, count, now) =
-            (resource.kind().holders(&members), members.len(), Instant::now());
+        let holders = resource.kind().holders(&members);
+        let count = members.len();
+        let now = Instant::now();
         let seen: HashMap<_, _> =
             last.iter().flat_map(|it| &it.participants).map(|it| (it.token, it.joined)).collect();
         let member = |(position, Member { token, payload, age, .. }): (usize, Member)| {
@@ -118,7 +119,8 @@ async fn load(
     let rank = |kind, count| (!may_be_stuck(kind, count), kind == Kind::ReadWriteLock, count == 1);
     all.sort_by_key(|(it, count)| rank(it.kind(), *count));
     let suspects = all.iter().filter(|(it, count)| may_be_stuck(it.kind(), *count)).count();
-    let (total, last) = (all.len(), last.as_deref());
+    let total = all.len();
+    let last = last.as_deref();
     let request = |(resource, _): (Resource, usize)| {
         let last = last.and_then(|it| it.page.iter().find(|it| it.resource == resource));
         WaitQueue::load(althing, resource, last, 1)
@@ -139,7 +141,8 @@ async fn load(
 pub(super) async fn page(view: &View) -> Markup {
     let read = view.read(Section::LOCKS, (view.search().to_owned(), view.offset()), load).await;
     let row = |queue: &WaitQueue| {
-        let (kind, holder) = (queue.resource.kind(), queue.first_holder());
+        let kind = queue.resource.kind();
+        let holder = queue.first_holder();
         let more = queue.holders.unwrap_or(queue.count).saturating_sub(1);
         let tone = if kind == Kind::Election { Tone::Plain } else { Tone::Warm };
         let cells = cells![
@@ -198,8 +201,8 @@ async fn load_one(
 }
 
 pub(super) async fn page_of_one(view: &View) -> Markup {
-    let (name, kind) =
-        (view.query.get("name"), view.query.get("kind").parse().unwrap_or(Kind::Lock));
+    let name = view.query.get("name");
+    let kind = view.query.get("kind").parse().unwrap_or(Kind::Lock);
     let read = view.read(Section::LOCKS, (kind, name.to_owned()), load_one).await;
     let columns = [
         word("State", "状态"),
@@ -262,11 +265,13 @@ fn kind_name(view: &View, kind: Kind) -> &'static str {
 pub(super) async fn survey(view: &View) -> Result<Survey, Missing> {
     let locks = view.read(Section::LOCKS, (String::new(), 0), load).await?;
     let finding = |queue: &WaitQueue| {
-        let (kind, name) = (queue.resource.kind(), queue.resource.name());
+        let kind = queue.resource.kind();
+        let name = queue.resource.name();
         let since = queue.first_waiter().filter(|_| may_be_stuck(kind, queue.count))?.since();
         let tone = if since.duration() >= LONG_WAIT { Tone::Warm } else { Tone::Plain };
         let why = queue.first_holder().map(|holder| {
-            let (owner, age) = (&holder.owner, holder.since().show(view));
+            let owner = &holder.owner;
+            let age = holder.since().show(view);
             t!(view, "Held by {owner}, age {age}", "持有者 {owner}，时长 {age}")
         });
         let problem = view.count(queue.waiters()?, "waiter", "个等待者");
@@ -277,7 +282,8 @@ pub(super) async fn survey(view: &View) -> Result<Survey, Missing> {
     if *locks.contended.last() > ROWS as u64 {
         findings.push(Finding::incomplete(view, "locks", ROWS));
     }
-    let (total, contended) = (number(locks.total), number(*locks.contended.last()));
+    let total = number(locks.total);
+    let contended = number(*locks.contended.last());
     let summary =
         t!(view, "{total} in use, {contended} contended", "{total} 个使用中，{contended} 个有争用");
     Ok(Survey {

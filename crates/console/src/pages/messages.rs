@@ -75,7 +75,9 @@ impl Selection {
             Stage::Dead => (MATCHES_MAX, BATCH_BYTES_MAX),
             _ => (ROWS, BATCH_BYTES_MAX),
         };
-        let (mut items, mut searched, mut bytes) = (Vec::new(), 0, 0);
+        let mut items = Vec::new();
+        let mut searched = 0;
+        let mut bytes = 0;
         let mut before = self.after.clone();
         loop {
             let page =
@@ -102,7 +104,8 @@ impl Selection {
 impl Item {
     fn new(peeked: Peeked, before: Option<String>) -> Self {
         let Peeked { cursor, message, attempts, time, is_blocked, reason, .. } = peeked;
-        let (bytes, reason) = (message.body.len(), reason.map(|it| (line(&it), digest(it))));
+        let bytes = message.body.len();
+        let reason = reason.map(|it| (line(&it), digest(it)));
         Self {
             before,
             cursor,
@@ -145,8 +148,8 @@ pub(super) async fn listing(view: &View, selection: Selection, can_peek: bool) -
             if items.len() > ROWS { Some(&items[ROWS - 1].cursor) } else { listing.rest.as_ref() };
         let next =
             next.map(|it| view.link_here(&[("stage", selection.stage.name()), ("after", it)]));
-        let (found, searched) =
-            (number(items.len()), view.count(listing.searched, "message", "条消息"));
+        let found = number(items.len());
+        let searched = view.count(listing.searched, "message", "条消息");
         let note = match listing.rest {
             _ if selection.sought.is_empty() && selection.stage != Stage::Dead => String::new(),
             None if selection.sought.is_empty() => String::new(),
@@ -213,9 +216,11 @@ fn reasons(view: &View, selection: &Selection, listing: &Listing) -> Markup {
 }
 
 fn items_table(view: &View, selection: &Selection, items: &[&Item], can_cancel: bool) -> Markup {
-    let (stage, [name, group]) = (selection.stage, fields(&selection.name));
+    let stage = selection.stage;
+    let [name, group] = fields(&selection.name);
     let row = |item: &&Item| {
-        let (id, before) = (("id", item.id.as_deref().unwrap_or_default()), item.before.as_deref());
+        let id = ("id", item.id.as_deref().unwrap_or_default());
+        let before = item.before.as_deref();
         let link = view.link(
             "message",
             &[name, group, id, ("stage", stage.name()), ("after", before.unwrap_or_default())],
@@ -239,7 +244,8 @@ fn items_table(view: &View, selection: &Selection, items: &[&Item], can_cancel: 
         Stage::Leased => figure("Lease ends", "租约到期"),
         Stage::Dead => figure("Died", "失败时间"),
     };
-    let (attempts, size) = (figure("Attempts", "尝试次数"), figure("Size", "大小"));
+    let attempts = figure("Attempts", "尝试次数");
+    let size = figure("Size", "大小");
     let columns = [
         text("ID", "ID"),
         text("Key", "键"),
@@ -287,7 +293,8 @@ pub(super) fn stage_name(view: &View, stage: Stage) -> &'static str {
 async fn find(view: &View, stage: Stage) -> Result<(GroupName, Peeked, bool), Error> {
     let name = group_name(&view.query)?;
     let queue = view.servers().althing().await?.queue(name.queue()).group(name.group());
-    let (mut after, mut searched) = (view.query.find("after").map(str::to_owned), 0);
+    let mut after = view.query.find("after").map(str::to_owned);
+    let mut searched = 0;
     while searched < SEARCHED_MAX {
         let page = queue.peek_page(stage, after.as_deref(), searched.max(ROWS)).await?;
         let Some(last) = page.last() else { break };
@@ -306,7 +313,8 @@ pub(super) async fn page_of_one(view: &View) -> Markup {
     let stage =
         STAGES.into_iter().find(|it| it.name() == view.query.get("stage")).unwrap_or(Stage::Dead);
     let content = |(name, peeked, can_cancel): &(GroupName, Peeked, bool)| {
-        let (message, id) = (&peeked.message, view.query.get("id"));
+        let message = &peeked.message;
+        let id = view.query.get("id");
         let header =
             |(name, value): (&String, &String)| Row::new(name, cells![quoted(name), quoted(value)]);
         html! {

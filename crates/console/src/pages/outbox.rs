@@ -31,7 +31,8 @@ struct Outbox {
 }
 
 async fn load(servers: Arc<Servers>, (): (), last: Option<Arc<Outbox>>) -> Result<Outbox, Error> {
-    let (outbox, last) = (servers.outbox()?, last.as_deref());
+    let outbox = servers.outbox()?;
+    let last = last.as_deref();
     let backlogs = outbox.backlogs().await?;
     // Asking opens a connection, and the user may have the right to read only the outbox.
     let mut obstacles =

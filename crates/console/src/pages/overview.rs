@@ -73,8 +73,8 @@ fn failures(
         }
     }
     let finding = |(why, sections): (String, Vec<Section>)| {
-        let (link, names) =
-            (view.link(sections[0].route, &[]), Section::list(&sections, view.language));
+        let link = view.link(sections[0].route, &[]);
+        let names = Section::list(&sections, view.language);
         let problem = t!(view, "Cannot be read: {names}", "无法读取：{names}");
         (sections[0], Finding::new(Tone::Bad, &link, "", problem).why(why))
     };

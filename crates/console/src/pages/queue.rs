@@ -71,7 +71,8 @@ pub(super) async fn page(view: &View) -> Markup {
 }
 
 fn figures(view: &View, group: &Group) -> Markup {
-    let (history, counts) = (&group.counts, group.counts.last());
+    let history = &group.counts;
+    let counts = group.counts.last();
     let dead = html! { span.bad[counts.dead > 0] { (number(counts.dead)) } };
     let oldest = or_dash(counts.oldest.map(|it| view.duration(it)));
     html! {
@@ -102,7 +103,8 @@ fn figures(view: &View, group: &Group) -> Markup {
 }
 
 fn tools(view: &View, group: &Group, current: Option<Stage>) -> Markup {
-    let (counts, fields) = (group.counts.last(), fields(&group.name));
+    let counts = group.counts.last();
+    let fields = fields(&group.name);
     // Beside a filtered list, "all" could be taken for the listed ones.
     let is_filtered = !view.search().is_empty() || !view.query.get("reason").is_empty();
     let numbers = [counts.ready, counts.leased, counts.delayed, counts.dead];

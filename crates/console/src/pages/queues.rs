@@ -100,7 +100,8 @@ async fn load(
     (sought, offset, limit): (String, usize, usize),
     last: Option<Arc<Queues>>,
 ) -> Result<Queues, Error> {
-    let (althing, last) = (servers.althing().await?, last.as_deref());
+    let althing = servers.althing().await?;
+    let last = last.as_deref();
     let (mut names, is_listed) = match althing.list_queues().await {
         // Without `--queue`, the overview would pass over a broker's queues in silence.
         Err(error) if error.kind() == ErrorKind::Unsupported && has_queues(althing).await => {
@@ -197,7 +198,8 @@ pub(super) async fn survey(view: &View) -> Result<Survey, Missing> {
     let queues = view.read(Section::QUEUES, (String::new(), 0, SURVEYED_MAX), load).await?;
     let mut findings = Vec::new();
     for Group { name, counts, is_paused, first_dead, .. } in &queues.page {
-        let (counts, fields) = (counts.last(), fields(name));
+        let counts = counts.last();
+        let fields = fields(name);
         let finding = |tone, problem, verb| {
             let finding = Finding::new(tone, &view.link("queue", &fields), &title(name), problem);
             finding.command(Command::on_queue(view, verb, name))
@@ -213,8 +215,8 @@ pub(super) async fn survey(view: &View) -> Result<Survey, Missing> {
                 &fields,
             )));
         }
-        let (ready, since) =
-            (view.count(counts.ready, "message", "条消息"), counts.oldest.map(Since::Exactly));
+        let ready = view.count(counts.ready, "message", "条消息");
+        let since = counts.oldest.map(Since::Exactly);
         if *is_paused {
             let paused = finding(
                 Tone::Warm,
@@ -235,8 +237,8 @@ pub(super) async fn survey(view: &View) -> Result<Survey, Missing> {
     if queues.total > SURVEYED_MAX {
         findings.push(Finding::incomplete(view, "queues", SURVEYED_MAX));
     }
-    let (count, open) =
-        (view.count(queues.total, "queue", "个队列"), number(*queues.unfinished.last()));
+    let count = view.count(queues.total, "queue", "个队列");
+    let open = number(*queues.unfinished.last());
     let summary = t!(view, "{count}, {open} unfinished", "{count}，{open} 条未完成");
     Ok(Survey {
         summary,

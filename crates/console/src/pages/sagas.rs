@@ -48,7 +48,8 @@ pub(super) struct Saga {
 
 impl Saga {
     pub(super) fn new(status: &Status, revision: u64) -> Self {
-        let (transaction, states) = (&status.transaction, status.transaction.work.branch_states());
+        let transaction = &status.transaction;
+        let states = status.transaction.work.branch_states();
         Self {
             id: status.id.clone(),
             revision,
@@ -101,8 +102,10 @@ async fn read_one(
     match coordinator.status(&id).await {
         // One record that cannot be decoded must not hide the others.
         Err(error) if error.source().is_some_and(|it| it.is::<serde_json::Error>()) => {
-            let (kind, state, began, failure) =
-                ("–", "open", SystemTime::now(), Some(line(error.message())));
+            let kind = "–";
+            let state = "open";
+            let began = SystemTime::now();
+            let failure = Some(line(error.message()));
             Ok(Some(Arc::new(Saga {
                 id,
                 revision,
@@ -125,14 +128,16 @@ async fn load(
     last: Option<Arc<Sagas>>,
 ) -> Result<Sagas, Error> {
     let coordinator = servers.coordinator().await?;
-    let (mut ids, mut page) = (Vec::new(), Some(Page::new(prefix, Page::LIMIT_MAX)));
+    let mut ids = Vec::new();
+    let mut page = Some(Page::new(prefix, Page::LIMIT_MAX));
     while let Some(current) = page.take_if(|_| ids.len() < LISTED_MAX) {
         let found = coordinator.list_ids(&current).await?;
         page = found.get(Page::LIMIT_MAX - 1).map(|it| current.after(&it.0));
         ids.extend(found);
     }
     let known: HashMap<_, _> = last.iter().flat_map(|it| &it.all).map(|it| (&it.id, it)).collect();
-    let (mut all, mut changed) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut changed = Vec::new();
     for (id, revision) in ids {
         match known.get(&id).filter(|it| it.revision == revision) {
             Some(saga) => all.push(Arc::clone(saga)),
@@ -175,8 +180,8 @@ pub(super) async fn page(view: &View) -> Markup {
     ];
     let first = Command::on_engine(view, "txn submit").argument("order-17").argument("saga.json");
     let content = |sagas: &Sagas| {
-        let ((shown, pager), read) =
-            (parts::page_by_position(view, &sagas.all), number(sagas.all.len()));
+        let (shown, pager) = parts::page_by_position(view, &sagas.all);
+        let read = number(sagas.all.len());
         html! {
             @if !sagas.has_coordinator {
                 (notice(Tone::Bad, &no_coordinator(view), html! { code { "althing txn serve" } }))
@@ -229,7 +234,8 @@ pub(super) async fn survey(view: &View) -> Result<Survey, Missing> {
         findings.push(Finding::incomplete(view, "sagas", sagas.all.len()));
     }
     let ended = sagas.all.iter().filter(|it| it.is_finished()).count();
-    let (open, ended) = (number(sagas.all.len() - ended), number(ended));
+    let open = number(sagas.all.len() - ended);
+    let ended = number(ended);
     Ok(Survey {
         summary: t!(view, "{open} running, {ended} ended", "{open} 个进行中，{ended} 个已结束"),
         chart: None,

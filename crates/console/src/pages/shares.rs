@@ -93,8 +93,8 @@ pub(super) async fn survey(view: &View) -> Result<Survey, Missing> {
     let shares = view.read(Section::SHARES, Page::new("", SURVEYED_MAX + 1), load).await?;
     let finding = |share: &Status| {
         let (0, fetching @ 1..) = peers(share) else { return None };
-        let (link, count) =
-            (view.link("shares", &[("q", &share.name)]), view.count(fetching, "peer", "个节点"));
+        let link = view.link("shares", &[("q", &share.name)]);
+        let count = view.count(fetching, "peer", "个节点");
         let problem = t!(
             view,
             "{count} fetching, and none has a whole copy",

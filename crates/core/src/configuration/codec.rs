@@ -47,7 +47,8 @@ impl Configuration {
             false => None,
         };
         let count = read_length(reader, Self::MEMBERS_MAX)?;
-        let (mut voters, mut outgoing) = (BTreeSet::new(), BTreeSet::new());
+        let mut voters = BTreeSet::new();
+        let mut outgoing = BTreeSet::new();
         let mut members = BTreeMap::new();
         let mut witness = None;
         for _ in 0..count {

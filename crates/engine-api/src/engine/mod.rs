@@ -244,7 +244,8 @@ pub trait Entries: Send + Sync {
     /// Returns one page of keys. The default reads all entries under the prefix, and reports no
     /// expiry.
     async fn list_keys(&self, page: &Page) -> Result<Vec<ListedKey>, Error> {
-        let (first, entries) = (page.first(), self.list(page.prefix()).await?);
+        let first = page.first();
+        let entries = self.list(page.prefix()).await?;
         let listed = |it: Entry| ListedKey { key: it.key, revision: it.revision, expires: false };
         Ok(entries
             .into_iter()

@@ -46,7 +46,8 @@ pub(super) struct MemberMetadata {
 impl QueueKeys {
     /// Creates the key range of `resource` under the engine's `prefix`.
     pub(super) fn new(prefix: &str, resource: &Resource) -> Self {
-        let (kind, name) = (resource.kind(), resource.name());
+        let kind = resource.kind();
+        let name = resource.name();
         let prefix = match kind {
             Kind::Lock | Kind::Election => format!("{prefix}{name}/"),
             _ => format!("{prefix}{HIDDEN_PREFIX}{kind}/{name}/"),

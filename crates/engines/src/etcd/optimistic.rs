@@ -104,7 +104,8 @@ impl OptimisticStore {
         /// Maximum number of deletions per transaction, within etcd's limit of operations.
         const BATCH_MAX: i64 = 100;
         const HOUR: Duration = Duration::from_secs(60 * 60);
-        let (hourglass, milestone) = (self.marker_key("hourglass"), self.marker_key("milestone"));
+        let hourglass = self.marker_key("hourglass");
+        let milestone = self.marker_key("milestone");
         let hour_has_passed = || Some(create_revision_is(&hourglass, 0));
         let read = vec![Operation::RequestRange(get_key(&milestone))];
         let seen = self.store.transact(Retry::Safe, hour_has_passed(), read, vec![]).await?;

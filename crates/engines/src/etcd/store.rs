@@ -54,7 +54,8 @@ pub(super) struct TxnResult {
 
 impl Store {
     pub(super) fn new(client: &Client) -> Self {
-        let (connection, latest) = (Connection::new(client, 0), Arc::default());
+        let connection = Connection::new(client, 0);
+        let latest = Arc::default();
         Self { connection, watches: Watches::new(client, &latest), latest }
     }
 
@@ -180,19 +181,22 @@ pub(super) fn keys_with_leases(range: RangeRequest) -> RangeRequest {
 
 /// Returns a request for all keys that start with `prefix`.
 pub(super) fn get_prefix(prefix: &str) -> RangeRequest {
-    let (key, range_end) = (prefix_start(prefix).into(), prefix_end(prefix).into());
+    let key = prefix_start(prefix).into();
+    let range_end = prefix_end(prefix).into();
     RangeRequest { key, range_end, ..Default::default() }
 }
 
 /// Sorts a range request by create revision.
 pub(super) fn sort_by_creation(order: SortOrder, range: RangeRequest) -> RangeRequest {
-    let (sort_order, sort_target) = (order.into(), SortTarget::Create.into());
+    let sort_order = order.into();
+    let sort_target = SortTarget::Create.into();
     RangeRequest { sort_order, sort_target, ..range }
 }
 
 /// Returns a put that attaches the key to `lease`, or to no lease if that is zero.
 pub(super) fn put(key: &str, value: &[u8], lease: i64) -> Operation {
-    let (key, value) = (key.as_bytes().to_vec().into(), value.to_vec().into());
+    let key = key.as_bytes().to_vec().into();
+    let value = value.to_vec().into();
     Operation::RequestPut(PutRequest { key, value, lease, ..Default::default() })
 }
 

@@ -130,7 +130,8 @@ impl Etcd {
         let access = claim_keys.claim.access;
         let own = is_queued.then(|| create_revision_is(&claim_keys.key, to_revision(before)));
         let mut page = claim_keys.back_request();
-        let (mut seen, mut last) = (Vec::new(), to_revision(before));
+        let mut seen = Vec::new();
+        let mut last = to_revision(before);
         loop {
             let found = match back.take() {
                 None => {
@@ -359,7 +360,8 @@ impl WaitQueues for Etcd {
         payload: &'a [u8],
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
-            let (key, lease) = (self.claim_keys(claim).key, parse_lease_id(&claim.lease)?);
+            let key = self.claim_keys(claim).key;
+            let lease = parse_lease_id(&claim.lease)?;
             loop {
                 let range = self.store.range(get_key(&key)).await?;
                 let Some(current) = range.kvs.first() else { return Ok(false) };

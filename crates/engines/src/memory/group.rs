@@ -76,7 +76,8 @@ impl Group {
         (lease, options): (Duration, ClaimOptions),
         now: Duration,
     ) -> Vec<Claimed> {
-        let (mut claimed, mut bytes) = (Vec::new(), 0);
+        let mut claimed = Vec::new();
+        let mut bytes = 0;
         let limit = limit.min(self.room(options, now));
         while claimed.len() < limit {
             let due = |set: &BTreeSet<(Duration, Position)>| {
@@ -170,7 +171,8 @@ impl Group {
     pub(super) fn counts(&self, now: Duration) -> Counts {
         let later = |set| count_later(set, now) as u64;
         let firsts = [&self.leased, &self.waiting, &self.blocked].map(BTreeSet::first);
-        let (leased, delayed) = (later(&self.leased), later(&self.waiting) + later(&self.blocked));
+        let leased = later(&self.leased);
+        let delayed = later(&self.waiting) + later(&self.blocked);
         Counts {
             ready: self.unfinished.len() as u64 - leased - delayed,
             leased,
@@ -197,7 +199,8 @@ impl Group {
             }
             Listing::ResultsByCompletion => Box::new(self.by_completion.range(later)),
         };
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         for (cursor, position) in cursors.take(limit) {
             let record = &self.finished[position];
             bytes += record.message.size() + record.result.as_ref().map_or(0, Vec::len);

@@ -80,7 +80,8 @@ impl MessageQueues for Queues {
     }
 
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
-        let (mut groups, now) = (self.groups_mut().await, clock::now());
+        let mut groups = self.groups_mut().await;
+        let now = clock::now();
         if !groups.keys().any(|name| name.queue() == queue) {
             groups.insert(GroupName::new(queue, GroupName::DEFAULT)?, Group::default());
         }
@@ -100,7 +101,9 @@ impl MessageQueues for Queues {
         settings: &ConsumerSettings,
     ) -> Result<Arc<dyn Subscription>, Error> {
         self.create_group(group).await?;
-        let (queues, name, settings) = (self.clone(), group.clone(), settings.clone());
+        let queues = self.clone();
+        let name = group.clone();
+        let settings = settings.clone();
         Ok(Arc::new(Consumer { queues, name, settings, outlook: Mutex::default() }))
     }
 
@@ -181,7 +184,8 @@ impl Subscription for Consumer {
         _: Duration,
         options: ClaimOptions,
     ) -> Result<Vec<Claimed>, Error> {
-        let (changes, terms) = (self.queues.changed.subscribe(), (self.settings.lease, options));
+        let changes = self.queues.changed.subscribe();
+        let terms = (self.settings.lease, options);
         let claim = |group: &mut Group, now| {
             (group.claim(&self.name, limit, terms, now), group.next_due(now))
         };

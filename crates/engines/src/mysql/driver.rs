@@ -40,7 +40,8 @@ impl MySql {
             );
         }
         crate::sql::sqlx_url::adapt_mysql(url)?;
-        let (tls, socket) = (Tls::from_url(url)?, url.take("socket"));
+        let tls = Tls::from_url(url)?;
+        let socket = url.take("socket");
         let primary = Primary::new(url, url.hosts().len().max(1), purpose);
         url.finish()?;
         let password =

@@ -68,7 +68,8 @@ impl MessageRoutines for Procedures {
 /// arrays. A row holds each string as its start in the bytes, from 1, and its length. The start of
 /// NULL is 0. Equal texts are stored once.
 fn pack(lists: &[Value], length: usize) -> [Value; 2] {
-    let (mut json, mut bytes) = (String::from("["), Vec::new());
+    let mut json = String::from("[");
+    let mut bytes = Vec::new();
     let mut starts = BTreeMap::new();
     for index in 0..length {
         json += if index == 0 { "[" } else { ",[" };

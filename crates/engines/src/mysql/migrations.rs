@@ -166,7 +166,8 @@ async fn lock(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<Conn, Error> {
 /// Splits the migrations into statements. A procedure replaces that of an earlier version. Only
 /// that needs the right to drop one.
 fn statements(series: &Series, prefix: &str, after: u32) -> Vec<String> {
-    let (mut statements, mut names) = (Vec::new(), BTreeSet::new());
+    let mut statements = Vec::new();
+    let mut names = BTreeSet::new();
     // A version before the first migration may have any procedure.
     let is_older = after > 0 && series.after(0).all(|it| it.version > after);
     for migration in series.after(0) {

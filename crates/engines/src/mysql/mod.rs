@@ -105,7 +105,8 @@ impl Server for StoredProcedures {
 
     async fn call(&self, request: Request) -> Result<Vec<Row>, Error> {
         let (routine, arguments) = request.encode();
-        let (prefix, placeholders) = (&self.prefix, vec!["?"; arguments.len()].join(","));
+        let prefix = &self.prefix;
+        let placeholders = vec!["?"; arguments.len()].join(",");
         let query = match routine {
             "claims" => {
                 format!("SELECT kind, name, claim, is_shared FROM {prefix}_places WHERE lease = ?")

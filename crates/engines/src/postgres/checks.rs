@@ -43,10 +43,13 @@ pub(super) async fn check_server(
             "PostgreSQL returned no settings for the current database",
         ));
     };
-    let (version, number) = (row.text(0)?, row.number(1)?);
+    let version = row.text(0)?;
+    let number = row.number(1)?;
     let is_unsynced = row.flag(2)?;
-    let (isolation, encoding) = (row.text(3)?, row.text(4)?);
-    let (is_direct, standbys) = (row.flag(5)?, row.number(6)?);
+    let isolation = row.text(3)?;
+    let encoding = row.text(4)?;
+    let is_direct = row.flag(5)?;
+    let standbys = row.number(6)?;
     let address = pool.driver().address();
     let name = format!("PostgreSQL {version} at {address}");
     let version_min = if is_advisory { ADVISORY_VERSION_MIN } else { VERSION_MIN };
@@ -68,7 +71,8 @@ pub(super) async fn check_server(
         let hint = "ALTER ROLE ... SET default_transaction_isolation TO 'read committed'";
         return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
-    let (allows_torn_pages, allows_one_connection) = (row.flag(7)?, row.flag(8)?);
+    let allows_torn_pages = row.flag(7)?;
+    let allows_one_connection = row.flag(8)?;
     if is_advisory && allows_one_connection {
         let message = format!("{name} allows one connection, and `mode=advisory` needs two");
         let hint = "raise the CONNECTION LIMIT of the role or the database, or omit the option";

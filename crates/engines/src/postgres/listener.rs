@@ -30,7 +30,8 @@ pub(super) struct Listener {
 
 impl Listener {
     pub(super) fn new(pool: Arc<Pool<Postgres>>, channel: Option<&str>) -> Self {
-        let (channel, subscriptions) = (channel.map(Arc::from), Arc::default());
+        let channel = channel.map(Arc::from);
+        let subscriptions = Arc::default();
         Self { pool, channel, subscriptions, task: Mutex::default() }
     }
 
@@ -41,7 +42,8 @@ impl Listener {
         if let Some(channel) = &self.channel {
             let mut task = self.task.lock();
             if task.as_ref().is_none_or(AbortHandle::is_finished) {
-                let (pool, channel) = (self.pool.clone(), channel.clone());
+                let pool = self.pool.clone();
+                let channel = channel.clone();
                 let listening = listen(pool, channel, self.subscriptions.clone());
                 *task = Some(tokio::spawn(listening).abort_handle());
             }
@@ -89,7 +91,8 @@ async fn receive_notifications(
     let Opened { client, mut connection, .. } = pool.driver().connect_unpooled().await?;
     let listen = format!("LISTEN {channel}");
     let mut listening = pin!(client.batch_execute(&listen));
-    let (mut is_listening, mut was_needed) = (false, true);
+    let mut is_listening = false;
+    let mut was_needed = true;
     let mut idle_checks = tokio::time::interval(IDLE_MAX);
     loop {
         tokio::select! {

@@ -59,7 +59,8 @@ struct Batch {
 
 impl Notifier {
     pub(super) fn new(pool: &Arc<Pool<Postgres>>, channel: &str, listener: &Arc<Listener>) -> Self {
-        let (pool, channel) = (pool.clone(), channel.to_owned());
+        let pool = pool.clone();
+        let channel = channel.to_owned();
         let shared = Arc::new(Shared { pool, channel, state: Mutex::default() });
         Self { listener: listener.clone(), shared }
     }

@@ -49,7 +49,8 @@ impl Access {
     /// Takes the options `sentinel_user` and `sentinel_password`, and returns the sentinels'
     /// access. Their connections do not concern waiters or holders.
     pub(super) fn for_sentinels(&self, url: &mut EngineUrl) -> Result<Self, Error> {
-        let (user, password) = (url.take("sentinel_user"), url.take("sentinel_password"));
+        let user = url.take("sentinel_user");
+        let password = url.take("sentinel_password");
         if user.is_some() && password.is_none() {
             return Err(input_error("the option `sentinel_user` needs `sentinel_password`"));
         }

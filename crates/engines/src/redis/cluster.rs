@@ -144,7 +144,8 @@ async fn run_after(
     if call.replicas > 0 {
         pipeline.add_command(wait_command(call.replicas));
     }
-    let (count, route) = (pipeline.len(), Route::with_key(call.root, SlotAddr::Master));
+    let count = pipeline.len();
+    let route = Route::with_key(call.root, SlotAddr::Master);
     let responses = connection.route_pipeline(pipeline, 0, count, Some(route).into()).await;
     let mut responses = responses.map_err(doubt_unless_refused)?;
     let acknowledged = match responses.pop_if(|_| call.replicas > 0) {

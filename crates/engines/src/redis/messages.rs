@@ -109,7 +109,9 @@ impl MessageQueues for Queues {
     ) -> Result<Arc<dyn Subscription>, Error> {
         self.create_group(group).await?;
         let listener = self.server.register_queue_listener(group);
-        let (queues, group, settings) = (self.clone(), group.clone(), settings.clone());
+        let queues = self.clone();
+        let group = group.clone();
+        let settings = settings.clone();
         let (idle, is_limited) = Default::default();
         Ok(Arc::new(Consumer { queues, group, settings, listener, idle, is_limited }))
     }
@@ -140,7 +142,8 @@ impl MessageQueues for Queues {
     }
 
     async fn replay(&self, group: &GroupName, id: Option<&str>) -> Result<u64, Error> {
-        let (mut total, mut after) = (0, 0);
+        let mut total = 0;
+        let mut after = 0;
         loop {
             let (count, last): (u64, u64) = self.run("replay", group, (after, id)).await?;
             (total, after) = (total + count, last);
@@ -309,7 +312,8 @@ impl ToRedisArgs for Messages<'_> {
                 out.write_arg(b"");
             } else {
                 let [id, key] = [&message.id, &message.key].map(|it| it.as_deref().unwrap_or(""));
-                let (delay, headers) = (microseconds(message.delay), message.encode_headers());
+                let delay = microseconds(message.delay);
+                let headers = message.encode_headers();
                 out.write_arg(format!("{delay}\n{id}\n{key}\n{headers}").as_bytes());
             }
             out.write_arg(&message.body);

@@ -210,7 +210,8 @@ impl Node {
     /// Subscribes to the listener's channels and unsubscribes from unused ones.
     pub(super) async fn subscribe(&self, listener: &Listener) -> Result<(), Error> {
         let subscribe = |Connection { link, .. }| async move {
-            let (unsubscribe, other) = (self.events.pubsub.take_unused(), link.clone());
+            let unsubscribe = self.events.pubsub.take_unused();
+            let other = link.clone();
             let leave = async {
                 other.unsubscribe(unsubscribe.channels()).await?;
                 unsubscribe.confirm();
@@ -283,7 +284,8 @@ impl Node {
             return Ok(open.clone());
         }
         let is_retired = Arc::new(AtomicBool::new(false));
-        let (pubsub, retired) = (self.events.pubsub.clone(), is_retired.clone());
+        let pubsub = self.events.pubsub.clone();
+        let retired = is_retired.clone();
         let dispatch = move |push: PushInfo| {
             if push.kind == PushKind::Disconnection {
                 retired.store(true, Ordering::Relaxed);

@@ -175,10 +175,8 @@ mod tests {
     #[test]
     fn a_channel_is_unused_after_its_last_listener_is_dropped() {
         let pubsub = Arc::new(PubSub::default());
-        let (one, other) = (
-            pubsub.register_listener(vec!["a".into()], ""),
-            pubsub.register_listener(vec!["a".into()], ""),
-        );
+        let one = pubsub.register_listener(vec!["a".into()], "");
+        let other = pubsub.register_listener(vec!["a".into()], "");
         let unused = || pubsub.take_unused().channels().to_vec();
         drop(one);
         assert!(unused().is_empty());

@@ -91,7 +91,8 @@ impl Sentinels {
         let mut errors = Vec::new();
         for _ in 0..state.sentinels.len() {
             let asked_at = Instant::now();
-            let ((host, sentinel), known) = (&state.sentinels[0], state.primary.as_ref());
+            let (host, sentinel) = &state.sentinels[0];
+            let known = state.primary.as_ref();
             let found = match (self.ask(sentinel).await, known) {
                 (Ok(named), Some((known, _))) if known.address() == named => Ok(known.clone()),
                 (Ok(named), _) => Box::pin(self.discover(host, &named)).await,
@@ -134,7 +135,8 @@ impl Sentinels {
     }
 
     async fn find_client(&self, sentinel: &Host) -> RedisResult<Client> {
-        let (server, finder) = (self.access.settings(), self.to_sentinels.settings());
+        let server = self.access.settings();
+        let finder = self.to_sentinels.settings();
         let sentinels = [self.to_sentinels.address(sentinel, SENTINEL_PORT)];
         let mut builder =
             SentinelClientBuilder::new(sentinels, &self.service, SentinelServerType::Master)?

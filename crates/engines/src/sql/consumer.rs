@@ -163,7 +163,8 @@ impl Subscription for Consumer {
         let receipts: Vec<Receipt> = outcomes.iter().map(|(receipt, _)| *receipt).collect();
         let returns = |it: &(_, Outcome)| matches!(it.1, Outcome::Retry { .. } | Outcome::Release);
         let frees = self.holds_others_up.load(Ordering::Relaxed) || outcomes.iter().any(returns);
-        let (retention, outcomes) = (self.settings.retention, outcomes.to_vec());
+        let retention = self.settings.retention;
+        let outcomes = outcomes.to_vec();
         let held = self
             .find_held(GroupRequest::Settle { retention, outcomes, is_counted }, &receipts)
             .await?;

@@ -147,7 +147,8 @@ impl GroupRequest {
             Self::Counts => ("queue_counts", Vec::new()),
             Self::Forget => ("queue_forget", Vec::new()),
             Self::Claim { limit, lease, attempts_max, running_max } => {
-                let (attempts, running) = (signed(attempts_max), signed(running_max.unwrap_or(0)));
+                let attempts = signed(attempts_max);
+                let running = signed(running_max.unwrap_or(0));
                 (
                     "queue_take",
                     vec![signed(limit).into(), lease.into(), attempts.into(), running.into()],

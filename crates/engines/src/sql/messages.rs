@@ -179,9 +179,13 @@ impl MessageQueues for Queues {
     async fn counts(&self, group: &GroupName) -> Result<Option<Counts>, Error> {
         let rows = self.routines.call_on(group, GroupRequest::Counts).await?;
         let Some(row) = rows.first() else { return Ok(None) };
-        let (sent, done, dead, purged) =
-            (row.count(0)?, row.count(1)?, row.count(2)?, row.count(3)?);
-        let (duplicates, leased, delayed) = (row.count(4)?, row.count(5)?, row.count(6)?);
+        let sent = row.count(0)?;
+        let done = row.count(1)?;
+        let dead = row.count(2)?;
+        let purged = row.count(3)?;
+        let duplicates = row.count(4)?;
+        let leased = row.count(5)?;
+        let delayed = row.count(6)?;
         let ready = sent.saturating_sub(done + dead + purged + leased + delayed);
         let oldest = if row.is_null(7) { None } else { Some(row.duration(7)?) };
         Ok(Some(Counts { sent, done, ready, leased, delayed, dead, purged, duplicates, oldest }))
@@ -251,9 +255,11 @@ impl MessageQueues for Queues {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<Peeked>, Error> {
-        let (after, limit) = (Cursor::decode(after)?, limit.min(BATCH_MESSAGES_MAX));
+        let after = Cursor::decode(after)?;
+        let limit = limit.min(BATCH_MESSAGES_MAX);
         let peeked = |mut row: Row| {
-            let (position, time) = (row.count(0)?, row.count(1).ok());
+            let position = row.count(0)?;
+            let time = row.count(1).ok();
             let cursor =
                 Cursor { time: time.filter(|_| stage != Stage::Dead).unwrap_or(0), position };
             let time = time.map(|it| SystemTime::UNIX_EPOCH + Duration::from_micros(it));

@@ -224,7 +224,8 @@ impl<S: Server> Engine for Database<S> {
 #[async_trait]
 impl<S: Server> WaitQueues for Database<S> {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
-        let (id, ttl) = (new_lease_id(), clamp_lease(ttl));
+        let id = new_lease_id();
+        let ttl = clamp_lease(ttl);
         self.0.call(Request::Grant { lease: id, ttl }).await?;
         Ok(Lease { id: id.to_string().into(), ttl })
     }
@@ -356,10 +357,12 @@ impl<S: Server> Entries for Database<S> {
     }
 
     async fn list_keys(&self, page: &Page) -> Result<Vec<ListedKey>, Error> {
-        let (first, last) = (page.first(), prefix_upper_bound(page.prefix()));
+        let first = page.first();
+        let last = prefix_upper_bound(page.prefix());
         let rows = self.0.call(Request::Keys { first, last, limit: page.limit() as i64 }).await?;
         let listed = |row: &Row| {
-            let (key, revision) = (row.text(0)?, row.token(1)?.number());
+            let key = row.text(0)?;
+            let revision = row.token(1)?.number();
             Ok(ListedKey { key, revision, expires: !row.is_null(2) })
         };
         rows.iter().map(listed).collect()
@@ -480,8 +483,11 @@ mod tests {
         let member = Member { token, is_shared: false, payload: Vec::new(), age: None };
         let entry = Entry { key: "key".to_owned(), value: Vec::new(), revision: 1 };
         let database = || Database(ChangingServer::default());
-        let (one, two, three) = (database(), database(), database());
-        let (members, entries) = ([member], [entry]);
+        let one = database();
+        let two = database();
+        let three = database();
+        let members = [member];
+        let entries = [entry];
         let noticed = async {
             one.gone(&resource, &[token]).await.expect("a response");
             two.changed(&resource, &members).await.expect("a response");

@@ -190,7 +190,8 @@ impl Dialect {
     /// Returns the query for the oldest rows of a share, whose arguments are its count and index.
     /// On PostgreSQL, a third one lists rows to leave out.
     fn select_oldest(self, selection: Selection<'_>) -> String {
-        let (bytes, age) = (BATCH_BYTES_MAX, self.age("created_at"));
+        let bytes = BATCH_BYTES_MAX;
+        let age = self.age("created_at");
         let quote = |name: &str| format!("'{}'", name.replace(['\'', '\\'], ""));
         let (is_wanted, rows) = match selection {
             Selection::Except([]) => ("refusal IS NULL".to_owned(), BATCH_MESSAGES_MAX),
@@ -371,7 +372,8 @@ impl Table {
         arguments.extend((self.dialect == Dialect::Postgres).then_some(Value::Numbers(left_out)));
         let rows = self.run(self.dialect.select_oldest(selection), arguments).await?;
         let pending = |mut row: Row| {
-            let (sequence, age) = (row.number(0)?, row.duration(1).unwrap_or_default());
+            let sequence = row.number(0)?;
+            let age = row.duration(1).unwrap_or_default();
             Ok(Pending { sequence, age, content: read_content(&mut row) })
         };
         let mut rows = rows.into_iter().map(pending).collect::<Result<Vec<_>, Error>>()?;
@@ -437,7 +439,8 @@ impl Table {
         );
         let mut backlogs = BTreeMap::new();
         for row in self.run(query, vec![Value::Flag(true)]).await? {
-            let (queue, count) = (row.text(0).unwrap_or_default(), row.count(2)?);
+            let queue = row.text(0).unwrap_or_default();
+            let count = row.count(2)?;
             let backlog = backlogs
                 .entry(queue.clone())
                 .or_insert_with(|| Backlog { queue, ..Backlog::default() });

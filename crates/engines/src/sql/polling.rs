@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn the_interval_grows_up_to_the_maximum() {
-        let (first, longest) = (Duration::from_millis(1), Duration::from_millis(50));
+        let first = Duration::from_millis(1);
+        let longest = Duration::from_millis(50);
         let mut polling = Polling::new(first, longest);
         let lengths: Vec<Duration> = (0..40).map(|_| polling.next_interval()).collect();
         assert!(lengths[0] <= first, "{lengths:?}");
@@ -58,7 +59,8 @@ mod tests {
 
     #[test]
     fn the_interval_shrinks_as_the_queue_advances() {
-        let (first, longest) = (Duration::from_millis(1), Duration::from_millis(50));
+        let first = Duration::from_millis(1);
+        let longest = Duration::from_millis(50);
         let mut polling = Polling::new(first, longest);
         let mut after = |count| {
             polling.set_members_ahead(count);

@@ -74,7 +74,8 @@ impl Request {
             Self::Claims { lease } => ("claims", vec![lease.into()]),
             Self::Revoke { lease } => ("revoke", vec![lease.into()]),
             Self::Enter { claim, lease } => {
-                let ([is_shared, permits], waits) = (access(&claim), Value::Flag(claim.waits));
+                let [is_shared, permits] = access(&claim);
+                let waits = Value::Flag(claim.waits);
                 let payload = claim.payload.to_vec().into();
                 let more = [id(&claim), lease.into(), is_shared, permits, waits, payload];
                 ("enter", of_resource(&claim.line, more))

@@ -208,7 +208,10 @@ mod tests {
     async fn readers_behind_one_writer_wake_together() {
         let subscriptions = Arc::default();
         let reader = || subscribe(&subscriptions, Kind::ReadWriteLock, &[1]);
-        let (gives_up, mut is_in, second, third) = (reader(), reader(), reader(), reader());
+        let gives_up = reader();
+        let mut is_in = reader();
+        let second = reader();
+        let third = reader();
         let woken = || [&second, &third].map(|reader| reader.waiter.notified().now_or_never());
         drop(gives_up);
         assert_eq!(woken(), [None, None], "only the next waiter is woken, to poll");

@@ -61,7 +61,8 @@ impl Connections {
         let writer = Open::new(path)?;
         let resolved = writer.path().to_owned();
         let identity = FileIdentity::of(path, &resolved).map_err(|it| disappeared(path, it))?;
-        let (identity, writer) = (Mutex::new(identity), Mutex::new(Some(writer)));
+        let identity = Mutex::new(identity);
+        let writer = Mutex::new(Some(writer));
         // The working directory can change before the file is opened again.
         let path = if path.exists() { resolved.into() } else { path.to_owned() };
         let shared = Arc::new(Shared { path, identity, reader: Mutex::default(), writer });

@@ -48,7 +48,8 @@ impl File {
         connections.write(|open| create_schema(&mut open.connection, prefix).map_err(failed))?;
         let (writer, calls) = mpsc::channel(Self::CALLS_MAX);
         let (sync_queue, awaiting_sync) = std::sync::mpsc::sync_channel(Self::CALLS_MAX);
-        let (shared, owned) = (connections.clone(), prefix.to_owned());
+        let shared = connections.clone();
+        let owned = prefix.to_owned();
         spawn(move || write_loop(&shared, &owned, calls, &sync_queue))?;
         spawn(move || sync_loop(&awaiting_sync))?;
         Ok(Self { prefix: prefix.to_owned(), connections, writer })
@@ -61,7 +62,8 @@ impl File {
             return if is_about_lease { Ok(Vec::new()) } else { Err(error) };
         }
         if call.may_be_read_only() {
-            let (file, call) = (self.clone(), call.clone());
+            let file = self.clone();
+            let call = call.clone();
             let read = tokio::task::spawn_blocking(move || file.run_read_only(&call));
             if let Some(response) = read.await.map_err(|_| shutting_down_error())?? {
                 return Ok(response);

@@ -189,14 +189,16 @@ impl<'a> Tables<'a> {
         for (group, mut sent) in groups.collect::<Result<Vec<_>>>()? {
             let mut duplicates = signed(repeated);
             for (message, is_stored) in messages.iter().zip(&mut is_stored) {
-                let (id, key) = (&message.id, &message.key);
+                let id = &message.id;
+                let key = &message.key;
                 let ready_at = self.now + microseconds(message.delay);
                 if message.chosen_id().is_some() {
                     forget.execute(params![group, id, self.now])?;
                 }
                 let is_blocked = key.is_some() && first.exists(params![group, key])?;
                 let state = if is_blocked { "blocked" } else { "waiting" };
-                let (headers, body) = (message.encode_headers(), &message.body);
+                let headers = message.encode_headers();
+                let body = &message.body;
                 let row = params![group, sent + 1, state, ready_at, id, key, headers, body];
                 match insert.execute(row)? {
                     0 => duplicates += 1,
@@ -304,7 +306,9 @@ impl Group<'_> {
         )?;
         let expired = self.due("leased", limit)?;
         let waiting = self.due("waiting", limit - i64::try_from(expired.len()).unwrap_or(limit))?;
-        let (mut claimed, mut exhausted, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut claimed = Vec::new();
+        let mut exhausted = Vec::new();
+        let mut bytes = 0;
         let mut buried = Vec::new();
         for (index, &handle) in expired.iter().chain(&waiting).enumerate() {
             let read_all = |row: &rusqlite::Row<'_>| Ok((read_row(row)?, row.get(2)?, row.get(7)?));
@@ -334,7 +338,8 @@ impl Group<'_> {
 
     fn renew(&self, lease: i64, receipts: &[Receipt]) -> Result<Vec<Row>> {
         let update = format!("UPDATE {{messages}} SET due = ?4 {IS_HELD}");
-        let (mut update, mut held) = (self.tables.statement(&update)?, Vec::new());
+        let mut update = self.tables.statement(&update)?;
+        let mut held = Vec::new();
         for (handle, token) in receipts.iter().map(columns) {
             if update.execute([handle, token, self.id, self.tables.now + lease])? > 0 {
                 held.push(numbers([handle, token]));
@@ -366,7 +371,9 @@ impl Group<'_> {
         )?;
         let mut counters = tables.statement("SELECT completions FROM {groups} WHERE id = ?")?;
         let mut completions: i64 = counters.query_row([id], |row| row.get(0))?;
-        let (mut held, mut done, mut dead) = (Vec::new(), 0, 0);
+        let mut held = Vec::new();
+        let mut done = 0;
+        let mut dead = 0;
         for ((handle, token), outcome) in outcomes {
             let is_plain = matches!(outcome, Outcome::Done { result: None });
             // The most common case takes one statement.
@@ -457,7 +464,8 @@ impl Group<'_> {
             "UPDATE {messages} SET state = ?2, ready_at = ?3, due = ?3, attempts = 0,
                     completion = NULL, reason = NULL, result = NULL WHERE handle = ?1",
         )?;
-        let (mut count, mut last) = (0, 0);
+        let mut count = 0;
+        let mut last = 0;
         for (handle, key, position) in dead {
             let state = if first.exists(params![group, key])? { "blocked" } else { "waiting" };
             update.execute(params![handle, state, tables.now])?;
@@ -475,7 +483,8 @@ impl Group<'_> {
             "DELETE FROM {messages} WHERE handle IN (SELECT handle FROM {by}due
               WHERE group_id = ? AND state = ? AND position <= ? LIMIT ?) RETURNING key",
         )?;
-        let (mut total, mut freed) = (0, Vec::new());
+        let mut total = 0;
+        let mut freed = Vec::new();
         for state in if is_dead { &["dead"][..] } else { &["blocked", "waiting", "leased"] } {
             let parameters = params![id, state, last, ROWS_MAX - total];
             for key in delete.query_map(parameters, |row| row.get::<_, Option<String>>(0))? {

@@ -77,7 +77,8 @@ fn refuse_two_readings(url: &EngineUrl) -> Result<(), Error> {
         _ if url.has_three_slashes() => (url.path(), url.path()[1..].to_owned()),
         _ => return Ok(()),
     };
-    let (own_file, other_file) = (Path::new(own), Path::new(".").join(&other));
+    let own_file = Path::new(own);
+    let other_file = Path::new(".").join(&other);
     let folder = |file: &Path| file.parent()?.canonicalize().ok();
     let is_clear = folder(&other_file).is_none_or(|it| Some(it) == folder(own_file))
         || (own_file.exists() && !other_file.exists());

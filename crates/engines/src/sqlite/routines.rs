@@ -120,7 +120,8 @@ impl Tables<'_> {
         {
             return Ok(Vec::new());
         }
-        let (token, id) = (self.next_number()?, claim.id.to_string());
+        let token = self.next_number()?;
+        let id = claim.id.to_string();
         let insert = "INSERT INTO {prefix}_places VALUES (?2, ?3, ?4, ?5, ?6, ?7, ?8, ?1)";
         let columns = params![token, id, lease, claim.access.is_shared(), &*claim.payload];
         self.query_resource(insert, &claim.line, columns)?;
@@ -142,7 +143,8 @@ impl Tables<'_> {
     }
 
     fn write(self, write: &Write) -> Result<Vec<Row>> {
-        let (key, expected) = (&write.key, encode_condition(write.condition));
+        let key = &write.key;
+        let expected = encode_condition(write.condition);
         let found = self.query("SELECT revision FROM {prefix}_entries WHERE key = ?2", &[key])?;
         if expected != -1 && expected != first_number(&found).unwrap_or(0) {
             return Ok(Vec::new());

@@ -34,7 +34,8 @@ impl Watcher {
             self.subscriptions.subscribe(topic, Polling::new(POLL_INTERVAL.1, POLL_INTERVAL.1));
         let mut thread = self.thread.lock();
         if thread.as_ref().is_none_or(JoinHandle::is_finished) {
-            let (file, subscriptions) = (self.file.clone(), self.subscriptions.clone());
+            let file = self.file.clone();
+            let subscriptions = self.subscriptions.clone();
             let watching = std::thread::Builder::new().name("althing-sqlite".to_owned());
             // If the thread cannot start, each waiter polls by itself.
             *thread = watching.spawn(move || watch(&file, &subscriptions)).ok();
@@ -53,7 +54,8 @@ impl Watcher {
 /// Polls the file until there has been no waiter for a while.
 fn watch(file: &File, subscriptions: &Subscriptions) {
     const IDLE_POLLS_MAX: u32 = 250;
-    let (mut version, mut idle) = (None, 0);
+    let mut version = None;
+    let mut idle = 0;
     let mut polling = Polling::new(POLL_INTERVAL.0, POLL_INTERVAL.1);
     subscriptions.set_push_enabled(true);
     while idle < IDLE_POLLS_MAX {

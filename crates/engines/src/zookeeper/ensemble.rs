@@ -107,7 +107,8 @@ impl Ensemble {
 
     /// Returns the newest live session of a lease on this runtime.
     fn lease_session(&self) -> Option<Client> {
-        let (leased, here) = (self.leased.lock(), Handle::current().id());
+        let leased = self.leased.lock();
+        let here = Handle::current().id();
         let local = leased.iter().rev().filter(|(_, home)| *home == here);
         let mut clients = local.filter_map(|(client, _)| client.upgrade());
         clients.find(|client| !client.state().is_terminated()).map(Arc::unwrap_or_clone)

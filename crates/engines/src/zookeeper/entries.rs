@@ -52,7 +52,8 @@ impl Entries for ZooKeeper {
                 let keys = names.iter().filter_map(|name| Some((decode(name)?, name)));
                 let keys = keys.filter(|(key, _)| key.starts_with(prefix));
                 let read = keys.map(|(key, name)| {
-                    let (path, client) = (format!("{dir}/{name}"), &client);
+                    let path = format!("{dir}/{name}");
+                    let client = &client;
                     async move { (key, client.get_data(&path).await) }
                 });
                 let mut entries = Vec::new();
@@ -71,7 +72,8 @@ impl Entries for ZooKeeper {
     }
 
     async fn list_keys(&self, page: &Page) -> Result<Vec<ListedKey>, Error> {
-        let (dir, first) = (&self.paths.entries(), &page.first());
+        let dir = &self.paths.entries();
+        let first = &page.first();
         let read = |client: Client| async move {
             let (synced, names) = join(client.sync("/"), client.list_children(dir)).await;
             synced?;
@@ -83,12 +85,14 @@ impl Entries for ZooKeeper {
             let mut keys: Vec<_> =
                 keys.filter(|(key, _)| key.starts_with(page.prefix()) && key >= first).collect();
             keys.sort();
-            let (mut keys, mut listed) = (keys.into_iter().peekable(), Vec::new());
+            let mut keys = keys.into_iter().peekable();
+            let mut listed = Vec::new();
             // A key can be deleted meanwhile, and only the last page may be short.
             while listed.len() < page.limit() && keys.peek().is_some() {
                 let next: Vec<_> = keys.by_ref().take(page.limit() - listed.len()).collect();
                 let stats = next.into_iter().map(|(key, name)| {
-                    let (path, client) = (format!("{dir}/{name}"), &client);
+                    let path = format!("{dir}/{name}");
+                    let client = &client;
                     async move { (key, client.check_stat(&path).await) }
                 });
                 for (key, stat) in with_bounded_concurrency(stats).await {
@@ -139,7 +143,8 @@ impl Entries for ZooKeeper {
 impl ZooKeeper {
     /// Reads the entry and writes it if it is unchanged. Repeats after a concurrent change.
     async fn write_with_retry(&self, client: &Client, write: &Write) -> Result<Written, ZkError> {
-        let (path, deletions) = (self.paths.entry(&write.key), self.paths.deletion_counter());
+        let path = self.paths.entry(&write.key);
+        let deletions = self.paths.deletion_counter();
         loop {
             // The requests are pipelined in this order. The sync makes all acknowledged writes
             // visible, and reading the deletion counter first detects a recreated key.
@@ -181,7 +186,8 @@ impl ZooKeeper {
         found: Option<&Stat>,
         deletion_counter: &Stat,
     ) -> Result<u64, ZkError> {
-        let (path, deletions) = (self.paths.entry(&write.key), self.paths.deletion_counter());
+        let path = self.paths.entry(&write.key);
+        let deletions = self.paths.deletion_counter();
         let mut writer = client.new_multi_writer();
         let is_same = matches!(write.condition, Condition::Revision(_));
         let version = found.map(|stat| stat.version).filter(|_| is_same);

@@ -75,7 +75,8 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     }
     let shared =
         ensemble.shared_session(Instant::now() + REQUEST_TIMEOUT).await.map_err(to_error)?;
-    let (longest, config) = (shared.session_timeout(), with_timeout(shared.get_config()).await);
+    let longest = shared.session_timeout();
+    let config = with_timeout(shared.get_config()).await;
     // At the connection limit, the next session has to replace this one.
     drop(shared);
     let short = ensemble.open_session(PROBE_SESSION_TIMEOUT).await;

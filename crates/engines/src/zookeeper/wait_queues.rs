@@ -301,7 +301,8 @@ impl ZooKeeper {
         claim: &Claim,
         resource: &str,
     ) -> Result<((MemberNode, Token), Vec<MemberNode>), ZkError> {
-        let (client, name_prefix) = (&handle.client, MemberNode::name_prefix(claim));
+        let client = &handle.client;
+        let name_prefix = MemberNode::name_prefix(claim);
         let path = format!("{resource}/{name_prefix}");
         let ephemeral = self.ensemble.create_options(CreateMode::EphemeralSequential);
         loop {

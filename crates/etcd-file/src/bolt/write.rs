@@ -71,7 +71,9 @@ enum ElementKind {
 impl<'a> Writer<'a> {
     /// Writes the meta pages and an empty freelist.
     pub(crate) fn new(target: &'a mut dyn Write, layout: Layout) -> io::Result<Self> {
-        let (page, leaves, buckets) = (Vec::new(), Vec::new(), Vec::new());
+        let page = Vec::new();
+        let leaves = Vec::new();
+        let buckets = Vec::new();
         let mut writer = Self { target, next_id: 0, page, leaf: Node::default(), leaves, buckets };
         let Layout { root, pages } = layout;
         let page_size = PAGE_SIZE as u32;
@@ -127,7 +129,8 @@ impl<'a> Writer<'a> {
         self.end_leaf()?;
         let mut level = std::mem::take(&mut self.leaves);
         while level.len() > 1 {
-            let (mut parents, mut branch) = (Vec::new(), Node::default());
+            let mut parents = Vec::new();
+            let mut branch = Node::default();
             for (index, child) in level.iter().enumerate() {
                 let leaves_enough = level.len() - index >= ELEMENTS_MIN;
                 if leaves_enough && branch.is_full_for(child.first_key.len()) {
@@ -157,7 +160,8 @@ impl<'a> Writer<'a> {
         count: u16,
         body: impl FnOnce(&mut Vec<u8>),
     ) -> io::Result<u64> {
-        let (id, page) = (self.next_id, &mut self.page);
+        let id = self.next_id;
+        let page = &mut self.page;
         page.clear();
         page.resize(PAGE_HEADER_SIZE, 0);
         body(page);

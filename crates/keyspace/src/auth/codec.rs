@@ -102,7 +102,8 @@ pub(crate) fn encode_sign_in(sign_in: &SignIn, writer: &mut Writer<'_>) {
 }
 
 pub(crate) fn decode_sign_in(reader: &mut Reader<'_>) -> Result<SignIn, DecodeError> {
-    let (name, since) = (decode_name(reader)?, reader.u64()?);
+    let name = decode_name(reader)?;
+    let since = reader.u64()?;
     let mut token_digest = [0; 32];
     token_digest.copy_from_slice(reader.take(32)?);
     Ok(SignIn { name, since, token_digest, issued_seconds: reader.u64()? })
@@ -118,7 +119,8 @@ pub(crate) fn encode_user(name: &str, user: &User, writer: &mut Writer<'_>) {
 
 pub(crate) fn decode_user(reader: &mut Reader<'_>) -> Result<(Arc<str>, User), DecodeError> {
     let name = decode_name(reader)?;
-    let (password, since) = (decode_password(reader)?, reader.u64()?);
+    let password = decode_password(reader)?;
+    let since = reader.u64()?;
     let mut roles = BTreeSet::new();
     for _ in 0..reader.u32()? {
         roles.insert(decode_name(reader)?);

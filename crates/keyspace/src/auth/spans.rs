@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn a_range_can_be_covered_by_several_roles_together() {
-        let (one, other) = (spans(&[("a", "c"), ("e", "g")]), spans(&[("b", "e"), ("g", "\0")]));
+        let one = spans(&[("a", "c"), ("e", "g")]);
+        let other = spans(&[("b", "e"), ("g", "\0")]);
         assert!(Spans::cover(&[&one, &other], &range("a", "\0")));
         assert!(!Spans::cover(&[&one], &range("a", "g")));
         assert!(!Spans::cover(&[], &range("a", "")));

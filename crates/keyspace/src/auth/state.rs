@@ -70,7 +70,8 @@ impl fmt::Debug for PasswordHash {
 
 impl Default for AuthState {
     fn default() -> Self {
-        let (users, roles) = (OrdMap::new(), OrdMap::new());
+        let users = OrdMap::new();
+        let roles = OrdMap::new();
         Self { is_enabled: false, revision: 1, users, roles, size: 0, has_oversize: false }
     }
 }

@@ -191,7 +191,8 @@ impl Leaf {
         on_delete: &mut dyn FnMut(DeletedKeys),
     ) -> u32 {
         assert!(self.deleted.is_none(), "the tree skips a leaf without live keys");
-        let (entries, positions) = (Arc::clone(&self.entries), self.positions(span));
+        let entries = Arc::clone(&self.entries);
+        let positions = self.positions(span);
         let keys = DeletedKeys { entries, positions: positions.clone(), delete };
         let deleted = keys.iter().count() as u32;
         if deleted > 0 {

@@ -29,7 +29,8 @@ fn put(tree: &mut KeyTree, model: &mut Model, key: Key, revision: i64) {
 }
 
 fn delete(tree: &mut KeyTree, model: &mut Model, (start, end): (Key, Key), revision: i64) {
-    let (mut reported, mut expected) = (Vec::new(), Vec::new());
+    let mut reported = Vec::new();
+    let mut expected = Vec::new();
     let span = Span::new(&start, &end).expect("the range is not empty");
     tree.delete(span, (revision, 5), &mut |keys| {
         reported.extend(keys.iter().map(|(key, _, sub)| (key.clone(), sub)));
@@ -83,10 +84,13 @@ fn check_contents(tree: &KeyTree, model: &Model, (start, end): (Key, Key), revis
 #[test]
 fn the_tree_and_its_clones_match_a_map_while_it_grows_and_shrinks() {
     let mut random = Random::new(1);
-    let (mut tree, mut model) = (KeyTree::default(), Model::new());
-    let (mut earlier, mut depth_max) = ((tree.clone(), model.clone()), 0);
+    let mut tree = KeyTree::default();
+    let mut model = Model::new();
+    let mut earlier = (tree.clone(), model.clone());
+    let mut depth_max = 0;
     for revision in 1..=40_000 {
-        let (number, draw) = (random.next_u64() % KEYS, random.next_u64());
+        let number = random.next_u64() % KEYS;
+        let draw = random.next_u64();
         let range = || (key(number), key(number + 1 + (draw >> 32) % 400));
         let is_growing = revision < 15_000;
         if draw.is_multiple_of(200) {

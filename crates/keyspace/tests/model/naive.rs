@@ -177,8 +177,8 @@ impl Model {
         }
         let mut changes = Vec::new();
         for at in revision.max(2)..=self.revision() {
-            let (before, after) =
-                (&self.revisions[at as usize - 2], &self.revisions[at as usize - 1]);
+            let before = &self.revisions[at as usize - 2];
+            let after = &self.revisions[at as usize - 1];
             let keys: BTreeSet<&Vec<u8>> = before.keys().chain(after.keys()).collect();
             for key in keys.into_iter().filter(|key| before.get(*key) != after.get(*key)) {
                 let previous = before.get(key).filter(|_| at > self.compacted).cloned();
@@ -324,7 +324,8 @@ impl Model {
         }
         kvs.retain(|kv| range.max_mod_revision == 0 || kv.mod_revision <= range.max_mod_revision);
         kvs.retain(|kv| range.min_mod_revision == 0 || kv.mod_revision >= range.min_mod_revision);
-        let (min, max) = (range.min_create_revision, range.max_create_revision);
+        let min = range.min_create_revision;
+        let max = range.max_create_revision;
         kvs.retain(|kv| max == 0 || kv.create_revision <= max);
         kvs.retain(|kv| min == 0 || kv.create_revision >= min);
         let order = |one: &KeyValue, other: &KeyValue| match range.sort_target {

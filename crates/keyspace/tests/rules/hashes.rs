@@ -116,7 +116,8 @@ fn the_hash_of_a_revision_ignores_later_writes() {
 #[test]
 fn the_applied_index_is_part_of_the_hash() {
     let mut keyspace = Keyspace::new();
-    let (hash, applied_hash) = (keyspace.hash(), keyspace.applied_hash());
+    let hash = keyspace.hash();
+    let applied_hash = keyspace.applied_hash();
     keyspace.skip_entry(keyspace.applied().next());
     assert_ne!(keyspace.hash(), hash);
     assert_eq!(keyspace.applied_hash(), applied_hash);

@@ -104,7 +104,8 @@ fn a_key_is_attached_to_the_lease_of_its_last_put() {
 #[test]
 fn a_rolled_back_transaction_attaches_no_keys() {
     let mut keyspace = two_leases();
-    let (before, size) = (keyspace.hash(), keyspace.size_bytes());
+    let before = keyspace.hash();
+    let size = keyspace.size_bytes();
     let fails_late = Put { ignore_value: true, ..put("d", "") };
     let operations = vec![
         Operation::Put(attached("a", 2)),

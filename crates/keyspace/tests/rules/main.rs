@@ -80,7 +80,8 @@ fn found(keyspace: &Keyspace, range: &Range) -> Vec<String> {
         .iter()
         .map(|kv| {
             let KeyValue { create_revision, mod_revision, version, .. } = kv;
-            let (key, value) = (text(kv.key.as_bytes()), text(kv.value.as_bytes()));
+            let key = text(kv.key.as_bytes());
+            let value = text(kv.value.as_bytes());
             format!("{key}={value} {create_revision}/{mod_revision}/{version}")
         })
         .collect()

@@ -53,7 +53,8 @@ fn a_new_cluster_without_a_revision_bump_keeps_its_history() {
 
 #[test]
 fn the_reset_is_deterministic() {
-    let (mut one, mut other) = (old_cluster(), old_cluster());
+    let mut one = old_cluster();
+    let mut other = old_cluster();
     one.reset_for_new_cluster(5).expect("no overflow");
     other.reset_for_new_cluster(5).expect("no overflow");
     assert_eq!(one.hash(), other.hash());

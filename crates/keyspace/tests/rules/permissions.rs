@@ -77,7 +77,8 @@ fn permissions_are_checked_at_any_depth_and_in_both_branches() {
                 let expected = if may { Ok(()) } else { Err(Rejection::PermissionDenied) };
                 assert_eq!(judged, expected, "{operation:?}, {depth} deep, branch {branch}");
                 if !may {
-                    let (hash, revision) = (keyspace.applied_hash(), keyspace.revision());
+                    let hash = keyspace.applied_hash();
+                    let revision = keyspace.revision();
                     let applied = apply_as(&mut keyspace, &ann, command);
                     assert_eq!(applied, Err(Rejection::PermissionDenied));
                     assert_eq!((keyspace.applied_hash(), keyspace.revision()), (hash, revision));

@@ -18,7 +18,8 @@ fn put(key: &str, size: usize) -> Put {
 
 fn txn(success: &[Put], failure: &[Put]) -> Command {
     let operations = |puts: &[Put]| puts.iter().cloned().map(Operation::Put).collect();
-    let (success, failure) = (operations(success), operations(failure));
+    let success = operations(success);
+    let failure = operations(failure);
     Command::Txn(Txn { success, failure, ..Txn::default() })
 }
 

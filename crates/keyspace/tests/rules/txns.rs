@@ -182,7 +182,8 @@ fn only_a_large_txn_command_exceeds_the_limit() {
     for (large, keys) in [(puts(OPERATIONS_MAX + 1), OPERATIONS_MAX + 1), (nested, OPERATIONS_MAX)]
     {
         for (command, keys) in [(Command::Txn(large.clone()), 0), (Command::of_txn(large), keys)] {
-            let (mut keyspace, mut bytes) = (Keyspace::new(), Vec::new());
+            let mut keyspace = Keyspace::new();
+            let mut bytes = Vec::new();
             command.encode(&mut bytes);
             let outcome = keyspace.apply(keyspace.applied().next(), &bytes);
             assert_eq!((outcome.is_ok(), keyspace.key_count()), (keys > 0, keys));
@@ -217,7 +218,8 @@ fn validating_a_large_request_is_not_quadratic() {
 
 #[test]
 fn applying_without_reads_gives_the_same_state() {
-    let (mut awaited, mut unawaited) = (four_keys(), four_keys());
+    let mut awaited = four_keys();
+    let mut unawaited = four_keys();
     let command = Command::Txn(txn(vec![
         Operation::Range(between("a", "z")),
         Operation::Put(put("x", "1")),

@@ -90,7 +90,8 @@ fn users_and_roles_are_changed_as_in_etcd() {
         (AuthChange::RoleDelete { name: "reader".into() }, Ok(())),
     ];
     for (one, expected) in cases {
-        let (before, text) = (keyspace.auth().clone(), format!("{one:?}"));
+        let before = keyspace.auth().clone();
+        let text = format!("{one:?}");
         assert_eq!(change(&mut keyspace, one), expected, "{text}");
         match expected {
             Ok(()) => assert_eq!(keyspace.auth().revision(), before.revision() + 1, "{text}"),
@@ -106,7 +107,8 @@ fn users_and_roles_are_changed_as_in_etcd() {
 fn a_redundant_auth_change_leaves_the_state_unchanged() {
     let mut keyspace = Keyspace::new();
     enable(&mut keyspace);
-    let (auth, hash) = (keyspace.auth().clone(), keyspace.applied_hash());
+    let auth = keyspace.auth().clone();
+    let hash = keyspace.applied_hash();
     let root = user(&keyspace, "root");
     for one in [AuthChange::Enable, grant_role("root", "root")] {
         apply_as(&mut keyspace, &root, Command::Auth(one)).expect("it is allowed");
@@ -153,7 +155,8 @@ fn a_password_change_invalidates_sign_ins_and_tokens() {
     let since =
         |keyspace: &Keyspace| keyspace.auth().user("root").expect("it exists").password_revision();
     let sign_in = |since| {
-        let (token_digest, issued_seconds) = ([7; 32], 1_700_000_000);
+        let token_digest = [7; 32];
+        let issued_seconds = 1_700_000_000;
         Command::SignIn(SignIn { name: "root".into(), since, token_digest, issued_seconds })
     };
     let checked = since(&keyspace);

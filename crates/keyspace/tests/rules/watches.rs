@@ -68,7 +68,9 @@ fn lease_expiry_produces_delete_events() {
 
 #[test]
 fn a_key_range_contains_the_keys_that_a_read_returns() {
-    let (one, some, rest) = (range("b", ""), range("b", "d"), range("b", "\0"));
+    let one = range("b", "");
+    let some = range("b", "d");
+    let rest = range("b", "\0");
     for (key, expected) in [
         ("a", [false, false, false]),
         ("b", [true, true, true]),

@@ -22,7 +22,8 @@ pub(super) fn unpack(start: &[u8], file: &File) -> io::Result<Option<File>> {
         target.rewind().map(|()| Some(target))
     });
     unpacked.map_err(|error| {
-        let (kind, folder) = (if is_zip { "zip" } else { "gzip" }, std::env::temp_dir());
+        let kind = if is_zip { "zip" } else { "gzip" };
+        let folder = std::env::temp_dir();
         let why =
             format!("cannot unpack the {kind} file into TMPDIR ({}): {error}", folder.display());
         io::Error::new(error.kind(), why)

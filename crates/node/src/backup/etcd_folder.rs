@@ -54,7 +54,8 @@ impl Backup {
             // etcd has rejected the same requests.
             let _ = etcd.apply_command(Index(etcd.applied().0 + 1), command);
         }
-        let (ours, theirs) = (self.keyspace.snapshot(), etcd.snapshot());
+        let ours = self.keyspace.snapshot();
+        let theirs = etcd.snapshot();
         if ours.auth().is_enabled() != is_auth_enabled
             || !has_same_users(ours.auth(), theirs.auth())
         {
@@ -73,13 +74,15 @@ fn has_same_users(ours: &AuthState, theirs: &AuthState) -> bool {
 }
 
 fn missing_write(backup: &Keyspace, etcd: &Keyspace) -> Option<MissingChange> {
-    let (ours, theirs) = (backup.snapshot(), etcd.snapshot());
+    let ours = backup.snapshot();
+    let theirs = etcd.snapshot();
     let revision = etcd.revision();
     let key = if revision == 1 {
         // etcd has never had a key.
         None
     } else if revision < backup.revision() {
-        let (key, range_end) = ("\0".into(), "\0".into());
+        let key = "\0".into();
+        let range_end = "\0".into();
         let Ok(then) = backup.range(&Range { key, range_end, revision, ..Range::default() }) else {
             return Some(MissingChange::Compacted(revision));
         };

@@ -115,7 +115,8 @@ impl Backup {
     }
 
     fn load_etcd(database: &Database, bytes: u64) -> Result<Self, ReadOrRestoreError> {
-        let (members, peer_urls) = (database.member_count()?, database.peer_urls()?);
+        let members = database.member_count()?;
+        let peer_urls = database.peer_urls()?;
         Ok(Self { members, peer_urls, ..Self::of_etcd(database.load()?, bytes) })
     }
 

@@ -244,7 +244,8 @@ mod tests {
 
     #[test]
     fn empty_compressed_and_truncated_files_have_distinct_errors() {
-        let (file, gzip) = (backup(), [0x1f, 0x8b].repeat(300));
+        let file = backup();
+        let gzip = [0x1f, 0x8b].repeat(300);
         for (content, reason) in [
             (&file[..0], "is empty"),
             (&file[..5], "is truncated"),

@@ -55,7 +55,8 @@ impl Audit {
         if left_out > 0 {
             tracing::warn!(target: AUDIT_TARGET, left_out, "rate limit dropped audit entries");
         }
-        let (service, call) = (method.service(), method.name());
+        let service = method.service();
+        let call = method.name();
         // A name can be as long as a request.
         let user: String = user.unwrap_or_default().chars().take(NAME_LENGTH_MAX).collect();
         let outcome = error.map_or("ok", Status::message);

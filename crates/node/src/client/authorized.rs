@@ -312,7 +312,8 @@ impl AuthorizedHandle {
         compares: &[Compare],
         reads: impl IntoIterator<Item = &'a Range>,
     ) -> bool {
-        let (keyspace, max) = (self.inner.shared.keyspace(), INLINE_KEYS_MAX);
+        let keyspace = self.inner.shared.keyspace();
+        let max = INLINE_KEYS_MAX;
         let compared = compares.iter().map(|it| keyspace.count_keys(&it.key, &it.range_end, max));
         let read = reads.into_iter().map(|range| keyspace.read_cost(range, max));
         compared.chain(read).sum::<usize>() < max
@@ -346,7 +347,8 @@ impl AuthorizedHandle {
         revision: i64,
         read: impl FnOnce(i64, &mut dyn Iterator<Item = EventRef<'_>>) -> T + Send + 'static,
     ) -> Result<Result<T, Rejection>, Status> {
-        let (principal, range) = (principal.clone(), range.clone());
+        let principal = principal.clone();
+        let range = range.clone();
         run_blocking(|| {
             let keyspace = self.inner.shared.keyspace().clone();
             move || {

@@ -74,7 +74,8 @@ fn normalize(entry: &str) -> Option<String> {
         return Some(entry.to_owned());
     }
     let uri: Uri = entry.to_ascii_lowercase().parse().ok()?;
-    let (scheme, host) = (uri.scheme_str()?, uri.host()?);
+    let scheme = uri.scheme_str()?;
+    let host = uri.host()?;
     if uri.path() != "/" || host.is_empty() || entry.contains(['@', '*', '?', '#']) {
         return None;
     }

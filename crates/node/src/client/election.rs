@@ -31,8 +31,9 @@ impl Api {
             let entry = self.enqueue(&caller, &name, lease, value.as_ref().into()).await?;
             let (entry, revision) = entry.wait_until_first().await?;
             let header = Some(self.header(revision, self.handle.term()));
-            let (key, rev, lease) =
-                (convert::key_to_bytes(&entry.key), entry.create_revision, entry.lease);
+            let key = convert::key_to_bytes(&entry.key);
+            let rev = entry.create_revision;
+            let lease = entry.lease;
             let leader = Some(pb::LeaderKey { name, key, rev, lease });
             Ok(pb::CampaignResponse { header, leader })
         })
@@ -99,7 +100,9 @@ impl Api {
         let api = self.clone();
         tokio::spawn(async move {
             let observed = api.run_authenticated(Method::Observe, &credentials, |caller| {
-                let (api, name, responses) = (&api, &message.name, &responses);
+                let api = &api;
+                let name = &message.name;
+                let responses = &responses;
                 let credentials = &credentials;
                 async move {
                     let stream =
@@ -122,7 +125,8 @@ impl Api {
         responses: &mpsc::Sender<Result<pb::LeaderResponse, Status>>,
     ) -> Result<(), Status> {
         let prefix = wait_queue::prefix(name);
-        let (key, end) = (Key::from(prefix.as_slice()), prefix_end(&prefix));
+        let key = Key::from(prefix.as_slice());
+        let end = prefix_end(&prefix);
         let range = KeyRange::new(key, end).expect("a prefix with a slash is a non-empty range");
         let mailbox = Arc::new(Mailbox::default());
         let _subscription = self.handle.watches.subscribe(&range, 0, &mailbox);

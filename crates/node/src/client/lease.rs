@@ -200,7 +200,9 @@ async fn serve_keep_alive_stream(
             () = &mut stopping => return Err(Status::unavailable("etcdserver: server stopped")),
             request = requests.next(), if can_start => match request {
                 Some(request) => {
-                    let (api, caller, id) = (api.clone(), caller.clone(), request?.id);
+                    let api = api.clone();
+                    let caller = caller.clone();
+                    let id = request?.id;
                     renewals.spawn(async move { api.renew_lease(&caller, id).await });
                 }
                 None => has_more = false,

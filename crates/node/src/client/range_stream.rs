@@ -56,7 +56,8 @@ impl Api {
         let (header, reply) = self.read(&caller, message, |reply, header| (header, reply)).await?;
         let bytes = reply.kvs.capacity() * size_of::<KeyValue>();
         let _charge = Charge::take(&self.range_stream_budget, bytes)?;
-        let (mut chunk, mut chunk_bytes) = (pb::RangeResponse::default(), 0);
+        let mut chunk = pb::RangeResponse::default();
+        let mut chunk_bytes = 0;
         for pair in reply.kvs.into_iter().map(convert::key_value) {
             if chunk_bytes >= CHUNK_BYTES {
                 chunk_bytes = 0;

@@ -65,7 +65,8 @@ mod tests {
     #[test]
     fn one_user_over_the_limit_does_not_affect_others() {
         let rate_limiter = RateLimiter::new(1);
-        let (busy, calm) = (Principal::user("wild", 1), Principal::user("calm", 1));
+        let busy = Principal::user("wild", 1);
+        let calm = Principal::user("calm", 1);
         // The bucket refills during the test, so a few more requests may pass.
         assert!((2..100).contains(&admitted(&rate_limiter, &busy, 1000)));
         assert_eq!(admitted(&rate_limiter, &calm, 2), 2);

@@ -303,7 +303,8 @@ impl http_body::Body for PrefetchedBody {
 
     /// Includes the buffered data, so that HTTP/1.1 can send `Content-Length`.
     fn size_hint(&self) -> SizeHint {
-        let (rest, data) = (self.rest.size_hint(), self.data.len() as u64);
+        let rest = self.rest.size_hint();
+        let data = self.data.len() as u64;
         let mut hint = SizeHint::new();
         hint.set_lower(rest.lower() + data);
         if let Some(upper) = rest.upper() {
@@ -389,7 +390,8 @@ mod tests {
 
     #[test]
     fn requests_in_flight_are_limited() {
-        let (bytes, call_budget) = (MemoryBudget::new(1), MemoryBudget::new(2));
+        let bytes = MemoryBudget::new(1);
+        let call_budget = MemoryBudget::new(2);
         let client = ResponseMemory::new(&bytes, &bytes, &call_budget, &Arc::default());
         let [one, other] = [(); 2].map(|()| client.begin_request(false).expect("there is room"));
         assert!(client.begin_request(false).is_err());
@@ -423,7 +425,8 @@ mod tests {
     async fn a_slow_reader_leaves_half_of_the_room_for_others() {
         let response_budget = MemoryBudget::new(2 * CHUNK_BYTES);
         let [slow, other, third] = [0; 3].map(|_| connection(&response_budget));
-        let (kept, mut read) = (send(&slow, BYTES), send(&other, BYTES));
+        let kept = send(&slow, BYTES);
+        let mut read = send(&other, BYTES);
         assert_eq!([&slow, &other, &third].map(|it| send(it, BYTES).status()), [REFUSED; 3]);
         while let Some(chunk) = read.frame().await {
             chunk.expect("a chunk");

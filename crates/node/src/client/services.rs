@@ -77,7 +77,8 @@ impl Services {
     }
 
     fn from_parts(api: Api, http: Router, limits: &Limits) -> Self {
-        let (handle, message_bytes) = (api.handle.clone(), limits.message_bytes());
+        let handle = api.handle.clone();
+        let message_bytes = limits.message_bytes();
         Self {
             kv: KvServer::new(api.clone()).max_decoding_message_size(message_bytes),
             cluster: ClusterServer::new(api.clone()).max_decoding_message_size(message_bytes),

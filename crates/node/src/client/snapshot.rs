@@ -153,7 +153,8 @@ impl Write for BackupSender {
         }
         let blob = std::mem::take(&mut self.blob);
         self.left -= blob.len() as u64;
-        let (remaining_bytes, blob) = (self.left, blob.into());
+        let remaining_bytes = self.left;
+        let blob = blob.into();
         let version = ETCD_CLUSTER_VERSION.to_owned();
         let message = pb::SnapshotResponse { header: None, remaining_bytes, blob, version };
         let sending = timeout(SEND_TIMEOUT, self.messages.send(Ok(message)));

@@ -238,7 +238,8 @@ async fn a_full_store_is_ready_but_not_healthy() {
 async fn a_watch_from_a_negative_revision_is_cancelled() {
     let server = Server::start(Limits::default()).await;
     let request = r#"{"create_request":{"key":"YQ==","start_revision":-1}}"#;
-    let (mut stream, mut response) = (server.start_post("/v3/watch", request).await, String::new());
+    let mut stream = server.start_post("/v3/watch", request).await;
+    let mut response = String::new();
     // The stream stays open, and each of its messages is one line.
     while !response.ends_with("}\n") {
         response.push(stream.read_u8().await.expect("a message").into());

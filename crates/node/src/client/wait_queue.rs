@@ -65,7 +65,8 @@ impl Api {
         prefix: &[u8],
         create_revision: i64,
     ) -> Result<Option<KeyValue>, Status> {
-        let (sort_order, max_create_revision) = (SortOrder::Descend, create_revision - 1);
+        let sort_order = SortOrder::Descend;
+        let max_create_revision = create_revision - 1;
         let range = Range { sort_order, max_create_revision, ..one_by_create_revision(prefix) };
         self.handle.read_range(caller, range, |reply| reply.kvs.into_iter().next()).await
     }
@@ -82,7 +83,9 @@ impl Api {
         lease: i64,
         value: Value,
     ) -> Result<Waiter, Status> {
-        let (api, caller, name) = (self.clone(), caller.clone(), name.to_vec());
+        let api = self.clone();
+        let caller = caller.clone();
+        let name = name.to_vec();
         let (respond, taken) = oneshot::channel();
         tokio::spawn(async move {
             let written_entry = api.write_entry(&caller, &name, lease, value).await;
@@ -290,7 +293,9 @@ impl Waiter {
 impl Drop for Waiter {
     fn drop(&mut self) {
         let Some(entry) = self.entry.take() else { return };
-        let (api, caller, prefix) = (self.api.clone(), self.caller.clone(), prefix(&self.name));
+        let api = self.api.clone();
+        let caller = self.caller.clone();
+        let prefix = prefix(&self.name);
         tokio::spawn(async move { api.remove_cancelled_entry(&caller, &prefix, &entry).await });
     }
 }

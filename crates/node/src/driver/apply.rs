@@ -57,7 +57,8 @@ impl<R: Replica> Driver<R> {
                     self.proposals.mark_in_doubt();
                 }
                 Payload::Command(bytes) => {
-                    let (proposals, leases) = (&mut self.proposals, &mut self.leases);
+                    let proposals = &mut self.proposals;
+                    let leases = &mut self.leases;
                     self.long_command = apply_command(
                         &mut keyspace,
                         entry,
@@ -119,7 +120,8 @@ impl<R: Replica> Driver<R> {
         if self.leases_wake_at() > now {
             return;
         }
-        let (replica, shared) = (&mut self.replica, &self.shared);
+        let replica = &mut self.replica;
+        let shared = &self.shared;
         self.leases.propose_lease_commands(now, |ballot, command| {
             let status = replica.status();
             if status.leader != Some(shared.node) || status.promise != ballot {
@@ -167,7 +169,8 @@ fn apply_command(
     let Some(outcome) =
         keyspace.apply_within_key_limit(index, &shared_command, has_local_client, INLINE_KEYS_MAX)
     else {
-        let (copy, proposal) = (keyspace.clone(), has_local_client.then_some(proposal));
+        let copy = keyspace.clone();
+        let proposal = has_local_client.then_some(proposal);
         return Ok(Some(LongCommand::start(copy, entry.clone(), command.to_vec(), proposal, now)));
     };
     check_decoded(index, &outcome)?;

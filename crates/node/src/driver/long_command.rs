@@ -63,7 +63,8 @@ impl<R: Replica> Driver<R> {
     /// Publishes the result of a long command.
     pub(super) fn finish_long_command(&mut self, finished: LongCommandResult) {
         let LongCommandResult { entry, proposal, started, keyspace, outcome } = finished;
-        let (now, shared) = (self.clock.now(), Arc::clone(&self.shared));
+        let now = self.clock.now();
+        let shared = Arc::clone(&self.shared);
         let mut current = shared.keyspace_mut();
         let replaced = std::mem::replace(&mut *current, keyspace);
         shared.watches.notify_by_range(&current);

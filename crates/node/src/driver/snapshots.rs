@@ -74,7 +74,8 @@ impl<R: Replica> Driver<R> {
 
     /// Starts saving a snapshot in the background if one is due and it is this node's turn.
     pub(super) fn save_snapshot_if_due(&mut self, now: Time) -> Result<(), String> {
-        let (since, bytes_max) = (&self.since_snapshot, self.snapshot_policy.bytes_max);
+        let since = &self.since_snapshot;
+        let bytes_max = self.snapshot_policy.bytes_max;
         if let Some(pace) = &since.saving {
             if since.bytes >= bytes_max {
                 pace.hurry();
@@ -90,8 +91,10 @@ impl<R: Replica> Driver<R> {
         let Some(configuration) = self.replica.configuration_at(self.applied.index) else {
             return Ok(());
         };
-        let (id, configuration) = (self.applied, Arc::clone(configuration));
-        let (snapshot, pace) = (self.shared.keyspace().snapshot(), Pace::default());
+        let id = self.applied;
+        let configuration = Arc::clone(configuration);
+        let snapshot = self.shared.keyspace().snapshot();
+        let pace = Pace::default();
         let job = SnapshotJob::Save { id, configuration, snapshot, pace: pace.clone() };
         self.send_snapshot_job(job)?;
         self.since_snapshot = AppliedSinceSnapshot { entries: 0, bytes: 0, saving: Some(pace) };

@@ -108,7 +108,8 @@ async fn driver(
     keyspace: Keyspace,
 ) -> (Driver<LaggingReplica>, Receiver<SnapshotJob>) {
     let applied = id(keyspace.applied().0);
-    let (node, cluster) = (NodeId::new(1).expect("not zero"), ClusterId(1));
+    let node = NodeId::new(1).expect("not zero");
+    let cluster = ClusterId(1);
     let second = Duration::from_secs(1);
     let (_stop, stopping) = watch::channel(false);
     let info = NodeInfo {
@@ -169,7 +170,9 @@ async fn a_snapshot_overtakes_entries_that_are_not_applied_yet() {
 
 #[tokio::test]
 async fn a_command_of_a_newer_version_stops_the_node_but_a_malformed_one_does_not() {
-    let (truncated_put, unknown_command, unknown_version) = ([1, 1], [1, 200], [200, 1]);
+    let truncated_put = [1, 1];
+    let unknown_command = [1, 200];
+    let unknown_version = [200, 1];
     for (command, stops) in
         [(truncated_put, false), (unknown_command, true), (unknown_version, true)]
     {

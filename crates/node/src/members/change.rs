@@ -282,7 +282,8 @@ mod tests {
     fn invalid_changes_are_rejected_with_etcd_errors() {
         let (membership, initial_members) = initial_cluster();
         let refused = |change: MemberChange| change.plan(&membership, &initial_members).map(|_| ());
-        let (node4, node1) = (node(4), node(1));
+        let node4 = node(4);
+        let node1 = node(1);
         assert_eq!(
             refused(MemberChange::Remove { node: node4 }),
             Err(MemberChangeRejection::NotFound)

@@ -92,8 +92,10 @@ impl BootstrapCheck {
         loop {
             let mut requests = JoinSet::new();
             for address in &self.others {
-                let (tls, address) = (self.tls.clone(), address.clone());
-                let (request, name_id) = (self.request.clone(), self.name_id);
+                let tls = self.tls.clone();
+                let address = address.clone();
+                let request = self.request.clone();
+                let name_id = self.name_id;
                 requests.spawn(async move {
                     let response = request_bootstrap(&tls, &address, request.clone()).await;
                     let by_name = match &response {
@@ -298,7 +300,8 @@ mod tests {
     #[test]
     fn a_peer_with_data_must_confirm_that_the_member_is_new() {
         let decide = |responses: &[BootstrapResponse]| bootstrap(4).decide(responses);
-        let (nothing, unknown) = (|| BootstrapResponse::Empty, || BootstrapResponse::Unknown);
+        let nothing = || BootstrapResponse::Empty;
+        let unknown = || BootstrapResponse::Unknown;
         assert_eq!(decide(&[nothing(), nothing(), unknown()]), None);
         assert_eq!(decide(&[unknown(), BootstrapResponse::NeverStarted]), Some(Ok(())));
     }
@@ -326,7 +329,8 @@ mod tests {
         let paxos = || BootstrapResponse::OtherProtocol("paxos/1".to_owned());
         assert_eq!(bootstrap(2).decide(&[paxos()]), None, "the other may be the mistaken one");
         let refused = bootstrap(2).decide(&[paxos(), paxos()]);
-        let (ours, theirs) = ("raft/1".to_owned(), "paxos/1".to_owned());
+        let ours = "raft/1".to_owned();
+        let theirs = "paxos/1".to_owned();
         let expected = BootstrapError::OtherProtocol(OtherProtocol { ours, theirs });
         assert_eq!(refused, Some(Err(expected)));
     }

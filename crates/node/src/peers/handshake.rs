@@ -417,7 +417,8 @@ mod tests {
         };
         let older = Handshake::Hello(Hello { introduction: None, ..hello.clone() });
         let request = JoinRequest { protocol: "raft/1".to_owned(), address: "a:1".to_owned() };
-        let (cluster, protocol) = (ClusterId(7), "raft/1".to_owned());
+        let cluster = ClusterId(7);
+        let protocol = "raft/1".to_owned();
         let bootstrap = BootstrapRequest { cluster, node: node(1), protocol };
         for handshake in [
             older,

@@ -360,7 +360,8 @@ async fn send_frames(
     mut writer: WriteHalf<Stream>,
     queue: &SendQueue,
 ) -> String {
-    let (mut sending, mut large_write_at) = (Vec::new(), Instant::now());
+    let mut sending = Vec::new();
+    let mut large_write_at = Instant::now();
     let ended = reader.closed();
     tokio::pin!(ended);
     loop {

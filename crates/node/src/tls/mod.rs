@@ -53,7 +53,8 @@ pub struct TlsFiles {
 ///
 /// Members are taken to share one CA file, so this node verifies its own peer certificate.
 pub fn tls_problems(settings: &Settings) -> Vec<String> {
-    let (policy, mut problems) = (&settings.tls_policy, Vec::new());
+    let policy = &settings.tls_policy;
+    let mut problems = Vec::new();
     for (files, is_peer) in [(&settings.client_tls, false), (&settings.peer_tls, true)] {
         let Some(files) = files else { continue };
         let has_peers = settings.members.len() != 1 || settings.expects_peers;
@@ -113,7 +114,8 @@ pub(crate) struct Tls {
 impl Tls {
     /// Loads all configured TLS files.
     pub(crate) fn open(settings: &Settings) -> Result<Self, TlsError> {
-        let (client, peer) = (settings.client_tls.clone(), settings.peer_tls.clone());
+        let client = settings.client_tls.clone();
+        let peer = settings.peer_tls.clone();
         let policy = &settings.tls_policy;
         Ok(Self {
             client: client.map(|files| ReloadingTls::with_policy(files, policy)).transpose()?,

@@ -131,7 +131,8 @@ impl PemFiles {
 
     /// Returns why a member with these CAs would refuse this certificate at `HOST:PORT`.
     pub(super) fn peer_refusal(&self, address: &str) -> Result<Option<rustls::Error>, TlsError> {
-        let (chain, now) = (self.chain()?, UnixTime::now());
+        let chain = self.chain()?;
+        let now = UnixTime::now();
         let (leaf, rest) = chain.split_first().expect("a file has a certificate");
         let verifier = self.verifier()?;
         let as_server = server_name(address)

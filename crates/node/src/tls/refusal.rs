@@ -44,7 +44,8 @@ pub(crate) fn log_failed_handshake(role: &str, from: Option<SocketAddr>, error: 
     };
     let from = from.map(|address| format!(" at {}", address.ip())).unwrap_or_default();
     let line = format!("refused the certificate of a {role}{from}: {}", explain(cause));
-    let (mut warned, kind) = (WARNED.lock(), explanation(cause));
+    let mut warned = WARNED.lock();
+    let kind = explanation(cause);
     if warned.get(&kind).is_some_and(|last| last.elapsed() < WARNING_INTERVAL) {
         return tracing::debug!("{line}");
     }

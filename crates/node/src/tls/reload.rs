@@ -99,7 +99,8 @@ impl<T: FromPemFiles> ReloadingTls<T> {
         if *last == contents {
             return Ok(false);
         }
-        let (config, expiry) = (T::build(&contents), contents.not_after().unwrap_or(0));
+        let config = T::build(&contents);
+        let expiry = contents.not_after().unwrap_or(0);
         *last = contents;
         *self.config.write() = Arc::new(config?);
         self.expiry.store(expiry, Ordering::Relaxed);

@@ -97,8 +97,11 @@ async fn can_connect(dialer: &ReloadingTls<PeerTls>, acceptor: &ReloadingTls<Pee
 
 #[tokio::test]
 async fn only_members_of_the_same_ca_can_connect() {
-    let (ours, theirs) = (authority(), authority());
-    let (one, other, strange) = (folder(), folder(), folder());
+    let ours = authority();
+    let theirs = authority();
+    let one = folder();
+    let other = folder();
+    let strange = folder();
     let one = ReloadingTls::<PeerTls>::open(files(one.path(), &ours)).expect("valid files");
     let other = ReloadingTls::<PeerTls>::open(files(other.path(), &ours)).expect("valid files");
     let stranger =
@@ -148,8 +151,10 @@ async fn the_certificate_of_a_client_is_not_that_of_a_member() {
 
 #[tokio::test]
 async fn valid_files_are_reloaded_and_invalid_ones_ignored() {
-    let (before, after) = (authority(), authority());
-    let (moving, fixed) = (folder(), folder());
+    let before = authority();
+    let after = authority();
+    let moving = folder();
+    let fixed = folder();
     let current =
         ReloadingTls::<PeerTls>::open(files(moving.path(), &before)).expect("valid files");
     let other = ReloadingTls::<PeerTls>::open(files(fixed.path(), &after)).expect("valid files");
@@ -176,7 +181,8 @@ async fn valid_files_are_reloaded_and_invalid_ones_ignored() {
 #[tokio::test]
 async fn a_revoked_certificate_is_rejected() {
     let authority = authority();
-    let (one, other) = (folder(), folder());
+    let one = folder();
+    let other = folder();
     let mut guarded = files(one.path(), &authority);
     let revoked_node =
         ReloadingTls::<PeerTls>::open(files(other.path(), &authority)).expect("valid files");
@@ -208,7 +214,8 @@ async fn a_revoked_certificate_is_rejected() {
 #[test]
 fn the_certificate_expiry_is_parsed() {
     let folder = folder();
-    let (authority, key) = (authority(), KeyPair::generate().expect("randomness"));
+    let authority = authority();
+    let key = KeyPair::generate().expect("randomness");
     let files = files(folder.path(), &authority);
     let mut params = CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
     params.not_after = rcgen::date_time_ymd(2101, 2, 3);
@@ -292,7 +299,8 @@ fn key_errors_name_the_fault_and_never_quote_the_key() {
 
 #[tokio::test]
 async fn a_bom_hides_no_pem_section() {
-    let (ours, other) = (authority(), authority());
+    let ours = authority();
+    let other = authority();
     for bundle in [[&ours, &other], [&other, &ours]] {
         let folder = folder();
         let files = files(folder.path(), &ours);
@@ -309,7 +317,8 @@ async fn a_bom_hides_no_pem_section() {
 
 #[tokio::test]
 async fn revocation_lists_reject_only_the_certificates_they_name() {
-    let (root, serial) = (authority(), [SerialNumber::from(7_u64)]);
+    let root = authority();
+    let serial = [SerialNumber::from(7_u64)];
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.distinguished_name.push(rcgen::DnType::CommonName, "intermediate");
@@ -343,7 +352,8 @@ async fn revocation_lists_reject_only_the_certificates_they_name() {
 #[tokio::test]
 async fn a_certificate_of_the_ca_file_identifies_its_holder() {
     let open = |change: fn(&mut CertificateParams)| {
-        let (folder, key) = (folder(), KeyPair::generate().expect("randomness"));
+        let folder = folder();
+        let key = KeyPair::generate().expect("randomness");
         let mut params = CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         change(&mut params);
@@ -354,7 +364,8 @@ async fn a_certificate_of_the_ca_file_identifies_its_holder() {
         fs::write(&files.key, key.serialize_pem()).expect("writable");
         ReloadingTls::<PeerTls>::open(files).expect("valid files")
     };
-    let (shared, other) = (open(|_| {}), open(|_| {}));
+    let shared = open(|_| {});
+    let other = open(|_| {});
     assert!(can_connect(&shared, &shared).await);
     assert!(!can_connect(&shared, &other).await);
     for unfit in [

@@ -23,7 +23,8 @@ fn with_token<T>(token: &str, message: T) -> Request<T> {
 }
 
 fn password(name: &str, password: &str) -> pb::AuthUserChangePasswordRequest {
-    let (name, password) = (name.to_owned(), password.to_owned());
+    let name = name.to_owned();
+    let password = password.to_owned();
     pb::AuthUserChangePasswordRequest { name, password, ..Default::default() }
 }
 
@@ -46,7 +47,8 @@ impl Server {
         let right = pb::AuthRoleGrantPermissionRequest { name: "r".into(), perm };
         auth.role_grant_permission(right).await.expect("the role is there");
         for (user, role) in [("root", "root"), ("ann", "r")] {
-            let (user, role) = (user.to_owned(), role.to_owned());
+            let user = user.to_owned();
+            let role = role.to_owned();
             let grant = pb::AuthUserGrantRoleRequest { user, role };
             auth.user_grant_role(grant).await.expect("both are there");
         }
@@ -54,7 +56,8 @@ impl Server {
     }
 
     async fn sign_in(&self, name: &str, password: &str) -> Result<String, Status> {
-        let (name, password) = (name.to_owned(), password.to_owned());
+        let name = name.to_owned();
+        let password = password.to_owned();
         let request = pb::AuthenticateRequest { name, password };
         Ok(self.auth().await.authenticate(request).await?.into_inner().token)
     }
@@ -71,8 +74,10 @@ async fn a_token_survives_a_restart_but_not_a_password_change() {
     let server = Server::start().await;
     server.put("a", "1").await;
     server.enable_auth().await;
-    let (root, ann) = (server.sign_in("root", "root").await, server.sign_in("ann", "ann").await);
-    let (root, ann) = (root.expect("it is the password"), ann.expect("it is the password"));
+    let root = server.sign_in("root", "root").await;
+    let ann = server.sign_in("ann", "ann").await;
+    let root = root.expect("it is the password");
+    let ann = ann.expect("it is the password");
     let server = server.restart().await;
     assert_eq!(server.read_with_token(&ann).await, Ok(1), "the log replays the token");
     let mut auth = server.auth().await;
@@ -152,7 +157,8 @@ async fn a_watch_is_cancelled_when_its_permission_is_revoked() {
     let received = responses.message().await.expect("the stream is open").expect("a response");
     assert_eq!(received.events.len(), 1);
 
-    let (role, key) = ("r".to_owned(), "a".into());
+    let role = "r".to_owned();
+    let key = "a".into();
     let revoke = pb::AuthRoleRevokePermissionRequest { role, key, range_end: "".into() };
     let mut auth = server.auth().await;
     auth.role_revoke_permission(with_token(&root, revoke)).await.expect("it exists");
@@ -168,7 +174,8 @@ async fn a_watch_is_cancelled_when_its_permission_is_revoked() {
 #[tokio::test]
 async fn a_denied_renewal_does_not_end_the_stream() {
     let server = Server::start().await;
-    let (own, foreign) = (server.grant(300).await, server.grant(300).await);
+    let own = server.grant(300).await;
+    let foreign = server.grant(300).await;
     let tied = pb::PutRequest { key: "x".into(), lease: foreign, ..Default::default() };
     server.kv().await.put(tied).await.expect("the put succeeds");
     server.enable_auth().await;
@@ -200,7 +207,8 @@ async fn a_flood_of_wrong_passwords_is_bounded_and_others_are_served() {
     for number in 0..300 {
         let mut auth = AuthClient::new(channel.clone());
         flood.spawn(async move {
-            let (name, password) = (format!("user{}", number % 7), "wrong".to_owned());
+            let name = format!("user{}", number % 7);
+            let password = "wrong".to_owned();
             let asked = auth.authenticate(pb::AuthenticateRequest { name, password }).await;
             asked.expect_err("it is not the password").code()
         });
@@ -210,7 +218,8 @@ async fn a_flood_of_wrong_passwords_is_bounded_and_others_are_served() {
     }
     let codes = flood.join_all().await;
     let count = |code: Code| codes.iter().filter(|other| **other == code).count();
-    let (wrong, refused) = (count(Code::InvalidArgument), count(Code::ResourceExhausted));
+    let wrong = count(Code::InvalidArgument);
+    let refused = count(Code::ResourceExhausted);
     assert_eq!(wrong + refused, 300, "{codes:?}");
     assert!(wrong > 0 && refused > 0, "{wrong} were checked, {refused} were sent away");
 }

@@ -16,7 +16,8 @@ fn framed(flag: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 fn compressed(message: &impl Message) -> Vec<u8> {
-    let (plain, mut payload) = (message.encode_to_vec(), Vec::new());
+    let plain = message.encode_to_vec();
+    let mut payload = Vec::new();
     let mut encoder = flate2::read::GzEncoder::new(&plain[..], flate2::Compression::fast());
     encoder.read_to_end(&mut payload).expect("memory is readable");
     framed(1, &payload)

@@ -50,7 +50,8 @@ async fn keys_expire_with_their_lease() {
 #[tokio::test]
 async fn a_renewed_lease_does_not_expire() {
     let server = Server::start().await;
-    let (kept, left) = (server.grant(3).await, server.grant(3).await);
+    let kept = server.grant(3).await;
+    let left = server.grant(3).await;
     server.put_with_lease("kept", "", kept).await;
     server.put_with_lease("left", "", left).await;
     // The expiry of the other lease shows that enough time has passed.

@@ -105,7 +105,8 @@ impl Server {
     }
 
     async fn delete(&self, key: &str, range_end: &str) -> i64 {
-        let (key, range_end) = (key.to_owned().into(), range_end.to_owned().into());
+        let key = key.to_owned().into();
+        let range_end = range_end.to_owned().into();
         let request = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
         let response =
             self.kv().await.delete_range(request).await.expect("the call succeeds").into_inner();

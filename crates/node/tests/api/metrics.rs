@@ -166,7 +166,9 @@ fn page(exposition: &str) -> String {
         rows(exposition).into_iter().partition(|row| row.starts_with("| `althing_"));
     let absent =
         ABSENT.iter().map(|(names, why)| format!("| `{}` | {why} |\n", names.join("`, `")));
-    let (own, etcds, absent) = (own.concat(), etcds.concat(), absent.collect::<String>());
+    let own = own.concat();
+    let etcds = etcds.concat();
+    let absent = absent.collect::<String>();
     [
         INTRODUCTION,
         TABLE_HEAD,

@@ -59,7 +59,8 @@ async fn first_come_first_served_with_growing_tokens() {
     let (tell, mut received) = tokio::sync::mpsc::unbounded_channel();
     for number in 0..5 {
         let lease = server.grant(300).await;
-        let (server_, tell) = (std::sync::Arc::clone(&server), tell.clone());
+        let server_ = std::sync::Arc::clone(&server);
+        let tell = tell.clone();
         taken.push(tokio::spawn(async move {
             let key = lock(&server_, "l", lease).await.expect("the lock is acquired");
             tell.send((number, token(&server_, &key).await)).expect("the test listens");
@@ -85,7 +86,8 @@ async fn first_come_first_served_with_growing_tokens() {
 #[tokio::test]
 async fn a_holder_whose_lease_ends_loses_the_lock_to_the_next() {
     let server = Server::start().await;
-    let (dead, alive) = (server.grant(300).await, server.grant(300).await);
+    let dead = server.grant(300).await;
+    let alive = server.grant(300).await;
     let first = lock(&server, "l", dead).await.expect("it is free");
     let second = async { lock(&server, "l", alive).await.expect("its turn comes") };
     let ((), second) = tokio::join!(
@@ -102,7 +104,8 @@ async fn a_holder_whose_lease_ends_loses_the_lock_to_the_next() {
 #[tokio::test]
 async fn a_waiter_whose_lease_ends_gets_an_error_and_not_the_lock() {
     let server = Server::start().await;
-    let (holder, waiter) = (server.grant(300).await, server.grant(300).await);
+    let holder = server.grant(300).await;
+    let waiter = server.grant(300).await;
     let key = lock(&server, "l", holder).await.expect("it is free");
     let waits = async { lock(&server, "l", waiter).await };
     let ((), outcome) = tokio::join!(
@@ -119,7 +122,8 @@ async fn a_waiter_whose_lease_ends_gets_an_error_and_not_the_lock() {
 #[tokio::test]
 async fn a_cancelled_waiter_leaves_the_queue() {
     let server = Server::start().await;
-    let (holder, waiter) = (server.grant(300).await, server.grant(300).await);
+    let holder = server.grant(300).await;
+    let waiter = server.grant(300).await;
     let key = lock(&server, "l", holder).await.expect("it is free");
     {
         let waits = lock(&server, "l", waiter);
@@ -137,7 +141,8 @@ async fn a_shutdown_removes_waiters_from_the_queue() {
     let server =
         Server::start_with(|settings| settings.limits.shutdown_grace = Duration::from_secs(60))
             .await;
-    let (holder, waiter) = (server.grant(300).await, server.grant(300).await);
+    let holder = server.grant(300).await;
+    let waiter = server.grant(300).await;
     lock(&server, "l", holder).await.expect("it is free");
     let mut client = LockClient::new(server.channel().await);
     let request = lock::LockRequest { name: "l".into(), lease: waiter };
@@ -194,10 +199,12 @@ async fn cancelling_a_repeated_request_keeps_the_lock() {
 #[tokio::test]
 async fn cancelling_both_requests_of_a_waiter_removes_its_entry() {
     let server = Server::start().await;
-    let (holder, waiter) = (server.grant(300).await, server.grant(300).await);
+    let holder = server.grant(300).await;
+    let waiter = server.grant(300).await;
     let key = lock(&server, "l", holder).await.expect("it is free");
     {
-        let (first, second) = (lock(&server, "l", waiter), lock(&server, "l", waiter));
+        let first = lock(&server, "l", waiter);
+        let second = lock(&server, "l", waiter);
         let asked = async {
             wait_for_queue_length(&server, "l", 2).await;
             let stands = format!("l/{waiter:x}");

@@ -127,7 +127,8 @@ async fn watches_of_one_key_share_events_but_keep_their_options() {
     server.put("a", "1").await;
     server.put("a", "2").await;
     server.delete("a", "").await;
-    let (plain, no_put) = (watch("a", "", 4), vec![FilterType::Noput.into()]);
+    let plain = watch("a", "", 4);
+    let no_put = vec![FilterType::Noput.into()];
     let with_previous = pb::WatchCreateRequest { prev_kv: true, ..plain.clone() };
     let check = async |request: &pb::WatchCreateRequest, expected: &[&str]| {
         let mut stream = Stream::open(&server).await;
@@ -191,7 +192,9 @@ async fn all_events_of_a_revision_come_in_one_response() {
     // History arrives in several batches, none of which splits a revision.
     let mut past = Stream::open(&server).await;
     past.create(pb::WatchCreateRequest { prev_kv: true, ..watch("k", "l", 2) }).await;
-    let (mut puts, mut deletes, mut responses) = (0, 0, 0);
+    let mut puts = 0;
+    let mut deletes = 0;
+    let mut responses = 0;
     while deletes == 0 {
         let response = past.next().await;
         responses += 1;
@@ -315,7 +318,8 @@ async fn a_watch_of_the_future_makes_no_progress_before_it_has_begun() {
         assert_eq!(server.put("b", "unwatched").await, revision);
     }
     // Expect both the requested and the periodic progress notification.
-    let (mut asked, mut by_itself) = (false, false);
+    let mut asked = false;
+    let mut by_itself = false;
     while !(asked && by_itself) {
         let response = stream.next().await;
         assert_eq!((response.events.len(), response.header.expect("a header").revision), (0, 4));
@@ -410,7 +414,8 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
             Server { node, settings, peer: address, data }
         })
     });
-    let (server, other) = (a.await.expect("it starts"), b.await.expect("it starts"));
+    let server = a.await.expect("it starts");
+    let other = b.await.expect("it starts");
     assert!(!server.exists("a").await, "the read makes the node catch up");
     let mut stream = Stream::open_with(&server, |metadata| {
         metadata.insert("hasleader", "true".parse().expect("a value"));

@@ -70,7 +70,8 @@ fn in_every_position(
 ) {
     let description = description.to_owned();
     let position = "alone".to_owned();
-    let (path, body) = (Some(path), body.clone());
+    let path = Some(path);
+    let body = body.clone();
     cases.push(Case {
         call,
         path,
@@ -165,7 +166,8 @@ type Standalone = (&'static str, &'static str, &'static str, Value, bool);
 
 fn standalone() -> Vec<Standalone> {
     let watch = |key: &str, end: &str| {
-        let (key, range_end) = (bytes(key), bytes(end));
+        let key = bytes(key);
+        let range_end = bytes(end);
         json!({ "create_request": { "key": key, "range_end": range_end } })
     };
     let mut all = vec![
@@ -248,7 +250,8 @@ fn locks_and_elections() -> Vec<Standalone> {
 
 fn administration() -> Vec<Standalone> {
     const MOVE: &str = "/v3/maintenance/transfer-leadership";
-    let (none, id) = (json!({}), json!({ "ID": "404" }));
+    let none = json!({});
+    let id = json!({ "ID": "404" });
     let address = json!({ "peerURLs": ["nonsense"] });
     let alarm = |action: &str| json!({ "action": action });
     vec![

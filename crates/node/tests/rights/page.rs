@@ -47,11 +47,9 @@ pub(crate) fn check(cases: &[Case]) {
         let positions = rest.iter().take_while(is_same).count();
         rest = &rest[positions..];
         let is_permitted = |caller| if case.is_permitted(caller) { "yes" } else { "no" };
-        let (anonymous, user, root) = (
-            is_permitted(Caller::Anonymous),
-            is_permitted(Caller::Ann),
-            is_permitted(Caller::Root),
-        );
+        let anonymous = is_permitted(Caller::Anonymous);
+        let user = is_permitted(Caller::Ann);
+        let root = is_permitted(Caller::Root);
         let Case { call, description, .. } = case;
         page +=
             &format!("| {call} | {description} | {positions} | {anonymous} | {user} | {root} |\n");

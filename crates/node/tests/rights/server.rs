@@ -38,7 +38,8 @@ impl Server {
         let address = node.client_address().to_string();
         let channel = Channel::from_shared(format!("http://{address}")).expect("an address");
         let channel = channel.connect().await.expect("the node listens");
-        let (ann, root) = (String::new(), String::new());
+        let ann = String::new();
+        let root = String::new();
         let mut server = Self { _node: node, _data: data, address, channel, ann, root };
         server.create_users().await;
         server.prepare().await;

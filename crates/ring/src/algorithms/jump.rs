@@ -26,7 +26,8 @@ use crate::ring::ImplicitHasher;
 #[must_use]
 pub fn jump(hash: u64, buckets: u32) -> Option<u32> {
     let mut state = hash;
-    let (mut bucket, mut next) = (None, 0_i64);
+    let mut bucket = None;
+    let mut next = 0_i64;
     while next < i64::from(buckets) {
         bucket = Some(next as u32);
         // The constants are from the paper.

@@ -31,7 +31,8 @@ mod tests {
     #[test]
     fn matches_std_ln() {
         for number in [1e-300, 1e-16, 0.1, 0.5, 0.707, 0.708, 0.999_999_999, 1.0, 1.5, 2.0, 1e300] {
-            let (ours, theirs) = (ln(number), f64::ln(number));
+            let ours = ln(number);
+            let theirs = f64::ln(number);
             let error = (ours - theirs).abs();
             assert!(error <= theirs.abs() * 1e-15, "ln({number}) = {ours}, not {theirs}");
         }

@@ -322,7 +322,8 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
                 let working =
                     self.nodes.get(id).filter(|endpoint| endpoint.state != Readiness::Failed);
                 let Some(endpoint) = working.filter(|_| id != first) else { continue };
-                let (service, load) = (endpoint.service.clone(), Arc::clone(&endpoint.load));
+                let service = endpoint.service.clone();
+                let load = Arc::clone(&endpoint.load);
                 retries.push(RetryTarget { service, load });
                 wanted -= usize::from(is_available(&endpoint));
                 if wanted == 0 {
@@ -350,7 +351,8 @@ where
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         // Register the waker before reading loads, so that no completion is missed.
         self.in_flight.wake_on_completion(context.waker());
-        let (mut error, mut any_became_ready) = (None, false);
+        let mut error = None;
+        let mut any_became_ready = false;
         for state in [Readiness::Waiting, Readiness::Unpolled] {
             for endpoint in self.nodes.values_mut().filter(|endpoint| endpoint.state == state) {
                 match endpoint.service.poll_ready(context) {

@@ -115,7 +115,8 @@ proptest! {
         (settings, hash, nodes, changes) in (settings(), hash(), nodes(), changes()),
     ) {
         let before = Ring::with_hasher(settings, hash, nodes.clone()).expect("unique ids");
-        let (mut after, mut list) = (before.clone(), nodes);
+        let mut after = before.clone();
+        let mut list = nodes;
         for change in changes {
             apply(&mut after, &mut list, change);
         }
@@ -130,7 +131,8 @@ proptest! {
         for probe in edges(points).into_iter().chain(spread(500)) {
             let next = moves.partition_point(|each| *each.range.end() < probe);
             let named = moves.get(next).filter(|each| each.range.contains(&probe));
-            let (from, to) = (before.owner_of(probe), after.owner_of(probe));
+            let from = before.owner_of(probe);
+            let to = after.owner_of(probe);
             let moved = (from != to).then_some((from, to));
             prop_assert_eq!(named.map(|each| (each.from, each.to)), moved);
         }

@@ -17,7 +17,8 @@ fn removing_a_node_moves_its_keys_and_no_others() {
     after.remove(&17).expect("17 is there");
     let mut moved = 0;
     for hash in spread(KEYS) {
-        let (from, to) = (before.owner_of(hash), after.owner_of(hash));
+        let from = before.owner_of(hash);
+        let to = after.owner_of(hash);
         assert_eq!(from != to, from == Some(&17), "{hash:#x}");
         moved += u64::from(from != to);
     }
@@ -32,7 +33,8 @@ fn adding_a_node_moves_only_what_it_gains_which_is_about_its_share() {
         after.add(nodes).expect("it is new");
         let mut moved = 0;
         for hash in spread(KEYS) {
-            let (from, to) = (before.owner_of(hash), after.owner_of(hash));
+            let from = before.owner_of(hash);
+            let to = after.owner_of(hash);
             assert_eq!(from != to, to == Some(&nodes), "{hash:#x}");
             moved += u64::from(from != to);
         }
@@ -50,7 +52,8 @@ fn combined_changes_move_nothing_between_unchanged_nodes() {
     after.add(Node::new(50).weight(2)).expect("50 is new");
     after.set_weight(&7, 0).expect("7 is there");
     for hash in spread(KEYS) {
-        let (from, to) = (before.owner_of(hash), after.owner_of(hash));
+        let from = before.owner_of(hash);
+        let to = after.owner_of(hash);
         assert!(from == to || to == Some(&50) || [Some(&3), Some(&7)].contains(&from), "{hash:#x}");
     }
 }
@@ -61,7 +64,8 @@ fn a_change_of_weight_moves_keys_in_one_direction_only() {
     let mut heavy = light.clone();
     heavy.set_weight(&4, 3).expect("4 is there");
     for hash in spread(KEYS) {
-        let (from, to) = (light.owner_of(hash), heavy.owner_of(hash));
+        let from = light.owner_of(hash);
+        let to = heavy.owner_of(hash);
         assert!(from == to || to == Some(&4), "{hash:#x}");
     }
 }

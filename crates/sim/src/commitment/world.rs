@@ -230,7 +230,8 @@ where
             member.written_at = member.written_at.max(self.now) + takes;
         }
         member.pending_steps += 1;
-        let (at, incarnation) = (member.written_at.max(self.now), member.incarnation);
+        let at = member.written_at.max(self.now);
+        let incarnation = member.incarnation;
         let decision = member.party.decision();
         self.queue.push(at, Event::Written { node, incarnation, step, decision });
     }

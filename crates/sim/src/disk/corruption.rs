@@ -96,8 +96,10 @@ impl SimDisk {
 
     fn misdirect(&self, random: &mut Random) -> Option<String> {
         let regions = self.corruptible_regions();
-        let (from, to) = (one_of(random, &regions)?, one_of(random, &regions)?);
-        let (source, target) = (draw_block_offset(&from, random), draw_block_offset(&to, random));
+        let from = one_of(random, &regions)?;
+        let to = one_of(random, &regions)?;
+        let source = draw_block_offset(&from, random);
+        let target = draw_block_offset(&to, random);
         let mut block = Vec::new();
         self.alter_content(from.file, |content| {
             let end = content.len().min(source + BLOCK).min(from.length);

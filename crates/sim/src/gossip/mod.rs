@@ -64,7 +64,8 @@ enum Event {
 impl Cluster {
     /// Returns `machines` on which nothing runs.
     pub fn new(seed: u64, machines: usize) -> Self {
-        let (mut random, mut events) = (Random::new(seed), Queue::new());
+        let mut random = Random::new(seed);
+        let mut events = Queue::new();
         for index in 0..machines {
             events.push(Time::ZERO + random.duration(Duration::ZERO, TICK), Event::Tick(index));
         }
@@ -82,7 +83,8 @@ impl Cluster {
     pub fn start(&mut self, index: usize, name: Name, tags: Tags) {
         let millis = self.now.since(Time::ZERO).as_millis() as u64;
         let unix_millis = self.machines[index].unix_millis + millis;
-        let (address, random) = (address_of(index), self.random.fork());
+        let address = address_of(index);
+        let random = self.random.fork();
         let mut node = Node::new(Start { name, address, tags, unix_millis, random }, self.now);
         node.set_seeds(vec![address_of(0)]);
         let state = node.state(self.now);

@@ -49,7 +49,8 @@ fn status_at_seed(cluster: &Cluster, name: &str) -> Option<(Status, usize)> {
 #[test]
 fn all_agree_after_loss_partitions_pauses_restarts_and_wrong_clocks() {
     let run = |seed: u64| {
-        let (count, mut random) = (2 + seed as usize % 14, Random::new(seed));
+        let count = 2 + seed as usize % 14;
+        let mut random = Random::new(seed);
         let mut cluster = settled(seed, count);
         cluster.loss = [0.0, 0.05, 0.3][random.below(3) as usize];
         for step in 0..30 {
@@ -215,7 +216,8 @@ fn many_nodes_agree_on_members_and_tags() {
 
 #[test]
 fn a_kill_is_known_everywhere_within_about_seven_probes() {
-    let (mut cluster, mut times) = (settled(1, 32), Vec::new());
+    let mut cluster = settled(1, 32);
+    let mut times = Vec::new();
     for index in (1..32).cycle().take(300) {
         cluster.kill(index);
         times.push(agree(&mut cluster, 1));

@@ -125,7 +125,8 @@ impl Checker {
     fn require_unelectable_without(&mut self, node: NodeId, id: LogId) {
         let last_of = |tracked: &NodeRecord| tracked.durable.last();
         let electable = self.nodes.iter().find(|(other, tracked)| {
-            let (begin, last) = (tracked.durable.begin.index, last_of(tracked));
+            let begin = tracked.durable.begin.index;
+            let last = last_of(tracked);
             let named = tracked.durable.configuration();
             let (_, configuration) =
                 named.unwrap_or_else(|| self.members.committed_configuration_at(begin));
@@ -158,7 +159,8 @@ impl Checker {
     ) {
         let accepted = |node| {
             self.nodes.get(&node).is_some_and(|tracked| {
-                let (durable, snapshot) = (&tracked.durable, tracked.snapshot);
+                let durable = &tracked.durable;
+                let snapshot = tracked.snapshot;
                 let covered = snapshot.index >= id.index || durable.begin.index >= id.index;
                 covered
                     || (durable.holds(id) && durable.accepted_ballot_at(id.index) >= Some(ballot))

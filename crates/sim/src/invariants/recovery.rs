@@ -49,7 +49,8 @@ impl Checker {
             }
             fits = fits || matches_after_compaction(&expected);
         }
-        let (durable, snapshot) = (tracked.durable.last(), tracked.snapshot);
+        let durable = tracked.durable.last();
+        let snapshot = tracked.snapshot;
         tracked.written = found.clone();
         tracked.durable = found;
         if begin.index > tracked.snapshot.index {

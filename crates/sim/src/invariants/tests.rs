@@ -192,7 +192,8 @@ fn a_promise_or_index_that_goes_back_or_skips() {
 #[test]
 fn recovery_must_yield_the_durable_writes_plus_a_prefix_of_the_rest() {
     let promise = Ballot::new(2, node(1));
-    let (first, second) = (entry(id(1, 1, 1), "a"), entry(id(1, 1, 2), "b"));
+    let first = entry(id(1, 1, 1), "a");
+    let second = entry(id(1, 1, 2), "b");
     let prepared = || {
         let mut checker = checker();
         write(&mut checker, 1, 1, std::slice::from_ref(&first));

@@ -53,7 +53,8 @@ impl Checker {
     /// received entries earlier, it could reject all candidates because of an entry that is lost.
     pub(super) fn check_witness_log(&mut self, witness: NodeId) {
         let durable = &self.nodes[&witness].durable;
-        let (last, epoch) = (durable.last(), self.guarantee.epoch(durable.promise));
+        let last = durable.last();
+        let epoch = self.guarantee.epoch(durable.promise);
         let is_harmless = match self.guarantee {
             // An entry of an earlier term can be overwritten, however many disks store it.
             LeaderGuarantee::PerTerm => self.guarantee.epoch(last.ballot) != epoch,

@@ -66,7 +66,8 @@ impl Checker {
             if let Some(why) =
                 MembershipHistory::unsafe_transition_reason(&before.1, &configuration)
             {
-                let (before, id) = (&before.1, entry.id);
+                let before = &before.1;
+                let id = entry.id;
                 let detail =
                     format!("{node} changed from {before} to {configuration} at {id}: {why}");
                 self.report(Invariant::Membership, detail);

@@ -49,7 +49,8 @@ impl RevisionOrder {
         for (at, operation) in history.iter().enumerate() {
             match operation.observed {
                 Some(observed) => {
-                    let (revision, is_read) = (observed.revision(), !observed.wrote());
+                    let revision = observed.revision();
+                    let is_read = !observed.wrote();
                     order.place(history, at, RevisionPosition { revision, is_read })?;
                 }
                 None => {

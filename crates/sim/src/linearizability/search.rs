@@ -182,7 +182,8 @@ impl CallReturnList {
     }
 
     fn unlink(&mut self, node: usize) {
-        let (previous, next) = (self.previous[node], self.next[node]);
+        let previous = self.previous[node];
+        let next = self.next[node];
         self.next[previous] = next;
         if let Some(next) = next {
             self.previous[next] = previous;
@@ -190,7 +191,8 @@ impl CallReturnList {
     }
 
     fn link(&mut self, node: usize) {
-        let (previous, next) = (self.previous[node], self.next[node]);
+        let previous = self.previous[node];
+        let next = self.next[node];
         self.next[previous] = Some(node);
         if let Some(next) = next {
             self.previous[next] = node;

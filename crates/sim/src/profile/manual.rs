@@ -9,7 +9,8 @@ impl Profile {
     /// Returns a profile without clients and faults, whose messages are slow enough to watch.
     pub(crate) fn manual(random: &mut Random, append_bytes_max: usize) -> Self {
         let mut profile = Self::draw(random, None);
-        let (delay_min, delay_max) = (millis(70), millis(110));
+        let delay_min = millis(70);
+        let delay_max = millis(110);
         profile.network = NetworkConditions { delay_min, delay_max, ..NetworkConditions::HEALTHY };
         profile.timing = Timing {
             election_timeout: millis(1_000),

@@ -192,7 +192,8 @@ impl Profile {
                 &[(micros(50), micros(400)), (micros(200), millis(4)), (millis(1), millis(25))],
             ),
         };
-        let (mut sizes, load) = (draw_size_limits(random), draw_load(random, election_timeout));
+        let mut sizes = draw_size_limits(random);
+        let load = draw_load(random, election_timeout);
         if load.value_bytes > 0 {
             // With small chunks, sending a snapshot would take longer than the run.
             sizes.chunk_bytes *= 10;

@@ -53,7 +53,8 @@ impl<R: Replica> Server<R> {
         if shared.is_planted(ServerBug::PersistsEarly) {
             self.replica.persisted(self.clock.local_time(shared.now), last);
         }
-        let (node, incarnation) = (self.node, self.incarnation);
+        let node = self.node;
+        let incarnation = self.incarnation;
         let done = shared.now + shared.draw_disk_latency(node, Lane::Log);
         let during = || format!("{} during a write", self.id);
         if shared.random.chance(shared.profile.outages.crash_at_write)
@@ -86,8 +87,9 @@ impl<R: Replica> Server<R> {
             && shared.random.chance(shared.profile.outages.crash_at_promise)
             && shared.should_inject(Fault::CrashPoint, promised)
         {
-            let (node, incarnation, crash_kind) =
-                (self.node, self.incarnation, CrashKind::PowerLoss);
+            let node = self.node;
+            let incarnation = self.incarnation;
+            let crash_kind = CrashKind::PowerLoss;
             shared.queue.push(shared.now, Event::Crash { node, incarnation, crash_kind });
         }
         self.process_outputs(shared)

@@ -304,7 +304,8 @@ impl<R: Replica> Server<R> {
     }
 
     fn propose(&mut self, shared: &mut Shared, request: usize, number: u64, command: &Command) {
-        let (now, id) = (self.clock.local_time(shared.now), ProposalId(number));
+        let now = self.clock.local_time(shared.now);
+        let id = ProposalId(number);
         match self.replica.propose(now, id, ProposedCommand::encode(self.id, id, command)) {
             Ok(ballot) => {
                 if ballot.node != Some(self.id) {
@@ -418,7 +419,8 @@ impl<R: Replica> Server<R> {
         let wake = self.clock.simulated_time_at(self.replica.wake_at().min(lease_timers));
         if wake < self.next_tick {
             self.next_tick = wake.max(shared.now + Duration::from_nanos(1));
-            let (node, incarnation) = (self.node, self.incarnation);
+            let node = self.node;
+            let incarnation = self.incarnation;
             shared.queue.push(self.next_tick, Event::Tick { node, incarnation });
         }
         Ok(())

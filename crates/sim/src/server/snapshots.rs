@@ -43,7 +43,8 @@ impl<R: Replica> Server<R> {
         self.disk.begin_io(Lane::Snapshots);
         let is_paced = self.is_saving && matches!(job, Job::Write { .. });
         self.running_job = Some(self.do_job(shared, job)?);
-        let (node, incarnation) = (self.node, self.incarnation);
+        let node = self.node;
+        let incarnation = self.incarnation;
         let mut done = shared.now + shared.draw_disk_latency(node, Lane::Snapshots);
         if is_paced {
             // A run must not idle through slow writes after its clients have stopped.

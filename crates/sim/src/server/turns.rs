@@ -22,7 +22,8 @@ impl<R: Replica> Server<R> {
         {
             let configuration = Arc::clone(configuration);
             self.snapshotted = self.applied.index;
-            let (id, snapshot) = (self.applied, self.keyspace.snapshot());
+            let id = self.applied;
+            let snapshot = self.keyspace.snapshot();
             self.jobs.push_back(Job::Write { id, configuration, snapshot });
             if self.needs_turn(shared) {
                 self.begin_turn(shared);
@@ -64,8 +65,8 @@ impl<R: Replica> Server<R> {
         self.is_saving = true;
         shared.saving_in_turn.insert(self.node);
         shared.log_to_timeline(self.node, || "saves a snapshot in its turn".into());
-        let (saving, voters) =
-            (shared.saving_in_turn.len(), self.configuration().voters().nodes().len());
+        let saving = shared.saving_in_turn.len();
+        let voters = self.configuration().voters().nodes().len();
         if shared.is_calm && saving > 1 && 2 * saving >= voters {
             let detail = format!("{saving} of {voters} voters save a snapshot together");
             shared.checker.report(Invariant::SnapshotTurns, detail);

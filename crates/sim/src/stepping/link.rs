@@ -178,8 +178,11 @@ impl FromStr for Link {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (mut scene, mut seed, mut options) = (None, None, Options::default());
-        let (mut actions, mut position) = (BTreeMap::new(), 0);
+        let mut scene = None;
+        let mut seed = None;
+        let mut options = Options::default();
+        let mut actions = BTreeMap::new();
+        let mut position = 0;
         for field in text.split('&') {
             let (name, value) = field.split_once('=').unwrap_or((field, ""));
             let items = value.split(',').filter(|item| !item.is_empty());

@@ -174,7 +174,8 @@ impl<P: Protocol> World<P> {
                 } else if let Some(value) = operation.action.resulting_value() {
                     self.clients[client].remember_value(operation.key, value);
                 }
-                let (node, at) = (self.clients[client].node, self.shared.now);
+                let node = self.clients[client].node;
+                let at = self.shared.now;
                 let id = self.shared.ids[node];
                 self.shared.timeline.push_line(at, || format!("{id}  completes {operation}"));
                 let called = operation.called;

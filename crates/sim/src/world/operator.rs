@@ -40,7 +40,8 @@ impl<P: Protocol> World<P> {
         let target = &self.nodes[node];
         let (Some(server), None) = (target.server(), &target.backlog) else { return };
         let configuration = server.configuration();
-        let (incarnation, me) = (target.incarnation, self.shared.ids[node]);
+        let incarnation = target.incarnation;
+        let me = self.shared.ids[node];
         let Some(command) = self.build_admin_command(action, &configuration, me) else { return };
         if self.shared.should_inject(Fault::Membership, || format!("{command:?} at {me}")) {
             self.shared.log_to_timeline(node, || format!("receives operator command {command:?}"));
@@ -69,8 +70,8 @@ impl<P: Protocol> World<P> {
                 }])
             }
             OperatorAction::AddLearner => {
-                let (node, metadata) =
-                    (self.pick_non_members(configuration, 1)?[0], self.draw_metadata());
+                let node = self.pick_non_members(configuration, 1)?[0];
+                let metadata = self.draw_metadata();
                 let lacks_witness =
                     self.shared.profile.has_witness && configuration.witness().is_none();
                 AdminCommand::Change(vec![match lacks_witness {

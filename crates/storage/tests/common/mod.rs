@@ -282,7 +282,8 @@ impl DiskFile for MemoryFile {
         };
         let mut state = self.disk.0.borrow_mut();
         let file = &mut state.files[self.file];
-        let (from, to) = (offset as usize, offset as usize + bytes.len());
+        let from = offset as usize;
+        let to = offset as usize + bytes.len();
         if file.now.len() < to {
             file.now.resize(to, 0);
         }

@@ -87,7 +87,9 @@ impl FileLog {
                 Error::new(ErrorKind::Server, "cannot start the writer thread of the decision log")
                     .with_source(error)
             })?;
-        let (log_id, requests, thread) = (cluster.0, Some(sender), Some(thread));
+        let log_id = cluster.0;
+        let requests = Some(sender);
+        let thread = Some(thread);
         Ok(Self { log_id, unfinished, requests, thread })
     }
 
@@ -204,7 +206,8 @@ impl LogWriter {
                 Err(RecvTimeoutError::Disconnected) => break,
             };
             let batch: Vec<Request> = std::iter::once(first).chain(requests.try_iter()).collect();
-            let (mut commits, mut flushes) = (Vec::new(), Vec::new());
+            let mut commits = Vec::new();
+            let mut flushes = Vec::new();
             for request in batch {
                 match request {
                     Request::Commit(commit) => commits.push(commit),

@@ -65,7 +65,9 @@ fn taken_over_error() -> Error {
 async fn write_loop(fenced_range: Arc<FencedRange>, mut requests: mpsc::Receiver<Request>) {
     let mut batch = Vec::new();
     while requests.recv_many(&mut batch, WRITES_MAX).await > 0 {
-        let (mut entries, mut responses, mut ended) = (Vec::new(), Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut responses = Vec::new();
+        let mut ended = Vec::new();
         let mut flushes = Vec::new();
         for request in batch.drain(..) {
             match request {

@@ -41,7 +41,8 @@ impl Settings {
     /// Returns `None` if the URL names neither an exchange nor a queue.
     pub(super) fn take(url: &mut EngineUrl) -> Result<Option<Self>, Error> {
         let mut name = |option| Template::take(url, option)?.map(Template::without_key).transpose();
-        let (exchange, queue) = (name("exchange")?, name("queue")?);
+        let exchange = name("exchange")?;
+        let queue = name("queue")?;
         let routing_key = match (Template::take(url, "routing-key")?, &exchange, &queue) {
             (None, None, None) => return Ok(None),
             (Some(_), None, _) => {
@@ -60,7 +61,8 @@ impl Settings {
         let is_mandatory = url.take_parsed("mandatory")?.unwrap_or(true);
         let stated_limit: Option<i32> = url.take_parsed("delivery-limit")?;
         let delivery_limit = stated_limit.unwrap_or(20).try_into().ok();
-        let (fields, options) = (Fields { id, key }, Options::take(url)?);
+        let fields = Fields { id, key };
+        let options = Options::take(url)?;
         Ok(Some(Self {
             exchange,
             routing_key,
@@ -112,7 +114,8 @@ impl Shared {
         exchange: &ShortString,
         batch: &[Outgoing<'_>],
     ) -> Result<Confirms, Error> {
-        let (_permit, shared) = (self.pool.sends.acquire().await, self.pool.shared().await?);
+        let _permit = self.pool.sends.acquire().await;
+        let shared = self.pool.shared().await?;
         let channel = shared.channel().await?;
         let batch = batch.iter().map(|(key, body, rest)| (key.as_str(), *body, rest.clone()));
         let published = shared.link.limit(topology::publish(&channel, exchange, batch)).await;
@@ -152,7 +155,8 @@ impl Broker for Queues {
 
     /// AMQP does not count the messages that consumers hold.
     async fn counts(&self, group: &GroupName) -> Result<Counts, Error> {
-        let (queue, shared) = (self.0.settings.queue_of(group)?, self.0.pool.shared().await?);
+        let queue = self.0.settings.queue_of(group)?;
+        let shared = self.0.pool.shared().await?;
         let channel = shared.channel().await?;
         let ready = shared.link.limit(look(&channel, &queue)).await?.message_count().into();
         shared.put_back(channel);

@@ -28,7 +28,8 @@ pub(super) const DELIVERY_COUNT: &str = "x-delivery-count";
 const COUNTERS: [&str; 2] = [DELIVERY_COUNT, "x-acquired-count"];
 
 pub(super) fn write(fields: &Fields, message: &Message) -> Result<BasicProperties, Error> {
-    let (mut properties, mut table) = (BasicProperties::default(), FieldTable::default());
+    let mut properties = BasicProperties::default();
+    let mut table = FieldTable::default();
     for (name, value) in fields.headers(message)? {
         if ROUTING.contains(&name) {
             let message = format!("RabbitMQ reserves the header `{name}` for routing");

@@ -80,7 +80,8 @@ impl Reader {
     ) -> Self {
         let names = (group.queue().to_owned(), queue);
         let task = Arc::new(Task { shared, names, holdings, session: Mutex::default() });
-        let ((alive, running), own) = (watch::channel(()), task.clone());
+        let (alive, running) = watch::channel(());
+        let own = task.clone();
         tokio::spawn(async move {
             tokio::select! {
                 () = own.closed_and_drained() => {}
@@ -108,7 +109,8 @@ impl Task {
     }
 
     async fn run(&self) -> Infallible {
-        let (mut backoff, mut number) = (PAUSE, 0);
+        let mut backoff = PAUSE;
+        let mut number = 0;
         loop {
             number += 1;
             let Err(error) = self.serve(number).await;
@@ -128,7 +130,8 @@ impl Task {
         let channel =
             link.limit(async { link.connection.create_channel().await.map_err(rejected) });
         let channel = channel.await?;
-        let (is_ordered, limit) = (self.holdings.is_ordered, self.shared.settings.delivery_limit);
+        let is_ordered = self.holdings.is_ordered;
+        let limit = self.shared.settings.delivery_limit;
         let prefetch = Prefetch::new(self.holdings.settings.prefetch_max, is_ordered, limit);
         let prefetch = Mutex::new(prefetch);
         let session = Arc::new(Session {
@@ -320,7 +323,8 @@ impl Task {
         link.limit(async {
             channel.basic_qos(prefetch as u16, Default::default()).await.map_err(rejected)?;
             let (options, arguments) = Default::default();
-            let (queue, tag) = (self.names.1.clone(), CONSUMER_TAG.into());
+            let queue = self.names.1.clone();
+            let tag = CONSUMER_TAG.into();
             channel.basic_consume(queue, tag, options, arguments).await.map_err(rejected)
         })
         .await
@@ -332,7 +336,8 @@ impl Task {
 
     /// Returns the number of consumers. A node that cannot reach the queue's leader counts none.
     async fn confirm(&self, session: &Session) -> Result<u32, Error> {
-        let (_turn, start) = (session.turn.lock().await, clock::now());
+        let _turn = session.turn.lock().await;
+        let start = clock::now();
         let count = self.consumers(session).await?;
         if count > 0 {
             self.holdings.confirm(start);
@@ -346,7 +351,8 @@ impl Task {
         let key = settings.routing_key.key_in(&self.names.0, delivery.routing_key.as_str());
         let key = key.filter(|it| !it.is_empty()).map(|it| text(it.as_bytes()));
         message.key = message.key.take().or(key);
-        let (number, properties) = (delivery.delivery_tag, Arc::new(delivery.properties));
+        let number = delivery.delivery_tag;
+        let properties = Arc::new(delivery.properties);
         Received {
             handle: Tag { session, number, properties },
             message,
@@ -379,7 +385,8 @@ impl Source for Reader {
         let session = self.task.session.lock().clone();
         let session = session.filter(|it| messages.iter().all(|(tag, _)| tag.session == it.number));
         let session = session.ok_or_else(|| self.task.cancelled())?;
-        let (channel, turn) = (&session.channel, session.turn.lock().await);
+        let channel = &session.channel;
+        let turn = session.turn.lock().await;
         messages.iter().for_each(|(tag, _)| session.prefetch.lock().finish(tag.number));
         let writes = messages.into_iter().map(async |(Tag { number, .. }, finish)| match finish {
             Finish::Acknowledge => channel.basic_ack(number, Default::default()).await,

@@ -144,7 +144,8 @@ impl<H> Backlog<H> {
             let entry = self.entries.get_mut(&handle).expect("a ready message is held");
             entry.attempts = entry.attempts.saturating_add(1);
             self.leases.insert(handle, (token, term.end));
-            let (message, attempt) = (entry.message.clone(), entry.attempts);
+            let message = entry.message.clone();
+            let attempt = entry.attempts;
             claimed.push(Claimed { message, attempt, receipt: Receipt { handle, token } });
         }
         claimed
@@ -210,7 +211,8 @@ mod tests {
 
     #[test]
     fn a_lane_waits_for_the_back_off_of_its_oldest_message_and_no_other_does() {
-        let (mut backlog, at) = (Backlog::new(), Duration::from_secs);
+        let mut backlog = Backlog::new();
+        let at = Duration::from_secs;
         for (body, lane) in [("a1", Some(1)), ("a2", Some(1)), ("b", Some(2)), ("c", None)] {
             backlog.add((), Message::new(body), lane, None);
         }

@@ -65,7 +65,8 @@ impl<S: Source> Consumer<S> {
             Some((entry.handle.clone(), entry.message.clone(), entry.attempts.to_string()))
         });
         let Some((handle, message, attempts)) = held else { return Ok(None) };
-        let (queue, id) = (tracing::field::display(&self.name), message.id.as_deref());
+        let queue = tracing::field::display(&self.name);
+        let id = message.id.as_deref();
         let hint = match &self.dead {
             Dead::Keep => "add `dead-to=NAME` or `dead=reject` to the URL".to_owned(),
             Dead::Reject => {
@@ -73,7 +74,8 @@ impl<S: Source> Consumer<S> {
                 return Ok(Some(Finish::Reject));
             }
             Dead::Copy(to) => {
-                let (to, reason) = (to.name(self.name.queue()), text(reason.trim().as_bytes()));
+                let to = to.name(self.name.queue());
+                let reason = text(reason.trim().as_bytes());
                 let headers = [(REASON_HEADER, &*reason), (ATTEMPTS_HEADER, &attempts)];
                 match self.source.copy(&handle, &message, &to, &headers).await {
                     Ok(()) => return Ok(Some(Finish::Acknowledge)),
@@ -121,7 +123,8 @@ impl<S: Source> Subscription for Consumer<S> {
                 Outcome::Retry { .. } | Outcome::Release => None,
             });
         }
-        let (mut held, mut finished) = (Vec::with_capacity(outcomes.len()), Vec::new());
+        let mut held = Vec::with_capacity(outcomes.len());
+        let mut finished = Vec::new();
         self.holdings.update(|state| {
             for ((receipt, _), finish) in outcomes.iter().zip(&finishes) {
                 let entry = state.backlog.held(*receipt);

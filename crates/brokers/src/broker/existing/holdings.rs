@@ -80,7 +80,8 @@ impl<H> Holdings<H> {
         loop {
             let changed = pin!(self.changed.notified());
             let (now, due) = {
-                let (now, mut state) = (clock::now(), self.state.lock());
+                let now = clock::now();
+                let mut state = self.state.lock();
                 let may_lease = state.handover.is_none() && self.is_confirmed(&state);
                 let is_stalled =
                     !may_lease && state.handover.is_none() && state.backlog.has_ready();
@@ -113,7 +114,8 @@ impl<H> Holdings<H> {
     }
 
     pub(super) fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
-        let (now, mut state) = (clock::now(), self.state.lock());
+        let now = clock::now();
+        let mut state = self.state.lock();
         let is_over = state.handover.is_some_and(|time| time <= now);
         if !is_over && state.confirmed.is_some() && !self.is_confirmed(&state) {
             return Err(unconfirmed());
@@ -196,7 +198,8 @@ impl<H> Holdings<H> {
     /// Starts no more deliveries, and gives the running ones a lease to end. Returns whether each
     /// has ended or must have stopped.
     pub(crate) fn hand_over(&self) -> bool {
-        let (now, mut state) = (clock::now(), self.state.lock());
+        let now = clock::now();
+        let mut state = self.state.lock();
         state.handover.get_or_insert(now + self.settings.lease);
         !state.backlog.has_lease_beyond(now)
     }
@@ -260,7 +263,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_demand_ends_with_its_claim() {
-        let (lease, retention) = (Duration::from_secs(30), Duration::ZERO);
+        let lease = Duration::from_secs(30);
+        let retention = Duration::ZERO;
         let settings = ConsumerSettings { lease, attempts_max: 1, prefetch_max: 9, retention };
         let holdings = Holdings::<()>::new(&settings, true);
         holdings.report(Ok(()));
@@ -274,7 +278,8 @@ mod tests {
 
     #[tokio::test]
     async fn messages_without_a_confirmed_session_are_an_outage() {
-        let (lease, retention) = (Duration::from_secs(600), Duration::ZERO);
+        let lease = Duration::from_secs(600);
+        let retention = Duration::ZERO;
         let settings = ConsumerSettings { lease, attempts_max: 1, prefetch_max: 9, retention };
         let holdings = Holdings::new(&settings, true);
         holdings.report(Ok(()));

@@ -73,7 +73,8 @@ impl Member {
             config.create_with_context(Context::default()).map_err(failed)?;
         let topic = shared.settings.topic.name(group.queue());
         consumer.subscribe(&[&topic]).map_err(failed)?;
-        let ((requests, receiver), (alive, running)) = (mpsc::channel(), watch::channel(()));
+        let (requests, receiver) = mpsc::channel();
+        let (alive, running) = watch::channel(());
         let reader = Reader {
             consumer: Arc::new(consumer),
             shared: shared.clone(),
@@ -280,9 +281,12 @@ impl Reader {
     }
 
     fn read(&mut self) -> KafkaResult<bool> {
-        let (count, mut failure) = (self.partitions.len().max(1), None);
-        let (records_max, bytes_max) = (LOAD_MAX.0.div_ceil(count), LOAD_MAX.1 / count);
-        let (mut received, mut is_busy) = (Vec::new(), false);
+        let count = self.partitions.len().max(1);
+        let mut failure = None;
+        let records_max = LOAD_MAX.0.div_ceil(count);
+        let bytes_max = LOAD_MAX.1 / count;
+        let mut received = Vec::new();
+        let mut is_busy = false;
         for (number, Partition { queue, progress, has_answered, is_changed }) in
             &mut self.partitions
         {
@@ -349,7 +353,8 @@ impl Reader {
 
     /// Commits the partitions that have changed, or else one to confirm the session.
     fn commit(&mut self) -> KafkaResult<()> {
-        let (start, mut list) = (clock::now(), TopicPartitionList::new());
+        let start = clock::now();
+        let mut list = TopicPartitionList::new();
         let has_changes = self.partitions.values().any(|it| it.is_changed);
         let chosen = self.partitions.iter().filter(|(_, it)| it.is_changed || !has_changes);
         let commits = chosen.filter_map(|(number, it)| Some((*number, it.progress.commit()?)));

@@ -73,7 +73,8 @@ struct Shared {
 impl Shared {
     /// Returns the number of partitions.
     async fn find(&self, topic: &str) -> Result<i32, Error> {
-        let (client, name) = (self.client.clone(), topic.to_owned());
+        let client = self.client.clone();
+        let name = topic.to_owned();
         blocking(move || client.partitions(&name)).await?.ok_or_else(|| missing(topic))
     }
 
@@ -115,8 +116,8 @@ impl Broker for Topics {
     /// Kafka knows only the lag, so the messages that consumers hold count as ready.
     async fn counts(&self, group: &GroupName) -> Result<Counts, Error> {
         let topic = self.0.settings.topic.name(group.queue());
-        let (partitions, starts_at_end) =
-            (self.0.find(&topic).await?, self.0.settings.starts_at_end);
+        let partitions = self.0.find(&topic).await?;
+        let starts_at_end = self.0.settings.starts_at_end;
         let config = self.0.client.consumer_config(&name_on_broker(group));
         blocking(move || {
             let consumer: BaseConsumer<_> =

@@ -63,7 +63,8 @@ fn committed(
     consumer: &BaseConsumer<Listener>,
     topic: Topic<'_>,
 ) -> KafkaResult<TopicPartitionList> {
-    let (start, mut wait) = (clock::now(), Duration::from_millis(500));
+    let start = clock::now();
+    let mut wait = Duration::from_millis(500);
     loop {
         let error = match consumer.committed_offsets(all(topic, Offset::Invalid)?, wait) {
             Err(error) if clock::since(start) + wait < TIMEOUT => error,

@@ -87,7 +87,8 @@ impl Progress {
         let starts = self.unfinished.range(..next).map(|it| *it.0);
         let gaps = starts.clone().zip(starts.skip(1).chain([next])).map(|(at, end)| at + 1..end);
         let ahead = self.ahead.iter().map(|it| it.start.max(next)..it.end);
-        let (mut metadata, mut end) = (String::new(), floor);
+        let mut metadata = String::new();
+        let mut end = floor;
         for range in gaps.chain(ahead).filter(|it| !it.is_empty()) {
             if metadata.is_empty() {
                 metadata = format!("{FORMAT}{floor}");
@@ -108,7 +109,8 @@ mod tests {
     #[test]
     fn each_owner_gets_exactly_what_the_owners_before_it_left_unfinished() {
         for _ in 0..200 {
-            let (mut left, mut commit): (Vec<i64>, _) = ((5..60).collect(), (5, String::new()));
+            let mut left: Vec<i64> = (5..60).collect();
+            let mut commit = (5, String::new());
             while !left.is_empty() {
                 let mut progress = Progress::restore(commit.0, &commit.1);
                 assert_eq!(progress.unread(0..60), left.len() as u64);

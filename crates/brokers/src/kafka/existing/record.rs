@@ -77,11 +77,13 @@ pub(super) fn read(
     fields: &Fields,
     assignment: u64,
 ) -> Received<Position> {
-    let (partition, offset) = (record.partition(), record.offset());
+    let partition = record.partition();
+    let offset = record.offset();
     let mut message = Message::new(record.payload().unwrap_or_default());
     message.key = record.key().filter(|key| !key.is_empty()).map(text);
     let same = |text: Option<&String>, bytes| text.map(String::as_bytes) == bytes;
-    let (mut is_whole, mut count) = (same(message.key.as_ref(), record.key()), 0);
+    let mut is_whole = same(message.key.as_ref(), record.key());
+    let mut count = 0;
     for Header { key: name, value } in headers(record) {
         fields.read(&mut message, name, value.unwrap_or_default());
         is_whole &=
@@ -91,7 +93,8 @@ pub(super) fn read(
     is_whole &= count == message.headers.len() + usize::from(message.id.is_some());
     let original = (!is_whole || record.payload().is_none()).then(|| {
         let headers = headers(record).map(|it| (it.key.to_owned(), it.value.map(<[u8]>::to_vec)));
-        let (key, is_tombstone) = (record.key().map(<[u8]>::to_vec), record.payload().is_none());
+        let key = record.key().map(<[u8]>::to_vec);
+        let is_tombstone = record.payload().is_none();
         Arc::new(Original { key, headers: headers.collect(), is_tombstone })
     });
     // The time tells the record from one of an earlier topic with the same name.

@@ -172,8 +172,8 @@ impl Durable {
         let found = Duration::from_nanos(number(&config["ack_wait"]));
         let Some(needed) = ack_wait.filter(|needed| *needed > found) else { return Ok(()) };
         if config["description"] != DESCRIPTION {
-            let (lease, needed) =
-                (lease_within(found).as_secs(), needed.as_millis().div_ceil(1000));
+            let lease = lease_within(found).as_secs();
+            let needed = needed.as_millis().div_ceil(1000);
             let hint = format!("use a lease of at most {lease}s, or set `ack_wait` to {needed}s");
             return Err(self.refuse("takes a message back before its lease ends", &hint));
         }

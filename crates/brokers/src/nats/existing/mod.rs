@@ -45,14 +45,16 @@ pub(super) struct Settings {
 impl Settings {
     /// Returns `None` if the URL names neither a subject nor a stream.
     pub(super) fn take(url: &mut EngineUrl) -> Result<Option<Self>, Error> {
-        let (subject, stream) = (Template::take(url, "subject")?, Template::take(url, "stream")?);
+        let subject = Template::take(url, "subject")?;
+        let stream = Template::take(url, "stream")?;
         if subject.is_none() && stream.is_none() {
             return Ok(None);
         }
         let stream = stream.map(Template::without_key).transpose()?;
         let [id, key] = [("id-header", ""), ("key-header", "key")]
             .map(|(option, default)| Fields::take(url, option, default));
-        let (options, starts_at_end) = (Options::take(url)?, existing::take_start(url)?);
+        let options = Options::take(url)?;
+        let starts_at_end = existing::take_start(url)?;
         if let Some(subject) = &subject {
             check_subject(&subject.fill("queue", "*"), true)?;
         }
@@ -117,8 +119,8 @@ impl Shared {
         message: &Message,
     ) -> Result<bool, Error> {
         let token = message.key.as_deref().map(|it| utf8_percent_encode(it, NO_TOKEN).to_string());
-        let (subject, mut headers) =
-            (template.address(queue, token.as_deref())?, self.headers(message)?);
+        let subject = template.address(queue, token.as_deref())?;
+        let mut headers = self.headers(message)?;
         headers.extend(message.id.clone().map(|id| (ID.to_owned(), id)));
         let Published { is_new, stream, sequence } =
             store(link, &subject, &headers, message).await?;
@@ -186,7 +188,8 @@ impl Broker for Streams {
         })?;
         let checked = check_subject(&template.fill(queue, "key"), false);
         checked.map_err(|error| error.with_kind(ErrorKind::NotFound))?;
-        let (link, mut waves) = (self.0.connector.link().await?, Waves::new(messages));
+        let link = self.0.connector.link().await?;
+        let mut waves = Waves::new(messages);
         while let Some(wave) = waves.next_wave() {
             let sends = wave.iter().map(|message| self.0.send(&link, (template, queue), message));
             waves.record(limit(&link, async { Ok(join_all(sends).await) }).await)?;
@@ -200,20 +203,23 @@ impl Broker for Streams {
     }
 
     async fn prepare(&self, group: &GroupName) -> Result<(), Error> {
-        let (link, settings) = (self.0.connector.link().await?, &self.0.settings);
+        let link = self.0.connector.link().await?;
+        let settings = &self.0.settings;
         let prepared =
             async { Durable::find(&link, settings, group).await?.prepare(&link, None).await };
         limit(&link, prepared).await
     }
 
     async fn counts(&self, group: &GroupName) -> Result<Counts, Error> {
-        let (link, settings) = (self.0.connector.link().await?, &self.0.settings);
+        let link = self.0.connector.link().await?;
+        let settings = &self.0.settings;
         let info = async { Durable::find(&link, settings, group).await?.locate(&link).await };
         let info = limit(&link, info).await?.ok_or_else(|| {
             Error::new(ErrorKind::NotFound, format!("the stream has no consumer for {group}"))
                 .with_hint("`althing queue create` or the first consumer creates it")
         })?;
-        let (ready, leased) = (number(&info["num_pending"]), number(&info["num_ack_pending"]));
+        let ready = number(&info["num_pending"]);
+        let leased = number(&info["num_ack_pending"]);
         Ok(Counts { ready, leased, ..Counts::default() })
     }
 

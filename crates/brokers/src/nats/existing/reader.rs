@@ -56,7 +56,8 @@ impl Reader {
     ) -> Self {
         holdings.report(Ok(()));
         let task = Arc::new(Task { shared, queue: group.queue().to_owned(), durable, holdings });
-        let ((alive, running), own) = (watch::channel(()), task.clone());
+        let (alive, running) = watch::channel(());
+        let own = task.clone();
         tokio::spawn(async move {
             tokio::select! {
                 () = own.keep_pulling() => {}
@@ -98,12 +99,13 @@ impl Task {
 
     /// Returns the number of new messages.
     async fn pull(&self, wanted: usize, must_check: bool) -> Result<usize, Error> {
-        let (link, session) =
-            (self.shared.connector.link().await?, self.holdings.session_timeout());
+        let link = self.shared.connector.link().await?;
+        let session = self.holdings.session_timeout();
         if must_check {
             limit(&link, self.durable.restore(&link, session)).await?;
         }
-        let (start, path) = (clock::now(), self.durable.path());
+        let start = clock::now();
+        let path = self.durable.path();
         let mut pulled = Vec::new();
         for delivered in limit(&link, pull_plain(&link, &path, wanted, PULL_WAIT)).await? {
             let is_at_limit = self.durable.is_at_limit(delivered.delivery);
@@ -187,7 +189,8 @@ impl Task {
     fn open(&self, delivered: Delivered) -> Received<Reply> {
         let Delivered { reply, origin, delivery, message: raw } = delivered;
         let settings = &self.shared.settings;
-        let (mut message, mut ids) = (Message::new(raw.payload), [None, None]);
+        let mut message = Message::new(raw.payload);
+        let mut ids = [None, None];
         let headers = raw.headers.iter().flat_map(HeaderMap::iter);
         for (name, value) in headers.filter_map(|(name, it)| Some((name.as_ref(), it.last()?))) {
             match (name, value.as_str().as_bytes()) {

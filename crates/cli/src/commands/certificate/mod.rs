@@ -105,7 +105,8 @@ pub(crate) fn run(command: &CertificateCommand, format: Format) -> Result<Outcom
             Authority::open(&location.folder)?.issue(&subject, options.days, options.replace)?
         }
     };
-    let (certificate, key) = (pair.certificate.display(), pair.key.display());
+    let certificate = pair.certificate.display();
+    let key = pair.key.display();
     match format {
         Format::Json => print_json(json!({
             "certificate": certificate.to_string(),

@@ -44,8 +44,8 @@ impl Certificates {
 
     /// Returns the shell `export` lines that configure TLS for `etcdctl` and `althing`.
     pub(super) fn shell_exports(&self) -> String {
-        let (authority, certificate) =
-            (shell_quote_path(&self.authority), shell_quote_path(&self.client.certificate));
+        let authority = shell_quote_path(&self.authority);
+        let certificate = shell_quote_path(&self.client.certificate);
         let key = shell_quote_path(&self.client.key);
         let lines = ["ETCDCTL", "ALTHING"].map(|prefix| {
             format!(

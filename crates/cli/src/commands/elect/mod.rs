@@ -101,10 +101,12 @@ pub(crate) async fn run(
 }
 
 fn format_leader(guard: &Guard, lease: &str, name: &str, value: &[u8], format: Format) -> String {
-    let (token, key) = (guard.token(), guard.key());
+    let token = guard.token();
+    let key = guard.key();
     match format {
         Format::Json => {
-            let (value, token) = (json_bytes(value), token.number());
+            let value = json_bytes(value);
+            let token = token.number();
             escaped_json(
                 json!({ "name": name, "value": value, "key": key, "token": token, "lease": lease }),
             )

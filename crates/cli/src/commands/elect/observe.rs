@@ -109,7 +109,8 @@ fn format_leader(leader: Option<&KeyValue>, format: Format) -> Vec<u8> {
         .into_bytes(),
         (Format::Json, None) => escaped_json(json!({ "leader": Value::Null })).into_bytes(),
         (Format::Table, Some(pair)) => {
-            let (value, key) = (printable(&pair.value), printable(&pair.key));
+            let value = printable(&pair.value);
+            let key = printable(&pair.key);
             format!("{value}  is the leader, key {key}  token {}", pair.create_revision)
                 .into_bytes()
         }

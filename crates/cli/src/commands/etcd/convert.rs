@@ -44,7 +44,8 @@ pub(super) fn server_with_problems(values: &Values, purpose: Purpose) -> (Server
     let data = values.text("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
     let mut node = Settings::new(name, data, Vec::new());
     node.client_threads = althing_node::recommended_client_threads();
-    let (mut warnings, mut problems) = (Vec::new(), Vec::new());
+    let mut warnings = Vec::new();
+    let mut problems = Vec::new();
     let has_data = althing_node::has_data(&node.data);
     let awaits_import = purpose == Purpose::Check && !has_data && holds_etcd_data(&node.data);
     let ignored = values.check(has_data || awaits_import, &mut problems);
@@ -55,7 +56,8 @@ pub(super) fn server_with_problems(values: &Values, purpose: Purpose) -> (Server
         let why = "--enable-v2 has no effect: clients of the v2 API get 404, and lose their keys";
         warnings.push(why.to_owned());
     }
-    let (mut addresses, mut log_level) = (ListenAddresses::default(), "info");
+    let mut addresses = ListenAddresses::default();
+    let mut log_level = "info";
     let parse_origins = |text: &str| text.parse().map_err(|error| format!("{error}"));
     let steps = [
         configure_consensus(values, &mut node),

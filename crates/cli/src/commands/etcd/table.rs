@@ -218,7 +218,8 @@ pub(super) fn help() -> String {
 impl Row {
     pub(super) fn flags(&'static self) -> impl Iterator<Item = Flag> {
         self.names.split(' ').flat_map(move |word| {
-            let (key, is_boolean) = (word.trim_matches(['+', '?']), word.ends_with('?'));
+            let key = word.trim_matches(['+', '?']);
+            let is_boolean = word.ends_with('?');
             let experimental = word.starts_with('+').then(|| format!("experimental-{key}"));
             let names = std::iter::once(key.to_owned()).chain(experimental);
             names.map(move |name| Flag { name, key, is_boolean, row: self })

@@ -50,7 +50,8 @@ pub(crate) struct JoinArguments {
 
 pub(super) async fn run(format: Format, arguments: &JoinArguments) -> Result<(), Failure> {
     init_logging("warn");
-    let (builder, mut signals) = (arguments.builder()?, Signals::listen()?);
+    let builder = arguments.builder()?;
+    let mut signals = Signals::listen()?;
     // Operators send SIGHUP for a new key file, which is read anyway.
     let is_reload = |signal| signal == Signal::HUP && arguments.keys.has_file();
     let mut stop = pin!(async { while is_reload(signals.received().await) {} });
@@ -58,14 +59,16 @@ pub(super) async fn run(format: Format, arguments: &JoinArguments) -> Result<(),
         node = builder.join() => node?,
         () = &mut stop => return Ok(()),
     };
-    let (address, members) = (node.address(), node.members());
+    let address = node.address();
+    let members = node.members();
     note(format, &format!("listening at {address}; members: {}", members.len()));
     if format == Format::Json {
         members.iter().find(|it| it.address == address).map(to_json).map(print_json).transpose()?;
     }
     let others = node.watch().filter(|it| std::future::ready(it.member.address != address));
     let report = others.for_each(async |event| {
-        let (name, change) = (&event.member.name, event.change.name());
+        let name = &event.member.name;
+        let change = event.change.name();
         note(format, &format!("{name} at {} has {change}", event.member.address));
     });
     tokio::select! {

@@ -25,13 +25,16 @@ pub(super) async fn compare(client: &Client, copy: &Imported) -> Result<(), Fail
     let mut ours = snapshot.current().peekable();
     let mut start = vec![0];
     loop {
-        let (mut page, mut size) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut size = 0;
         while let Some(pair) = ours.next_if(|_| size < PAGE_SIZE) {
             size += PAIR_OVERHEAD + pair.key.len() + pair.value.len();
             page.push(pair);
         }
         let end = ours.peek().map_or_else(|| vec![0], |next| next.key.as_bytes().to_vec());
-        let (key, range_end, revision) = (start.into(), end.clone().into(), snapshot.revision());
+        let key = start.into();
+        let range_end = end.clone().into();
+        let revision = snapshot.revision();
         let request = &RangeRequest { key, range_end, revision, ..Default::default() };
         let read = |channel| async move {
             let stub = KvClient::new(channel);

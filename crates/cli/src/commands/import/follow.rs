@@ -110,7 +110,8 @@ impl Follower {
         let imported = self.keys.finish(&leases, self.auth.clone()).map_err(inconsistent)?;
         snapshot::warn_about_detached_keys(&imported.detached);
         compare::compare(&self.client, &imported).await?;
-        let (keys, revision) = (imported.keyspace.key_count(), imported.keyspace.revision());
+        let keys = imported.keyspace.key_count();
+        let revision = imported.keyspace.revision();
         note(self.format, &format!("compared {keys} keys at revision {revision}: no difference"));
         Ok(Backup {
             members: self.members,
@@ -198,7 +199,8 @@ async fn watch_from(
     start_revision: i64,
 ) -> Result<Streaming<pb::WatchResponse>, Failure> {
     let watch = |channel| async move {
-        let (key, range_end) = (vec![0].into(), vec![0].into());
+        let key = vec![0].into();
+        let range_end = vec![0].into();
         let all = pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(all)) };
         let requests = require_leader(stream::iter([request]).chain(stream::pending()));

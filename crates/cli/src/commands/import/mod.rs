@@ -60,7 +60,8 @@ pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: &ImportArguments,
 ) -> Result<Outcome, Failure> {
-    let (source, format) = (&arguments.source, global.format());
+    let source = &arguments.source;
+    let format = global.format();
     if source.to_str().is_some_and(|it| it.starts_with("unix://") || it.starts_with("unixs://")) {
         return Err(Failure::usage("the import cannot connect to a Unix socket")
             .hint("use a TCP address of etcd, or a file from `etcdctl snapshot save`"));
@@ -156,7 +157,8 @@ fn unwritable(folder: &Path, error: &std::io::Error) -> Failure {
 }
 
 async fn follow_into_file(client: Client, file: &Path, format: Format) -> Result<Outcome, Failure> {
-    let (target, mut signals) = (PartialFile::next_to(file)?, Signals::listen()?);
+    let target = PartialFile::next_to(file)?;
+    let mut signals = Signals::listen()?;
     let mut follower = tokio::select! {
         follower = Follower::start(client, &target, format) => follower?,
         signal = signals.received() => return Ok(Outcome::Exit(exit_code(signal))),
@@ -182,7 +184,8 @@ async fn write_final_copy(
     loop {
         let keyspace = follower.verified_copy(target).await?.keyspace;
         let summary = target.write_backup(&keyspace)?;
-        let (ours, theirs) = (summary.revision, follower.source_revision().await?);
+        let ours = summary.revision;
+        let theirs = follower.source_revision().await?;
         rounds_left -= 1;
         if theirs == ours {
             return snapshot::show(file, &summary, format).map(|()| Outcome::Done);

@@ -24,7 +24,8 @@ pub(super) async fn revision(client: &Client) -> Result<i64, Failure> {
 /// Returns the oldest readable revision in `low..=high`. No call reports it, so this searches.
 pub(super) async fn oldest_revision(client: &Client, low: i64, high: i64) -> Result<i64, Failure> {
     let search = |channel: Channel| async move {
-        let (mut low, mut high) = (low, high);
+        let mut low = low;
+        let mut high = high;
         while low < high {
             let middle = low + (high - low) / 2;
             match probe(channel.clone(), middle).await {

@@ -70,7 +70,8 @@ impl Connection {
             Failure::new(Kind::Other, message).cause(error).hint(HINT)
         })?;
         let file = folder.join("jobs.db");
-        let (is_new, path) = (!file.exists(), file.as_os_str().as_encoded_bytes());
+        let is_new = !file.exists();
+        let path = file.as_os_str().as_encoded_bytes();
         let url = format!("sqlite:{}", percent_encode(path, NON_ALPHANUMERIC));
         let store = global.store.secure(Store::from_url(&url, "the default")?)?;
         let althing = global.connect_to(&store).await;

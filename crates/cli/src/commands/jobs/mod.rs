@@ -168,7 +168,9 @@ async fn print_results(
     printer: &Printer,
 ) -> Result<Outcome, Failure> {
     let job: &CommandJob = &althing.jobs(name);
-    let (before, mut printed, mut has_failure) = (require(job, name).await?, 0, false);
+    let before = require(job, name).await?;
+    let mut printed = 0;
+    let mut has_failure = false;
     if follow && let Some(text) = waiting_text(althing, &before).await {
         note(printer.format, &text);
     }

@@ -93,9 +93,11 @@ pub(super) fn variable_of_parallel(description: &Description) -> Option<&'static
 pub(super) fn variables(description: &Description) -> Vec<String> {
     let mut is_needed = BTreeMap::new();
     for text in code(description) {
-        let (mut at, mut assigned) = (0, None);
+        let mut at = 0;
+        let mut assigned = None;
         for name in text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_') {
-            let (before, after) = (&text[..at], &text[at + name.len()..]);
+            let before = &text[..at];
+            let after = &text[at + name.len()..];
             at += name.len() + 1;
             let is_braced = before.ends_with(b"${");
             let operator = after.strip_prefix(b":").unwrap_or(after).first();

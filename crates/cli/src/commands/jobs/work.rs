@@ -96,7 +96,8 @@ async fn find_jobs(worker: &Worker<'_>) -> Result<(), Error> {
     let mut running = FuturesUnordered::new();
     // The revision of each job when it was last started, or `None` while it runs.
     let mut seen: BTreeMap<String, Option<u64>> = BTreeMap::new();
-    let (mut idle_since, mut listing) = (Instant::now(), Box::pin(worker.list(Duration::ZERO)));
+    let mut idle_since = Instant::now();
+    let mut listing = Box::pin(worker.list(Duration::ZERO));
     let outcome = loop {
         tokio::select! {
             () = worker.stopping() => break Ok(()),
@@ -201,7 +202,8 @@ impl Worker<'_> {
     }
 
     fn allows(&self, name: &str, description: &Description) -> bool {
-        let (allowed, template) = (&self.arguments.allow, description.template());
+        let allowed = &self.arguments.allow;
+        let template = description.template();
         let names = |program: &[u8]| allowed.iter().any(|it| it.as_encoded_bytes() == program);
         let program = template.program();
         // A shell can do anything, so its name and the environment do not matter.

@@ -97,7 +97,8 @@ pub(crate) async fn run(
     let format = global.format();
     let result = match command {
         LeaseCommand::Grant(arguments) => {
-            let (ttl, id) = (arguments.ttl, arguments.id.unwrap_or_default());
+            let ttl = arguments.ttl;
+            let id = arguments.id.unwrap_or_default();
             show::granted(&grant(&client, ttl, id).await?, format)
         }
         LeaseCommand::Revoke(arguments) => {

@@ -37,7 +37,8 @@ pub(crate) fn revoked(lease: i64, header: Option<&ResponseHeader>, format: Forma
 
 /// Formats a successful keep-alive.
 pub(crate) fn kept_alive(lease: i64, ttl: Duration, format: Format) -> Vec<u8> {
-    let (number, ttl) = (lease_id::show(lease), ttl.as_secs());
+    let number = lease_id::show(lease);
+    let ttl = ttl.as_secs();
     match format {
         Format::Json => line(json!({ "id": number, "ttl": ttl })),
         Format::Raw => line(ttl),
@@ -52,7 +53,8 @@ pub(crate) fn time_to_live(
     format: Format,
 ) -> Vec<u8> {
     let number = lease_id::show(response.id);
-    let (left, granted_ttl) = (response.ttl, response.granted_ttl);
+    let left = response.ttl;
+    let granted_ttl = response.granted_ttl;
     match format {
         Format::Json => {
             let keys: Vec<Value> = response.keys.iter().map(|key| json_bytes(key)).collect();

@@ -208,8 +208,8 @@ async fn fetch_progress(client: &Client, id: u64) -> Result<CatchUpProgress, Fai
     };
     let cluster = client.call(Effect::Read, fetch_status).await?;
     let new_member = client.for_endpoint(address).call(Effect::Read, fetch_status).await?;
-    let (applied, total) =
-        (new_member.raft_applied_index, cluster.raft_index.max(new_member.raft_index));
+    let applied = new_member.raft_applied_index;
+    let total = cluster.raft_index.max(new_member.raft_index);
     // Like etcd, treat a learner as caught up at 90% of the log.
     let is_caught_up = applied.saturating_mul(10) >= total.saturating_mul(9);
     Ok(CatchUpProgress {

@@ -61,7 +61,8 @@ pub(crate) async fn run(
     global: &GlobalArguments,
     command: MemberCommand,
 ) -> Result<Outcome, Failure> {
-    let (client, format) = (global.client()?, global.format());
+    let client = global.client()?;
+    let format = global.format();
     let members = Members::fetch(&client).await?;
     let after = match command {
         MemberCommand::List => members,

@@ -45,7 +45,8 @@ pub(super) async fn run(outbox: &Outbox, format: Format) -> Result<(), Failure> 
         Format::Table => {
             let mut table = table(&["queue", "pending", "oldest", "refused", "reason"]);
             for backlog in &backlogs {
-                let (queue, pending) = (&*backlog.queue, backlog.pending.to_string());
+                let queue = &*backlog.queue;
+                let pending = backlog.pending.to_string();
                 if backlog.pending > 0 {
                     let reason = obstacle(backlog).unwrap_or_default();
                     table.add_row([queue, &pending, &oldest(backlog), "", &reason]);

@@ -37,7 +37,8 @@ pub(super) async fn run(
     let althing = global.connect().await?;
     let any = althing.queue(arguments.queue.as_deref().unwrap_or(GroupName::DEFAULT));
     let guarantees = any.guarantees().await?;
-    let (queue, group) = (arguments.queue.as_deref(), arguments.group.as_deref());
+    let queue = arguments.queue.as_deref();
+    let group = arguments.group.as_deref();
     let mut names = match queue {
         Some(queue) if !guarantees.supports(Feature::ListGroups) => {
             vec![GroupName::new(queue, group.unwrap_or(GroupName::DEFAULT))?]
@@ -54,7 +55,8 @@ pub(super) async fn run(
         };
         althing.queue(queue).group(group.unwrap_or(GroupName::DEFAULT)).check_exists().await?;
     }
-    let (mut rows, is_only) = (Vec::new(), queue.is_some() && names.len() == 1);
+    let mut rows = Vec::new();
+    let is_only = queue.is_some() && names.len() == 1;
     for name in names {
         let group = althing.queue(name.queue()).group(name.group());
         let is_paused = match group.control().await {

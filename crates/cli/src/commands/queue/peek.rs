@@ -149,7 +149,9 @@ async fn list(
     let default = if format == Format::Table { TABLE_ROWS } else { usize::MAX };
     let limit = paging.limit.map_or(default, NonZero::get);
     let (stages, mut after) = resume(stages, paging.after.as_deref())?;
-    let (mut table, mut count, mut last) = (output::table(layout.headings), 0, String::new());
+    let mut table = output::table(layout.headings);
+    let mut count = 0;
+    let mut last = String::new();
     let mut is_cut = false;
     let mut details = String::new();
     'listing: for &stage in stages {

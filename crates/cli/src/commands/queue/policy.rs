@@ -86,8 +86,8 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let queue = arguments.target.open(global).await?;
     let stored = queue.control().await?.policy;
-    let (given, base) =
-        (&arguments.policy, if arguments.clear { Policy::default() } else { stored });
+    let given = &arguments.policy;
+    let base = if arguments.clear { Policy::default() } else { stored };
     if given.backoff_max.is_some() && given.backoff.is_none() && base.backoff.is_none() {
         return Err(Failure::usage("a policy stores --backoff-max only with --backoff")
             .hint("give both options"));

@@ -56,7 +56,8 @@ pub(super) async fn run(
     // The limit of attempts belongs to the consumers that can fail.
     let builder = queue.consumer().attempts(u32::MAX).follow_policy(false);
     let consumer = builder.prefetch(count.min(500)).start().await?;
-    let (mut signals, mut unconfirmed) = (Signals::listen()?, FuturesUnordered::new());
+    let mut signals = Signals::listen()?;
+    let mut unconfirmed = FuturesUnordered::new();
     let receiving = async {
         for received in 0..count {
             let Some(mut delivery) = next(&consumer, arguments.wait).await? else {

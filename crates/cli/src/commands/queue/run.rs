@@ -77,14 +77,16 @@ pub(super) async fn run(
 }
 
 async fn consume(global: &GlobalArguments, arguments: &RunArguments) -> Result<Outcome, Failure> {
-    let (mut names, own) = (BTreeSet::new(), arguments.policy.over(Policy::default())?);
+    let mut names = BTreeSet::new();
+    let own = arguments.policy.over(Policy::default())?;
     for name in &arguments.queues {
         if !names.insert(GroupName::new(name, &arguments.group)?) {
             return Err(Failure::usage(format!("the queue `{name}` is named twice")));
         }
     }
     arguments.worker.metrics.start().await?;
-    let (althing, mut consumers) = (global.connect().await?, Vec::new());
+    let althing = global.connect().await?;
+    let mut consumers = Vec::new();
     for name in &arguments.queues {
         let queue = althing.queue(name).group(&arguments.group);
         tell_about(&queue, name, own, global.format()).await?;
@@ -161,7 +163,8 @@ impl Handler {
 }
 
 fn command_for(words: &[OsString], attempt: &Attempt) -> Command {
-    let (message, mut command) = (attempt.message(), Command::new(&words[0]));
+    let message = attempt.message();
+    let mut command = Command::new(&words[0]);
     command.args(&words[1..]).envs([
         ("ALTHING_QUEUE", attempt.source().queue().to_owned()),
         ("ALTHING_MESSAGE_ID", message.id.clone().unwrap_or_default()),

@@ -93,8 +93,10 @@ pub(super) async fn run(global: &GlobalArguments, arguments: SendArguments) -> R
 
 /// Returns the number of stored messages and of duplicates.
 async fn send_lines(queue: &Queue, template: &Message) -> Result<(u64, u64), Failure> {
-    let (mut stored, mut duplicates) = (0, 0);
-    let (mut batches, progress) = (input::stdin_records(Separator::Line), Progress::spin(""));
+    let mut stored = 0;
+    let mut duplicates = 0;
+    let mut batches = input::stdin_records(Separator::Line);
+    let progress = Progress::spin("");
     while let Some(batch) = batches.recv().await {
         let before = stored + duplicates;
         let messages = batch?.into_iter().zip(before + 1..).map(|(body, number)| {
@@ -105,7 +107,8 @@ async fn send_lines(queue: &Queue, template: &Message) -> Result<(u64, u64), Fai
         let sent = queue.send_all(messages).await.map_err(|error| {
             // Those up to the first gap.
             let known = (0..).zip(error.stored()).take_while(|(line, it)| line == *it).count();
-            let (failure, before) = (Failure::from(error), before + known as u64);
+            let failure = Failure::from(error);
+            let before = before + known as u64;
             let progress = format!("after {before} messages; some later ones may be stored too");
             Failure { message: format!("{} ({progress})", failure.message), ..failure }
         })?;

@@ -231,7 +231,9 @@ fn run_seeds(
     let taken = Arc::new(AtomicU64::new(0));
     let (sender, outcomes) = mpsc::sync_channel(jobs);
     let spawn = |sender: mpsc::SyncSender<_>| {
-        let (taken, seeds, options) = (taken.clone(), seeds.clone(), options.clone());
+        let taken = taken.clone();
+        let seeds = seeds.clone();
+        let options = options.clone();
         thread::spawn(move || {
             let next = || seeds.start().checked_add(taken.fetch_add(1, Ordering::Relaxed));
             while let Some(seed) = next().filter(|seed| seeds.contains(seed)) {

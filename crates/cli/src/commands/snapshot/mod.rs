@@ -68,7 +68,8 @@ pub(crate) fn read(source: &Path, check: HashCheck) -> Result<Backup, Failure> {
 /// Reports the keys whose lease was missing in etcd.
 pub(crate) fn warn_about_detached_keys(keys: &[Key]) {
     if let Some(first) = keys.first() {
-        let (count, first) = (keys.len(), printable(first.as_bytes()));
+        let count = keys.len();
+        let first = printable(first.as_bytes());
         warn(&format!("{count} keys, such as `{first}`, have lost their lease and never expire"));
     }
 }

@@ -48,7 +48,8 @@ pub(super) fn run(
     let Some(settings) = settings::resolve(&arguments.serve, global.format())? else {
         return Ok(Outcome::Done);
     };
-    let (file, bump) = (&arguments.file, arguments.bump_revision);
+    let file = &arguments.file;
+    let bump = arguments.bump_revision;
     let handover = Handover::begin(&settings.data)?;
     let backup = read(file, arguments.hash_check)?;
     create_data_folder(settings, handover, file, backup, bump, global.format())
@@ -66,14 +67,16 @@ pub(crate) fn create_data_folder(
 ) -> Result<(), Failure> {
     check_member_count(&settings, handover.etcd_member_count(), backup.members)?;
     warn_about_new_addresses(&settings, &handover.etcd_peer_urls());
-    let (quota, source_format) = (settings.quota, backup.format);
+    let quota = settings.quota;
+    let source_format = backup.format;
     let node = server::node_settings(settings, Default::default());
     let summary = backup::restore(&node, backup, revision_bump);
     let summary = summary.map_err(|error| backup_failure(source, &error))?;
     handover.finish()?;
     server::warn_about_foreign_owner(&node.data);
     if summary.memory > quota {
-        let (memory, quota) = (format_size(summary.memory), format_size(quota));
+        let memory = format_size(summary.memory);
+        let quota = format_size(quota);
         warn(&format!("the keys need {memory}; the node rejects writes with a quota of {quota}"));
     } else if source_format == BackupFormat::Etcd {
         note(format, &quota_advice(summary.memory));
@@ -93,7 +96,8 @@ pub(crate) fn rehearse_data_folder(
     if replaced > 0 {
         warn_about_new_addresses(&settings, &backup.peer_urls);
     }
-    let (summary, quota) = (BackupSummary::of(&backup.keyspace, backup.bytes), settings.quota);
+    let summary = BackupSummary::of(&backup.keyspace, backup.bytes);
+    let quota = settings.quota;
     let node = server::node_settings(settings, Default::default());
     node.validate().map_err(|error| backup_failure(source, &error.into()))?;
     if summary.memory > quota {

@@ -57,7 +57,8 @@ pub(super) async fn run(
     let summary = match &arguments.data {
         Some(folder) => save_offline(folder, format, &target)?,
         None => {
-            let (client, mut signals) = (global.client()?, Signals::listen()?);
+            let client = global.client()?;
+            let mut signals = Signals::listen()?;
             tokio::select! {
                 saved = save_online(&client, format, &target) => saved?,
                 signal = signals.received() => return Ok(Outcome::Exit(exit_code(signal))),

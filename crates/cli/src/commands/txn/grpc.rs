@@ -54,13 +54,16 @@ fn parse_body(text: &str) -> Result<&RawValue, Status> {
 
 /// Converts a step to JSON. It is built as text, which keeps numbers exact.
 fn step_json(step: protocol::Step) -> Result<String, Status> {
-    let (action, undo, body) = (json!(step.r#do), json!(step.undo), parse_body(&step.body)?);
+    let action = json!(step.r#do);
+    let undo = json!(step.undo);
+    let body = parse_body(&step.body)?;
     let after = json!(step.after.map(|steps| steps.places));
     Ok(format!(r#"{{"do":{action},"undo":{undo},"after":{after},"body":{body}}}"#))
 }
 
 fn transaction_to_proto(found: &TransactionStatus) -> Transaction {
-    let (id, state) = (found.id.clone(), found.state.to_owned());
+    let id = found.id.clone();
+    let state = found.state.to_owned();
     Transaction { id, state, json: found.to_json() }
 }
 
@@ -84,7 +87,9 @@ impl Transactions for Service {
 
     async fn reserve(&self, request: Request<ReserveRequest>) -> ApiResult<ReserveResponse> {
         let ReserveRequest { id, confirm, cancel, body: text } = request.into_inner();
-        let (confirm, cancel, body) = (json!(confirm), json!(cancel), parse_body(&text)?);
+        let confirm = json!(confirm);
+        let cancel = json!(cancel);
+        let body = parse_body(&text)?;
         let reservation = format!(r#"{{"confirm":{confirm},"cancel":{cancel},"body":{body}}}"#);
         let branch = self.0.reserve_json(&id, &reservation).await.map_err(to_status)?;
         Ok(Response::new(ReserveResponse { branch: branch as u64 }))

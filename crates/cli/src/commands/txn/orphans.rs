@@ -224,7 +224,8 @@ pub(super) async fn sweep(
             "doubts": findings.doubts.iter().map(doubt).collect::<Vec<_>>(),
         }))?;
     } else {
-        let (committed, rolled_back) = (findings.committed, findings.rolled_back);
+        let committed = findings.committed;
+        let rolled_back = findings.rolled_back;
         print_line(format!("{committed} committed, {rolled_back} rolled back"))?;
         for doubt in &findings.doubts {
             print_escaped(&format!("{}: {}: {}", doubt.database, doubt.branch, why(&doubt.kind)))?;

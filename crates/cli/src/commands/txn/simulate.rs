@@ -62,7 +62,10 @@ pub(super) fn run(
         has_faults: !without_coordinator,
         loses_coordinator: without_coordinator,
     };
-    let (mut runs, mut messages, mut faults, mut failed) = (0_u64, 0, 0, Vec::new());
+    let mut runs = 0_u64;
+    let mut messages = 0;
+    let mut faults = 0;
+    let mut failed = Vec::new();
     let mut committed = 0_u64;
     let interruption = Interruption::listen()?;
     for seed in seeds.take_while(|_| !interruption.is_requested()) {

@@ -35,7 +35,8 @@ pub(crate) async fn run(
     global: &GlobalArguments,
     command: AuthCommand,
 ) -> Result<Outcome, Failure> {
-    let (client, format) = (global.client()?, global.format());
+    let client = global.client()?;
+    let format = global.format();
     match command {
         AuthCommand::Enable => {
             send_write(
@@ -60,7 +61,8 @@ pub(crate) async fn run(
                 stub.auth_status(AuthStatusRequest {}).await
             })
             .await?;
-            let (enabled, revision) = (status.enabled, status.auth_revision);
+            let enabled = status.enabled;
+            let revision = status.auth_revision;
             match format {
                 Format::Json => print_json(json!({ "enabled": enabled, "revision": revision }))?,
                 Format::Raw => print_line(if enabled { "enabled" } else { "disabled" })?,

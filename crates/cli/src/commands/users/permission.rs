@@ -70,7 +70,8 @@ impl RangeArguments {
 /// Formats the key range of a permission for display.
 pub(crate) fn format_range(permission: &Permission) -> String {
     let show = crate::output::printable;
-    let (key, end) = (&permission.key, &permission.range_end);
+    let key = &permission.key;
+    let end = &permission.range_end;
     match &end[..] {
         [] => show(key),
         [0] if key.is_empty() || key[..] == [0] => "all keys".to_owned(),
@@ -99,7 +100,8 @@ mod tests {
         ] {
             let (found, found_end) = given.range().expect("the range is valid");
             assert_eq!((found.as_slice(), found_end.as_slice()), (key.as_bytes(), end.as_bytes()));
-            let (key, range_end) = (found.into(), found_end.into());
+            let key = found.into();
+            let range_end = found_end.into();
             assert_eq!(format_range(&Permission { perm_type: 0, key, range_end }), shown);
         }
         assert!(arguments("", None, false, false).range().is_err());

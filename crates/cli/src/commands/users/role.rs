@@ -94,7 +94,8 @@ pub(crate) async fn run(
 }
 
 async fn execute(global: &GlobalArguments, command: RoleCommand) -> Result<Outcome, Failure> {
-    let (client, format) = (&global.client()?, global.format());
+    let client = &global.client()?;
+    let format = global.format();
     let result = match command {
         RoleCommand::Add { name } => {
             send_write(client, |mut stub| {
@@ -140,7 +141,8 @@ async fn execute(global: &GlobalArguments, command: RoleCommand) -> Result<Outco
         }
         RoleCommand::GrantPermission(arguments) => {
             let permission = grant(client, &arguments).await?;
-            let (role, access) = (&arguments.role, Access::name(&permission));
+            let role = &arguments.role;
+            let access = Access::name(&permission);
             let text = format!("role {role} may {access} {}", format_range(&permission));
             show::confirmation(format, &text, role, json!({ "role": role, "access": access }))
         }
@@ -148,7 +150,8 @@ async fn execute(global: &GlobalArguments, command: RoleCommand) -> Result<Outco
             global.store.name_at_exit();
             let (key, range_end) = range.range()?;
             send_write(client, |mut stub| {
-                let (role, key) = (role.clone(), key.clone().into());
+                let role = role.clone();
+                let key = key.clone().into();
                 let range_end = range_end.clone().into();
                 let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
                 async move { stub.role_revoke_permission(request).await }
@@ -168,10 +171,12 @@ async fn grant(client: &Client, arguments: &GrantArguments) -> Result<Permission
         Access::Write => Type::Write,
         Access::Readwrite => Type::Readwrite,
     };
-    let (key, range_end) = (key.into(), range_end.into());
+    let key = key.into();
+    let range_end = range_end.into();
     let permission = Permission { perm_type: kind.into(), key, range_end };
     send_write(client, |mut stub| {
-        let (name, perm) = (arguments.role.clone(), Some(permission.clone()));
+        let name = arguments.role.clone();
+        let perm = Some(permission.clone());
         let request = pb::AuthRoleGrantPermissionRequest { name, perm };
         async move { stub.role_grant_permission(request).await }
     })

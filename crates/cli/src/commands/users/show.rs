@@ -32,7 +32,8 @@ pub(crate) fn permissions(format: Format, role: &str, permissions: &[Permission]
     match format {
         Format::Json => {
             let permissions = permissions.iter().map(|permission| {
-                let (key, end) = (json_bytes(&permission.key), json_bytes(&permission.range_end));
+                let key = json_bytes(&permission.key);
+                let end = json_bytes(&permission.range_end);
                 json!({ "access": Access::name(permission), "key": key, "range_end": end })
             });
             line(escaped_json(
@@ -42,7 +43,8 @@ pub(crate) fn permissions(format: Format, role: &str, permissions: &[Permission]
         Format::Raw => permissions
             .iter()
             .flat_map(|permission| {
-                let (key, end) = (printable(&permission.key), printable(&permission.range_end));
+                let key = printable(&permission.key);
+                let end = printable(&permission.range_end);
                 line(format!("{}\t{key}\t{end}", Access::name(permission)))
             })
             .collect(),

@@ -139,7 +139,8 @@ pub(crate) async fn run(
 }
 
 async fn execute(global: &GlobalArguments, command: UserCommand) -> Result<Outcome, Failure> {
-    let (client, format) = (&global.client()?, global.format());
+    let client = &global.client()?;
+    let format = global.format();
     let user = |name: &str| json!({ "user": name });
     let result = match command {
         UserCommand::Add(arguments) => {
@@ -170,7 +171,8 @@ async fn execute(global: &GlobalArguments, command: UserCommand) -> Result<Outco
         }
         UserCommand::GrantRole(RoleArguments { name, role }) => {
             send_write(client, |mut stub| {
-                let (user, role) = (name.clone(), role.clone());
+                let user = name.clone();
+                let role = role.clone();
                 let request = pb::AuthUserGrantRoleRequest { user, role };
                 async move { stub.user_grant_role(request).await }
             })
@@ -181,7 +183,8 @@ async fn execute(global: &GlobalArguments, command: UserCommand) -> Result<Outco
         UserCommand::RevokeRole(RoleArguments { name, role }) => {
             global.store.name_at_exit();
             send_write(client, |mut stub| {
-                let (name, role) = (name.clone(), role.clone());
+                let name = name.clone();
+                let role = role.clone();
                 let request = pb::AuthUserRevokeRoleRequest { name, role };
                 async move { stub.user_revoke_role(request).await }
             })
@@ -201,7 +204,8 @@ async fn add(client: &Client, arguments: &AddArguments) -> Result<(), Failure> {
     };
     let options = Some(UserAddOptions { no_password: *no_password });
     let add = |mut stub: AuthClient<_>| {
-        let (name, password) = (name.clone(), password.to_string());
+        let name = name.clone();
+        let password = password.to_string();
         let hashed_password = String::new();
         let request = pb::AuthUserAddRequest { name, password, options, hashed_password };
         async move { stub.user_add(request).await }
@@ -211,7 +215,8 @@ async fn add(client: &Client, arguments: &AddArguments) -> Result<(), Failure> {
 
 async fn set_password(client: &Client, name: &str, password: &str) -> Result<(), Failure> {
     let set = |mut stub: AuthClient<_>| {
-        let (name, password) = (name.to_owned(), password.to_owned());
+        let name = name.to_owned();
+        let password = password.to_owned();
         let hashed_password = String::new();
         let request = pb::AuthUserChangePasswordRequest { name, password, hashed_password };
         async move { stub.user_change_password(request).await }

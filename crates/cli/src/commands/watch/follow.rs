@@ -137,7 +137,8 @@ impl ResumingWatch {
         loop {
             match self.start_on_current_endpoint().await {
                 Ok(()) => {
-                    let (address, from) = (self.rotation.endpoint(), self.create.start_revision);
+                    let address = self.rotation.endpoint();
+                    let from = self.create.start_revision;
                     self.log(&format!("resumed on {address} from revision {from}"));
                     return Ok(());
                 }
@@ -244,7 +245,8 @@ impl ResumingWatch {
     }
 
     fn on_disconnect(&mut self, cause: &str) {
-        let (address, from) = (self.rotation.endpoint(), self.create.start_revision);
+        let address = self.rotation.endpoint();
+        let from = self.create.start_revision;
         self.log(&format!("lost {address} ({cause}); resuming from revision {from}"));
         self.responses = None;
         self.rotation.fail_over();

@@ -75,7 +75,8 @@ async fn ranges(recorder: &mut Recorder, kv: &mut KvClient<tonic::transport::Cha
     record("the count only", pb::RangeRequest { count_only: true, ..range("a", "\0") }).await;
     record("the past", pb::RangeRequest { revision: 2, ..range("a", "\0") }).await;
     record("the future", pb::RangeRequest { revision: 1000, ..range("a", "\0") }).await;
-    let (sort_order, sort_target) = (SortOrder::Descend.into(), SortTarget::Mod.into());
+    let sort_order = SortOrder::Descend.into();
+    let sort_target = SortTarget::Mod.into();
     record("sorted", pb::RangeRequest { sort_order, sort_target, ..range("a", "\0") }).await;
     record("bounds", pb::RangeRequest { min_mod_revision: 5, ..range("a", "\0") }).await;
     record("serializable", pb::RangeRequest { serializable: true, ..range("a", "") }).await;
@@ -138,7 +139,9 @@ async fn compactions(recorder: &mut Recorder, kv: &mut KvClient<tonic::transport
     const CALL: &str = "KV.Compact";
     let mut compact =
         async |revision| kv.compact(pb::CompactionRequest { revision, physical: true }).await;
-    let (past, again, future) = (compact(5).await, compact(5).await, compact(1000).await);
+    let past = compact(5).await;
+    let again = compact(5).await;
+    let future = compact(1000).await;
     recorder.response(CALL, "the past", past);
     recorder.response(CALL, "the same again", again);
     recorder.response(CALL, "the future", future);

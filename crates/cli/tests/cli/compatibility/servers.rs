@@ -106,7 +106,8 @@ async fn maintenance(recorder: &mut Recorder) {
     recorder.response("Maintenance.MoveLeader", "to the leader", response);
     let response = server.snapshot(pb::SnapshotRequest {}).await;
     let mut stream = response.expect("a snapshot is served").into_inner();
-    let (mut messages, mut next) = (Vec::new(), stream.message().await);
+    let mut messages = Vec::new();
+    let mut next = stream.message().await;
     while let Ok(Some(message)) = next {
         // The size of the snapshot decides whether `remaining_bytes` is ever set.
         messages.push(pb::SnapshotResponse { remaining_bytes: 0, ..message });

@@ -29,7 +29,8 @@ fn by<T>(token: &str, message: T) -> Request<T> {
 }
 
 fn user(name: &str, password: &str) -> pb::AuthUserAddRequest {
-    let (name, password) = (name.to_owned(), password.to_owned());
+    let name = name.to_owned();
+    let password = password.to_owned();
     pb::AuthUserAddRequest { name, password, ..Default::default() }
 }
 
@@ -70,7 +71,8 @@ pub(crate) async fn record(recorder: &mut Recorder) {
 }
 
 async fn sign_in(client: &mut Client, name: &str, password: &str) -> String {
-    let (name, password) = (name.to_owned(), password.to_owned());
+    let name = name.to_owned();
+    let password = password.to_owned();
     let response = client.authenticate(pb::AuthenticateRequest { name, password }).await;
     response.expect("it is the password").into_inner().token
 }
@@ -94,7 +96,8 @@ async fn users(recorder: &mut Recorder, client: &mut Client) {
     for (case, name) in [("existing", "ann"), ("nonexistent", "zoe")] {
         let response = client.user_get(pb::AuthUserGetRequest { name: name.to_owned() }).await;
         recorder.response("Auth.UserGet", case, response);
-        let (name, password) = (name.to_owned(), "another".to_owned());
+        let name = name.to_owned();
+        let password = "another".to_owned();
         let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
         recorder.response(
             "Auth.UserChangePassword",
@@ -133,7 +136,8 @@ async fn roles(recorder: &mut Recorder, client: &mut Client) {
         ("a part of a range", "r", "both/a", ""),
         ("of a role that is not there", "s", "read", ""),
     ] {
-        let (key, range_end) = (key.to_owned().into(), end.to_owned().into());
+        let key = key.to_owned().into();
+        let range_end = end.to_owned().into();
         let request = pb::AuthRoleRevokePermissionRequest { role: role.to_owned(), key, range_end };
         recorder.response(REVOKE, case, client.role_revoke_permission(request).await);
     }
@@ -164,7 +168,8 @@ async fn roles(recorder: &mut Recorder, client: &mut Client) {
     for (case, name, role) in
         [("a role that it does not have", "ann", "s"), ("of a user that is not there", "zoe", "r")]
     {
-        let (name, role) = (name.to_owned(), role.to_owned());
+        let name = name.to_owned();
+        let role = role.to_owned();
         let response = client.user_revoke_role(pb::AuthUserRevokeRoleRequest { name, role }).await;
         recorder.response("Auth.UserRevokeRole", case, response);
     }
@@ -249,7 +254,8 @@ async fn management(recorder: &mut Recorder, client: &mut Client, root: &str, an
         let request = right("r", Type::Read, "more", "");
         let response = client.role_grant_permission(by(token, request)).await;
         recorder.response("Auth.RoleGrantPermission", case, response);
-        let (name, password) = ("ann".to_owned(), "a".to_owned());
+        let name = "ann".to_owned();
+        let password = "a".to_owned();
         let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
         let response = client.user_change_password(by(token, request)).await;
         recorder.response("Auth.UserChangePassword", case, response);
@@ -276,7 +282,8 @@ async fn keys(recorder: &mut Recorder, ann: &str) {
         ("from a key on that may be read", "y", "\0"),
         ("from a key on that may not be read", "read", "\0"),
     ] {
-        let (key, range_end) = (key.to_owned().into(), end.to_owned().into());
+        let key = key.to_owned().into();
+        let range_end = end.to_owned().into();
         let request = pb::RangeRequest { key, range_end, ..Default::default() };
         recorder.response("KV.Range", case, kv.range(by(ann, request)).await);
     }
@@ -296,7 +303,8 @@ async fn keys(recorder: &mut Recorder, ann: &str) {
         ("a write-only key, with prev_kv", "write", "", true),
         ("a writable key", "write", "", false),
     ] {
-        let (key, range_end) = (key.to_owned().into(), end.to_owned().into());
+        let key = key.to_owned().into();
+        let range_end = end.to_owned().into();
         let request = pb::DeleteRangeRequest { key, range_end, prev_kv };
         recorder.response("KV.DeleteRange", case, kv.delete_range(by(ann, request)).await);
     }
@@ -444,11 +452,13 @@ async fn revoked(recorder: &mut Recorder, client: &mut Client, root: &str, ann: 
     const CALL: &str = "KV.Range";
     let mut kv = KvClient::new(recorder.channel());
     let range = || pb::RangeRequest { key: "read".into(), ..Default::default() };
-    let (role, key) = ("r".to_owned(), "read".into());
+    let role = "r".to_owned();
+    let key = "read".into();
     let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end: "".into() };
     client.role_revoke_permission(by(root, request)).await.expect("it exists");
     recorder.response(CALL, "after the permission was revoked", kv.range(by(ann, range())).await);
-    let (name, password) = ("ann".to_owned(), "third".to_owned());
+    let name = "ann".to_owned();
+    let password = "third".to_owned();
     let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
     client.user_change_password(by(root, request)).await.expect("it exists");
     recorder.response(CALL, "after the password was changed", kv.range(by(ann, range())).await);

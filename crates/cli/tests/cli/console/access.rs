@@ -28,10 +28,11 @@ fn is_paused(engine: &str) -> bool {
 #[test]
 fn every_route_refuses_strangers() {
     let (_folder, engine) = engine();
-    let (writable, read_only) =
-        (Console::start(&engine, &["--write"]), Console::start(&engine, &[]));
-    let (own, origin, bearer) =
-        ("Host: localhost", "Origin: http://localhost", &*writable.bearer());
+    let writable = Console::start(&engine, &["--write"]);
+    let read_only = Console::start(&engine, &[]);
+    let own = "Host: localhost";
+    let origin = "Origin: http://localhost";
+    let bearer = &*writable.bearer();
     for (route, method) in ROUTES.split(' ').flat_map(|route| METHODS.map(|it| (route, it))) {
         let request = format!("{method} /{route}?{PAUSE}");
         let refuses = |console: &Console, headers: &[&str], status| {

@@ -32,14 +32,16 @@ fn twenty_viewers_cost_as_much_as_one_and_none_cost_nothing() {
     let before = settled();
     assert_eq!(settled(), before, "nobody looks");
     look();
-    let (after_one, start) = (settled(), Instant::now());
+    let after_one = settled();
+    let start = Instant::now();
     std::thread::scope(|scope| {
         for _ in 0..20 {
             scope.spawn(|| (0..10).for_each(|_| drop(look())));
         }
     });
     let beats = start.elapsed().div_duration_f64(BEAT) as u32 + 2;
-    let (one, twenty) = (after_one - before, scripts() - after_one);
+    let one = after_one - before;
+    let twenty = scripts() - after_one;
     assert!(one > 0 && twenty <= beats * one, "{twenty} scripts in {beats} beats, {one} for one");
 }
 
@@ -66,15 +68,14 @@ fn an_unreachable_engine_leaves_the_old_data_as_old() {
 #[ignore = "needs nats"]
 fn a_broker_lists_its_dead_only_on_request() {
     let nats = servers::nats().expect("it is installed");
-    let (console, engine) = (Console::start(&nats.url(), &["--write"]), nats.url());
+    let console = Console::start(&nats.url(), &["--write"]);
+    let engine = nats.url();
     assert!(console.wait_for("/locks", "Not on this engine").contains("NATS"));
     run(&engine, "queue send mail --id first hello");
     run(&engine, "queue run mail --attempts 1 --wait 1s -- false");
     console.wait_for("/", "1 dead message");
-    let (live, listed) = (
-        console.wait_for("/queue?name=mail", "Replay all"),
-        console.get("/queue?name=mail&stage=dead"),
-    );
+    let live = console.wait_for("/queue?name=mail", "Replay all");
+    let listed = console.get("/queue?name=mail&stage=dead");
     assert!(live.contains("data-next-ms") && !live.contains("id=first"), "{live}");
     assert!(!listed.contains("data-next-ms") && listed.contains("id=first"), "{listed}");
     assert!(!listed.contains("verb=cancel") && !listed.contains("Pause the queue"));

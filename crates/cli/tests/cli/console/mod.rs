@@ -49,7 +49,8 @@ impl Console {
     fn send(&self, request: &str, headers: &[&str], body: &str) -> Response {
         let mut stream = TcpStream::connect(&self.listen).expect("the console listens");
         stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("the socket is open");
-        let (headers, length) = (headers.join("\r\n"), body.len());
+        let headers = headers.join("\r\n");
+        let length = body.len();
         let head = format!("{request} HTTP/1.1\r\nConnection: close\r\nContent-Length: {length}");
         stream
             .write_all(format!("{head}\r\n{headers}\r\n\r\n{body}").as_bytes())

@@ -77,8 +77,8 @@ fn check_database(server: &Deployment, client: &dyn Fn() -> Command, name: &str,
     };
     wait_until("the server starts", || feed(&mut client(), b"").status.success());
     administer(&[user.as_bytes(), b"\n", &dump(name)].concat());
-    let (site, url) =
-        (Site::new(), server.url().replace("postgres@", "app@").replace("root@", "app@"));
+    let site = Site::new();
+    let url = server.url().replace("postgres@", "app@").replace("root@", "app@");
     // The error of a user who may not change the schema names the command that prints the script.
     let migrate = |line: &str| {
         let refused = site.feed(line, "");

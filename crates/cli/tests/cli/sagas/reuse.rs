@@ -27,7 +27,8 @@ async fn a_new_saga_starts_while_the_old_task_ends() {
 async fn reuse_name(fault: Fault) {
     let service = Service::start().await;
     let saga = |number: u8| {
-        let (action, undo) = (service.url.clone(), service.url.clone());
+        let action = service.url.clone();
+        let undo = service.url.clone();
         Saga { steps: vec![Step { action, undo, after: None, body: number.into() }] }
     };
     let inner = Althing::connect(&format!("mem:{fault:?}")).await.expect("it opens");

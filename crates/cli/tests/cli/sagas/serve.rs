@@ -92,7 +92,8 @@ mod protocol {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn numbers_arrive_as_written() {
-    let (service, server) = (Service::start().await, Server::start(&[]));
+    let service = Service::start().await;
+    let server = Server::start(&[]);
     let body = |way: &str| format!(r#"{{"{way}":[19.90,1E2,-0,98765432109876543210987]}}"#);
     // The second step is sent after the stored saga has been rewritten.
     let steps = |way| format!("{},{}", step(&service, "0"), step(&service, &body(way)));
@@ -110,7 +111,8 @@ async fn numbers_arrive_as_written() {
 
     let address = format!("http://127.0.0.1:{}", server.port);
     let client = protocol::transactions_client::TransactionsClient::connect(address).await;
-    let (r#do, undo) = (service.url.clone(), service.url.clone());
+    let r#do = service.url.clone();
+    let undo = service.url.clone();
     let steps = vec![protocol::Step { r#do, undo, after: None, body: body("grpc") }];
     let saga = protocol::SubmitRequest { id: "d".to_owned(), steps, timeout_seconds: None };
     client.expect("the server listens").submit(saga).await.expect("it is valid");
@@ -155,8 +157,8 @@ async fn bad_requests_get_the_documented_answer() {
         let url = format!("http://127.0.0.1:{}{}", server.port, route.replace("{id}", id));
         let request = client.request(method.parse().expect("a method"), url);
         let response = request.header(header.0, header.1).body(body.to_owned()).send().await;
-        let (response, case) =
-            (response.expect("a response"), format!("{method} {route} {body:.80}"));
+        let response = response.expect("a response");
+        let case = format!("{method} {route} {body:.80}");
         assert_eq!(response.status(), expected, "{case}");
         assert_eq!(response.headers().contains_key("allow"), expected == 405, "{case}");
         assert!(response.json::<Value>().await.expect(&case)["error"].is_string(), "{case}");

@@ -52,7 +52,8 @@ fn write_revocation_lists(folder: &std::path::Path) {
 async fn postgres_modes_verify_as_libpq_does() {
     let folder = certificates();
     let server = servers::postgres().expect("it is installed");
-    let (path, address) = (folder.path().display(), &server.addresses()[0]);
+    let path = folder.path().display();
+    let address = &server.addresses()[0];
     let rules = administer(&server, "CREATE ROLE tls LOGIN SUPERUSER; SHOW hba_file").await;
     let rules = &rules[0][0];
     std::fs::write(rules, "hostssl all tls all trust\nhostnossl all postgres all trust\n")

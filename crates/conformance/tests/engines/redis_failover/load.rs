@@ -40,7 +40,8 @@ struct Record {
 
 impl Load {
     pub(super) async fn start(url: &str) -> Self {
-        let (althing, record) = (connect(url).await, Arc::<Mutex<Record>>::default());
+        let althing = connect(url).await;
+        let record = Arc::<Mutex<Record>>::default();
         let mut tasks = JoinSet::new();
         for name in QUEUES {
             let client = connect(url).await;
@@ -51,7 +52,9 @@ impl Load {
         }
         tasks.spawn(produce(althing.clone(), record.clone()));
         let held = althing.lock("held").acquire().lease(LEASE).await.expect("the lock is free");
-        let (other, mut waiter, mut sleeper) = (connect(url).await, JoinSet::new(), JoinSet::new());
+        let other = connect(url).await;
+        let mut waiter = JoinSet::new();
+        let mut sleeper = JoinSet::new();
         waiter.spawn(other.lock("held").acquire().lease(LEASE).into_future());
         let consumer = other.queue("idle").consumer().poll(LEASE).start().await;
         let consumer = consumer.expect("the consumer starts");

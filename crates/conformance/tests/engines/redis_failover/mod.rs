@@ -163,7 +163,8 @@ async fn work_goes_on_through_resharding_and_a_cluster_failover() {
 async fn queues_spread_over_the_shards_and_are_listed() {
     let setup = redis();
     let deployment = setup.cluster();
-    let (addresses, althing) = (deployment.addresses(), connect(&deployment.url()).await);
+    let addresses = deployment.addresses();
+    let althing = connect(&deployment.url()).await;
     let names: Vec<_> = ('a'..='l').map(String::from).collect();
     for name in &names {
         althing.queue(name).send("message").await.expect("it is stored");

@@ -44,7 +44,8 @@ impl Changes {
             }
             return;
         };
-        let (seen, mut is_open) = (self.seen.load(Ordering::Relaxed), true);
+        let seen = self.seen.load(Ordering::Relaxed);
+        let mut is_open = true;
         let changed = async {
             let is_new = |it: &Event| it.kv.as_ref().is_none_or(|pair| pair.mod_revision > seen);
             is_open = subscription.next(is_new).await;

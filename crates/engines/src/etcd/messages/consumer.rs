@@ -122,7 +122,8 @@ impl Subscription for Consumer {
         is_counted: bool,
     ) -> Result<Vec<bool>, Error> {
         let mut local = self.local.lock().await;
-        let (mut stored, mut conflicts) = (Vec::new(), Conflicts::default());
+        let mut stored = Vec::new();
+        let mut conflicts = Conflicts::default();
         let mut known = None;
         while stored.len() < outcomes.len() {
             let state = match known.take() {
@@ -185,7 +186,9 @@ impl Consumer {
         wanted: usize,
         options: ClaimOptions,
     ) -> Result<Vec<Claimed>, Error> {
-        let (keys, mut conflicts, mut renewed) = (&self.group.keys, Conflicts::default(), None);
+        let keys = &self.group.keys;
+        let mut conflicts = Conflicts::default();
+        let mut renewed = None;
         loop {
             let mut reads =
                 vec![get_prefix(&keys.at("consumer/")), get_key_only(&keys.at("paused"))];
@@ -227,7 +230,8 @@ impl Consumer {
                 options.running_max.map_or(wanted, |it| (it as usize).saturating_sub(running));
             let limit = if found[1].kvs.is_empty() { wanted.min(free) } else { 0 };
             let room = CLAIMS_MAX.saturating_sub(head.claims.len());
-            let (missing, early) = (limit.saturating_sub(candidates.len()), found.split_off(2));
+            let missing = limit.saturating_sub(candidates.len());
+            let early = found.split_off(2);
             candidates.extend(self.unclaimed(&head, missing.min(room), early).await?);
             let mut bytes = 0;
             candidates.truncate(limit);
@@ -239,7 +243,8 @@ impl Consumer {
                 return Ok(Vec::new());
             }
             // Every earlier token is at most the revision at which the head stored it.
-            let (token, mut change) = (head.revision.unsigned_abs() + 1, Change::default());
+            let token = head.revision.unsigned_abs() + 1;
+            let mut change = Change::default();
             for claim in &mut candidates {
                 *claim = Claim { attempts: claim.attempts + 1, owner: lease, token, ..*claim };
                 head.claims.insert(claim.slot.position, *claim);
@@ -264,7 +269,8 @@ impl Consumer {
     /// Returns the reads of the delayed messages that are due, of the ready ones, and of the first
     /// that is not due.
     fn waiting(&self, limit: usize) -> Vec<RangeRequest> {
-        let (keys, later_ms) = (&self.group.keys, now_ms() + 1);
+        let keys = &self.group.keys;
+        let later_ms = now_ms() + 1;
         let reads = [
             between(keys.due_from(1), keys.due_from(later_ms), limit),
             between(keys.due_from(0), keys.due_from(1), limit),
@@ -332,9 +338,12 @@ impl Consumer {
         is_counted: bool,
         conflicts: &mut Conflicts,
     ) -> Result<Option<Vec<bool>>, Error> {
-        let (keys, outcomes) = (&self.group.keys, &outcomes[..outcomes.len().min(CLAIM_MAX)]);
+        let keys = &self.group.keys;
+        let outcomes = &outcomes[..outcomes.len().min(CLAIM_MAX)];
         let mut contents = self.read_contents(head, outcomes).await?;
-        let (mut change, mut stored, mut changes_keys) = (Change::default(), Vec::new(), false);
+        let mut change = Change::default();
+        let mut stored = Vec::new();
+        let mut changes_keys = false;
         for (receipt, outcome) in outcomes {
             if change.is_full() {
                 break;
@@ -458,7 +467,8 @@ impl Consumer {
         }
         let retention = self.settings.retention;
         let shortest = retention.clamp(Duration::from_secs(2), Duration::from_secs(10));
-        let (start, shared) = (clock::now(), (retention / 64).max(shortest));
+        let start = clock::now();
+        let shared = (retention / 64).max(shortest);
         // The margin keeps a short retention from ending before the transaction arrives.
         let lease = parse_lease_id(&self.leases.grant(retention + 2 * shared, 0).await?)?;
         local.retention = Some((lease, start + shared));

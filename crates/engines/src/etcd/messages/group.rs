@@ -53,7 +53,8 @@ impl Change {
     }
 
     pub(super) fn delete_prefix(&mut self, prefix: &str) {
-        let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix).into());
+        let key = prefix.to_owned().into();
+        let range_end = prefix_end(prefix).into();
         self.push(Operation::RequestDeleteRange(DeleteRangeRequest {
             key,
             range_end,
@@ -191,6 +192,7 @@ impl Conflicts {
 
 /// Returns a read of the keys in `start..end`.
 pub(super) fn between(start: String, end: impl Into<Vec<u8>>, limit: usize) -> RangeRequest {
-    let (key, range_end) = (start.into(), end.into().into());
+    let key = start.into();
+    let range_end = end.into().into();
     RangeRequest { key, range_end, limit: limit as i64, ..RangeRequest::default() }
 }

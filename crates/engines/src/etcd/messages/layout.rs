@@ -140,7 +140,8 @@ impl Head {
             let mut parts = line.split(|byte| *byte == b' ');
             let slot = Slot::decode(parts.next().unwrap_or_default())?;
             let [attempts, owner, token] = numbers(parts.next().unwrap_or_default())?;
-            let (attempts, owner) = (attempts as u32, owner.cast_signed());
+            let attempts = attempts as u32;
+            let owner = owner.cast_signed();
             Ok((slot.position, Claim { slot, attempts, owner, token }))
         };
         Ok(Self { done, purged, claims: lines.map(claim).collect::<Result<_, Error>>()?, revision })
@@ -171,7 +172,8 @@ impl Slot {
     pub(super) fn decode(key: &[u8]) -> Result<Self, Error> {
         let slot = key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         let [due_ms, position, size, attempts, has_names] = numbers(slot)?;
-        let (size, attempts) = (size as usize, attempts as u32);
+        let size = size as usize;
+        let attempts = attempts as u32;
         Ok(Self { due_ms, position, size, attempts, has_names: has_names == 1 })
     }
 }
@@ -193,8 +195,8 @@ pub(super) struct Stored {
 impl Stored {
     pub(super) fn slot(&self) -> Slot {
         let Self { message, position, due_ms, attempts, .. } = self;
-        let (size, has_names) =
-            (message.size(), message.chosen_id().is_some() || message.key.is_some());
+        let size = message.size();
+        let has_names = message.chosen_id().is_some() || message.key.is_some();
         Slot { due_ms: *due_ms, position: *position, size, attempts: *attempts, has_names }
     }
 

@@ -89,7 +89,8 @@ impl MessageQueues for Queues {
     }
 
     async fn delete_group(&self, name: &GroupName) -> Result<(), Error> {
-        let (group, mut change) = (self.group(name), Change::default());
+        let group = self.group(name);
+        let mut change = Change::default();
         change.push(delete(&group.keys.tail));
         change.delete_prefix(&group.keys.root);
         group.commit(change, &mut Conflicts::default()).await.map(drop)
@@ -130,7 +131,8 @@ impl MessageQueues for Queues {
     }
 
     async fn counts(&self, name: &GroupName) -> Result<Option<Counts>, Error> {
-        let (group, now) = (self.group(name), now_ms());
+        let group = self.group(name);
+        let now = now_ms();
         let keys = &group.keys;
         let count = |range| RangeRequest { count_only: true, ..range };
         let reads = vec![
@@ -143,13 +145,15 @@ impl MessageQueues for Queues {
         let Some((head, tail, found)) = group.state(reads).await? else { return Ok(None) };
         let live = live_consumers(&found[0]);
         let leased = head.claims.values().filter(|it| live.contains(&it.owner)).count() as u64;
-        let (delayed, dead) = (found[1].count.unsigned_abs(), found[2].count.unsigned_abs());
+        let delayed = found[1].count.unsigned_abs();
+        let dead = found[2].count.unsigned_abs();
         let ready = tail.sent.saturating_sub(head.done + head.purged + leased + delayed + dead);
         let firsts = found[3..].iter().flat_map(|it| &it.kvs).filter(|_| ready > 0);
         let firsts =
             firsts.map(|pair| Stored::decode(&pair.value)).collect::<Result<Vec<_>, _>>()?;
         let age = |it: Stored| Duration::from_millis(now.saturating_sub(it.due_ms.max(it.sent_ms)));
-        let (Head { done, purged, .. }, Tail { sent, duplicates, .. }) = (head, tail);
+        let Head { done, purged, .. } = head;
+        let Tail { sent, duplicates, .. } = tail;
         let oldest = firsts.into_iter().map(age).max();
         Ok(Some(Counts { sent, done, ready, leased, delayed, dead, purged, duplicates, oldest }))
     }
@@ -180,7 +184,8 @@ impl MessageQueues for Queues {
     }
 
     async fn replay(&self, name: &GroupName, id: Option<&str>) -> Result<u64, Error> {
-        let (group, mut conflicts) = (self.group(name), Conflicts::default());
+        let group = self.group(name);
+        let mut conflicts = Conflicts::default();
         let keys = &group.keys;
         let mut only = None;
         if let Some(id) = id {
@@ -188,7 +193,8 @@ impl MessageQueues for Queues {
             let Some(position) = found.first() else { return Ok(0) };
             only = Some(get_key(&keys.dead(numbers::<1>(&position.value)?[0])));
         }
-        let (mut total, mut after) = (0, 0);
+        let mut total = 0;
+        let mut after = 0;
         loop {
             let page = only.clone().unwrap_or_else(|| dead_after(keys, after, PAGE));
             let Some((_, tail, found)) = group.state(vec![page]).await? else { return Ok(total) };
@@ -197,7 +203,9 @@ impl MessageQueues for Queues {
             dead.retain(|it| it.position > after);
             let named: Vec<_> = dead.iter().filter_map(|it| it.message.key.as_ref()).collect();
             let mut active = group.active_among(named.into_iter()).await?;
-            let (mut change, mut count, mut last) = (Change::default(), 0, after);
+            let mut change = Change::default();
+            let mut count = 0;
+            let mut last = after;
             let results = group.dead_results(&dead).await?;
             for (stored, result) in dead.into_iter().zip(results) {
                 if change.is_full() {
@@ -221,7 +229,8 @@ impl MessageQueues for Queues {
     }
 
     async fn purge(&self, name: &GroupName, what: Purge) -> Result<u64, Error> {
-        let (group, mut conflicts) = (self.group(name), Conflicts::default());
+        let group = self.group(name);
+        let mut conflicts = Conflicts::default();
         let keys = &group.keys;
         loop {
             let dead = RangeRequest { count_only: true, ..get_prefix(&keys.at("dead/")) };
@@ -294,14 +303,18 @@ async fn send_to(
     messages: &[Message],
     due: &[u64],
 ) -> Result<Vec<bool>, Error> {
-    let (keys, mut conflicts, mut is_duplicate) = (&group.keys, Conflicts::default(), Vec::new());
+    let keys = &group.keys;
+    let mut conflicts = Conflicts::default();
+    let mut is_duplicate = Vec::new();
     while is_duplicate.len() < messages.len() {
         let next = &messages[is_duplicate.len()..];
         let next = &next[..next.len().min(128)];
         let named: Vec<&String> = next.iter().filter_map(|it| it.key.as_ref()).collect();
         let (mut known, mut active) =
             tokio::try_join!(known_ids(group, next), group.active_among(named.into_iter()))?;
-        let (mut change, mut planned, mut new_tail) = (Change::default(), Vec::new(), tail);
+        let mut change = Change::default();
+        let mut planned = Vec::new();
+        let mut new_tail = tail;
         for (message, due_ms) in next.iter().zip(&due[is_duplicate.len()..]) {
             if change.is_full() {
                 break;
@@ -311,8 +324,11 @@ async fn send_to(
             new_tail.duplicates += u64::from(is_known);
             if !is_known {
                 new_tail.sent += 1;
-                let (message, position, reason) = (message.clone(), new_tail.sent, String::new());
-                let (sent_ms, due_ms) = (now_ms(), *due_ms);
+                let message = message.clone();
+                let position = new_tail.sent;
+                let reason = String::new();
+                let sent_ms = now_ms();
+                let due_ms = *due_ms;
                 let stored = Stored {
                     message,
                     position,

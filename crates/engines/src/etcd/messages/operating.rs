@@ -54,7 +54,8 @@ impl Group {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<Peeked>, Error> {
-        let (keys, later_ms) = (&self.keys, now_ms() + 1);
+        let keys = &self.keys;
+        let later_ms = now_ms() + 1;
         let whole = |part: &str| (keys.at(part), prefix_end(&keys.at(part)));
         let due = (keys.at("waiting/"), keys.due_from(later_ms).into_bytes());
         let mut ranges = match stage {
@@ -171,7 +172,9 @@ impl Group {
     }
 
     pub(super) async fn cancel(&self, id: &str) -> Result<bool, Error> {
-        let (keys, mut conflicts, mut located) = (&self.keys, Conflicts::default(), None);
+        let keys = &self.keys;
+        let mut conflicts = Conflicts::default();
+        let mut located = None;
         loop {
             if located.is_none() {
                 located = self.locate(id).await?;
@@ -186,7 +189,8 @@ impl Group {
                 conflicts.pause().await?;
                 continue;
             };
-            let (stored, mut change) = (Stored::decode(&pair.value)?, Change::default());
+            let stored = Stored::decode(&pair.value)?;
+            let mut change = Change::default();
             change.push(delete(key));
             ["unfinished", "dead"].iter().for_each(|it| change.push(delete(&keys.id(it, id))));
             if key.starts_with(&keys.at("dead/")) {

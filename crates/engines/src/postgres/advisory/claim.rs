@@ -95,7 +95,8 @@ impl LockClaim {
     pub(super) fn local_queue_member(&self) -> Option<(Duration, Member)> {
         let state = self.state();
         let token = *state.waiter_id().filter(|_| state.is_in_local_queue())?.as_ref().ok()?;
-        let (payload, age) = (self.request.payload.to_vec(), Some(self.age()));
+        let payload = self.request.payload.to_vec();
+        let age = Some(self.age());
         Some((self.created, Member { token, is_shared: false, payload, age }))
     }
 
@@ -185,7 +186,9 @@ mod tests {
     fn claim() -> LockClaim {
         let line = Resource::new(Kind::Lock, "lock").expect("a valid name");
         let lease = Lease { id: "lease".into(), ttl: Duration::from_secs(10) };
-        let (id, access, payload) = (ClaimId::new(1), Access::Exclusive, Arc::default());
+        let id = ClaimId::new(1);
+        let access = Access::Exclusive;
+        let payload = Arc::default();
         LockClaim::new(&Claim { line, id, lease, access, waits: true, payload }, Arc::default())
     }
 

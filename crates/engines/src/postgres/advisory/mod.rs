@@ -123,7 +123,8 @@ impl Advisory {
         let guarantees = Guarantees { durability, lease, ends_with_connection: true, ..guarantees };
         let pool = rows.pool.clone();
         let sessions = Arc::new(SessionPool::new(pool.clone(), rows.schema.clone()));
-        let (claims, leases) = (Arc::default(), Mutex::default());
+        let claims = Arc::default();
+        let leases = Mutex::default();
         Ok(Self { rows: Database(rows), pool, sessions, claims, leases, guarantees })
     }
 
@@ -142,7 +143,8 @@ impl Advisory {
     /// Starts waiting for the lock. Returns when the acquisition ends or has a waiter ID.
     async fn start_waiting(&self, claim: &Arc<LockClaim>, permit: Option<QueuePermit>) {
         self.claims.ensure_poller(|| {
-            let (pool, claims) = (self.pool.clone(), Arc::downgrade(&self.claims));
+            let pool = self.pool.clone();
+            let claims = Arc::downgrade(&self.claims);
             tokio::spawn(poller::run(pool, self.rows.0.schema.clone(), claims)).abort_handle()
         });
         LockWait::new(claim, permit, &self.sessions).await;

@@ -493,8 +493,8 @@ fn explore(start: World) {
 
 /// Returns a client with `releasers` tasks, each of which can release the claim at any time.
 fn client(waits: bool, releasers: usize) -> Client {
-    let (acquirer, releasers) =
-        (AcquireStep::Request { waits }, vec![ReleaseStep::Begin; releasers]);
+    let acquirer = AcquireStep::Request { waits };
+    let releasers = vec![ReleaseStep::Begin; releasers];
     Client { state: ClaimState::new(NOW), acquirer, releasers }
 }
 

@@ -156,7 +156,8 @@ impl ClaimRegistry {
 
     /// Removes a claim, unless a retry with the same ID has replaced it.
     pub(super) fn remove(&self, lock_claim: &Arc<LockClaim>) {
-        let (mut all, id) = (self.locks.lock(), lock_claim.request().id);
+        let mut all = self.locks.lock();
+        let id = lock_claim.request().id;
         let Some(entry) = all.get_mut(lock_claim.resource()) else { return };
         if entry.claims.get(&id).is_some_and(|known| Arc::ptr_eq(known, lock_claim)) {
             entry.claims.remove(&id);
@@ -186,7 +187,9 @@ mod tests {
     fn claim(number: u128) -> Claim {
         let resource = Resource::new(Kind::Lock, "lock").expect("a valid name");
         let lease = Lease { id: "lease".into(), ttl: Duration::from_secs(10) };
-        let (id, access, payload) = (ClaimId::new(number), Access::Exclusive, Arc::default());
+        let id = ClaimId::new(number);
+        let access = Access::Exclusive;
+        let payload = Arc::default();
         Claim { line: resource, id, lease, access, waits: true, payload }
     }
 

@@ -125,7 +125,8 @@ impl JwtKey {
                 Key::EdDsa(pair.map_err(rejected)?)
             }
             "ES256" => {
-                let (kind, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+                let kind = &ECDSA_P256_SHA256_FIXED_SIGNING;
+                let random = SystemRandom::new();
                 let pair = EcdsaKeyPair::from_pkcs8(kind, &p256_as_pkcs8(&der()?), &random);
                 Key::Es256(pair.map_err(rejected)?)
             }

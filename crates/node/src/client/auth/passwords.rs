@@ -130,8 +130,8 @@ impl PasswordService {
 
     fn acquire_address_permit(&self, address: IpAddr) -> Result<AddressPermit, Status> {
         let mut by_address = self.by_address.lock();
-        let (address, all) =
-            (address_group(address), by_address.values().map(|queue| queue.count).sum::<usize>());
+        let address = address_group(address);
+        let all = by_address.values().map(|queue| queue.count).sum::<usize>();
         let new = || AddressQueue {
             count: 0,
             admission: Arc::new(Semaphore::new(QUEUED_PER_ADDRESS_MAX)),
@@ -241,7 +241,8 @@ mod tests {
         let gone = Arc::new(Mutex::new(gone));
         let mut waiting = tokio::task::JoinSet::new();
         for _ in 0..all {
-            let (passwords, gone) = (passwords.clone(), Arc::clone(&gone));
+            let passwords = passwords.clone();
+            let gone = Arc::clone(&gone);
             let wait = move || gone.lock().recv().is_err();
             waiting.spawn(async move { passwords.run_limited(wait).await.unwrap_or(false) });
         }

@@ -344,7 +344,8 @@ fn grant_from_proto(permission: authpb::Permission) -> Result<Grant, Rejection> 
         Ok(Type::Readwrite) => Access::ReadWrite,
         Err(_) => return Err(Rejection::PermissionNotGiven),
     };
-    let (key, range_end) = (permission.key.as_ref().into(), permission.range_end.as_ref().into());
+    let key = permission.key.as_ref().into();
+    let range_end = permission.range_end.as_ref().into();
     Ok(Grant { key, range_end, access })
 }
 

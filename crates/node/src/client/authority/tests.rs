@@ -8,7 +8,9 @@ fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
 
 /// Returns the output, and whether the filter is still active.
 fn filter(input: &[u8], read_size: usize) -> (Vec<u8>, bool) {
-    let (mut filter, mut output, mut is_active) = (AuthorityFilter::default(), Vec::new(), true);
+    let mut filter = AuthorityFilter::default();
+    let mut output = Vec::new();
+    let mut is_active = true;
     for read in input.chunks(read_size) {
         if is_active {
             is_active = filter.feed(read, &mut output).is_continue();

@@ -33,7 +33,8 @@ impl OffThreadEncodingHint {
         mut responses: WatchResponseStream,
     ) -> Response<BoxStream<'static, Result<WatchMessage, Status>>> {
         let hint = Self::default();
-        let (is_large, mut held) = (Arc::clone(&hint.0), None);
+        let is_large = Arc::clone(&hint.0);
+        let mut held = None;
         let messages = stream::poll_fn(move |context| {
             if held.is_none() {
                 held = ready!(responses.poll_next_unpin(context));

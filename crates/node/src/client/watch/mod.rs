@@ -126,7 +126,8 @@ impl WatchStreamState {
     ) -> Result<(), Status> {
         let handle = self.api.handle.clone();
         let mailbox = Arc::clone(&self.mailbox);
-        let (mut requests, mut stopping) = (pin!(requests), pin!(handle.stopping()));
+        let mut requests = pin!(requests);
+        let mut stopping = pin!(handle.stopping());
         let mut has_more_requests = true;
         let period = self.api.limits.watch_progress_interval;
         let mut progress = interval_at(Instant::now() + period, period);

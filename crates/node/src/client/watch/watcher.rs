@@ -127,14 +127,16 @@ impl Watcher {
         api: &Api,
         caller: &Principal,
     ) -> Result<Result<EventBatch, Rejection>, Status> {
-        let (filter, from, recent) =
-            (&self.options.filter, self.next_revision, &api.recent_batches);
+        let filter = &self.options.filter;
+        let from = self.next_revision;
+        let recent = &api.recent_batches;
         // A recent batch can have previous values that are compacted by now.
         let may_reuse = !filter.prev_kv || from > api.handle.compacted_revision();
         // This checks the caller's permission and the compaction, also for a shared batch.
         let short = api.handle.read_history(caller, &filter.range, from, |current, history| {
             if let Some(batch) = recent.find(filter, from).filter(|_| may_reuse) {
-                let (through, has_more) = (batch.through, batch.through < current);
+                let through = batch.through;
+                let has_more = batch.through < current;
                 return Some(EventBatch { events: Events::Shared(batch), through, has_more });
             }
             let mut limited = history.take(INLINE_WRITES_MAX);
@@ -178,8 +180,11 @@ impl EventFilter {
         current: i64,
         history: &mut dyn Iterator<Item = EventRef<'_>>,
     ) -> EventBatch {
-        let (mut events, mut through, mut has_more) = (Vec::new(), current, false);
-        let (mut bytes, mut writes) = (0, 0);
+        let mut events = Vec::new();
+        let mut through = current;
+        let mut has_more = false;
+        let mut bytes = 0;
+        let mut writes = 0;
         let mut revision = next_revision;
         for write in history {
             if write.revision() > revision {

@@ -145,7 +145,8 @@ fn ties_go_to_the_first_in_the_configuration_or_by_name_in_twemproxy() {
         };
         // 320,000 points have about 12 collisions. Reversing the server list changes their owners
         // in the formats that break ties by configuration order.
-        let (forward, backward) = (owners(&forward), owners(&backward));
+        let forward = owners(&forward);
+        let backward = owners(&backward);
         let differing = forward.iter().zip(&backward).filter(|(a, b)| a != b).count();
         assert_eq!(forward.len(), backward.len());
         assert_eq!(differing == 0, format == Format::TwemproxyMd5, "{format}: {differing}");

@@ -41,7 +41,8 @@ impl<M: Model + 'static> Network<M> {
     pub(in crate::stepping) fn new(model: M) -> Self {
         let count = model.nodes().len();
         let host = |_| Host { status: Status::Up, timer: None, backlog: Vec::new() };
-        let (hosts, partition) = ((0..count).map(host).collect(), Partition::new(count));
+        let hosts = (0..count).map(host).collect();
+        let partition = Partition::new(count);
         let mut network = Self { model, now: Time::ZERO, queue: Queue::new(), hosts, partition };
         (0..count).for_each(|index| network.start(index));
         network
@@ -70,7 +71,8 @@ impl<M: Model + 'static> Network<M> {
         index: usize,
         step: impl FnOnce(&mut M, &mut Party<M::Message>) -> Option<Rule>,
     ) -> Option<Note> {
-        let (now, timer) = (self.now, self.hosts[index].timer.map(|(_, at)| at));
+        let now = self.now;
+        let timer = self.hosts[index].timer.map(|(_, at)| at);
         let mut party = Party { index, now, timer, sends: Vec::new(), values: Vec::new() };
         let rule = step(&mut self.model, &mut party);
         for (to, message, size) in party.sends {
@@ -153,7 +155,8 @@ impl<M: Model + 'static> Stepper for Network<M> {
     }
 
     fn step(&mut self) -> Option<Note> {
-        let (id, (at, event)) = (self.queue.next_sequence()?, self.queue.pop()?);
+        let id = self.queue.next_sequence()?;
+        let (at, event) = self.queue.pop()?;
         self.now = at;
         let about = self.flight(id, at, &event).map(|flight| Note::about("", &flight));
         let (Event::Deliver { to: index, .. } | Event::Timeout(index)) = event;
@@ -203,7 +206,8 @@ impl<M: Model + 'static> Stepper for Network<M> {
             node.actions.retain(|_| host.status == Status::Up);
             node.actions.extend(node.faults());
         }
-        let (flights, checks) = (self.flights(), self.model.checks());
+        let flights = self.flights();
+        let checks = self.model.checks();
         View { now: self.now, nodes, flights, checks, ..View::default() }
     }
 }

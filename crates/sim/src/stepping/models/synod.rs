@@ -140,7 +140,8 @@ impl Model for Synod {
     }
 
     fn receive(&mut self, party: &mut Party<Message>, from: usize, message: Message) -> Rule {
-        let (index, acceptor) = (party.index, party.index.wrapping_sub(ACCEPTORS.start));
+        let index = party.index;
+        let acceptor = party.index.wrapping_sub(ACCEPTORS.start);
         let response = match message {
             Message::Prepare(prepare) => (self.acceptors[acceptor].prepare(prepare))
                 .map(|it| (from, Message::Promise(it.written()), "promises")),

@@ -66,7 +66,8 @@ enum Verb {
 impl ThreeLocks {
     fn serve(&mut self, party: &mut Party<Message>, client: usize, message: Message) -> Rule {
         let Message(kind, verb, attempt) = message;
-        let (claims, expiry) = (&mut self.claims[party.index / 3], party.after(EXPIRY_MS));
+        let claims = &mut self.claims[party.index / 3];
+        let expiry = party.after(EXPIRY_MS);
         let own = claims.iter().position(|claim| claim.attempt == attempt);
         let (response, rule) = match (verb, own) {
             (Verb::Release, Some(_)) => {
@@ -96,7 +97,8 @@ impl ThreeLocks {
 
     /// Removes claims, tells the client that is now first, and sets the service's timer.
     fn remove(&mut self, party: &mut Party<Message>, has_ended: impl Fn(&Claim) -> bool) {
-        let (kind, claims) = (KINDS[party.index / 3], &mut self.claims[party.index / 3]);
+        let kind = KINDS[party.index / 3];
+        let claims = &mut self.claims[party.index / 3];
         let is_free = claims.first().is_some_and(&has_ended);
         claims.retain(|claim| !has_ended(claim));
         if let Some(next) = claims.first().filter(|_| is_free) {
@@ -174,7 +176,8 @@ impl Model for ThreeLocks {
     }
 
     fn receive(&mut self, party: &mut Party<Message>, from: usize, message: Message) -> Rule {
-        let (index, Message(_, verb, attempt)) = (party.index, message);
+        let index = party.index;
+        let Message(_, verb, attempt) = message;
         let (client, rule) = match (verb, self.clients[index]) {
             _ if is_service(index) => return self.serve(party, from, message),
             (Verb::Granted, Client::Polling(own) | Client::Watching(own)) if own == attempt => {

@@ -64,9 +64,11 @@ impl<P: Protocol<Replica = Machine<R>>, R: Rules> Cluster<P> {
         // A user who decides on each timeout also decides on each entry, in a message of its own.
         let append_bytes_max = if timers == Timers::ByHand { 1 } else { 1 << 16 };
         let profile = Profile::manual(&mut random.fork(), append_bytes_max);
-        let (protocol, nodes) = (protocol(&profile.settings(), &options), options.nodes);
+        let protocol = protocol(&profile.settings(), &options);
+        let nodes = options.nodes;
         crate::bug::plant(options.bug);
-        let (nodes, timeline) = (nodes.unwrap_or(3), Timeline::new(0));
+        let nodes = nodes.unwrap_or(3);
+        let timeline = Timeline::new(0);
         let mut world = World::new(protocol, nodes, &options, profile, timeline, &mut random);
         // The nodes start together, so that the first picture has all of them.
         for node in 0..nodes {
@@ -211,7 +213,8 @@ impl<P: Protocol<Replica = Machine<R>>, R: Rules> Stepper for Cluster<P> {
 
     fn skip(&mut self) {
         let queue = &self.world.shared.queue;
-        let (next, last_sequence) = (queue.next_sequence(), queue.last_sequence());
+        let next = queue.next_sequence();
+        let last_sequence = queue.last_sequence();
         let held = self.held_timeout();
         if next.is_some_and(|id| self.partition.take(id)) || held.is_some() {
             held.into_iter().for_each(|node| self.has_missed_tick[node] = true);

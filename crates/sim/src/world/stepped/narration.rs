@@ -43,7 +43,8 @@ struct Change<'a, R: Rules> {
 impl<P: Protocol<Replica = Machine<R>>, R: Rules> Cluster<P> {
     pub(super) fn observe_next_event(&mut self) -> Option<Before<R>> {
         let queue = &self.world.shared.queue;
-        let (id, (at, mut event)) = (queue.next_sequence()?, queue.peek()?);
+        let id = queue.next_sequence()?;
+        let (at, mut event) = queue.peek()?;
         if let Event::Delayed { event: inner, .. } = event {
             event = inner;
         } else if event.target_node().is_some_and(|node| self.world.nodes[node].lag.is_some()) {
@@ -77,7 +78,8 @@ impl<P: Protocol<Replica = Machine<R>>, R: Rules> Cluster<P> {
         self.world.shared.sent = Some(Vec::new());
         let is_pending = |index: &usize| self.request(&self.requests[*index]).outcome == "pending";
         let pending = (0..self.requests.len()).filter(is_pending).collect();
-        let (status, votes) = (self.status(node), self.replica(node).and_then(Machine::votes));
+        let status = self.status(node);
+        let votes = self.replica(node).and_then(Machine::votes);
         Before { node, cause, status, votes, pending }
     }
 
@@ -91,7 +93,8 @@ impl<P: Protocol<Replica = Machine<R>>, R: Rules> Cluster<P> {
         let requests = pending.iter().filter_map(|it| Some(self.request(self.requests.get(*it)?)));
         let ended = requests.into_iter().find(|request| request.outcome != "pending");
         let is_message = matches!(cause, Cause::Message(..));
-        let (is_paused, is_up) = (self.world.nodes[node].backlog.is_some(), status.is_some());
+        let is_paused = self.world.nodes[node].backlog.is_some();
+        let is_up = status.is_some();
         let (old, replica) = match (&cause, status, self.replica(node)) {
             (Cause::Message(flight, _), ..) if flight.is_blocked => return Some(note("blocked")),
             (Cause::Action(action), ..) if !is_for_replica(*action) => {
@@ -149,7 +152,8 @@ impl<P: Protocol<Replica = Machine<R>>, R: Rules> Cluster<P> {
         change: &Change<'_, R>,
     ) -> Option<&'static str> {
         let Change { old, new, ended, .. } = change;
-        let (was_leader, is_leader) = (old.role == Role::Leader, new.role == Role::Leader);
+        let was_leader = old.role == Role::Leader;
+        let is_leader = new.role == Role::Leader;
         let is_raft = self.world.protocol.guarantee() == LeaderGuarantee::PerTerm;
         let has_new_promise = new.promise > old.promise;
         let is_own_promise = new.promise.node == Some(self.world.shared.ids[node]);

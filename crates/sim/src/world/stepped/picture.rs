@@ -57,7 +57,8 @@ impl<P: Protocol<Replica = Machine<R>>, R: Rules> Cluster<P> {
     }
 
     pub(super) fn node(&self, index: usize) -> Node {
-        let (shared, host) = (&self.world.shared, &self.world.nodes[index]);
+        let shared = &self.world.shared;
+        let host = &self.world.nodes[index];
         let count = self.world.nodes.len();
         let reached = (0..count).filter(|to| shared.network.is_connected(index, *to)).count();
         let mut node = Node {
@@ -108,7 +109,8 @@ impl<P: Protocol<Replica = Machine<R>>, R: Rules> Cluster<P> {
     }
 
     fn facts(&self, index: usize, replica: &Machine<R>) -> Vec<(&'static str, String)> {
-        let (status, count) = (replica.status(), self.world.nodes.len());
+        let status = replica.status();
+        let count = self.world.nodes.len();
         let is_raft = self.world.protocol.guarantee() == LeaderGuarantee::PerTerm;
         // A candidate stops counting at its first majority. A drawn run has other quorums.
         let won = (status.role == Role::Leader && self.is_manual).then_some(count / 2 + 1);

@@ -25,7 +25,8 @@ impl<P: Protocol<Replica = Machine<R>>, R: Rules> Cluster<P> {
     /// Sends one request from a new client to a node that is up or paused.
     pub(super) fn send(&mut self, node: usize, is_write: bool) {
         let world = &mut self.world;
-        let (client, request) = (world.clients.len(), world.requests.len());
+        let client = world.clients.len();
+        let request = world.requests.len();
         let writes = world.requests.iter().filter_map(|it| it.operation.action.resulting_value());
         let value = writes.count() as u64 + 1;
         let put = Put::new(key_name(0).as_str(), padded_value_text(value, 0).as_str());
@@ -37,7 +38,9 @@ impl<P: Protocol<Replica = Machine<R>>, R: Rules> Cluster<P> {
         (new.node, new.pending_request, new.is_manual) = (node, Some(request), true);
         world.clients.push(new);
         world.history_clock += 1;
-        let (called, returned, observed) = (world.history_clock, None, None);
+        let called = world.history_clock;
+        let returned = None;
+        let observed = None;
         let operation =
             Operation { client: client as u32, key: 0, called, returned, action, observed };
         world.requests.push(RequestRecord {

@@ -46,7 +46,8 @@ impl<P: Protocol<Replica = Machine<R>>, R: Rules> Cluster<P> {
 
     /// Sets a node's clock forward to the end of its election timeout.
     pub(super) fn time_out(&mut self, node: usize) {
-        let (now, host) = (self.world.shared.now, &mut self.world.nodes[node]);
+        let now = self.world.shared.now;
+        let host = &mut self.world.nodes[node];
         let State::Up(server) = &mut host.state else { return };
         let remaining = server.replica().wake_at().since(host.clock.local_time(now));
         host.clock = host.clock.after_jump(remaining);

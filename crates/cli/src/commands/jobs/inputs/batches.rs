@@ -29,7 +29,9 @@ pub(super) fn split(
     batching: Batching,
     is_flat: bool,
 ) -> impl Iterator<Item = Result<Input, Failure>> {
-    let (mut rows, mut batch, mut ready) = (rows.fuse(), Vec::new(), VecDeque::new());
+    let mut rows = rows.fuse();
+    let mut batch = Vec::new();
+    let mut ready = VecDeque::new();
     let mut bytes = 0;
     let batches = std::iter::from_fn(move || {
         while ready.is_empty() {

@@ -63,7 +63,8 @@ impl Columns {
                 self.separator.split(text).map(|column| column.trim().to_owned()).collect(),
             );
         }
-        let (mut columns, mut rest) = (Vec::new(), Some(text));
+        let mut columns = Vec::new();
+        let mut rest = Some(text);
         while let Some(text) = rest {
             let (mut column, mut after) = self.until_separator(text);
             let mut value = column.to_owned();

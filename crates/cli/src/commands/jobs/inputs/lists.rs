@@ -57,7 +57,8 @@ impl Sources {
             words.split_at(words.iter().position(is_marker).unwrap_or(words.len()));
         let mut groups: Vec<_> = files.iter().map(|path| vec![List::File(path.clone())]).collect();
         for part in rest.chunk_by(|_, next| !is_marker(next)) {
-            let (marker, values) = (String::from_utf8_lossy(&part[0]), &part[1..]);
+            let marker = String::from_utf8_lossy(&part[0]);
+            let values = &part[1..];
             let file = |name: &Vec<u8>| List::File(OsStr::from_bytes(name).into());
             let lists = match marker.starts_with("::::") {
                 true if values.is_empty() => {
@@ -101,13 +102,17 @@ impl Sources {
 
     /// Returns the names of the columns, and the inputs.
     pub(super) fn open(self, reading: &Reading) -> Result<(Vec<String>, Rows), Failure> {
-        let (mut names, mut groups, mut is_first) = (Vec::new(), Vec::new(), true);
+        let mut names = Vec::new();
+        let mut groups = Vec::new();
+        let mut is_first = true;
         for group in self.0 {
-            let (mut lists, is_paired) = (Vec::new(), reading.links_all || group.len() > 1);
+            let mut lists = Vec::new();
+            let is_paired = reading.links_all || group.len() > 1;
             for list in group {
                 let skips = std::mem::take(&mut is_first) && reading.skips_first;
                 let keeps_blank = reading.keeps_empty_words && matches!(list, List::Words(_));
-                let (mut rows, separator) = (list.open(reading, skips)?, reading.separator);
+                let mut rows = list.open(reading, skips)?;
+                let separator = reading.separator;
                 let has_value = move |row: &Line| !is_blank(row, separator);
                 if reading.has_header
                     && let Some((_, header)) = rows.find(has_value).transpose()?
@@ -126,7 +131,8 @@ impl Sources {
         let mut groups = groups.into_iter();
         let first = groups.next().expect("there is a list");
         let join = if reading.links_all { pair_repeating } else { combine };
-        let (rows, separator) = (groups.try_fold(first, join)?, reading.separator);
+        let rows = groups.try_fold(first, join)?;
+        let separator = reading.separator;
         Ok((names, Box::new(rows.filter(move |row| !is_blank(row, separator)))))
     }
 }
@@ -183,10 +189,13 @@ fn is_blank(line: &Line, separator: Separator) -> bool {
 
 /// Leaves out the blank lines at the end. One of each run stands for all of it.
 fn without_last(rows: Rows, is_blank: impl Fn(&Line) -> bool + Send + 'static) -> Rows {
-    let (mut rows, mut blanks, mut after_blanks) = (rows.fuse(), repeat_n(None, 0), None);
+    let mut rows = rows.fuse();
+    let mut blanks = repeat_n(None, 0);
+    let mut after_blanks = None;
     Box::new(std::iter::from_fn(move || {
         if after_blanks.is_none() {
-            let (mut blank, mut count) = (None, 0);
+            let mut blank = None;
+            let mut count = 0;
             after_blanks = loop {
                 match rows.next()? {
                     line if is_blank(&line) => (blank, count) = (Some(line), count + 1),
@@ -239,7 +248,8 @@ fn pair(mut left: Rows, mut right: Rows) -> Rows {
 
 /// Pairs two lists until the longer one ends.
 fn pair_repeating(left: Rows, right: Rows) -> Result<Rows, Failure> {
-    let (left, right) = (load(left)?, load(right)?);
+    let left = load(left)?;
+    let right = load(right)?;
     let pair = move |count: usize| {
         let length = left.len().max(right.len());
         let row = || [&left[count % left.len()][..], &right[count % right.len()]].concat();
@@ -260,7 +270,8 @@ fn combine(left: Rows, right: Rows) -> Result<Rows, Failure> {
 }
 
 fn load(rows: Rows) -> Result<Vec<Row>, Failure> {
-    let (mut all, mut bytes) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut bytes = 0;
     for row in rows {
         let (_, row) = row?;
         bytes += row.iter().map(|it| it.len() + 2 * size_of::<Row>()).sum::<usize>();

@@ -124,7 +124,8 @@ impl InputArguments {
             keeps_empty_words: sources.count() > 1 && !self.no_run_if_empty,
             links_all: self.link,
         };
-        let (is_flat, has_columns) = (self.is_flat(), reading.columns.is_some());
+        let is_flat = self.is_flat();
+        let has_columns = reading.columns.is_some();
         let mut syntax = Syntax {
             splits_columns: sources.count() > 1 || is_flat,
             counts_across_batch: self.batch.is_none() && self.is_batched(),
@@ -188,7 +189,8 @@ impl InputArguments {
         let Some(text) = self.colsep.as_deref().or_else(|| self.csv.then_some(",")) else {
             return Ok(None);
         };
-        let (literal, is_character) = (regex_lite::escape(text), text.chars().count() == 1);
+        let literal = regex_lite::escape(text);
+        let is_character = text.chars().count() == 1;
         let refusal = |why: &str| {
             Failure::usage(format!("--colsep `{}` {why}", printable_truncated(text.as_bytes(), 80)))
                 .hint(format!("write a regular expression, such as {}", shell_quote(&literal)))
@@ -214,7 +216,9 @@ impl InputArguments {
 
 /// Fails if `template` refuses one of the first inputs. A later one fails its own task.
 async fn check_ahead(inputs: Inputs, template: &Template) -> Result<Inputs, Failure> {
-    let (mut inputs, mut checked, mut bytes) = (inputs.fuse(), Vec::new(), 0);
+    let mut inputs = inputs.fuse();
+    let mut checked = Vec::new();
+    let mut bytes = 0;
     let deadline = Instant::now() + CHECK_AHEAD_MAX.0;
     while bytes < CHECK_AHEAD_MAX.1 {
         let Ok(Some(input)) = timeout_at(deadline, inputs.next()).await else { break };

@@ -36,7 +36,8 @@ impl TaskArguments {
         };
         let folder =
             Text(std::env::current_dir().unwrap_or_default().into_os_string().into_encoded_bytes());
-        let (environment, sent) = (self.environment()?, Vec::new());
+        let environment = self.environment()?;
+        let sent = Vec::new();
         let mut description = Description { command, folder, shell, syntax, environment, sent };
         needs::add_functions(&mut description);
         match needs::variable_of_parallel(&description) {
@@ -144,7 +145,8 @@ pub(super) fn warn_of_strings(description: &Description, has_several_values: boo
 /// The caller's shell has split `{= s/a/b/ =}` without quotes into three words.
 fn join_expressions(words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     let last = |word: &[u8], mark: &[u8]| word.windows(2).rposition(|it| it == mark);
-    let (mut joined, mut rest) = (Vec::new(), &words[..]);
+    let mut joined = Vec::new();
+    let mut rest = &words[..];
     while let Some(first) = rest.first() {
         let is_open = last(first, b"{=") > last(first, b"=}");
         let end = rest.iter().skip(1).position(|it| last(it, b"=}").is_some()).filter(|_| is_open);

@@ -19,7 +19,8 @@ pub(super) async fn dry_run(
     slots: u32,
     Printer { format, tag, .. }: &Printer,
 ) -> Result<Outcome, Failure> {
-    let (mut sequence, is_terminal) = (0, io::stdout().is_terminal());
+    let mut sequence = 0;
+    let is_terminal = io::stdout().is_terminal();
     while let Some(input) = inputs.try_next().await? {
         let slot = (sequence % u64::from(slots)) as u32 + 1;
         sequence += 1;

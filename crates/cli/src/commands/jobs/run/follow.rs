@@ -75,7 +75,8 @@ impl Follower<'_> {
         let Run { job, arguments, description, live, .. } = self.run;
         let log =
             arguments.output.joblog.as_deref().map(|it| JobLog::open(it, description.template()));
-        let (mut log, mut results) = (log.transpose()?, job.results_in_order());
+        let mut log = log.transpose()?;
+        let mut results = job.results_in_order();
         loop {
             let task = match live {
                 None => results.try_next().await,
@@ -136,8 +137,10 @@ impl Follower<'_> {
 
     /// Shows the progress. Returns only if the engine fails for good, or no worker can go on.
     async fn watch(&self, mut meter: Meter, id: u32) -> Failure {
-        let (mut machines, althing) = (BTreeSet::new(), &self.run.connection.althing);
-        let (mut counts, mut last_activity) = ((0, 0), Instant::now());
+        let mut machines = BTreeSet::new();
+        let althing = &self.run.connection.althing;
+        let mut counts = (0, 0);
+        let mut last_activity = Instant::now();
         for look in 0_u32.. {
             sleep(WATCH_INTERVAL).await;
             let status = match self.run.job.status().await {
@@ -217,7 +220,8 @@ impl Follower<'_> {
 
     /// Fails if this process has left the job too. Otherwise it says once that it waits.
     async fn report_no_worker(&self, status: &Status) -> Result<(), Failure> {
-        let (name, work) = (&status.name, self.run.connection.command("work"));
+        let name = &status.name;
+        let work = self.run.connection.command("work");
         if let Some(reason) = self.run.machine.as_ref().and_then(|it| it.reason_for_leaving(name)) {
             let message = format!("no worker can run `{name}`, so {} tasks stay open", status.open);
             return Err(Failure::new(Kind::Other, message).cause(reason).hint(format!(

@@ -119,7 +119,8 @@ impl<'a> Run<'a> {
         is_typed: bool,
     ) -> Result<Self, Failure> {
         let RunArguments { name, machine, send, output, .. } = arguments;
-        let (althing, works) = (&connection.althing, !arguments.detach && machine.slots() > 0);
+        let althing = &connection.althing;
+        let works = !arguments.detach && machine.slots() > 0;
         if connection.is_new || !works || io::stderr().is_terminal() {
             connection.default_note().inspect(|text| note(format, text));
         }
@@ -197,9 +198,10 @@ impl<'a> Run<'a> {
             };
             return tokio::try_join!(submit, follow).map(|(_, outcome)| outcome);
         }
-        let (total, name) = (submit.await?.total, &self.arguments.name);
-        let (status, work) =
-            (super::require(&self.job, name).await?, self.connection.command("work"));
+        let total = submit.await?.total;
+        let name = &self.arguments.name;
+        let status = super::require(&self.job, name).await?;
+        let work = self.connection.command("work");
         self.offer.hand_over(self.connection, &self.job, self.format).await?;
         if !self.warn_if_nothing_ran(&status, None) {
             note(self.format, &format!("`{name}` is submitted; {work} runs its tasks ({total})"));
@@ -302,7 +304,8 @@ impl RunArguments {
     }
 
     fn printer(&self, description: &Description, format: Format) -> Result<Printer, Failure> {
-        let (output, syntax) = (&self.output, label_syntax(description));
+        let output = &self.output;
+        let syntax = label_syntax(description);
         if output.line_buffer && format == Format::Json {
             return Err(Failure::usage("JSON has whole results, so --line-buffer does not apply"));
         }

@@ -41,7 +41,8 @@ impl Meter {
 
     /// Returns a line to print, if one is due in place of the bar.
     pub(super) fn update(&mut self, status: &Status, situation: Situation) -> Option<String> {
-        let (now, finished) = (Instant::now(), status.done + status.failed);
+        let now = Instant::now();
+        let finished = status.done + status.failed;
         let text = describe(status, self.rate(now, finished), situation);
         let template = match status.total {
             Some(_) => "{prefix:.bold} {bar:24.green/dim} {wide_msg}",
@@ -79,7 +80,8 @@ impl Drop for Meter {
 }
 
 fn describe(status: &Status, rate: Option<f64>, situation: Situation) -> String {
-    let (finished, unfinished) = (status.done + status.failed, status.open + status.running);
+    let finished = status.done + status.failed;
+    let unfinished = status.open + status.running;
     let mut parts = vec![match status.total {
         Some(total) => format!("{finished}/{total}"),
         None => format!("{finished}/{}+", finished + unfinished),

@@ -55,13 +55,15 @@ impl Run<'_> {
         });
         let has_succeeded =
             status.has_succeeded() || wants_halt && status.phase != Phase::Cancelled;
-        let (name, phase) = (&status.name, status.phase.name());
+        let name = &status.name;
+        let phase = status.phase.name();
         let command = |verb| self.connection.command(&format!("jobs {verb} {name}"));
         let is_watched = self.arguments.output.bar || std::io::stderr().is_terminal();
         if !self.warn_if_nothing_ran(status, Some(tally)) && is_watched {
             note(self.format, &self.summary(status, tally));
             if has_succeeded {
-                let (results, delete) = (command("results"), command("delete"));
+                let results = command("results");
+                let delete = command("delete");
                 note(
                     self.format,
                     &format!("next: {results} prints the output again, {delete} frees the name"),
@@ -127,10 +129,8 @@ impl Run<'_> {
     }
 
     fn summary(&self, status: &Status, tally: &Tally) -> String {
-        let (seconds, earlier) = (
-            tally.began.elapsed().as_secs_f64(),
-            self.before.as_ref().map_or(0, |it| it.done + it.failed),
-        );
+        let seconds = tally.began.elapsed().as_secs_f64();
+        let earlier = self.before.as_ref().map_or(0, |it| it.done + it.failed);
         let count = (status.done + status.failed).saturating_sub(earlier);
         let mut text =
             format!("{}: {} in {}", status.name, count_text(count, "task"), time_text(seconds));

@@ -138,7 +138,8 @@ fn take(key: &str, bytes: u64, limit: u64) -> io::Result<Option<Place>> {
             Kept::open(path).ok_or(io::ErrorKind::NotFound)?
         }
     };
-    let (lock, folder) = (own.lock.ok_or(io::ErrorKind::WouldBlock)?, own.path.join("files"));
+    let lock = own.lock.ok_or(io::ErrorKind::WouldBlock)?;
+    let folder = own.path.join("files");
     fs::create_dir_all(&folder).and_then(|()| unseal(&folder))?;
     lock.set_modified(SystemTime::now())?;
     Ok(Some(Place { folder, _lock: lock, _heartbeat: heartbeat }))

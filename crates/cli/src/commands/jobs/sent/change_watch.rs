@@ -37,7 +37,8 @@ impl ChangeWatch {
 }
 
 fn state(root: &Path) -> State {
-    let (mut count, mut last) = (0, ((0, 0), root.to_owned()));
+    let mut count = 0;
+    let mut last = ((0, 0), root.to_owned());
     let _ = walk(root, |path, found| {
         let time = (found.mtime(), found.mtime_nsec());
         count += 1;

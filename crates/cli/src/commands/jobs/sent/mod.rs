@@ -61,7 +61,8 @@ impl LocalCopy {
         let get = async {
             let mut on_wait = Some(on_wait);
             let place = loop {
-                let (wanted, limit) = (sent.to_vec(), arguments.cache_size);
+                let wanted = sent.to_vec();
+                let limit = arguments.cache_size;
                 match blocking(move || Place::take(&wanted, limit)).await? {
                     Some(place) => break place,
                     None => on_wait.take().into_iter().for_each(|tell| tell()),

@@ -92,8 +92,8 @@ impl Offer {
         format: Format,
     ) -> Result<(), Failure> {
         let work = connection.command("work");
-        let (waiting, mut said) =
-            (format!("waiting until a worker has the files; {work} starts one"), BTreeSet::new());
+        let waiting = format!("waiting until a worker has the files; {work} starts one");
+        let mut said = BTreeSet::new();
         while !self.0.iter().all(is_copied)
             && let Some(status) = job.status().await?.filter(|it| !it.phase.has_stopped())
         {

@@ -30,7 +30,8 @@ pub(crate) struct Folder {
 
 impl Folder {
     pub(crate) fn new(text: &OsStr, syntax: &Syntax, is_batched: bool) -> Result<Self, Failure> {
-        let (path, extension) = (Label::new(text.as_bytes(), syntax)?, Path::new(text).extension());
+        let path = Label::new(text.as_bytes(), syntax)?;
+        let extension = Path::new(text).extension();
         let is_table = ["csv", "tsv", "json"]
             .iter()
             .any(|it| extension.is_some_and(|end| end.eq_ignore_ascii_case(it)));

@@ -49,7 +49,8 @@ impl JobLog {
     }
 
     pub(crate) fn append(&mut self, task: &FinishedCommand) -> Result<(), Failure> {
-        let (sequence, none) = (task.index + 1, Output::default());
+        let sequence = task.index + 1;
+        let none = Output::default();
         // A refused input had no command.
         let command =
             self.template.show(Values::new(&rows(&task.input), sequence, 1)).unwrap_or_default();

@@ -56,7 +56,8 @@ fn write_bytes(out: &mut impl Write, spool: &Spool) -> io::Result<()> {
 
 /// Passes the content in pieces. Returns whether all of it is UTF-8.
 fn for_each_text(spool: &Spool, mut take: impl FnMut(&str) -> io::Result<()>) -> io::Result<bool> {
-    let (mut at, mut chunk) = (0, Vec::new());
+    let mut at = 0;
+    let mut chunk = Vec::new();
     while at < spool.size() {
         chunk.clear();
         spool.read_from(at).take(CHUNK_BYTES).read_to_end(&mut chunk)?;

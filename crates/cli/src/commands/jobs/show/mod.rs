@@ -158,7 +158,8 @@ impl Printer {
     /// Says that a task has failed, if it has.
     pub(super) fn announce(&self, task: &FinishedCommand) {
         if let Some(reason) = &task.failure {
-            let (input, reason) = (input_text(&task.input), printable(reason.as_bytes()));
+            let input = input_text(&task.input);
+            let reason = printable(reason.as_bytes());
             self.say(&format!("task {} ({input}) failed: {reason}", task.index + 1));
         }
     }
@@ -223,7 +224,8 @@ impl Printer {
 
 /// Starts each line with `tag`. Returns whether the last line has its end.
 fn copy(content: impl Read, tag: &[u8], out: &mut impl io::Write) -> io::Result<bool> {
-    let (mut content, mut ends_line) = (BufReader::with_capacity(64 << 10, content), true);
+    let mut content = BufReader::with_capacity(64 << 10, content);
+    let mut ends_line = true;
     loop {
         let chunk = content.fill_buf()?;
         if chunk.is_empty() {

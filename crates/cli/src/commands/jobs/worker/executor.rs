@@ -93,13 +93,16 @@ impl Executor {
         let own = std::env::current_dir().unwrap_or_default();
         let folder = (!settings.keeps_folder && wanted.is_dir()).then(|| wanted.to_owned());
         let warning = (folder.is_none() && !settings.keeps_folder).then(|| {
-            let (name, wanted, own) = (&status.name, wanted.display(), own.display());
+            let name = &status.name;
+            let wanted = wanted.display();
+            let own = own.display();
             format!("there is no folder {wanted}, so `{name}` runs in {own}")
         });
         warning.iter().for_each(|text| machine.warn(&status.name, text.clone()));
         // The own PWD stays, because it can have the links by which the user has come here.
         let folder = folder.filter(|it| *it != own);
-        let (start, path) = (folder.as_ref().unwrap_or(&own), description.environment.get("PATH"));
+        let start = folder.as_ref().unwrap_or(&own);
+        let path = description.environment.get("PATH");
         let is_missing = |name: &&String| find_program(name.as_bytes(), start, path).is_none();
         let environment = description.environment.iter();
         Ok(Arc::new(Self {
@@ -208,7 +211,8 @@ impl Executor {
     ) -> TaskResult<Try> {
         let recording = Recording::new(limits);
         let _shown = self.live.as_ref().map(|live| live.show(task, recording.spools()));
-        let (start, began) = (SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(), Instant::now());
+        let start = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let began = Instant::now();
         let finished = self.start(command, task, &recording).await;
         let mut output = Output {
             machine: self.machine.name.clone(),

@@ -49,7 +49,9 @@ impl Live {
 
     /// Shows a command until the result is dropped.
     pub(super) fn show(&self, task: &Task<Input>, spools: [Spool; 2]) -> impl Send + '_ {
-        let (input, token, began) = (task.input.clone(), task.token.number(), Instant::now());
+        let input = task.input.clone();
+        let token = task.token.number();
+        let began = Instant::now();
         let shown =
             Shown { input, token, began, spools: Some(spools), printed: [0; 2], has_ended: false };
         self.tasks.lock().insert(task.index, shown);
@@ -64,13 +66,15 @@ impl Live {
 
     /// Takes the lines that are due. `next` is the index of the earliest unprinted task.
     pub(crate) fn take_lines(&self, next: u64) -> Vec<Lines> {
-        let (mut tasks, mut all) = (self.tasks.lock(), Vec::new());
+        let mut tasks = self.tasks.lock();
+        let mut all = Vec::new();
         for (index, shown) in
             tasks.iter_mut().filter(|(index, it)| **index == next || self.has_waited(it))
         {
             let Some(spools) = &shown.spools else { continue };
             let streams = [0, 1].map(|stream| {
-                let (mut lines, printed) = (Vec::new(), &mut shown.printed[stream]);
+                let mut lines = Vec::new();
+                let printed = &mut shown.printed[stream];
                 // After an error, the result has the rest.
                 let _ =
                     spools[stream].read_from(*printed).take(LOOK_BYTES_MAX).read_to_end(&mut lines);

@@ -189,7 +189,8 @@ impl Machine {
 
     /// Returns whether the job waits for an earlier one that can still succeed.
     async fn is_held_back(&self, status: &Status) -> bool {
-        let (mut earlier, mut seen) = (status.after.clone(), BTreeSet::new());
+        let mut earlier = status.after.clone();
+        let mut seen = BTreeSet::new();
         while let Some(name) = earlier.take().filter(|it| seen.insert(it.clone())) {
             match self.althing.jobs::<(), ()>(&name).status().await {
                 Ok(Some(it)) if it.has_succeeded() => return seen.len() > 1,

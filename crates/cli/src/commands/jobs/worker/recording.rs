@@ -86,7 +86,8 @@ impl Recording {
         for ((stream, spool), share) in
             streams.iter_mut().zip([stdout, self.stderr]).zip(INLINE_SHARES)
         {
-            let (mut content, size) = (spool.read_from(0), spool.size());
+            let mut content = spool.read_from(0);
+            let size = spool.size();
             if size > self.limits.json_bytes as u64 * share / 1024 {
                 *stream =
                     Stream::Attached(job.attach(content, size).await.map_err(io::Error::other)?);

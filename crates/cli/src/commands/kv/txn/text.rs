@@ -152,7 +152,8 @@ fn parse_operation(line: &str) -> Result<RequestOp, String> {
             if key.is_empty() {
                 return Err("the key is empty".to_owned());
             }
-            let (key, value) = (key.into_bytes().into(), value.into_bytes().into());
+            let key = key.into_bytes().into();
+            let value = value.into_bytes().into();
             Request::RequestPut(PutRequest { key, value, ..PutRequest::default() })
         }
         Operation::Get { keys, options } => {
@@ -160,7 +161,8 @@ fn parse_operation(line: &str) -> Result<RequestOp, String> {
         }
         Operation::Del { keys, prev } => {
             let keys = keys.key_range().map_err(|failure| failure.message)?;
-            let (key, range_end) = (keys.key.into(), keys.range_end.into());
+            let key = keys.key.into();
+            let range_end = keys.range_end.into();
             Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: prev })
         }
     };

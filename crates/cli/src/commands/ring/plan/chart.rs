@@ -52,7 +52,8 @@ pub(super) fn chart(change: &Change, analysis: &Analysis, shown: &[usize]) -> St
 /// do not accumulate.
 fn bar(pieces: &[(char, f64)], longest: f64) -> String {
     let mut bar = String::new();
-    let (mut end, mut drawn) = (0.0, 0);
+    let mut end = 0.0;
+    let mut drawn = 0;
     for (character, length) in pieces {
         end += length / longest * BAR_WIDTH;
         let until = end.round() as usize;

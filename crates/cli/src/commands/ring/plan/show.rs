@@ -67,7 +67,8 @@ fn as_lines(change: &Change, analysis: &Analysis) -> String {
     let mut text = String::new();
     let weight = |weight: Option<u32>| weight.map_or_else(|| "-".to_owned(), |w| w.to_string());
     for (node, planned) in (0..).zip(change.planned_nodes()) {
-        let (before, after) = (analysis.before[node], analysis.after[node]);
+        let before = analysis.before[node];
+        let after = analysis.after[node];
         text.push_str(&format!(
             "node {} {} {} {:.9} {:.9} {} {}\n",
             planned.name,
@@ -81,8 +82,8 @@ fn as_lines(change: &Change, analysis: &Analysis) -> String {
     }
     let line = |portion: KeyShare| format!("{:.9} {}\n", portion.share, portion.keys);
     for moved in &analysis.moves {
-        let (from, to) =
-            (&change.planned_nodes()[moved.from].name, &change.planned_nodes()[moved.to].name);
+        let from = &change.planned_nodes()[moved.from].name;
+        let to = &change.planned_nodes()[moved.to].name;
         text.push_str(&format!("move {from} {to} {}", line(moved.portion)));
     }
     text.push_str(&format!("moved {}", line(analysis.total_moved())));

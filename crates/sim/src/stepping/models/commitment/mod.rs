@@ -52,7 +52,8 @@ impl<P: Narrated> Commitment<P> {
     fn new(termination: Termination, bug: Option<Bug>) -> Self {
         let parties = (0..NAMES.len()).map(|index| P::new(index, true, termination)).collect();
         let (refusing, in_favor, decided, violated) = Default::default();
-        let (disks, has_begun) = (vec![None; NAMES.len()], false);
+        let disks = vec![None; NAMES.len()];
+        let has_begun = false;
         Self { parties, disks, has_begun, refusing, in_favor, termination, bug, decided, violated }
     }
 
@@ -66,7 +67,8 @@ impl<P: Narrated> Commitment<P> {
         party: &mut Party<P::Message>,
         input: Option<(usize, P::Message)>,
     ) -> Rule {
-        let (index, before) = (party.index, self.state(party.index));
+        let index = party.index;
+        let before = self.state(party.index);
         plant(self.bug);
         let step = match input.clone() {
             Some((from, message)) => self.parties[index].receive(id_of(from), message),
