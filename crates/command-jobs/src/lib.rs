@@ -1,6 +1,6 @@
 //! The jobs of `althing run`: what the engine stores, and how an input becomes a command.
 //!
-//! This crate is an implementation detail of the command and the console, so its modules are hidden.
+//! This crate is an implementation detail of the command and the console.
 
 #[doc(hidden)]
 pub mod stored;

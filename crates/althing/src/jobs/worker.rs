@@ -62,7 +62,7 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
         Self { store, worker, id: None, types: PhantomData }
     }
 
-    /// Takes the slots, the name, the stop and its times from `worker`, which can have other sources.
+    /// Takes the slots, the name, the stop and its times from `worker`, which others can share.
     pub fn on(self, worker: work::Worker) -> Self {
         Self { worker, ..self }
     }

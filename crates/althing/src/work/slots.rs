@@ -44,7 +44,7 @@ impl Slots {
         std::thread::available_parallelism().map_or(1, NonZero::get).try_into().unwrap_or(u32::MAX)
     }
 
-    /// Starts no further attempt. Each worker with these slots returns when its attempts have ended.
+    /// Starts no further attempt. Each worker with these slots returns after its running ones.
     pub fn drain(&self) {
         self.advance(Phase::Draining);
     }

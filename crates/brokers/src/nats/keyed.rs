@@ -107,7 +107,7 @@ impl Log for KeyedLog {
         let stream = self.group.stream("keyed");
         let gets = numbers.iter().take(READ_MAX).map(|it| link.get(&stream, json!({ "seq": it })));
         let stored = link.limit(try_join_all(gets)).await?;
-        // The serial tells the message from that with its number in a deleted stream.
+        // A stream that is deleted and created again repeats its numbers, but not this hash.
         let open = |it: Stored| Envelope { serial: hash(&it.origin), ..it.envelope };
         Ok(stored.into_iter().map(|stored| stored.map(open)).collect())
     }

@@ -15,11 +15,10 @@ pub(crate) fn node_failure(data: &Path, error: &NodeError) -> Failure {
     let (message, hint) = match error {
         NodeError::Removed => {
             let message = format!("this node was removed from the cluster ({folder})");
-            return Failure::new(kind, message)
-                .cause("a removed member cannot rejoin with its old data")
-                .hint(
-                    "run `althing member add`, then start the node with --join and an empty --data",
-                );
+            let cause = "a removed member cannot rejoin with its old data";
+            let hint =
+                "run `althing member add`, then start the node with --join and an empty --data";
+            return Failure::new(kind, message).cause(cause).hint(hint);
         }
         NodeError::Settings(_) => ("the settings are inconsistent", "althing serve --help"),
         NodeError::Tls(_) => {

@@ -82,10 +82,11 @@ pub(crate) async fn work(
         )?,
         format: global.format(),
     };
+    let working = worker.machine.supervisor.until_stopped(worker.format, find_jobs(&worker));
     let outcome = tokio::select! {
         biased;
         never = worker.machine.publish() => match never {},
-        outcome = worker.machine.supervisor.until_stopped(worker.format, find_jobs(&worker)) => outcome,
+        outcome = working => outcome,
     };
     connection.close().await;
     outcome

@@ -25,8 +25,8 @@ const PAGE: usize = 1000;
 #[command(after_help = "\
 Lists the leased messages, then the ready ones in their order, then the delayed ones. A `blocked`
 message waits for an earlier one with its key. TIME is when the lease ends, or when the message
-became or becomes ready. LAST ATTEMPT is the latest one that has failed, was postponed or has run for
-5 seconds; --id and JSON show all of it. Exits with 3 if no message has the --id.
+became or becomes ready. LAST ATTEMPT is the latest one that has failed, was postponed or has run
+for 5 seconds; --id and JSON show all of it. Exits with 3 if no message has the --id.
 
 Examples:
   althing queue peek mail --state delayed --limit 20

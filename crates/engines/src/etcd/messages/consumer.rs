@@ -190,17 +190,7 @@ impl Consumer {
         let mut conflicts = Conflicts::default();
         let mut renewed = None;
         loop {
-            let mut reads =
-                vec![get_prefix(&keys.at("consumer/")), get_key_only(&keys.at("paused"))];
-            // This saves the first message after a wait one round trip.
-            reads.extend(
-                local.is_idle.then(|| self.waiting(wanted + IDLE_CLAIMS)).into_iter().flatten(),
-            );
-            // The member that has told of the change has it. If this read reaches one that lags,
-            // the claim fails its condition, or the consumer finds the message with its second
-            // look.
-            let is_local = self.changes.take_event();
-            reads.iter_mut().for_each(|read| read.serializable = is_local);
+            let reads = self.first_reads(local, wanted);
             let renewal = async {
                 match renewed {
                     Some(lease) => Ok(lease),
@@ -264,6 +254,22 @@ impl Consumer {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Returns the reads of the live consumers and of the pause, with which a claim starts.
+    fn first_reads(&self, local: &Local, wanted: usize) -> Vec<RangeRequest> {
+        let keys = &self.group.keys;
+        let mut reads = vec![get_prefix(&keys.at("consumer/")), get_key_only(&keys.at("paused"))];
+        if local.is_idle {
+            // This saves the first message after a wait one round trip.
+            reads.extend(self.waiting(wanted + IDLE_CLAIMS));
+        }
+        // The member that sent the watch event has applied that change, so a local read sees it.
+        // If the read reaches a member that lags, the claim fails its condition or finds nothing,
+        // and the next claim reads again.
+        let is_local = self.changes.take_event();
+        reads.iter_mut().for_each(|read| read.serializable = is_local);
+        reads
     }
 
     /// Returns the reads of the delayed messages that are due, of the ready ones, and of the first

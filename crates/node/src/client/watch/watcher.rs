@@ -184,9 +184,8 @@ impl EventFilter {
         let mut through = current;
         let mut has_more = false;
         let mut bytes = 0;
-        let mut writes = 0;
         let mut revision = next_revision;
-        for write in history {
+        for (writes, write) in history.enumerate() {
             if write.revision() > revision {
                 if bytes >= BATCH_BYTES_MAX || writes >= BATCH_WRITES_MAX {
                     (through, has_more) = (revision, true);
@@ -194,7 +193,6 @@ impl EventFilter {
                 }
                 revision = write.revision();
             }
-            writes += 1;
             if !self.range.contains(write.key()) {
                 continue;
             }
