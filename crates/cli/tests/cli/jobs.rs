@@ -199,7 +199,7 @@ fn a_worker_runs_only_what_it_allows_and_stops_its_commands() {
     // systemd signals the commands together with the worker.
     site.run_script(
         "run stopped --detach",
-        "(sleep 0.05; kill $PPID) >&- 2>&- & kill $$ # {}",
+        "trap '' TERM; (sleep 0.05; kill $PPID) >&- 2>&- & trap - TERM; kill $$ # {}",
         "x",
     );
     assert_eq!(code(&site.feed("work --only stopped", "")), Some(143));

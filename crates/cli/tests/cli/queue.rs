@@ -81,6 +81,8 @@ fn a_handler_dies_with_its_consumer_and_the_message_returns() {
         consumer.signal(signal);
         if signal == Signal::TERM {
             consumer.wait_for_error("waiting for the running commands");
+            // An earlier signal would repeat the first request.
+            std::thread::sleep(std::time::Duration::from_millis(250));
             consumer.signal(signal);
         }
         support::wait_until_exited(process);
