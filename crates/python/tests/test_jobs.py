@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import re
 import signal
 import subprocess
@@ -15,6 +16,7 @@ import pytest
 import althing
 from althing import Client, _althing, aio
 from functions import Outlet, Shop, double, hang_once, power, process_id, reject, times, triple
+from servers import COMMAND
 from support import TIMEOUT, across_processes, eventually, in_thread, line, running, script
 
 WORKER = """
@@ -240,3 +242,22 @@ def test_a_bad_call_fails_alone(url: str, name: str) -> None:
         largest = 20_000_000 - (size - limit)
         assert pool.submit(len, "x" * largest).result(TIMEOUT) == largest
         assert str(failing.exception(TIMEOUT)) == r"ValueError: caf\udce9.txt"
+
+
+def test_a_drained_worker_returns(redis_url: str, name: str) -> None:
+    with (
+        althing.connect(redis_url) as client,
+        script(WORKER, redis_url, name) as worker,
+        client.jobs(name, slots=0) as pool,
+    ):
+        assert pool.submit(process_id).result(TIMEOUT) == worker.pid
+        drain = [
+            COMMAND,
+            "--engine",
+            redis_url,
+            "workers",
+            "drain",
+            f"{os.uname().nodename}:{worker.pid}",
+        ]
+        eventually(lambda: subprocess.call(drain) == 0)
+        assert worker.wait(TIMEOUT) == 0

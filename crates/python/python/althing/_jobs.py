@@ -64,7 +64,8 @@ class Jobs(Executor):
     def work(self, *functions: Function) -> None:
         """Runs the calls of these functions for all executors of this name, until an exception.
 
-        Ctrl-C or closing the client ends it, and hands the running calls back.
+        Ctrl-C or closing the client ends it, and hands the running calls back. It returns if
+        an operator drains it.
         """
         if not functions or self._slots < 1:
             raise InvalidInput("a worker needs at least one function and one slot")
@@ -72,16 +73,17 @@ class Jobs(Executor):
             self._functions.add(function)
         # Unlike a `SimpleQueue`, an event lets other greenlets run.
         errors: list[Error] = []
-        has_failed = threading.Event()
+        has_ended = threading.Event()
 
         def fail(error: Error) -> None:
             errors.append(error)
-            has_failed.set()
+            has_ended.set()
 
-        worker = Worker(self._job, self._functions, self._slots, fail)
+        worker = Worker(self._job, self._functions, self._slots, fail, has_ended.set)
         try:
-            has_failed.wait()
-            raise errors[0]
+            has_ended.wait()
+            if errors:
+                raise errors[0]
         finally:
             worker.stop()
 

@@ -1,5 +1,6 @@
 """The threads that run a job's calls."""
 
+import itertools
 import os
 import threading
 import time
@@ -34,10 +35,13 @@ class Worker:
         functions: Functions,
         slots: int,
         on_error: Callable[[Error], object],
+        on_end: Callable[[], object] = lambda: None,
     ) -> None:
         self._tasks = job.tasks(slots)
         self._functions = functions
         self._on_error = on_error
+        self._on_end = on_end
+        self._threads_left = itertools.count(slots - 1, -1)
         self._is_stopped = False
         self._has_warned = False
         _workers.add(self)
@@ -57,6 +61,8 @@ class Worker:
         except Error as error:
             if not self._is_stopped:
                 self._on_error(error)
+        if next(self._threads_left) == 0:
+            self._on_end()
 
     def _run_task(self, task: _althing.Task) -> None:
         """Runs the call of a task. A failure has its traceback as the output."""
