@@ -23,6 +23,7 @@ from .records import (
 
 __all__ = [
     "VERSION",
+    "Attempt",
     "Call",
     "Connection",
     "Delivery",
@@ -30,6 +31,7 @@ __all__ = [
     "Guard",
     "Job",
     "Keys",
+    "Mark",
     "Notifier",
     "Peer",
     "Queue",
@@ -38,11 +40,14 @@ __all__ = [
     "Ring",
     "Share",
     "Statements",
+    "StopCount",
     "Stream",
     "Submission",
     "Task",
+    "Worker",
     "after_fork",
     "before_fork",
+    "cores",
     "exported_url",
     "flush",
 ]
