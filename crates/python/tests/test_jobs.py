@@ -79,11 +79,8 @@ def test_the_call_of_a_stopped_worker_runs_elsewhere(
     with althing.connect(url) as client, script(WORKER, url, name) as first:
         with client.jobs(name, slots=0) as pool:
             assert pool.submit(process_id).result(TIMEOUT) == first.pid
-            unknown = pool.submit(power, 1)
-            assert first.stderr
-            assert any("lacks the function `power`" in it for it in first.stderr)
-            with script(WORKER.replace("hang_once", "power"), url, name):
-                assert unknown.result(TIMEOUT) == 1
+            with pytest.raises(althing.TaskFailed, match="lacks the function `power`"):
+                pool.submit(power, 1).result(TIMEOUT)
         with client.jobs(name, slots=0, lease=lease) as pool:
             future = pool.submit(hang_once, str(tmp_path / "started"))
             eventually((tmp_path / "started").exists)
@@ -261,3 +258,12 @@ def test_a_drained_worker_returns(redis_url: str, name: str) -> None:
         ]
         eventually(lambda: subprocess.call(drain) == 0)
         assert worker.wait(TIMEOUT) == 0
+
+
+def test_a_worker_leaves_a_function_that_it_lacks_to_the_submitter(
+    althing_client: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    in_thread(althing_client.jobs("partly", slots=2).work, process_id)
+    with althing_client.jobs("partly", slots=1) as pool:
+        while "lacks the function `power`" not in caplog.text:
+            assert list(pool.map(power, range(50))) == list(map(power, range(50)))

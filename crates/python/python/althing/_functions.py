@@ -59,7 +59,9 @@ class Functions:
         call = _codec.decode(encoded)
         name = call["function"]
         if name not in self._by_name:
-            raise UnknownFunction(f"the worker lacks the function `{name}` (pass it to `work`)")
+            # As for another version, only a submitter with slots is sure to get its result.
+            kind = UnknownFunction if call.get("has_slots") else InvalidInput
+            raise kind(f"the worker lacks the function `{name}` (pass it to `work`)")
         function, own, late_imports = self._by_name[name]
         # The calls of earlier releases have no origin.
         if "origin" in call:
