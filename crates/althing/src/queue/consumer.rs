@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::fmt;
 use std::future::{pending, poll_fn};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -169,6 +170,10 @@ impl Consumer {
         self.inventories.iter().for_each(|it| it.update(&change));
     }
 }
+
+// No code of the program runs while the client changes its state.
+impl UnwindSafe for Consumer {}
+impl RefUnwindSafe for Consumer {}
 
 impl Drop for Consumer {
     fn drop(&mut self) {

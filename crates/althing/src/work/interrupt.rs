@@ -1,5 +1,6 @@
 //! Tells running work that it must end.
 
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use tokio::sync::SetOnce;
@@ -28,6 +29,10 @@ pub enum Ending {
     /// The worker stops. The work goes back without costing an attempt.
     Stop,
 }
+
+// Each value is set once, in one step.
+impl UnwindSafe for Interrupt {}
+impl RefUnwindSafe for Interrupt {}
 
 impl Interrupt {
     /// Returns why the attempt must end, or `None` while it may go on.
