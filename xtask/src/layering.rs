@@ -49,7 +49,7 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
     (&["althing-brokers"], &["althing-engines"]),
     (&["async-io", "async-net"], &["althing-engines"]),
     (&["althing-engines"], &["althing"]),
-    (&["althing", "althing-text"], &["althing-command-jobs"]),
+    (&["althing", "althing-process", "althing-text"], &["althing-command-jobs"]),
     (&["althing-command-jobs"], &["althing-console"]),
     (&["althing-node", "althing-console", "althing-sim"], &["althing-cli"]),
     (&["althing", "althing-ring"], &["althing-python"]),

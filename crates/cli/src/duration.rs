@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+pub(crate) use althing_text::format_duration as show;
+
 use crate::input;
 
 /// The error for a duration of zero.
@@ -47,16 +49,6 @@ fn has_no_unit(text: &str) -> bool {
 
 fn invalid_duration(text: &str) -> String {
     format!("`{text}` is not a duration; write for example 150ms, 5s or 2m")
-}
-
-/// Formats a duration in seconds or milliseconds, in a form that [`parse`] accepts.
-pub(crate) fn show(duration: Duration) -> String {
-    let milliseconds = duration.as_millis();
-    if milliseconds.is_multiple_of(1000) {
-        format!("{}s", milliseconds / 1000)
-    } else {
-        format!("{milliseconds}ms")
-    }
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use althing::Althing;
-use althing::share::{Peer, Phase, Progress, Share};
+use althing::share::{Peer, Phase, Progress};
+use althing_command_jobs::sent::Address;
 use clap::Args;
 use indicatif::{HumanDuration, ProgressBar, ProgressStyle};
 use tokio::time::sleep;
@@ -16,7 +16,7 @@ const DRAW_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a fetch waits for a source before it says so.
 const QUIET_WAIT: Duration = Duration::from_secs(2);
 
-#[derive(Args, Clone, Debug, PartialEq, Eq)]
+#[derive(Args, Clone, Debug)]
 pub(crate) struct PeerAddress {
     /// Where to listen for peers [default: a free port on the address that reaches the engine]
     #[arg(long, value_name = "IP:PORT", env = "ALTHING_SHARE_LISTEN")]
@@ -27,22 +27,8 @@ pub(crate) struct PeerAddress {
 }
 
 impl PeerAddress {
-    /// Returns whether only one peer at a time can use it.
-    pub(crate) fn has_fixed_port(&self) -> bool {
-        *self != self.with_free_port()
-    }
-
-    pub(crate) fn with_free_port(&self) -> Self {
-        let host = |text: &String| {
-            text.rsplit_once(':').filter(|_| !text.ends_with(']')).map_or(&**text, |it| it.0).into()
-        };
-        let listen = self.listen.map(|it| SocketAddr::new(it.ip(), 0));
-        Self { listen, advertise: self.advertise.as_ref().map(host) }
-    }
-
-    pub(crate) fn share(&self, althing: &Althing, name: &str) -> Share {
-        let share = self.listen.into_iter().fold(althing.share(name), Share::listen);
-        self.advertise.iter().fold(share, Share::advertise)
+    pub(crate) fn get(&self) -> Address {
+        Address { listen: self.listen, advertise: self.advertise.clone() }
     }
 }
 

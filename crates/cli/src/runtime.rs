@@ -1,5 +1,6 @@
 //! Runs a command on an async runtime.
 
+pub(crate) use althing_process::blocking;
 use tokio::runtime::Builder;
 
 use crate::failure::{Failure, Kind};
@@ -28,9 +29,4 @@ fn block_on_runtime<T>(
     // Blocking tasks that are still running were abandoned and must not delay the exit.
     runtime.shutdown_background();
     outcome
-}
-
-/// Runs work that takes long or can block on another thread, so that signals and leases are served.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    tokio::task::spawn_blocking(work).await.expect("the work does not panic")
 }

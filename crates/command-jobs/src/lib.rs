@@ -1,11 +1,24 @@
-//! The jobs of `althing run`: what the engine stores, and how an input becomes a command.
+//! The jobs of `althing run`, from their inputs to their stored results. It prints nothing.
 //!
 //! This crate is an implementation detail of the command and the console.
 
 #[doc(hidden)]
+pub mod inputs;
+#[doc(hidden)]
+pub mod needs;
+#[doc(hidden)]
+pub mod sent;
+#[doc(hidden)]
+pub mod spool;
+#[doc(hidden)]
 pub mod stored;
 #[doc(hidden)]
 pub mod template;
+#[doc(hidden)]
+pub mod worker;
+
+/// Shows a warning to the user.
+pub type Warn = fn(&str);
 
 /// Why a command or an input is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,8 +37,8 @@ impl Invalid {
         Self { message: message.into(), cause: None, hint: None }
     }
 
-    fn cause(self, cause: impl Into<String>) -> Self {
-        Self { cause: Some(cause.into()), ..self }
+    fn cause(self, cause: impl std::fmt::Display) -> Self {
+        Self { cause: Some(cause.to_string()), ..self }
     }
 
     fn hint(self, hint: impl Into<String>) -> Self {

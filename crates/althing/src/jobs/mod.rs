@@ -177,6 +177,12 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Job<I,
     pub fn worker(&self) -> Worker<I, O> {
         Worker::new(self.store.clone())
     }
+
+    /// Returns whether the job that must come first has succeeded. Fails if it no longer can.
+    #[doc(hidden)]
+    pub async fn may_start(&self, status: &Status) -> Result<bool, Error> {
+        worker::may_start(&self.store, status.after.clone()).await
+    }
 }
 
 impl<I: DeserializeOwned + Send + 'static, O: DeserializeOwned + Send + 'static> Job<I, O> {

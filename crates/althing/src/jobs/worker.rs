@@ -165,7 +165,11 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
                 }
                 Some(found) => match self.store.check(found.id).await? {
                     Some((_, status)) if status.phase.has_stopped() => return Ok(None),
-                    Some((record, _)) if may_start(&self.store, &record).await? => break record,
+                    Some((record, _))
+                        if may_start(&self.store, record.settings.after.clone()).await? =>
+                    {
+                        break record;
+                    }
                     _ => {}
                 },
                 None => {}
@@ -190,8 +194,7 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
 }
 
 /// Returns whether the job that must come first has succeeded. Fails if it no longer can.
-async fn may_start(store: &Store, record: &Record) -> Result<bool, Error> {
-    let mut earlier = record.settings.after.clone();
+pub(super) async fn may_start(store: &Store, mut earlier: Option<String>) -> Result<bool, Error> {
     for depth in 0..CHAIN_MAX {
         let Some(name) = earlier else { return Ok(depth == 0) };
         earlier = match store.sibling(&name).status().await? {

@@ -8,11 +8,11 @@ use althing::ErrorKind;
 use althing::queue::Message;
 use althing::resolver::Store;
 use althing::schedule::{Cron, Missed, Schedule, Status, Tick};
+use althing_command_jobs::needs::find_own_program;
 use clap::{ArgGroup, Args, ValueEnum};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::jobs::needs::find_own_program;
 use crate::duration;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;

@@ -85,7 +85,7 @@ pub(crate) async fn share(
     let format = global.format();
     let althing = global.connect().await?;
     let mut signals = Signals::listen()?;
-    let peer = address.share(&althing, name).serve(path);
+    let peer = address.get().share(&althing, name).serve(path);
     let serve = async {
         let complete = with_progress(&peer, name, format, peer.complete()).await?;
         let address = peer.progress().address.unwrap_or_default();
@@ -115,7 +115,7 @@ pub(crate) async fn fetch(
     let began = Instant::now();
     let althing = global.connect().await?;
     let mut signals = Signals::listen()?;
-    let share = arguments.address.share(&althing, name).replace(arguments.replace);
+    let share = arguments.address.get().share(&althing, name).replace(arguments.replace);
     let share = arguments.local_name.iter().fold(share, Share::local_name);
     let peer =
         share.allow_empty(arguments.allow_empty).wait(arguments.wait).fetch(&arguments.folder);

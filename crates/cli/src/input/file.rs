@@ -6,7 +6,7 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-use super::BOM;
+use super::{BOM, is_utf16};
 
 /// Maximum size of an input file, in bytes.
 const BYTES_MAX: u64 = 64 << 20;
@@ -25,12 +25,6 @@ pub(crate) fn read_pem(path: &Path) -> io::Result<String> {
 /// Reads a file, or the standard input if the path is `-`.
 pub(crate) fn read_file_or_stdin(path: &Path) -> io::Result<String> {
     if path.as_os_str() == "-" { decode(&read_bytes(io::stdin().lock())?) } else { read_file(path) }
-}
-
-/// Whether the bytes are UTF-16 with a byte order mark. Binary data can start with the same two
-/// bytes, so a zero byte is required too.
-pub(crate) fn is_utf16(bytes: &[u8]) -> bool {
-    matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) && bytes.contains(&0)
 }
 
 fn read_bytes(source: impl Read) -> io::Result<Zeroizing<Vec<u8>>> {

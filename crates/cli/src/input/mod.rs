@@ -5,13 +5,11 @@ mod json;
 mod option;
 mod records;
 
-pub(crate) use self::records::{RECORD_BYTES_MAX, Records, Separator, stdin_records};
-pub(crate) use file::{is_utf16, read_file, read_file_or_stdin, read_pem};
+pub(crate) use self::records::stdin_records;
+pub(crate) use althing_text::{BOM, Separator, is_utf16};
+pub(crate) use file::{read_file, read_file_or_stdin, read_pem};
 pub(crate) use json::to_strict_json;
 pub(crate) use option::{NormalizingParser, enum_parser, one_of, parse_normalized};
-
-/// The byte order mark that Windows programs put at the start of a file.
-pub(crate) const BOM: &str = "\u{feff}";
 
 /// The error for quotes that were copied from formatted text.
 pub(crate) const CURLY_QUOTES_ERROR: &str =

@@ -15,8 +15,8 @@ pub(crate) use self::report::{report_store, uses_colour};
 pub(crate) use self::table::{tab_separated_row, table, table_text};
 use crate::failure::{Failure, Kind};
 pub(crate) use althing_text::{
-    bytes_from_json, escaped_json, is_unprintable, json_bytes, printable, printable_truncated,
-    shell_quote,
+    bytes_from_json, escaped_json, format_size, is_unprintable, json_bytes, printable,
+    printable_truncated, shell_quote,
 };
 
 /// The format of standard output.
@@ -84,18 +84,6 @@ pub(crate) fn note(format: Format, text: &str) {
     if format != Format::Json {
         eprint_line(text);
     }
-}
-
-/// Formats a byte count with a binary unit, as in `41.3 MiB`.
-pub(crate) fn format_size(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut amount = bytes as f64;
-    let mut unit = 0;
-    while amount >= 1024.0 && unit + 1 < UNITS.len() {
-        amount /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 { format!("{bytes} B") } else { format!("{amount:.1} {}", UNITS[unit]) }
 }
 
 #[cfg(test)]

@@ -1,18 +1,16 @@
 //! `althing run`, `althing work` and `althing jobs`: jobs whose tasks are commands.
 
 mod connection;
-mod inputs;
-pub(crate) mod needs;
+mod machine;
+mod offer;
 mod run;
-mod sent;
 mod show;
-mod spool;
 mod work;
-mod worker;
 mod workers;
 
 use althing::Althing;
 use althing::jobs::Status;
+use althing_command_jobs::sent;
 use althing_command_jobs::stored::{CommandJob, Description, input_text};
 use althing_command_jobs::template::Label;
 use clap::{Args, Subcommand};

@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 use althing::{Althing, Error};
 use althing_command_jobs::stored::{CommandJob, Description};
 use althing_command_jobs::template::DEFAULT_SHELL;
+use althing_command_jobs::worker::{JobSettings, Machine};
 use clap::Args;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
 use super::connection::Connection;
-use super::worker::{JobSettings, Machine, MachineArguments};
+use super::machine::MachineArguments;
 use crate::duration;
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
@@ -21,6 +22,7 @@ use crate::logging::init_logging;
 use crate::metrics_server::MetricsArguments;
 use crate::outcome::Outcome;
 use crate::output::{Format, note, printable, warn};
+use crate::worker::CommandWorker;
 
 /// The interval at which a worker looks for new jobs.
 const LIST_INTERVAL: Duration = Duration::from_millis(500);
@@ -72,17 +74,16 @@ pub(crate) async fn work(
     let connection = Connection::open(global).await?;
     connection.default_note().inspect(|text| note(global.format(), text));
     arguments.metrics.start().await?;
+    let grace = arguments.grace.unwrap_or_default();
+    let (machine, commands) = arguments.machine.start(&connection.althing, grace)?;
     let worker = Worker {
         althing: connection.althing.clone(),
         arguments,
-        machine: Machine::new(
-            &connection.althing,
-            &arguments.machine,
-            arguments.grace.unwrap_or_default(),
-        )?,
+        machine,
+        commands,
         format: global.format(),
     };
-    let working = worker.machine.supervisor.until_stopped(worker.format, find_jobs(&worker));
+    let working = worker.commands.until_stopped(worker.format, find_jobs(&worker));
     let outcome = tokio::select! {
         biased;
         never = worker.machine.publish() => match never {},
@@ -113,7 +114,7 @@ async fn find_jobs(worker: &Worker<'_>) -> Result<(), Error> {
                 };
                 seen.retain(|name, revision| revision.is_none() || jobs.contains_key(name));
                 worker.machine.forget_unless(|name| jobs.contains_key(name));
-                let is_draining = worker.machine.slots.is_draining();
+                let is_draining = worker.machine.is_draining();
                 for (name, revision) in jobs.into_iter().filter(|_| !is_draining) {
                     if seen.get(&name).is_none_or(|seen| seen.is_some_and(|it| it != revision)) {
                         seen.insert(name.clone(), None);
@@ -128,7 +129,7 @@ async fn find_jobs(worker: &Worker<'_>) -> Result<(), Error> {
             }
         }
     };
-    worker.machine.supervisor.worker.stop();
+    worker.commands.worker.stop();
     running.count().await;
     outcome
 }
@@ -137,12 +138,13 @@ struct Worker<'a> {
     althing: Althing,
     arguments: &'a WorkArguments,
     machine: Arc<Machine>,
+    commands: CommandWorker,
     format: Format,
 }
 
 impl Worker<'_> {
     async fn stopping(&self) {
-        self.machine.supervisor.worker.stopping().await;
+        self.commands.worker.stopping().await;
     }
 
     /// Returns the revisions of the wanted jobs after `pause`.

@@ -9,8 +9,8 @@ use althing::jobs::{Halt, HaltOn, Threshold};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
-use crate::commands::jobs::inputs::InputArguments;
-use crate::commands::jobs::worker::MachineArguments;
+use super::input_arguments::InputArguments;
+use crate::commands::jobs::machine::MachineArguments;
 use crate::duration;
 
 /// Options of GNU parallel, and what does their work.

@@ -5,13 +5,13 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
+use althing_command_jobs::needs::{self, exported_function, find_own_program, is_builtin};
 use althing_command_jobs::stored::{Description, Parameters, Text};
 use althing_command_jobs::template::{
     DEFAULT_SHELL, Doubt, Strings, Syntax, find_doubt, has_shell_syntax, to_script,
 };
 
 use super::arguments::TaskArguments;
-use crate::commands::jobs::needs::{self, exported_function, find_own_program, is_builtin};
 use crate::failure::Failure;
 use crate::output::{printable_truncated, shell_quote, warn};
 

@@ -2,12 +2,12 @@
 
 use std::io::{self, IsTerminal as _};
 
+use althing_command_jobs::inputs::Inputs;
 use althing_command_jobs::stored::rows;
 use althing_command_jobs::template::{Template, Values};
 use futures_util::TryStreamExt as _;
 use serde_json::json;
 
-use crate::commands::jobs::inputs::Inputs;
 use crate::commands::jobs::show::Printer;
 use crate::failure::Failure;
 use crate::outcome::Outcome;

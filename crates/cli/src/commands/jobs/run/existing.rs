@@ -1,12 +1,13 @@
 //! Decides whether a run continues, replaces or refuses the job that has its name.
 
 use althing::jobs::{Phase, Status};
+use althing_command_jobs::sent;
 use althing_command_jobs::stored::{CommandJob, Description};
 
 use super::{REPLACE_HINT, RunArguments};
 use crate::commands::jobs::connection::Connection;
+use crate::commands::jobs::require;
 use crate::commands::jobs::show::{Folder, JobLog, counts_text};
-use crate::commands::jobs::{require, sent};
 use crate::failure::Failure;
 use crate::output::{Format, note, report_store};
 

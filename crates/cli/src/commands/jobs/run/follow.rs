@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use althing::jobs::Status;
-use althing::jobs::roster;
+use althing::jobs::{Status, roster};
 use althing_command_jobs::stored::FinishedCommand;
+use althing_command_jobs::worker::Machine;
 use althing_process::signals::exit_code;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use rustix::process::Signal;
@@ -17,7 +17,6 @@ use super::Run;
 use super::progress::{Meter, Situation};
 use super::summary::Tally;
 use crate::commands::jobs::show::{JobLog, Loaded, Printer};
-use crate::commands::jobs::worker::Machine;
 use crate::commands::jobs::{EXPIRED_HINT, require_same, waiting_text};
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
@@ -198,13 +197,14 @@ impl Follower<'_> {
 
     /// Returns the machines that work for the job, and repeats the warnings of other workers.
     async fn read_roster(&self, status: &Status) -> BTreeSet<String> {
-        let own = self.run.machine.as_ref().map(|it| format!("{}:{}", it.name, std::process::id()));
+        let own =
+            self.run.machine.as_ref().map(|it| format!("{}:{}", it.name(), std::process::id()));
         // This process works also while the engine cannot list it.
-        let works = |it: &&Arc<Machine>| {
-            it.reason_for_leaving(&status.name).is_none() && !it.slots.is_draining()
-        };
-        let mut machines =
-            BTreeSet::from_iter(self.run.machine.iter().filter(works).map(|it| it.name.clone()));
+        let works =
+            |it: &&Arc<Machine>| it.reason_for_leaving(&status.name).is_none() && !it.is_draining();
+        let mut machines = BTreeSet::from_iter(
+            self.run.machine.iter().filter(works).map(|it| it.name().to_owned()),
+        );
         // The job does not depend on this list.
         for (_, worker) in roster::list(&self.run.connection.althing).await.unwrap_or_default() {
             let Some(job) = worker.jobs.iter().find(|it| it.id == status.id) else { continue };

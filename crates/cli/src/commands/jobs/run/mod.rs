@@ -5,6 +5,7 @@ mod command;
 mod dry_run;
 mod existing;
 mod follow;
+mod input_arguments;
 mod progress;
 mod summary;
 
@@ -16,19 +17,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing::jobs::{Options, Status};
+use althing_command_jobs::inputs::{Inputs, Sources};
+use althing_command_jobs::sent::Paths;
 use althing_command_jobs::stored::{CommandJob, Description, Input, Parameters, rows};
 use althing_command_jobs::template::{Label, Strings, Syntax, Template, Values};
+use althing_command_jobs::worker::{JobSettings, Live, Machine};
 use althing_process::signals::{Signals, exit_code};
+use futures_util::TryStreamExt as _;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use self::arguments::HaltOption;
 pub(crate) use self::arguments::{RunArguments, advice_for};
 use super::connection::Connection;
-use super::inputs::{Inputs, Sources};
-use super::sent::{Offer, Paths};
+use super::machine::cores;
+use super::offer::Offer;
 use super::show::{Folder, Printer, status_json};
-use super::worker::{JobSettings, Live, Machine, cores};
 use crate::failure::Failure;
 use crate::global::GlobalArguments;
 use crate::logging::init_logging;
@@ -58,15 +62,16 @@ pub(crate) async fn run(
             &format!("waiting for {what} from the terminal, one a line; Ctrl-D ends them"),
         );
     }
-    let opened = arguments.inputs.open(sources).await?;
+    let reader = arguments.inputs.reader();
+    let opened = reader.open(sources).await?;
     let description = arguments.tasks.describe(command, opened.syntax.clone())?;
     command::warn_of_strings(&description, opened.has_several_values());
     let printer = arguments.printer(&description, format)?;
     // Other workers take the place of `-j 0`.
     let slots =
         Some(arguments.machine.slots()).filter(|it| *it > 0).unwrap_or_else(|| cores().into());
-    let inputs = arguments.inputs.read(opened, &description.template(), slots).await?;
-    let inputs = sent.into_iter().fold(inputs, |inputs, paths| paths.check_inputs(inputs));
+    let inputs = reader.read(opened, &description.template(), slots).await?;
+    let inputs = sent.into_iter().fold(inputs, |inputs, paths| paths.check_inputs(inputs, warn));
     if arguments.dry_run {
         return dry_run::dry_run(inputs, &description.template(), slots, &printer).await;
     }
@@ -125,12 +130,14 @@ impl<'a> Run<'a> {
             connection.default_note().inspect(|text| note(format, text));
         }
         let offer =
-            Offer::new((althing, name), &machine.files, send, &mut description, format).await?;
+            Offer::new((althing, name), &machine.address.get(), send, &mut description, format)
+                .await?;
         if connection.default_note().is_none() {
             offer.note_if_local(format);
         }
         let before = existing::prepare(connection, arguments, &mut description, format).await?;
         let parameters = arguments.tasks.parameters(&description);
+        let started = works.then(|| machine.start(althing, Duration::ZERO)).transpose()?;
         Ok(Self {
             job: althing.jobs(name),
             arguments,
@@ -146,7 +153,7 @@ impl<'a> Run<'a> {
                 Stage::Working
             }),
             before,
-            machine: works.then(|| Machine::new(althing, machine, Duration::ZERO)).transpose()?,
+            machine: started.map(|(machine, _)| machine),
             live: output.line_buffer.then(|| Arc::new(Live::new(output.keep_order))),
             connection,
             offer,
@@ -184,7 +191,7 @@ impl<'a> Run<'a> {
     ) -> Result<Outcome, Failure> {
         let options = self.options();
         let submit = async {
-            let submitted = self.job.submit_with(&options, inputs).await;
+            let submitted = self.job.submit_with(&options, inputs.err_into()).await;
             self.is_submitted.set(submitted.is_ok());
             submitted.map_err(|failure: Failure| {
                 let is_conflict = failure.hint.as_deref() == Some(althing::jobs::CONFLICT_HINT);
@@ -316,8 +323,10 @@ impl RunArguments {
         let unescape = |text| escapes.iter().fold(text, |it: String, (a, b)| it.replace(a, b));
         let unescaped = output.tagstring.clone().map(unescape);
         let tag = unescaped.map(|text| Label::new(text.as_bytes(), &syntax)).transpose()?;
-        let folder =
-            output.results.as_ref().map(|it| Folder::new(it, &syntax, self.inputs.is_batched()));
+        let folder = output
+            .results
+            .as_ref()
+            .map(|it| Folder::new(it, &syntax, self.inputs.reader().is_batched()));
         Ok(Printer {
             tag: tag.or_else(|| output.tag.then(Label::input)),
             command: output.verbose.then(|| description.template()),

@@ -8,11 +8,11 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
+use althing_command_jobs::spool::Spool;
 use althing_command_jobs::stored::{FinishedCommand, rows};
 use althing_command_jobs::template::{Label, Syntax, Values};
 use parking_lot::Mutex;
 
-use crate::commands::jobs::spool::Spool;
 use crate::failure::{Failure, Kind};
 use crate::output::printable;
 

@@ -2,12 +2,12 @@
 
 use std::io::{self, Read as _, Write};
 
+use althing_command_jobs::spool::Spool;
 use althing_command_jobs::stored::FinishedCommand;
 use base64::engine::general_purpose::STANDARD;
 use base64::write::EncoderWriter;
 use serde_json::json;
 
-use crate::commands::jobs::spool::Spool;
 use crate::output::escaped_json;
 
 const CHUNK_BYTES: u64 = 64 << 10;

@@ -9,10 +9,12 @@ use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read, Write as _};
 
 use althing::ErrorKind;
+use althing_command_jobs::spool::Spool;
 use althing_command_jobs::stored::{
     CommandJob, FinishedCommand, Input, Output, Stream, input_text, rows,
 };
 use althing_command_jobs::template::{Label, Template, Values};
+use althing_command_jobs::worker::Lines;
 use futures_util::TryStreamExt as _;
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
@@ -20,8 +22,6 @@ use parking_lot::Mutex;
 pub(super) use self::folder::Folder;
 pub(super) use self::job_log::JobLog;
 pub(super) use self::status::{counts_text, status_json};
-use super::spool::Spool;
-use super::worker::Lines;
 use crate::failure::{Failure, Kind};
 use crate::output::{Format, eprint_line, printable};
 

@@ -1,24 +1,24 @@
 //! Splits an input into columns.
 
-use althing_command_jobs::template::Row;
+use althing_text::{RECORD_BYTES_MAX, printable_truncated};
 use regex_lite::Regex;
 
 use super::lists::Rows;
-use crate::failure::Failure;
-use crate::input::RECORD_BYTES_MAX;
-use crate::output::{printable_truncated, warn};
+use crate::template::Row;
+use crate::{Invalid, Warn};
 
 /// The rule that splits the lines of one list.
 #[derive(Clone, Debug)]
 pub(super) struct Columns {
     separator: Regex,
     quotes: Quotes,
-    has_warned: bool,
+    /// `None` after the first warning.
+    warn: Option<Warn>,
 }
 
 /// What double quotes around a column mean.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Quotes {
+pub enum Quotes {
     Text,
     /// They protect separators, and `""` is a quote.
     WithinLine,
@@ -27,8 +27,8 @@ pub(super) enum Quotes {
 }
 
 impl Columns {
-    pub(super) const fn new(separator: Regex, quotes: Quotes) -> Self {
-        Self { separator, quotes, has_warned: false }
+    pub(super) const fn new(separator: Regex, quotes: Quotes, warn: Warn) -> Self {
+        Self { separator, quotes, warn: Some(warn) }
     }
 
     /// Splits the line with this `number`. A quoted column can continue in `more`.
@@ -36,11 +36,11 @@ impl Columns {
         &mut self,
         number: u64,
         mut line: Vec<u8>,
-        more: &mut impl Iterator<Item = Result<Vec<u8>, Failure>>,
-    ) -> Result<Row, Failure> {
+        more: &mut impl Iterator<Item = Result<Vec<u8>, Invalid>>,
+    ) -> Result<Row, Invalid> {
         loop {
             let text = str::from_utf8(&line).map_err(|_| {
-                Failure::usage(format!("line {number} is not UTF-8, which columns need"))
+                Invalid::new(format!("line {number} is not UTF-8, which columns need"))
                     .hint("save the input as UTF-8")
             })?;
             if let Some(columns) = self.split_text(text) {
@@ -48,7 +48,7 @@ impl Columns {
             }
             let may_continue = self.quotes == Quotes::Csv && line.len() < RECORD_BYTES_MAX;
             let Some(next) = may_continue.then(|| more.next()).flatten() else {
-                return Err(Failure::usage(format!("a quote in line {number} is not closed"))
+                return Err(Invalid::new(format!("a quote in line {number} is not closed"))
                     .hint("--csv allows line ends in quotes; --keep-quotes takes quotes as text"));
             };
             line.push(b'\n');
@@ -94,7 +94,9 @@ impl Columns {
     }
 
     fn warn_once(&mut self) {
-        if self.quotes == Quotes::WithinLine && !std::mem::replace(&mut self.has_warned, true) {
+        if self.quotes == Quotes::WithinLine
+            && let Some(warn) = self.warn.take()
+        {
             warn("quoted columns are read as in CSV; pass --csv to confirm that, or --keep-quotes");
         }
     }
@@ -116,7 +118,7 @@ pub(super) fn require(
     rows: Rows,
     needed: usize,
     names: Vec<String>,
-) -> impl Iterator<Item = Result<Row, Failure>> + Send {
+) -> impl Iterator<Item = Result<Row, Invalid>> + Send {
     rows.map(move |row| {
         let (number, row) = row?;
         let shown = || format!("it is `{}`", printable_truncated(&row.join(&b"`, `"[..]), 200));
@@ -129,12 +131,12 @@ pub(super) fn require(
             };
             let hint = format!("{hint}; with `-I @@`, {{{needed}}} is text and @@ the input");
             let message = format!("line {number} has no column {needed}{name}");
-            return Err(Failure::usage(message).cause(shown()).hint(hint));
+            return Err(Invalid::new(message).cause(shown()).hint(hint));
         }
         if row.len() > names.len() && !names.is_empty() {
             let message =
                 format!("line {number} has {} columns, and the header {}", row.len(), names.len());
-            return Err(Failure::usage(message).cause(shown()).hint(
+            return Err(Invalid::new(message).cause(shown()).hint(
                 "quote a column that has the separator, or pass --skip-first-line for a title",
             ));
         }

@@ -8,11 +8,11 @@ use std::time::Duration;
 use althing::Althing;
 use althing::jobs::roster;
 use althing::share::{Peer, Progress};
+use althing_command_jobs::sent::{Address, prefix};
 use althing_command_jobs::stored::{CommandJob, Description, Sent, Text};
 use futures_util::future::select_all;
 
-use super::{FileArguments, prefix};
-use crate::commands::jobs::connection::Connection;
+use super::connection::Connection;
 use crate::failure::Failure;
 use crate::output::{Format, format_size, note, printable, warn};
 use crate::peer::{note_if_local, with_progress};
@@ -24,29 +24,24 @@ const BLOCK_BYTES: u64 = 4096;
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The sources of a job's files. They serve until this is dropped.
-pub(crate) struct Offer(Vec<Peer>);
+pub(super) struct Offer(Vec<Peer>);
 
 impl Offer {
     /// Reads the paths, and adds them to the `description`.
-    pub(in crate::commands::jobs) async fn new(
+    pub(super) async fn new(
         (althing, job): (&Althing, &str),
-        arguments: &FileArguments,
+        address: &Address,
         paths: &[PathBuf],
         description: &mut Description,
         format: Format,
     ) -> Result<Self, Failure> {
-        if paths.len() > PATHS_MAX || paths.len() > 1 && arguments.address.has_fixed_port() {
+        if paths.len() > PATHS_MAX || paths.len() > 1 && address.has_fixed_port() {
             return Err(Failure::usage("--send takes 8 paths, or one if the port is fixed")
                 .hint("put them into one folder, and send that"));
         }
         let mut peers = Vec::new();
         for path in paths {
-            let peer = arguments
-                .address
-                .share(althing, &prefix(job))
-                .versioned()
-                .without_modes()
-                .serve(path);
+            let peer = address.share(althing, &prefix(job)).versioned().without_modes().serve(path);
             let found = with_progress(&peer, job, format, peer.complete()).await?;
             let name = path.file_name().or_else(|| found.path.file_name()).unwrap_or_default();
             if description.sent.iter().any(|it| it.name.0 == name.as_bytes()) {
@@ -64,12 +59,12 @@ impl Offer {
         Ok(Self(peers))
     }
 
-    pub(crate) fn note_if_local(&self, format: Format) {
+    pub(super) fn note_if_local(&self, format: Format) {
         self.0.first().inspect(|peer| note_if_local(peer, format));
     }
 
     /// Waits until a source has stopped before any worker has its files, as when they change.
-    pub(crate) async fn failed(&self) -> Failure {
+    pub(super) async fn failed(&self) -> Failure {
         let failure = async |peer: &Peer| {
             let error = peer.failed().await;
             if is_copied(peer) {
@@ -85,7 +80,7 @@ impl Offer {
     }
 
     /// Waits until the job no longer depends on this process.
-    pub(in crate::commands::jobs) async fn hand_over(
+    pub(super) async fn hand_over(
         &self,
         connection: &Connection,
         job: &CommandJob,

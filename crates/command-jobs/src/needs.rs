@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use althing_command_jobs::stored::{Description, Text};
+use crate::stored::{Description, Text};
 
 /// Maximum number of programs, and of variables, that a job lists.
 const NAMES_MAX: usize = 100;
@@ -22,7 +22,7 @@ const PROVIDED: &str = "_ BASH BASHPID EUID HOSTNAME IFS LINENO OLDPWD OSTYPE PP
     ALTHING_TOKEN";
 
 /// Returns the file that runs for `name` in `folder`. `path` replaces this process's `PATH`.
-pub(super) fn find_program(name: &[u8], folder: &Path, path: Option<&Text>) -> Option<PathBuf> {
+pub fn find_program(name: &[u8], folder: &Path, path: Option<&Text>) -> Option<PathBuf> {
     let is_executable = |file: &PathBuf| {
         file.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
     };
@@ -36,16 +36,16 @@ pub(super) fn find_program(name: &[u8], folder: &Path, path: Option<&Text>) -> O
 }
 
 /// Like [`find_program`], with this process's folder and `PATH`.
-pub(crate) fn find_own_program(name: &[u8]) -> Option<PathBuf> {
+pub fn find_own_program(name: &[u8]) -> Option<PathBuf> {
     find_program(name, Path::new(""), None)
 }
 
-pub(super) fn is_builtin(name: &[u8]) -> bool {
+pub fn is_builtin(name: &[u8]) -> bool {
     BUILTINS.split_ascii_whitespace().any(|it| it.as_bytes() == name)
 }
 
 /// Returns the variable in which bash has exported the function `name`.
-pub(super) fn exported_function(name: &[u8]) -> Option<(String, Text)> {
+pub fn exported_function(name: &[u8]) -> Option<(String, Text)> {
     let name = str::from_utf8(name).ok().filter(|it| !it.contains(['=', '\0']))?;
     let variable = format!("BASH_FUNC_{name}%%");
     let value = std::env::var_os(&variable)?;
@@ -53,7 +53,7 @@ pub(super) fn exported_function(name: &[u8]) -> Option<(String, Text)> {
 }
 
 /// Adds the exported functions that the scripts name, and those that these name.
-pub(super) fn add_functions(description: &mut Description) {
+pub fn add_functions(description: &mut Description) {
     let mut unread = code(description);
     while let Some(text) = unread.pop() {
         for (variable, body) in words(&text).filter_map(exported_function) {
@@ -65,7 +65,7 @@ pub(super) fn add_functions(description: &mut Description) {
 }
 
 /// Returns the words of the command that are programs here. A script's first one always counts.
-pub(super) fn programs(description: &Description) -> Vec<String> {
+pub fn programs(description: &Description) -> Vec<String> {
     let command = description.command.iter().map(|word| word.0.clone());
     let texts: Vec<_> = command.chain(code(description)).collect();
     let is_other = |name: &[u8]| is_builtin(name) || exported_function(name).is_some();
@@ -78,7 +78,7 @@ pub(super) fn programs(description: &Description) -> Vec<String> {
 }
 
 /// Returns a variable that a script reads, and that only GNU parallel sets.
-pub(super) fn variable_of_parallel(description: &Description) -> Option<&'static str> {
+pub fn variable_of_parallel(description: &Description) -> Option<&'static str> {
     let texts = code(description);
     let is_named = |name: &&str| {
         texts.iter().any(|it| words(it).any(|word| word.starts_with(name.as_bytes())))
@@ -90,7 +90,7 @@ pub(super) fn variable_of_parallel(description: &Description) -> Option<&'static
 }
 
 /// Returns the variables of this process that the scripts read, and neither set nor default.
-pub(super) fn variables(description: &Description) -> Vec<String> {
+pub fn variables(description: &Description) -> Vec<String> {
     let mut is_needed = BTreeMap::new();
     for text in code(description) {
         let mut at = 0;

@@ -3,11 +3,12 @@
 //! Each path is the share `job/NAME/DIGEST`. The submitter's own tasks run in a copy too, so that
 //! all machines behave alike, and no task changes the source.
 
+mod address;
 mod cache;
 mod change_watch;
-mod offer;
 mod paths;
 
+use std::error::Error as _;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
@@ -17,30 +18,23 @@ use std::time::Duration;
 
 use althing::share::{Complete, Peer};
 use althing::{Althing, Error, ErrorKind};
-use althing_command_jobs::stored::Sent;
-use clap::Args;
+use althing_process::blocking;
 use futures_util::future::try_join_all;
 
+pub use self::address::Address;
 use self::cache::Place;
 pub(super) use self::change_watch::ChangeWatch;
-pub(super) use self::offer::Offer;
-pub(super) use self::paths::Paths;
-use crate::failure::Failure;
-use crate::peer::PeerAddress;
-use crate::runtime::blocking;
+pub use self::paths::Paths;
+use crate::stored::Sent;
 
 /// The pause before a full cache is tried again.
 const ROOM_PAUSE: Duration = Duration::from_millis(500);
 
-/// The options of a process that gives or gets the files of jobs.
-#[derive(Args, Clone, Debug)]
-pub(super) struct FileArguments {
-    #[command(flatten)]
-    address: PeerAddress,
-    /// Room for the files of --send, in althing/sent under XDG_CACHE_HOME or ~/.cache
-    #[arg(long, value_name = "SIZE", default_value = "50GiB", env = "ALTHING_CACHE_SIZE")]
-    #[arg(value_parser = crate::settings::size::parse)]
-    cache_size: u64,
+/// How a process gets the files of jobs.
+#[derive(Clone, Debug)]
+pub struct FileSettings {
+    pub address: Address,
+    pub cache_bytes: u64,
 }
 
 /// This machine's copy of a job's files. It serves them until it is dropped.
@@ -54,7 +48,7 @@ impl LocalCopy {
     /// Fails with [`ErrorKind::Unsupported`], because other machines may still run the job.
     pub(super) async fn get(
         (althing, job): (&Althing, &str),
-        arguments: &FileArguments,
+        settings: &FileSettings,
         sent: &[Sent],
         on_wait: impl FnOnce(),
     ) -> Result<Self, Error> {
@@ -62,14 +56,14 @@ impl LocalCopy {
             let mut on_wait = Some(on_wait);
             let place = loop {
                 let wanted = sent.to_vec();
-                let limit = arguments.cache_size;
+                let limit = settings.cache_bytes;
                 match blocking(move || Place::take(&wanted, limit)).await? {
                     Some(place) => break place,
                     None => on_wait.take().into_iter().for_each(|tell| tell()),
                 }
                 tokio::time::sleep(ROOM_PAUSE).await;
             };
-            let get = |sent| get_one(althing, &arguments.address, job, sent, &place.folder);
+            let get = |sent| get_one(althing, &settings.address, job, sent, &place.folder);
             let (peers, paths): (_, Vec<_>) =
                 try_join_all(sent.iter().map(get)).await?.into_iter().unzip();
             let folder = match (sent, &paths[..]) {
@@ -78,15 +72,16 @@ impl LocalCopy {
             };
             let seal = move || {
                 place.seal(&paths)?;
-                Ok::<_, Failure>((Arc::new(ChangeWatch::new(place.folder.clone(), folder)), place))
+                Ok::<_, Error>((Arc::new(ChangeWatch::new(place.folder.clone(), folder)), place))
             };
             let (changes, place) = blocking(seal).await?;
             Ok(Self { changes, peers, _place: place })
         };
-        get.await.map_err(|Failure { message, cause, hint, .. }| {
-            let parts = Vec::from_iter([Some(message), cause].into_iter().flatten());
-            let hint = hint.map(|it| format!("; {it}")).unwrap_or_default();
-            let message = format!("cannot get its files: {}{hint}", parts.join(": "));
+        get.await.map_err(|error: Error| {
+            let causes = std::iter::successors(error.source(), |&cause| cause.source());
+            let cause = causes.last().map(|cause| format!(": {cause}")).unwrap_or_default();
+            let hint = error.next_step().map(|hint| format!("; {hint}")).unwrap_or_default();
+            let message = format!("cannot get its files: {}{cause}{hint}", error.message());
             Error::new(ErrorKind::Unsupported, message)
         })
     }
@@ -100,11 +95,11 @@ impl LocalCopy {
 /// Returns the peer that serves the copy, and its path.
 async fn get_one(
     althing: &Althing,
-    address: &PeerAddress,
+    address: &Address,
     job: &str,
     sent: &Sent,
     folder: &Path,
-) -> Result<(Peer, PathBuf), Failure> {
+) -> Result<(Peer, PathBuf), Error> {
     let local_name = Path::new(OsStr::from_bytes(&sent.name.0)).file_name().unwrap_or_default();
     let path = folder.join(local_name);
     if path.is_symlink() {
@@ -112,9 +107,8 @@ async fn get_one(
         let _ = std::fs::remove_file(&path);
     } else if path.exists() {
         // As a source, a kept copy needs no other peer.
-        let serve = |at: &PeerAddress| {
-            at.share(althing, &prefix(job)).versioned().without_modes().serve(&path)
-        };
+        let serve =
+            |at: &Address| at.share(althing, &prefix(job)).versioned().without_modes().serve(&path);
         match complete(address, serve).await {
             Ok((peer, found)) if found.digest == sent.digest => return Ok((peer, path)),
             Ok((peer, found)) => {
@@ -125,7 +119,7 @@ async fn get_one(
         }
     }
     let name = share_name(job, &sent.digest);
-    let fetch = |at: &PeerAddress| {
+    let fetch = |at: &Address| {
         at.share(althing, &name)
             .local_name(local_name)
             .replace(true)
@@ -134,19 +128,19 @@ async fn get_one(
     };
     match complete(address, fetch).await {
         Ok((peer, copy)) => Ok((peer, copy.path)),
-        Err(error) if error.kind() == ErrorKind::Unreachable => Err(Failure::from(error)
-            .hint("repeat `althing run`, with a --listen address that this machine reaches")),
-        Err(error) => Err(error.into()),
+        Err(error) if error.kind() == ErrorKind::Unreachable => Err(error
+            .with_hint("repeat `althing run`, with a --listen address that this machine reaches")),
+        Err(error) => Err(error),
     }
 }
 
 /// A fixed port can be that of another path or job. A peer that nobody reaches still gets its copy.
 async fn complete(
-    address: &PeerAddress,
-    start: impl Fn(&PeerAddress) -> Peer,
+    address: &Address,
+    start: impl Fn(&Address) -> Peer,
 ) -> Result<(Peer, Complete), Error> {
     let is_taken = |error: &Error| {
-        let source = std::error::Error::source(error).and_then(|it| it.downcast_ref());
+        let source = error.source().and_then(|it| it.downcast_ref());
         source.is_some_and(|it: &io::Error| it.kind() == io::ErrorKind::AddrInUse)
     };
     let mut peer = start(address);
@@ -157,7 +151,7 @@ async fn complete(
 }
 
 /// Removes the names of a job's files from the engine.
-pub(super) async fn forget(
+pub async fn forget(
     althing: &Althing,
     job: &str,
     sent: impl IntoIterator<Item = &Sent>,
@@ -166,7 +160,8 @@ pub(super) async fn forget(
     try_join_all(sent.into_iter().map(delete)).await.map(drop)
 }
 
-fn prefix(job: &str) -> String {
+/// Returns the start of the names of a job's shares.
+pub fn prefix(job: &str) -> String {
     format!("job/{job}")
 }
 

@@ -8,10 +8,10 @@ use std::io::Read as _;
 use std::time::{Duration, Instant};
 
 use althing::jobs::Task;
-use althing_command_jobs::stored::Input;
 use parking_lot::Mutex;
 
-use crate::commands::jobs::spool::Spool;
+use crate::spool::Spool;
+use crate::stored::Input;
 
 /// How long a task's lines wait for those of earlier tasks.
 const ORDER_WAIT: Duration = Duration::from_secs(1);
@@ -19,7 +19,7 @@ const ORDER_WAIT: Duration = Duration::from_secs(1);
 const LOOK_BYTES_MAX: u64 = 1 << 20;
 
 /// The running tasks, and the finished ones of which a part is printed, by index.
-pub(crate) struct Live {
+pub struct Live {
     tasks: Mutex<BTreeMap<u64, Shown>>,
     /// Whether every task waits for the earlier ones.
     keeps_order: bool,
@@ -36,14 +36,14 @@ struct Shown {
 }
 
 /// Whole lines of a task's standard output and standard error.
-pub(crate) struct Lines {
-    pub(crate) index: u64,
-    pub(crate) input: Input,
-    pub(crate) streams: [Vec<u8>; 2],
+pub struct Lines {
+    pub index: u64,
+    pub input: Input,
+    pub streams: [Vec<u8>; 2],
 }
 
 impl Live {
-    pub(crate) fn new(keeps_order: bool) -> Self {
+    pub fn new(keeps_order: bool) -> Self {
         Self { tasks: Mutex::default(), keeps_order }
     }
 
@@ -65,7 +65,7 @@ impl Live {
     }
 
     /// Takes the lines that are due. `next` is the index of the earliest unprinted task.
-    pub(crate) fn take_lines(&self, next: u64) -> Vec<Lines> {
+    pub fn take_lines(&self, next: u64) -> Vec<Lines> {
         let mut tasks = self.tasks.lock();
         let mut all = Vec::new();
         for (index, shown) in
@@ -92,7 +92,7 @@ impl Live {
     }
 
     /// Forgets a task. Returns how many bytes of each stream of its result are printed.
-    pub(crate) fn finish(&self, index: u64, token: u64) -> [u64; 2] {
+    pub fn finish(&self, index: u64, token: u64) -> [u64; 2] {
         let shown = self.tasks.lock().remove(&index);
         shown.filter(|it| it.token == token).map_or([0; 2], |it| it.printed)
     }

@@ -15,10 +15,10 @@ const MEMORY_BYTES_MAX: usize = 1 << 20;
 
 /// Clones share the content, so one can read while another appends.
 #[derive(Clone, Debug)]
-pub(super) struct Spool(Arc<Mutex<(SpooledTempFile, u64)>>);
+pub struct Spool(Arc<Mutex<(SpooledTempFile, u64)>>);
 
 /// Reads a spool up to its current end.
-pub(super) struct SpoolReader {
+pub struct SpoolReader {
     spool: Spool,
     at: u64,
 }
@@ -30,18 +30,18 @@ impl Default for Spool {
 }
 
 impl Spool {
-    pub(super) fn size(&self) -> u64 {
+    pub fn size(&self) -> u64 {
         self.0.lock().1
     }
 
-    pub(super) fn append(&self, bytes: &[u8]) -> io::Result<()> {
+    pub fn append(&self, bytes: &[u8]) -> io::Result<()> {
         self.access(|(file, size)| {
             file.seek(SeekFrom::Start(*size))?;
             file.write_all(bytes).map(|()| *size += bytes.len() as u64)
         })
     }
 
-    pub(super) fn read_from(&self, at: u64) -> SpoolReader {
+    pub fn read_from(&self, at: u64) -> SpoolReader {
         SpoolReader { spool: self.clone(), at }
     }
 

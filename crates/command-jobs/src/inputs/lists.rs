@@ -9,12 +9,11 @@ use std::iter::repeat_n;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use althing_command_jobs::template::Row;
+use althing_text::{Records, Separator, printable_truncated};
 
 use super::columns::Columns;
-use crate::failure::Failure;
-use crate::input::{Records, Separator};
-use crate::output::{printable_truncated, warn};
+use crate::template::Row;
+use crate::{Invalid, Warn};
 
 /// Maximum size of a list that repeats, in bytes.
 const REPEATED_BYTES_MAX: usize = 256 << 20;
@@ -22,12 +21,12 @@ const REPEATED_BYTES_MAX: usize = 256 << 20;
 const STDIN: &str = "-";
 
 /// An input with the number of its line in the first list.
-type Line = Result<(u64, Row), Failure>;
+type Line = Result<(u64, Row), Invalid>;
 pub(super) type Rows = Box<dyn Iterator<Item = Line> + Send>;
 
 /// The lists of a command line. Those of one group are paired, and the groups are combined.
 #[derive(Debug)]
-pub(crate) struct Sources(Vec<Vec<List>>);
+pub struct Sources(Vec<Vec<List>>);
 
 #[derive(Debug)]
 enum List {
@@ -44,14 +43,12 @@ pub(super) struct Reading {
     /// Whether `''` after `:::` is a value.
     pub(super) keeps_empty_words: bool,
     pub(super) links_all: bool,
+    pub(super) warn: Warn,
 }
 
 impl Sources {
     /// Splits `words` into the command and the lists after it. `files` are lists before those.
-    pub(crate) fn split(
-        words: &[Vec<u8>],
-        files: &[PathBuf],
-    ) -> Result<(Vec<Vec<u8>>, Self), Failure> {
+    pub fn split(words: &[Vec<u8>], files: &[PathBuf]) -> Result<(Vec<Vec<u8>>, Self), Invalid> {
         let is_marker = |word: &Vec<u8>| matches!(&word[..], b":::" | b":::+" | b"::::" | b"::::+");
         let (command, rest) =
             words.split_at(words.iter().position(is_marker).unwrap_or(words.len()));
@@ -62,7 +59,7 @@ impl Sources {
             let file = |name: &Vec<u8>| List::File(OsStr::from_bytes(name).into());
             let lists = match marker.starts_with("::::") {
                 true if values.is_empty() => {
-                    return Err(Failure::usage(format!("expected a file after `{marker}`")));
+                    return Err(Invalid::new(format!("expected a file after `{marker}`")));
                 }
                 true => values.iter().map(file).collect(),
                 false => vec![List::Words(values.to_vec())],
@@ -71,7 +68,7 @@ impl Sources {
                 (false, _) => groups.extend(lists.into_iter().map(|list| vec![list])),
                 // GNU parallel then pairs other lists than the two beside the marker.
                 (true, _) if !files.is_empty() => {
-                    return Err(Failure::usage(format!("`{marker}` cannot be combined with -a"))
+                    return Err(Invalid::new(format!("`{marker}` cannot be combined with -a"))
                         .hint("write that file after ::::"));
                 }
                 (true, Some(group)) => group.extend(lists),
@@ -84,7 +81,7 @@ impl Sources {
         let sources = Self(groups);
         match sources.stdin_count() {
             0 | 1 => Ok((command.to_vec(), sources)),
-            _ => Err(Failure::usage("standard input can be only one of the lists")),
+            _ => Err(Invalid::new("standard input can be only one of the lists")),
         }
     }
 
@@ -92,7 +89,7 @@ impl Sources {
         self.0.iter().flatten().count()
     }
 
-    pub(crate) fn reads_stdin(&self) -> bool {
+    pub fn reads_stdin(&self) -> bool {
         self.stdin_count() > 0
     }
 
@@ -101,7 +98,7 @@ impl Sources {
     }
 
     /// Returns the names of the columns, and the inputs.
-    pub(super) fn open(self, reading: &Reading) -> Result<(Vec<String>, Rows), Failure> {
+    pub(super) fn open(self, reading: &Reading) -> Result<(Vec<String>, Rows), Invalid> {
         let mut names = Vec::new();
         let mut groups = Vec::new();
         let mut is_first = true;
@@ -126,7 +123,7 @@ impl Sources {
                     (false, false) => Box::new(rows.filter(has_value)),
                 });
             }
-            groups.extend(lists.into_iter().reduce(pair));
+            groups.extend(lists.into_iter().reduce(|left, right| pair(left, right, reading.warn)));
         }
         let mut groups = groups.into_iter();
         let first = groups.next().expect("there is a list");
@@ -138,8 +135,8 @@ impl Sources {
 }
 
 impl List {
-    fn open(self, reading: &Reading, skips_first: bool) -> Result<Rows, Failure> {
-        type Lines = Box<dyn Iterator<Item = Result<Vec<u8>, Failure>> + Send>;
+    fn open(self, reading: &Reading, skips_first: bool) -> Result<Rows, Invalid> {
+        type Lines = Box<dyn Iterator<Item = Result<Vec<u8>, Invalid>> + Send>;
         let is_line = reading.separator == Separator::Line;
         let lines: Lines = match self {
             Self::Words(words) => {
@@ -153,7 +150,7 @@ impl List {
                     format!("{}", path.display())
                 };
                 let unreadable =
-                    move |error| Failure::usage(format!("cannot read {name}")).cause(error);
+                    move |error| Invalid::new(format!("cannot read {name}")).cause(error);
                 let source: Box<dyn Read + Send> = match path == Path::new(STDIN) {
                     true => Box::new(io::stdin()),
                     false => Box::new(File::open(&path).map_err(&unreadable)?),
@@ -168,7 +165,7 @@ impl List {
         Ok(Box::new(std::iter::from_fn(move || {
             let (number, line) = lines.next()?;
             let row = line.and_then(|line| match &mut columns {
-                _ if line.contains(&0) => Err(Failure::usage("an input contains a zero byte")
+                _ if line.contains(&0) => Err(Invalid::new("an input contains a zero byte")
                     .hint("use -0 after `find -print0`")),
                 Some(columns) => columns.split(number, line, &mut lines.by_ref().map(|it| it.1)),
                 None if splits_at_tabs => {
@@ -215,23 +212,23 @@ pub(super) fn require_adjacent(rows: Rows, count: usize) -> Rows {
         let (number, row) = line?;
         if std::mem::replace(&mut previous, number) + 1 < number && index % count > 0 {
             let message = format!("line {} is blank, among the inputs of one task", number - 1);
-            return Err(Failure::usage(message).hint("remove it, or write a value there"));
+            return Err(Invalid::new(message).hint("remove it, or write a value there"));
         }
         Ok((number, row))
     }))
 }
 
 /// GNU parallel splits a word at its line ends, which is wrong for the name of a file.
-fn require_one_value(word: &[u8]) -> Result<(), Failure> {
+fn require_one_value(word: &[u8]) -> Result<(), Invalid> {
     if !word.contains(&b'\n') || Path::new(OsStr::from_bytes(word)).exists() {
         return Ok(());
     }
     let message = format!("`{}` could be one input or several", printable_truncated(word, 80));
-    Err(Failure::usage(message).hint("pipe the lines into the command, or pass -0 for one input"))
+    Err(Invalid::new(message).hint("pipe the lines into the command, or pass -0 for one input"))
 }
 
 /// Pairs two lists until the shorter one ends.
-fn pair(mut left: Rows, mut right: Rows) -> Rows {
+fn pair(mut left: Rows, mut right: Rows, warn: Warn) -> Rows {
     let pairs = std::iter::from_fn(move || match (left.next(), right.next()) {
         (Some(Err(failure)), _) | (_, Some(Err(failure))) => Some(Err(failure)),
         (Some(Ok((number, left))), Some(Ok((_, right)))) => {
@@ -247,7 +244,7 @@ fn pair(mut left: Rows, mut right: Rows) -> Rows {
 }
 
 /// Pairs two lists until the longer one ends.
-fn pair_repeating(left: Rows, right: Rows) -> Result<Rows, Failure> {
+fn pair_repeating(left: Rows, right: Rows) -> Result<Rows, Invalid> {
     let left = load(left)?;
     let right = load(right)?;
     let pair = move |count: usize| {
@@ -259,32 +256,31 @@ fn pair_repeating(left: Rows, right: Rows) -> Result<Rows, Failure> {
 }
 
 /// Returns every combination. The right list changes fastest.
-fn combine(left: Rows, right: Rows) -> Result<Rows, Failure> {
+fn combine(left: Rows, right: Rows) -> Result<Rows, Invalid> {
     let right: std::sync::Arc<[Row]> = load(right)?.into();
     Ok(Box::new(left.flat_map(move |left| {
-        let (right, count) = (right.clone(), if left.is_ok() { right.len() } else { 1 });
+        let right = right.clone();
+        let count = if left.is_ok() { right.len() } else { 1 };
         (0..count).map(move |at| {
             left.clone().map(|(number, row)| (number, [&row[..], &right[at]].concat()))
         })
     })))
 }
 
-fn load(rows: Rows) -> Result<Vec<Row>, Failure> {
+fn load(rows: Rows) -> Result<Vec<Row>, Invalid> {
     let mut all = Vec::new();
     let mut bytes = 0;
     for row in rows {
         let (_, row) = row?;
         bytes += row.iter().map(|it| it.len() + 2 * size_of::<Row>()).sum::<usize>();
         if bytes > REPEATED_BYTES_MAX {
-            return Err(Failure::usage("a list that repeats is larger than 256 MiB")
+            return Err(Invalid::new("a list that repeats is larger than 256 MiB")
                 .hint("put the longest list first, or pair the lists with ::::+"));
         }
         all.push(row);
     }
     if all.is_empty() {
-        return Err(
-            Failure::usage("one of the lists is empty").hint("remove it, or write '' in it")
-        );
+        return Err(Invalid::new("one of the lists is empty").hint("remove it, or write '' in it"));
     }
     Ok(all)
 }

@@ -5,11 +5,11 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use althing::jobs::Limits;
-use althing_command_jobs::stored::{CommandJob, Stream, Text};
+use althing_text::format_size;
 use tokio::sync::Notify;
 
-use crate::commands::jobs::spool::Spool;
-use crate::output::format_size;
+use crate::spool::Spool;
+use crate::stored::{CommandJob, Stream, Text};
 
 /// The parts of 1,024 of a result that each stream may take. As base64, both still fit.
 const INLINE_SHARES: [u64; 2] = [700, 32];
@@ -36,8 +36,14 @@ pub(super) enum Fault {
 
 impl Recording {
     pub(super) fn new(limits: Limits) -> Self {
-        let (stdout, stderr, cut, fault, failed) = Default::default();
-        Self { limits, stdout, stderr, cut, fault, failed }
+        Self {
+            limits,
+            stdout: Spool::default(),
+            stderr: Spool::default(),
+            cut: AtomicU64::new(0),
+            fault: OnceLock::new(),
+            failed: Notify::new(),
+        }
     }
 
     pub(super) fn spools(&self) -> [Spool; 2] {

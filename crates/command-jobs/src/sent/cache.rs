@@ -16,10 +16,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use althing::share::disk::{Heartbeat, discard, lock_scope};
-use althing_command_jobs::stored::Sent;
+use althing::{Error, ErrorKind};
+use althing_text::format_size;
 
-use crate::failure::{Failure, Kind};
-use crate::output::format_size;
+use crate::stored::Sent;
 
 /// The folder of another machine is removed after this time without use.
 const UNUSED_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -43,12 +43,12 @@ struct Kept {
 impl Place {
     /// Takes a free place with this content, or makes room for one within `limit` bytes. Returns
     /// `None` while the places in use leave no room.
-    pub(super) fn take(sent: &[Sent], limit: u64) -> Result<Option<Self>, Failure> {
+    pub(super) fn take(sent: &[Sent], limit: u64) -> Result<Option<Self>, Error> {
         let bytes = sent.iter().fold(0, |sum: u64, it| sum.saturating_add(it.bytes));
         if bytes > limit {
             let [bytes, limit] = [bytes, limit].map(format_size);
             let message = format!("{bytes} do not fit into the cache of {limit}");
-            return Err(Failure::new(Kind::Other, message).hint("raise --cache-size"));
+            return Err(Error::new(ErrorKind::Unsupported, message).with_hint("raise --cache-size"));
         }
         let digits = sent.iter().flat_map(|it| it.digest.chars().take(20));
         let key = format!("{}.{bytes}.", String::from_iter(digits.filter(char::is_ascii_hexdigit)));
@@ -57,7 +57,7 @@ impl Place {
 
     /// Removes all but `paths`, and makes them read-only. Results do not travel back, so a task
     /// must not leave any here.
-    pub(super) fn seal(&self, paths: &[PathBuf]) -> Result<(), Failure> {
+    pub(super) fn seal(&self, paths: &[PathBuf]) -> Result<(), Error> {
         let tidy = || {
             let found = self.folder.read_dir()?.flatten().filter(|it| !paths.contains(&it.path()));
             found.into_iter().try_for_each(|it| match it.file_type()?.is_dir() {
@@ -179,8 +179,8 @@ pub(super) fn walk(
     Ok(())
 }
 
-fn unusable(path: &Path, error: io::Error) -> Failure {
-    Failure::new(Kind::Other, format!("cannot use {path:?}"))
-        .cause(error)
-        .hint("set XDG_CACHE_HOME to a folder with room")
+fn unusable(path: &Path, error: io::Error) -> Error {
+    Error::new(ErrorKind::Unsupported, format!("cannot use {path:?}"))
+        .with_source(error)
+        .with_hint("set XDG_CACHE_HOME to a folder with room")
 }

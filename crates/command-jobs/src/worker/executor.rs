@@ -11,9 +11,8 @@ use std::time::{Duration, SystemTime};
 
 use althing::jobs::{Failed, Limits, Status, Task};
 use althing::{Error, ErrorKind};
-use althing_command_jobs::stored::{CommandJob, Description, Input, Output, Parameters, rows};
-use althing_command_jobs::template::{Expanded, Template, Values};
-use althing_process::{Capture, Finished};
+use althing_process::{Capture, Finished, blocking};
+use althing_text::{format_duration, printable};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use tokio::process::Command;
@@ -22,11 +21,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::recording::{Fault, Recording};
 use super::{JobSettings, Live, Machine};
-use crate::commands::jobs::needs::find_program;
-use crate::commands::jobs::sent::ChangeWatch;
-use crate::duration;
-use crate::output::printable;
-use crate::runtime::blocking;
+use crate::needs::find_program;
+use crate::sent::ChangeWatch;
+use crate::stored::{CommandJob, Description, Input, Output, Parameters, rows};
+use crate::template::{Expanded, Template, Values};
 
 /// The number of last bytes of standard error that explain a failure.
 const STDERR_TAIL: usize = 8 << 10;
@@ -215,7 +213,7 @@ impl Executor {
         let began = Instant::now();
         let finished = self.start(command, task, &recording).await;
         let mut output = Output {
-            machine: self.machine.name.clone(),
+            machine: self.machine.name().to_owned(),
             start: start.as_secs_f64(),
             seconds: began.elapsed().as_secs_f64(),
             token: task.token.number(),
@@ -238,7 +236,7 @@ impl Executor {
             (Err(Fault::OfTask(reason)), _) => Some(reason),
             (Err(Fault::OfMachine(reason)), _) => return Err(Failed::hand_back(reason)),
             (_, Some(limit)) if is_late => {
-                Some(format!("the time limit of {} has passed", duration::show(limit)))
+                Some(format!("the time limit of {} has passed", format_duration(limit)))
             }
             _ => self.judge(&finished, began.elapsed()).await?,
         };
@@ -270,7 +268,7 @@ impl Executor {
             };
             commands.fetch_add(1, Ordering::Relaxed);
             let running = scopeguard::guard((), |()| _ = commands.fetch_sub(1, Ordering::Relaxed));
-            let finished = self.machine.supervisor.runner.run(command, &[], captures, end).await;
+            let finished = self.machine.settings.runner.run(command, &[], captures, end).await;
             drop(running);
             match finished.as_ref().map_err(Errno::from_io_error) {
                 Err(Some(Errno::MFILE | Errno::NFILE | Errno::AGAIN | Errno::NOMEM))
@@ -298,12 +296,12 @@ impl Executor {
             return Err(stopped());
         }
         let is_stopped = match status.success() {
-            true if self.machine.has_grace => false,
-            true => self.machine.supervisor.runner.may_be_part_of_stop(time).await,
-            false => self.machine.supervisor.runner.is_part_of_stop(status).await,
+            true if self.machine.settings.has_grace => false,
+            true => self.machine.settings.runner.may_be_part_of_stop(time).await,
+            false => self.machine.settings.runner.is_part_of_stop(status).await,
         };
         if is_stopped {
-            self.machine.supervisor.worker.stop();
+            self.machine.settings.worker.stop();
             return Err(stopped());
         }
         // In a pipeline, only the message of a shell or a wrapper shows that a program is missing.

@@ -2,10 +2,9 @@
 
 use std::collections::VecDeque;
 
-use althing_command_jobs::stored::{Input, Text};
-use althing_command_jobs::template::{Expanded, Row, Template, Values};
-
-use crate::failure::Failure;
+use crate::Invalid;
+use crate::stored::{Input, Text};
+use crate::template::{Expanded, Row, Template, Values};
 
 /// The size up to which inputs fill a command. Linux limits one argument, and so a script, to
 /// 128 KiB.
@@ -25,10 +24,10 @@ pub(super) enum Batching {
 
 /// Returns the tasks. With `is_flat`, the inputs of each become the columns of one.
 pub(super) fn split(
-    rows: impl Iterator<Item = Result<Row, Failure>>,
+    rows: impl Iterator<Item = Result<Row, Invalid>>,
     batching: Batching,
     is_flat: bool,
-) -> impl Iterator<Item = Result<Input, Failure>> {
+) -> impl Iterator<Item = Result<Input, Invalid>> {
     let mut rows = rows.fuse();
     let mut batch = Vec::new();
     let mut ready = VecDeque::new();

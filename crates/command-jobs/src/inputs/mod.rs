@@ -1,0 +1,207 @@
+//! Turns lists, files and standard input into the inputs of tasks.
+
+mod batches;
+mod columns;
+mod lists;
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use althing_process::blocking;
+use althing_text::{Separator, printable_truncated, shell_quote};
+use futures_util::StreamExt as _;
+use futures_util::stream::{self, BoxStream};
+use regex_lite::Regex;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+
+use self::batches::Batching;
+use self::columns::Columns;
+pub use self::columns::Quotes;
+pub use self::lists::Sources;
+use self::lists::{Reading, Rows};
+use crate::needs::exported_function;
+use crate::stored::{Input, Text, rows};
+use crate::template::{Syntax, Template, Values, has_shell_syntax};
+use crate::{Invalid, Warn};
+
+/// The time and the number of bytes up to which inputs are checked before the first task. Standard
+/// input may never end.
+const CHECK_AHEAD_MAX: (Duration, usize) = (Duration::from_secs(2), 16 << 20);
+/// The number of tasks that wait between the reading thread and the submission.
+const BUFFERED_MAX: usize = 1000;
+
+/// The input of each task.
+pub type Inputs = BoxStream<'static, Result<Input, Invalid>>;
+
+/// How lists are read, and how their inputs become tasks.
+#[derive(Debug)]
+pub struct Reader {
+    pub separator: Separator,
+    /// A regular expression. In CSV, one character stands for itself.
+    pub column_separator: Option<String>,
+    pub quotes: Quotes,
+    pub has_header: bool,
+    pub skips_first: bool,
+    /// Whether `''` is no value even if there are several lists.
+    pub skips_empty_words: bool,
+    /// Whether the lists are paired instead of combined.
+    pub links_all: bool,
+    /// The inputs of a task, or `None` for as many as fit. With 0, the command gets no input.
+    pub count: Option<u16>,
+    /// Whether several inputs of a task become the columns of one input.
+    pub flattens: bool,
+    /// Whether `{2}` is the second of several inputs, and not a column.
+    pub counts_across_batch: bool,
+    pub warn: Warn,
+}
+
+/// Lists whose headers have been read.
+pub struct Opened {
+    rows: Rows,
+    /// The part of the syntax that depends on the inputs.
+    pub syntax: Syntax,
+    has_columns: bool,
+}
+
+impl Opened {
+    /// Returns whether `{}` can stand for several values.
+    pub const fn has_several_values(&self) -> bool {
+        self.has_columns || self.syntax.splits_columns
+    }
+}
+
+impl Reader {
+    /// Reads the headers, and all lists but the first.
+    pub async fn open(&self, sources: Sources) -> Result<Opened, Invalid> {
+        let reading = Reading {
+            separator: self.separator,
+            columns: self.column_separator()?.map(|it| Columns::new(it, self.quotes, self.warn)),
+            has_header: self.has_header,
+            skips_first: self.skips_first,
+            keeps_empty_words: sources.count() > 1 && !self.skips_empty_words,
+            links_all: self.links_all,
+            warn: self.warn,
+        };
+        let is_flat = self.is_flat();
+        let has_columns = reading.columns.is_some();
+        let mut syntax = Syntax {
+            splits_columns: sources.count() > 1 || is_flat,
+            counts_across_batch: self.counts_across_batch && self.is_batched(),
+            ignores_input: self.count == Some(0),
+            ..Syntax::default()
+        };
+        let rows;
+        (syntax.names, rows) = blocking(move || sources.open(&reading)).await?;
+        Ok(Opened { rows, syntax, has_columns })
+    }
+
+    /// Streams the tasks. Fails if `template` refuses one of the first.
+    pub async fn read(
+        &self,
+        Opened { rows, syntax, has_columns }: Opened,
+        template: &Template,
+        slots: u32,
+    ) -> Result<Inputs, Invalid> {
+        let is_flat = self.is_flat();
+        template.check(if self.is_batched() && !is_flat { 2 } else { 1 })?;
+        let batching = match self.count {
+            None => Batching::Fill { template: template.clone(), slots },
+            Some(count) => Batching::Count(count.max(1).into()),
+        };
+        let has_header = !syntax.names.is_empty();
+        let rows = match self.count {
+            // A column can span lines, and so leave a gap in their numbers.
+            Some(count @ 2..) if template.counts_inputs && self.quotes != Quotes::Csv => {
+                lists::require_adjacent(rows, count.into())
+            }
+            _ => rows,
+        };
+        let rows = columns::require(rows, template.columns, syntax.names);
+        let (sender, receiver) = mpsc::channel(BUFFERED_MAX);
+        std::thread::spawn(move || {
+            let mut tasks = batches::split(rows, batching, is_flat);
+            tasks.all(|task| sender.blocking_send(task).is_ok())
+        });
+        let chunks = stream::unfold(receiver, async |mut receiver| {
+            let mut chunk = Vec::new();
+            receiver.recv_many(&mut chunk, BUFFERED_MAX).await;
+            (!chunk.is_empty()).then(|| (stream::iter(chunk), receiver))
+        });
+        let inputs = chunks.flatten().boxed();
+        let names_programs =
+            !template.programs_among(Values::new(&[vec![Vec::new()]], 1, 1)).is_empty();
+        let may_refuse = has_columns || template.columns > 1 || names_programs;
+        if may_refuse || has_header || template.counts_inputs || template.restricts_inputs() {
+            check_ahead(inputs, template).await
+        } else {
+            Ok(inputs)
+        }
+    }
+
+    /// Returns whether a task can have several inputs.
+    pub fn is_batched(&self) -> bool {
+        self.count.is_none_or(|count| count > 1)
+    }
+
+    fn is_flat(&self) -> bool {
+        self.flattens && self.is_batched()
+    }
+
+    fn column_separator(&self) -> Result<Option<Regex>, Invalid> {
+        let Some(text) = &self.column_separator else {
+            return Ok(None);
+        };
+        let literal = regex_lite::escape(text);
+        let is_character = text.chars().count() == 1;
+        let refusal = |why: &str| {
+            Invalid::new(format!("--colsep `{}` {why}", printable_truncated(text.as_bytes(), 80)))
+                .hint(format!("write a regular expression, such as {}", shell_quote(&literal)))
+        };
+        match Regex::new(if self.quotes == Quotes::Csv && is_character { &literal } else { text }) {
+            Err(error) => Err(refusal("is not valid").cause(error)),
+            Ok(found) if found.is_match("") || found.as_str() == "." => {
+                Err(refusal("splits at every character"))
+            }
+            Ok(found) => Ok(Some(found)),
+        }
+    }
+}
+
+/// Fails if `template` refuses one of the first inputs. A later one fails its own task.
+async fn check_ahead(inputs: Inputs, template: &Template) -> Result<Inputs, Invalid> {
+    let mut inputs = inputs.fuse();
+    let mut checked = Vec::new();
+    let mut bytes = 0;
+    let deadline = Instant::now() + CHECK_AHEAD_MAX.0;
+    while bytes < CHECK_AHEAD_MAX.1 {
+        let Ok(Some(input)) = timeout_at(deadline, inputs.next()).await else { break };
+        let input = input?;
+        let rows = rows(&input);
+        template.expand(Values::new(&rows, 1, 1))?;
+        template
+            .programs_among(Values::new(&rows, 1, 1))
+            .iter()
+            .try_for_each(|it| require_program(it, template.is_one_script()))?;
+        bytes += input.iter().flatten().map(|it| it.0.len() + 2 * size_of::<Text>()).sum::<usize>();
+        checked.push(Ok(input));
+    }
+    Ok(stream::iter(checked).chain(inputs).boxed())
+}
+
+/// GNU parallel gives an input in the place of the program to a shell.
+fn require_program(name: &[u8], has_shell: bool) -> Result<(), Invalid> {
+    if !has_shell && exported_function(name).is_some() {
+        let name = printable_truncated(name, 200);
+        return Err(Invalid::new(format!("`{name}` is a function, and no shell runs it here"))
+            .hint(format!("write the command as one quoted word, and pass --env {name}")));
+    }
+    if !has_shell_syntax(name) || Path::new(OsStr::from_bytes(name)).exists() {
+        return Ok(());
+    }
+    let name = printable_truncated(name, 200);
+    Err(Invalid::new(format!("`{name}` is a command line, not a program"))
+        .hint("write 'eval {}' to run it in a shell, or leave out the command"))
+}

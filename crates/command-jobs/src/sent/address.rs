@@ -1,0 +1,33 @@
+//! Where a peer listens, and where the others reach it.
+
+use std::net::SocketAddr;
+
+use althing::Althing;
+use althing::share::Share;
+
+/// The default is a free port on the address that reaches the engine.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Address {
+    pub listen: Option<SocketAddr>,
+    pub advertise: Option<String>,
+}
+
+impl Address {
+    /// Returns whether only one peer at a time can use it.
+    pub fn has_fixed_port(&self) -> bool {
+        *self != self.with_free_port()
+    }
+
+    pub(super) fn with_free_port(&self) -> Self {
+        let host = |text: &String| {
+            text.rsplit_once(':').filter(|_| !text.ends_with(']')).map_or(&**text, |it| it.0).into()
+        };
+        let listen = self.listen.map(|it| SocketAddr::new(it.ip(), 0));
+        Self { listen, advertise: self.advertise.as_ref().map(host) }
+    }
+
+    pub fn share(&self, althing: &Althing, name: &str) -> Share {
+        let share = self.listen.into_iter().fold(althing.share(name), Share::listen);
+        self.advertise.iter().fold(share, Share::advertise)
+    }
+}
