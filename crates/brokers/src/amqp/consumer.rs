@@ -1,8 +1,9 @@
 //! A consumer, whose lease is the heartbeat of a connection of its own.
 //!
 //! The broker closes a connection after two to three silent heartbeat intervals, and takes its
-//! messages back. An acknowledgement is valid only on its channel, so a late one has no effect.
-//! A queue also takes the messages back when it loses the node, so a renewal needs its leader.
+//! messages back. An acknowledgement is valid only on its channel, so a late one has no effect. A
+//! queue also requeues the messages when it loses contact with the consumer's node, so a renewal
+//! must reach the queue's leader.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -104,7 +105,7 @@ impl State {
 
     async fn ping(&mut self) {
         self.alive_at = clock::now();
-        // The missing session tells the caller of a failure.
+        // A failed ping drops the session, which is how the caller learns of the failure.
         let _ = self.run(|session| Box::pin(session.ping())).await;
     }
 }
@@ -133,7 +134,8 @@ impl Subscription for Consumer {
                 let pause = if offered > 0 { LINGER } else { TICK.min(remaining) };
                 let start = clock::now();
                 let arrival = self.signals.messages.notified();
-                // A message that ends a long silence has no batch to wait for.
+                // A message after a long pause is probably alone, so the claim does not wait for
+                // more.
                 is_quiet =
                     timeout(pause, arrival).await.is_err() || clock::since(start) > 2 * LINGER;
             }

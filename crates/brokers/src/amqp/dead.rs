@@ -72,7 +72,7 @@ impl<'a> Scan<'a> {
     async fn start(link: &'a Link, group: &Group, takes_all: bool) -> Result<Self, Error> {
         let arrived = Arc::new(Notify::new());
         let mut subscriber = link.limit(Subscriber::open(link, &arrived)).await?;
-        // Another scan hides the messages that it has.
+        // Waits for other scans to end, because their unacknowledged messages are invisible here.
         let mut depth = link.limit(group.depth(&subscriber.channel, DEAD)).await?;
         for _ in 0..500 {
             if depth.1 == 0 {

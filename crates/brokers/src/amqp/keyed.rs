@@ -4,9 +4,9 @@
 //! in their place, until they are done or dead. The broker's own count would charge a crash to all
 //! of them, so the consumer stores the attempts in the state queue for its successor.
 //!
-//! The broker does not wait until a consumer on a lost node has stopped. So the successor lets the
-//! messages that were leased wait for one lease of that consumer. If the record is missing, or an
-//! alarm may have kept it from being current, all returned messages wait.
+//! The broker does not wait until a consumer on a lost node has stopped. So the successor delays
+//! the leased messages by that consumer's lease duration. It delays all redelivered messages if the
+//! state record is missing, or may be stale because of a memory or disk alarm.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -40,7 +40,8 @@ pub(super) struct Keyed {
     /// An entry's number is the message's delivery tag.
     window: Window,
     envelopes: HashMap<u64, Envelope>,
-    /// The stored entries whose messages have not arrived yet, by serial. `None` until it is read.
+    /// The previous consumer's entries whose messages have not arrived yet, by serial. `None` until
+    /// the state record is read.
     inherited: Option<HashMap<u64, Entry>>,
     /// Until when a former consumer may work on any returned message, by [`now_ms`].
     unsure_until: u64,
@@ -74,7 +75,7 @@ impl Keyed {
         })
     }
 
-    /// Returns the messages, and lets the next consumer become active.
+    /// Requeues the messages, and lets the next consumer become active.
     pub(super) async fn close(&self) -> Result<(), Error> {
         self.record.close().await?;
         self.subscriber.close().await
@@ -215,7 +216,7 @@ impl Keyed {
         Ok(())
     }
 
-    /// Returns `false` during an alarm.
+    /// Stores the state record. Returns `false` if a memory or disk alarm blocks the write.
     async fn save(&mut self) -> Result<bool, Error> {
         let tried = self.window.0.iter().filter(|entry| entry.attempts > 0);
         let tried = tried.map(|it| Entry { number: self.envelopes[&it.number].serial, ..*it });

@@ -64,8 +64,8 @@ impl Endpoints {
         self.connect_to(other.node..other.node + 1, heartbeat).await
     }
 
-    /// Returns the version of the node of `link`, if it is RabbitMQ. The client library keeps the
-    /// broker's greeting to itself, so this asks for another.
+    /// Returns the version of the node of `link`, if it is RabbitMQ. The client library does not
+    /// expose the broker's greeting, so this opens another socket to read it.
     pub(super) async fn version(&self, link: &Link) -> Result<Option<String>, Error> {
         let greeting = async {
             let AMQPAuthority { host, port, .. } = &self.nodes[link.node].authority;
@@ -158,7 +158,7 @@ impl Link {
         self.connection.status().connected() && !self.runtime.is_shut_down()
     }
 
-    /// Returns whether the broker has stopped reading, because it has published during an alarm.
+    /// Returns whether the broker has blocked this connection for publishing during an alarm.
     pub(super) fn is_blocked(&self) -> bool {
         self.is_open() && self.connection.status().blocked()
     }

@@ -36,7 +36,7 @@ use crate::broker::{self, Answers, Envelope, Waves};
 
 /// The longest heartbeat interval in seconds. The broker's own limit is 60 by default.
 const HEARTBEAT_MAX: u16 = 600;
-/// The lease of a heartbeat of 2 seconds. With 1 second, a busy broker looks dead.
+/// The lease that a 2-second heartbeat gives. With a 1-second heartbeat, a busy broker looks dead.
 const LEASE_MIN: Duration = Duration::from_secs(4);
 /// Maximum number of batches that one client sends at a time, each on its own channel.
 const SENDS_MAX: usize = 32;
@@ -215,7 +215,8 @@ impl Pool {
 }
 
 impl RabbitMq {
-    /// A message with a key waits in the consumer's window, which a full one closes to all keys.
+    /// Rejects a long delay on a message with a key. Such a message waits in the consumer's window,
+    /// and a full window blocks all keys.
     fn check_delay(&self, message: &Message) -> Result<(), Error> {
         if message.key.is_none() || message.delay <= self.keyed_delay_max {
             return Ok(());
@@ -238,7 +239,7 @@ impl RabbitMq {
         Ok(broker::look_twice(|| shared.has(&group)).await?.then_some((shared, group)))
     }
 
-    /// Returns the dead messages after the cursor `after`, each with its own.
+    /// Returns the dead messages after the cursor `after`, each with its cursor.
     async fn dead(
         &self,
         name: &GroupName,

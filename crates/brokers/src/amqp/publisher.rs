@@ -1,7 +1,7 @@
 //! A consumer's second connection, on which it publishes.
 //!
 //! During a memory or disk alarm, RabbitMQ stops reading from each connection that publishes. On
-//! the consumer's own, that would stop the acknowledgements that end the alarm.
+//! the consuming connection, that would stop the acknowledgements that end the alarm.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::broker::Envelope;
 /// The interval at which a write looks whether the broker has blocked it.
 const BLOCK_POLL: Duration = Duration::from_millis(20);
 
-/// Connects at its first use, which a consumer that only acknowledges never has.
+/// Connects on first use, so a consumer that only acknowledges needs no second connection.
 #[derive(Debug)]
 pub(super) struct Publisher {
     endpoints: Arc<Endpoints>,
@@ -33,11 +33,12 @@ pub(super) struct Publisher {
 struct Open {
     link: Link,
     confirmed: Channel,
-    /// For the consumers. The inbox of one on a lost node would fail every confirm.
+    /// The channel for announcements to the consumers. It has no publisher confirms, because the
+    /// inbox of a consumer on a lost node would fail every confirm.
     unconfirmed: Channel,
 }
 
-/// Messages on their way to the broker. They stay so while it blocks them.
+/// A publish in flight. It stays pending while the broker blocks the connection.
 #[derive(Debug)]
 pub(super) struct Write {
     open: Arc<Open>,
@@ -48,7 +49,7 @@ pub(super) struct Write {
 /// Messages whose copies must be stored before they are acknowledged, by delivery tag.
 #[derive(Debug, Default)]
 pub(super) struct Moves {
-    /// Those that have not left.
+    /// The copies that are not published yet.
     pub(super) waiting: Vec<(u64, Envelope)>,
     writing: Option<(Vec<u64>, Write)>,
 }
@@ -136,7 +137,8 @@ impl Moves {
         self.waiting.len() + self.writing.as_ref().map_or(0, |(tags, _)| tags.len())
     }
 
-    /// Stores the copies, unless the broker blocks that. Returns the tags that are now replaced.
+    /// Stores the copies, unless an alarm blocks publishing. Returns the delivery tags of the
+    /// originals whose copies are now stored.
     pub(super) async fn flush(&mut self, publisher: &Publisher) -> Result<Vec<u64>, Error> {
         let mut replaced = Vec::new();
         loop {

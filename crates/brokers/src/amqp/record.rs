@@ -38,7 +38,8 @@ impl StateRecord {
         Ok(Self { channel, group, publisher, taken: None, writing: None, unwritten: None })
     }
 
-    /// Returns the newest record. Nobody else sees it until the next [`Self::save`] or the end.
+    /// Returns the newest record. Other consumers see no record until the next [`Self::save`], or
+    /// until the channel closes.
     pub(super) async fn take(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let mut newest = None;
         for _ in 0..RECORDS_MAX {
@@ -52,7 +53,7 @@ impl StateRecord {
         Ok(newest)
     }
 
-    /// Replaces the record. Returns `false` if that waits for the end of an alarm.
+    /// Replaces the record. Returns `false` if an alarm blocks the write, which stays pending.
     pub(super) async fn save(&mut self, bytes: Vec<u8>) -> Result<bool, Error> {
         self.unwritten = Some(bytes);
         self.flush().await

@@ -76,7 +76,7 @@ impl Session {
         bound.await.map_err(failed)?;
         requests.consume(inbox, 0).await?;
 
-        // After the inbox, so that a counted consumer gets each later request.
+        // Joins `MEMBERS` only after the inbox exists, so every counted consumer gets requests.
         group.create_members(&requests.channel).await?;
         requests.consume(group.part(MEMBERS), 1).await?;
 
@@ -136,8 +136,8 @@ impl Session {
     /// other consumer has taken a message over. It waits while a queue has no leader.
     pub(super) async fn ping(&mut self) -> Result<(), Error> {
         tokio::try_join!(self.unkeyed.subscriber.ping(), self.keyed.subscriber.ping())?;
-        // A request that finds no leader ends the connection. So this first counts the consumers,
-        // of which the node reports none without a leader.
+        // A request to a queue without a leader closes the connection. So this first waits for a
+        // nonzero consumer count, which the node reports only if the queue has a leader.
         for (part, subscriber) in
             [(READY, &self.unkeyed.subscriber), (KEYED, &self.keyed.subscriber)]
         {
@@ -148,8 +148,8 @@ impl Session {
                 tokio::time::sleep(LEADER_POLL).await;
             }
         }
-        // A leader in a minority still counts. But only a majority can add a consumer, which waits
-        // behind the running one and gets no message.
+        // A leader that is cut off from the majority still reports consumers. Adding a consumer
+        // needs a majority, so it serves as a probe. The probe stays inactive and gets no message.
         let probe = self.requests.consume(self.group.part(KEYED), 1).await?;
         self.requests.cancel(probe).await?;
         self.answer().await
@@ -194,7 +194,7 @@ impl Session {
             && !self.publisher.is_blocked().await
             && self.group.depth(&self.requests.channel, MEMBERS).await?.1 > 1
         {
-            // A new consumer waits behind the others.
+            // Subscribing again puts this consumer last, so another consumer becomes active.
             self.keyed.close().await?;
             let Self { link, publisher, group, settings, signals, .. } = self;
             self.keyed = Keyed::start((link, publisher), group, settings, signals).await?;
@@ -203,7 +203,8 @@ impl Session {
         Ok(())
     }
 
-    /// Answers the requests that have arrived. Fails if one announces a held message.
+    /// Answers the requests that have arrived. Fails if another consumer announces that it has
+    /// taken over a message of this session.
     async fn answer(&mut self) -> Result<(), Error> {
         while let Some(request) = self.requests.next_notice()? {
             let held =

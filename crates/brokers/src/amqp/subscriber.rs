@@ -20,7 +20,7 @@ use crate::broker::Envelope;
 #[derive(Debug)]
 pub(super) struct Subscriber {
     pub(super) channel: Channel,
-    /// The prefetch bounds it.
+    /// The channel needs no bound, because the prefetch limits the deliveries.
     arrivals: (mpsc::UnboundedSender<Arrival>, mpsc::UnboundedReceiver<Arrival>),
     arrived: Arc<Notify>,
     /// By delivery tag.
@@ -35,7 +35,7 @@ type Arrival = (ConsumerTag, Delivery);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ConsumerTag(u64);
 
-/// What an AMQP consumer has, and can still get.
+/// An AMQP consumer's number of unacknowledged messages, and its remaining prefetch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Load {
     pub(super) consumer: ConsumerTag,

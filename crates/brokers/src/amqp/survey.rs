@@ -24,7 +24,8 @@ const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 const ROUND: Duration = Duration::from_secs(1);
 
 pub(super) async fn counts(link: &Link, channel: &Channel, group: &Group) -> Result<Counts, Error> {
-    // A message that moves meanwhile is rather counted twice than not at all.
+    // Reads the depths before and after, because counting a moving message twice is better than
+    // missing it.
     let before = link.limit(depths(channel, group)).await?;
     let mut counts = ask(link, group, COUNT).await?;
     let after = link.limit(depths(channel, group)).await?;
@@ -87,7 +88,8 @@ struct Replies {
     counts: Counts,
     senders: u64,
     members: u64,
-    /// One if there is any consumer, also one of a version that joins no members.
+    /// 1 if the group has any consumer, else 0. This includes older clients, which do not subscribe
+    /// to the `MEMBERS` queue.
     active: u64,
 }
 
@@ -105,7 +107,7 @@ async fn ask_once(link: &Link, group: &Group, request: &str) -> Result<Replies, 
         let options = Default::default();
         let body = request.as_bytes();
         let sent = replies.channel.basic_publish(exchange, "".into(), options, body, properties);
-        // The inbox of a consumer on a lost node stays, and fails the confirm. The replies count.
+        // Ignores the confirm, which the leftover inbox of a consumer on a lost node would fail.
         drop(sent.await.map_err(failed)?);
     }
     while senders < active.max(members) {

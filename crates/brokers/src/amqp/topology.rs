@@ -36,8 +36,9 @@ pub(super) const DEAD: &str = "dead";
 pub(super) const MEMBERS: &str = "members";
 /// The queues in which delayed messages wait, with the longest stay in milliseconds.
 ///
-/// Only the first message of a queue can expire. So a message enters a queue only if it can stay
-/// for the whole time, except for the first queue, whose time is thus the longest lateness.
+/// Only the head of a queue can expire. So a message enters a queue only if its remaining delay
+/// covers that queue's whole TTL. Shorter delays use the first queue, so a message is late by at
+/// most the first TTL.
 pub(super) const WAITS: [(&str, u64); 4] =
     [("wait-0", 500), ("wait-1", 4000), ("wait-2", 60_000), ("wait-3", 1_800_000)];
 
@@ -99,7 +100,8 @@ impl Group {
         is_found(look.await)
     }
 
-    /// Completes the group. One binding connects all its queues, so it misses no part of a batch.
+    /// Creates the missing parts of the group. Its exchange is bound after all its queues exist, so
+    /// the group misses no part of a batch.
     pub(super) async fn create(&self, channel: &Channel, link: &Link) -> Result<(), Error> {
         link.limit(declare_exchange(channel, self.exchange(), ExchangeKind::Direct)).await?;
         for part in parts() {
@@ -137,7 +139,8 @@ impl Group {
             .map_err(failed)
     }
 
-    /// Returns the number of consumers, with those on lost nodes. The channel can close.
+    /// Returns the number of consumers, including those on lost nodes. The broker closes the
+    /// channel if the `MEMBERS` queue is missing.
     pub(super) async fn members(&self, channel: &Channel) -> Result<u64, Error> {
         let passive = QueueDeclareOptions::default().passive();
         match channel.queue_declare(self.part(MEMBERS), passive, FieldTable::default()).await {
@@ -325,7 +328,7 @@ pub(super) fn open(delivery: Delivery) -> (Envelope, u32) {
     (Envelope::parse(delivery.data, texts), redeliveries)
 }
 
-/// Only a quorum queue counts beyond one.
+/// Returns the number of earlier deliveries. A classic queue reports at most one.
 pub(super) fn redeliveries(delivery: &Delivery) -> u32 {
     let headers = delivery.properties.headers().as_ref().map(FieldTable::inner);
     // From 4.3 on, `x-delivery-count` leaves out some redeliveries.

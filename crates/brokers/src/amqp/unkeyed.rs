@@ -17,8 +17,9 @@
 //!
 //! Only a change of its prefetch stops a consumer that has messages, for a moment.
 //!
-//! A last attempt cancels even the consumers with credit. The last attempts of one crash return
-//! together, and one on its way would be dead. So no consumer has spare credit until they are back.
+//! A message on its last attempt cancels even the consumers with credit. After a crash, such
+//! messages return together, and one that is in flight during a cancellation would become dead. So
+//! no consumer has spare credit until they have returned.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -94,9 +95,10 @@ impl Unkeyed {
         }
     }
 
-    /// Asks the broker for as many messages as the buffer and the credit lack of `limit`.
+    /// Asks the broker for more messages, so that the buffer plus the unused credit reach `limit`.
     pub(super) async fn request(&mut self, limit: usize) -> Result<(), Error> {
-        // A message that is not due fills no claim, so it does not raise the caller's limit.
+        // Messages that are not due never reach the caller, so its limit does not grow with them. A
+        // larger request gets past them faster.
         let limit = limit.max(2 * self.postponed).min(BATCH_MESSAGES_MAX);
         let limit = if self.is_careful() { 1 } else { limit };
         let credit: usize = self.subscriber.loads().map(|load| load.credit).sum();
@@ -120,7 +122,7 @@ impl Unkeyed {
     pub(super) async fn collect(&mut self, takeovers: &mut Takeovers) -> Result<usize, Error> {
         let was_careful = self.is_careful();
         let now = now_ms();
-        // A copy that an alarm holds back need not leave to be delivered again.
+        // A due copy that an alarm has kept unpublished can be delivered from memory.
         let is_ready = |(_, it): &mut (_, Envelope)| it.reason.is_none() && it.due <= now;
         for (tag, envelope) in self.moves.waiting.extract_if(.., is_ready).collect::<Vec<_>>() {
             self.offer(tag, envelope);
@@ -143,8 +145,8 @@ impl Unkeyed {
         self.subscriber.loads().any(|load| load.credit > 0)
     }
 
-    /// A crash costs every unacknowledged message an attempt, also the prefetched ones. So if a
-    /// last attempt is claimed or left over, the rest goes back first.
+    /// A crash costs every unacknowledged message an attempt, also the prefetched ones. So if the
+    /// buffer has a message on its last attempt, the unclaimed messages go back to the broker.
     pub(super) async fn claim(
         &mut self,
         budget: &mut Budget,
@@ -253,12 +255,12 @@ impl Unkeyed {
         self.buffer.iter().any(|(_, envelope)| self.is_last_attempt(envelope))
     }
 
-    /// A first attempt does not count, or a consumer with a single one could prefetch nothing.
+    /// A first attempt never counts as the last, or `attempts_max` of 1 would disable prefetching.
     fn is_last_attempt(&self, envelope: &Envelope) -> bool {
         envelope.attempts >= self.attempts_max.saturating_sub(1).max(1)
     }
 
-    /// Adds the arrived messages to the buffer, to the taken ones or to the moves.
+    /// Sorts the arrived messages into `buffer`, `taken` and `moves`.
     fn receive(&mut self, takeovers: &mut Takeovers) -> Result<(), Error> {
         let now = now_ms();
         while let Some((tag, envelope)) = self.taken.pop_front_if(|(_, it)| it.due <= now) {
@@ -274,8 +276,9 @@ impl Unkeyed {
                 envelope.due = after(self.lease);
             }
             self.postponed += usize::from(envelope.due > now);
-            // A last attempt does not wait here, where a neighbour's crash would end it. If the
-            // original comes back beside its copy, it has no attempt left.
+            // A message on its last attempt waits on the broker, because a crash of this consumer
+            // would use up that attempt. If the original is redelivered too, it has no attempt
+            // left, so only the copy runs.
             let can_stay = !self.is_last_attempt(&envelope) && self.taken.len() < TAKEN_MAX;
             if crashes > 0 && envelope.attempts >= self.attempts_max {
                 log_burial(&self.group.0, envelope.message.id.as_deref(), envelope.attempts);

@@ -32,7 +32,7 @@ pub(super) async fn read(
     Ok(property("version").filter(|_| is_rabbitmq))
 }
 
-/// Version 3 takes the delivery limit -1 for a number, and not for "none".
+/// RabbitMQ 3 treats the delivery limit -1 as a real limit instead of "unlimited".
 pub(super) fn weakness(version: &str) -> Option<Weakness> {
     version.starts_with("3.").then(|| Weakness {
         word: "rabbitmq-3",

@@ -23,7 +23,7 @@ use crate::broker::existing::{self, Broker, Dead, Existing, Fields, Holdings, Op
 
 #[derive(Debug)]
 pub(super) struct Settings {
-    /// Without one, a sender writes to `queue`.
+    /// Without an exchange, a sender writes directly to `queue`.
     exchange: Option<Template>,
     routing_key: Template,
     queue: Option<Template>,
@@ -31,9 +31,9 @@ pub(super) struct Settings {
     is_mandatory: bool,
     fields: Fields,
     options: Options,
-    /// That of the queue, which AMQP does not show.
+    /// The queue's delivery limit. AMQP cannot read it, so it comes from the URL or a default.
     delivery_limit: Option<u32>,
-    /// Warns that the limit is the default, and not from the URL.
+    /// Set if the URL has no delivery limit, to warn once that the default is assumed.
     assumed_limit: Option<Once>,
 }
 

@@ -2,10 +2,12 @@
 //!
 //! A quorum queue counts a delivery against each message that a consumer has when it ends, and
 //! drops a message at its delivery limit. So the prefetch starts at one, and does not grow behind a
-//! message that has used half of the limit. That one would take all later ones with it.
+//! message that has used half of the limit. Otherwise the later messages would be redelivered with
+//! that message until they reach the limit too.
 //!
-//! Otherwise a consumer that keeps the order takes its whole share at once. The queue puts returned
-//! messages behind those that have returned earlier, so each consumer must have all of them.
+//! In all other cases, an ordered consumer grows to its maximum prefetch in one step. The queue
+//! puts requeued messages behind the messages requeued earlier, so the order holds only if each
+//! consumer receives all of them.
 
 use std::collections::HashSet;
 
@@ -16,7 +18,7 @@ pub(super) struct Prefetch {
     is_ordered: bool,
     delivery_limit: Option<u32>,
     unacknowledged: usize,
-    /// The delivery tags of the unacknowledged messages that keep returning.
+    /// The delivery tags of the unacknowledged messages that have used half of the delivery limit.
     returning: HashSet<u64>,
     has_had_returning: bool,
 }
@@ -55,12 +57,12 @@ impl Prefetch {
         self.has_had_returning
     }
 
-    /// Returns whether the broker sends no more, and a larger prefetch is allowed.
+    /// Returns whether the prefetch is used up and may be raised.
     pub(super) fn can_grow(&self) -> bool {
         self.is_full() && self.returning.is_empty()
     }
 
-    /// Returns whether only a message that keeps returning prevents that.
+    /// Returns whether only an often redelivered message keeps the prefetch from growing.
     pub(super) fn is_held_up(&self) -> bool {
         self.is_full() && !self.returning.is_empty()
     }

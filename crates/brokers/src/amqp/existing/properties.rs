@@ -20,7 +20,7 @@ const PROPERTIES: [(&str, Getter, Setter); 6] = [
     ("reply-to", BasicProperties::reply_to, BasicProperties::with_reply_to),
     ("type", BasicProperties::kind, BasicProperties::with_type),
 ];
-/// RabbitMQ takes these headers for more routing keys.
+/// RabbitMQ treats these headers as additional routing keys.
 const ROUTING: [&str; 2] = ["CC", "BCC"];
 /// The earlier deliveries that count against the limit of a quorum queue.
 pub(super) const DELIVERY_COUNT: &str = "x-delivery-count";

@@ -28,7 +28,7 @@ use crate::broker::TIMEOUT;
 use crate::broker::existing::{Dead, Finish, Holdings, Received, Source, must_move, text};
 
 const PAUSE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
-/// The time in which a consumer that has found the queue unused at the same moment shows itself.
+/// The wait for a competing consumer to appear, if both have found the queue unused at once.
 const RIVAL_TIME: Duration = Duration::from_millis(200);
 /// The name of the one consumer on a channel.
 const CONSUMER_TAG: &str = "althing";
@@ -52,7 +52,7 @@ pub(crate) struct Reader {
 #[derive(Debug)]
 struct Task {
     shared: Arc<Shared>,
-    /// The names in Althing and on the broker.
+    /// The queue's name in Althing, and its name on the broker.
     names: (String, ShortString),
     holdings: Arc<Holdings<Tag>>,
     session: Mutex<Option<Arc<Session>>>,
@@ -67,7 +67,7 @@ struct Session {
     /// Keeps acknowledgements from giving credit to a consumer that is about to be cancelled. A
     /// quorum queue would put the messages on their way behind later ones.
     turn: tokio::sync::Mutex<()>,
-    /// Tells that no message is on its way to a consumer that closes.
+    /// Notified when a closing consumer has no more deliveries in flight.
     drained: Notify,
 }
 
@@ -99,7 +99,8 @@ impl Reader {
 }
 
 impl Task {
-    /// The broker would drop a message that arrives for the last time while the connection closes.
+    /// Waits until the consumer closes. Near the delivery limit, also waits for deliveries in
+    /// flight: the broker drops a message whose last delivery meets a closing connection.
     async fn closed_and_drained(&self) {
         self.holdings.closed().await;
         let session = self.session.lock().clone();
@@ -154,7 +155,8 @@ impl Task {
         }
     }
 
-    /// It looks twice, because a consumer is gone for a moment while its prefetch grows.
+    /// Returns whether the queue has another consumer. Checks twice, because a consumer
+    /// unsubscribes for a moment to raise its prefetch.
     async fn has_rival(&self, session: &Session) -> Result<bool, Error> {
         if self.consumers(session).await? > 0 {
             return Ok(true);
@@ -188,7 +190,7 @@ impl Task {
                 biased;
                 () = self.holdings.closed(), if is_near_limit => {
                     self.cancel(session, deliveries).await?;
-                    // The channel handles the acknowledgements before this request.
+                    // This round trip ensures that the broker has handled the acknowledgements.
                     self.consumers(session).await?;
                     session.drained.notify_one();
                     return std::future::pending().await;
@@ -202,7 +204,8 @@ impl Task {
                 () = must_grow => {
                     let _turn = session.turn.lock().await;
                     let Some(prefetch) = session.prefetch.lock().grow() else { continue };
-                    // The limit of a consumer is fixed. One with the same tag keeps its messages.
+                    // A consumer's prefetch is fixed, so the consumer restarts. It keeps its
+                    // messages, because it reuses its tag.
                     self.cancel(session, deliveries).await?;
                     deliveries = self.consume(session, prefetch).await?;
                 }
