@@ -59,7 +59,8 @@ impl Client {
         producer.set("message.timeout.ms", TIMEOUT.as_millis().to_string());
         if is_plain {
             producer.set("partitioner", "murmur2_random").set("enable.gapless.guarantee", "true");
-            // A record that expires would leave a gap. The whole producer ends instead.
+            // Records never expire, because that would leave a gap in the order. After a timeout,
+            // `produce` drops the whole producer instead.
             producer.set("message.timeout.ms", "0").set("linger.ms", "1");
         }
         for (config, options) in [(&mut consumer, OPTIONS[1]), (&mut producer, OPTIONS[2])] {
@@ -90,7 +91,7 @@ impl Client {
             let mut wait = Duration::from_millis(500);
             while let Err(error) = producer.client().fetch_metadata(None, wait) {
                 let reported = client.listener.0.lock().clone();
-                // A caller's own time limit must not hide what the brokers have said.
+                // Gives up sooner if the cause is known, so the caller's timeout does not hide it.
                 let limit = if reported.is_some() { TIMEOUT / 3 } else { TIMEOUT };
                 let cause = reported.unwrap_or_else(|| failed(error));
                 if !cause.is_transient() || clock::since(start) >= limit {
@@ -154,7 +155,7 @@ impl Client {
             }
             queued.map(|()| offset)
         };
-        // librdkafka looks for expired records once a second.
+        // The margin is needed because librdkafka looks for expired records only once a second.
         let result = tokio::time::timeout(TIMEOUT + Duration::from_secs(2), confirmed).await;
         let fatal = producer.client().fatal_error();
         if result.is_err() || fatal.is_some() {
@@ -192,8 +193,8 @@ impl Client {
         get_or_create(&self.admin, || self.config.create_with_context(Listener::default()))
     }
 
-    /// Translates the error of an admin request, and has the next one use a new client. librdkafka
-    /// keeps sending them to the broker that it has chosen, also when that is dead.
+    /// Translates the error of an admin request, and drops the admin client. librdkafka would keep
+    /// sending admin requests to the same broker, even if that broker is down.
     pub(super) fn admin_failed(&self, error: KafkaError) -> Error {
         let admin = self.admin.lock().take();
         // Closing a client blocks.
@@ -217,7 +218,7 @@ fn shared_config(url: &mut EngineUrl) -> Result<ClientConfig, Error> {
     }
     let servers: Vec<_> = url.hosts().iter().map(|host| host.with_port(9092)).collect();
     let mut config = ClientConfig::new();
-    // The listeners need these lines, whatever the program logs.
+    // `Listener` finds failures in librdkafka's log, so the level must not follow the program's.
     config.set_log_level(RDKafkaLogLevel::Info);
     config.set("bootstrap.servers", servers.join(",")).set("client.id", "althing");
     config.set("socket.nagle.disable", "true").set("allow.auto.create.topics", "false");
@@ -232,7 +233,7 @@ fn shared_config(url: &mut EngineUrl) -> Result<ClientConfig, Error> {
         return Err(Error::new(ErrorKind::Input, format!("the option `{file}` needs TLS"))
             .with_hint("add `security.protocol=ssl`, or `sasl_ssl` with a password"));
     }
-    // An OpenSSL that is part of the program does not know where the system keeps its authorities.
+    // A vendored OpenSSL does not know where the system keeps its CA certificates.
     if has_tls && cfg!(feature = "kafka-tls-vendored") && config.get("ssl.ca.location").is_none() {
         let file = std::env::var("SSL_CERT_FILE");
         config.set("ssl.ca.location", file.as_deref().unwrap_or("probe"));
@@ -262,7 +263,7 @@ pub(super) struct Listener(Arc<Mutex<Option<Error>>>);
 impl ClientContext for Listener {
     fn log(&self, _: RDKafkaLogLevel, facility: &str, text: &str) {
         tracing::debug!(facility, "librdkafka: {text}");
-        // A broker closes a connection with the wrong protocol, which is no error to librdkafka.
+        // librdkafka only logs a connection that a broker closes because of the wrong protocol.
         if facility == "FAIL" {
             let reason = text.split_once("]: ").map_or(text, |(_thread, reason)| reason);
             self.0.lock().get_or_insert_with(|| Error::new(ErrorKind::Unknown, reason));

@@ -57,8 +57,8 @@ pub(super) fn failed(error: KafkaError) -> Error {
     Error::new(kind, message).with_hint(hint)
 }
 
-/// Translates the end of a producer, after which its records fail without a cause. `reason` can be
-/// about the records of another `topic`.
+/// Translates a producer's fatal error, after which its records fail without a cause. `reason` can
+/// be about the records of another `topic`.
 pub(super) fn ended(code: Code, reason: &str, topic: &str) -> Error {
     let is_own = code == Code::GaplessGuarantee && reason.contains(&format!(" for {topic} ["));
     match code {

@@ -55,7 +55,8 @@ impl Cluster {
         registers.entry(topic).or_insert_with_key(new).clone()
     }
 
-    /// Logs that records stay. A later deletion makes up for one that failed in an outage.
+    /// Logs a failed deletion. A transient error needs no warning, because the next deletion covers
+    /// the same records.
     fn log_failed_deletion(&self, error: &Error) {
         if error.is_transient() || self.has_warned.swap(true, Ordering::Relaxed) {
             tracing::debug!(%error, "cannot delete finished messages");
@@ -66,7 +67,7 @@ impl Cluster {
     }
 }
 
-/// Kafka does not tell `.` from `_` in topic names, so names with either get a hash.
+/// Kafka treats `.` and `_` in topic names as colliding, so names with either get a hash.
 pub(super) fn topic_name(kind: &str, names: &[&str]) -> String {
     let name = format!("althing.{kind}.{}", names.join("."));
     match names.iter().any(|name| name.contains(['.', '_'])) {

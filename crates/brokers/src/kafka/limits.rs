@@ -14,7 +14,8 @@ use super::topic::Topic;
 /// How long a client relies on the settings that it has read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The settings that keep every record. A register needs only its last ones, so it lacks the last.
+/// The settings that keep every record. A register needs only its newest records, so it is not
+/// checked for `retention.bytes`.
 pub(super) const KEEPING: [(&str, &str); 3] =
     [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
 

@@ -70,7 +70,7 @@ struct Kafka {
 }
 
 impl Kafka {
-    /// Returns the dead messages after the cursor `after`, each with its own.
+    /// Returns the dead messages after the cursor `after`, each with its cursor.
     async fn dead(
         &self,
         name: &GroupName,
@@ -179,7 +179,7 @@ impl MessageQueues for Kafka {
         self.create_group(name).await?;
         let ledger = self.ledger(name);
         let settings = settings.clone();
-        // A backlog must drain whatever the limits are.
+        // Unsafe retention settings only cause a warning, so that consumers can drain a backlog.
         if let Some(error) = ledger.log.check_limits().await.err().filter(|it| !it.is_transient()) {
             tracing::warn!(queue = %name, %error, hint = error.next_step(), "messages can be lost");
         }

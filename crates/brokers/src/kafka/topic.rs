@@ -172,7 +172,7 @@ impl Topic {
         offset.try_into().map_err(|_| Error::new(ErrorKind::Unknown, "Kafka returns no offset"))
     }
 
-    /// Returns the records at the first of these ascending offsets, at least one.
+    /// Reads the records for a non-empty prefix of these ascending offsets.
     pub(super) async fn read(
         self: &Arc<Self>,
         offsets: Vec<u64>,

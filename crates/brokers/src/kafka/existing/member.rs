@@ -103,7 +103,7 @@ fn stopped() -> Error {
 impl Source for Member {
     type Handle = Position;
 
-    /// Kafka has no way to reject a record but to pass it.
+    /// Kafka cannot reject a record, so a rejected record is committed like an acknowledged one.
     async fn finish(&self, messages: Vec<(Position, Finish)>) -> Result<(), Error> {
         let (response, result) = oneshot::channel();
         let positions = messages.into_iter().map(|(position, _)| position).collect();
@@ -255,12 +255,13 @@ impl Reader {
         if self.shared.settings.starts_at_end
             && let Err(error) = offsets::start_new_group_at_end(&self.consumer, &self.topic)
         {
-            // It would read from the beginning, so it takes no partition and joins again.
+            // Without the start offsets, the member would read from the beginning. So it takes no
+            // partition and joins again.
             self.consumer.assign(&TopicPartitionList::new())?;
             self.consumer.unsubscribe();
             return self.consumer.subscribe(&[&self.topic]).and(Err(error));
         }
-        // Without the last commit, finished records are only delivered again.
+        // An error is safe to ignore: at worst, finished records are delivered again.
         let commits =
             self.consumer.committed_offsets(list.clone(), TIMEOUT / 2).unwrap_or_default();
         for partition in list.elements().iter().map(|it| it.partition()) {
@@ -305,7 +306,7 @@ impl Reader {
                     }
                     Some(Ok(_)) => *is_changed = true,
                     Some(Err(KafkaError::PartitionEOF(_))) => {
-                        // The marker of a transaction takes an offset, which would stay as lag.
+                        // Skips transaction markers, whose offsets would otherwise count as lag.
                         let positions = self.consumer.position().unwrap_or_default();
                         let position = positions.find_partition(&self.topic, *number);
                         if let Some(Offset::Offset(next)) = position.map(|it| it.offset()) {
@@ -325,7 +326,7 @@ impl Reader {
         }
         if self.phase == Phase::Starting && self.partitions.values().all(|it| it.has_answered) {
             (self.phase, self.failed_at) = (Phase::Reading, None);
-            // A claim finds the first records only after a commit.
+            // Claims need a confirmed session, and a commit confirms it.
             let _ = self.commit();
             self.holdings.report(Ok(()));
         }
@@ -385,7 +386,7 @@ impl Reader {
         self.holdings.report(Err(error));
     }
 
-    /// Ends a failure if the coordinator answers.
+    /// Clears the reported failure if the group coordinator responds.
     fn probe(&mut self) {
         if self.phase == Phase::Reading {
             self.failed_at = Some(clock::now());

@@ -66,7 +66,7 @@ pub(super) struct Topics(Arc<Shared>);
 struct Shared {
     client: Arc<Client>,
     settings: Settings,
-    /// The topics that have taken their last records.
+    /// The topics whose last send succeeded, so they need no existence check.
     known: Mutex<HashSet<String>>,
 }
 

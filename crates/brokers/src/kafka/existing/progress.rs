@@ -44,7 +44,7 @@ impl Progress {
 
     /// Notes a record that was read. Returns whether it is unfinished.
     pub(super) fn accept(&mut self, offset: i64, bytes: usize) -> bool {
-        // The partition was cut back, so its offsets now name other records.
+        // The partition was truncated, so its offsets now name other records.
         if self.next.is_some_and(|next| offset < next) {
             self.ahead.clear();
         }
@@ -58,7 +58,7 @@ impl Progress {
         is_new
     }
 
-    /// Notes that all records before `next` were read. Returns whether that is news.
+    /// Notes that all records before `next` were read. Returns whether the position has changed.
     pub(super) fn pass(&mut self, next: i64) -> bool {
         while self.ahead.pop_front_if(|it| it.end <= next).is_some() {}
         self.next.replace(next) != Some(next)

@@ -20,7 +20,7 @@ pub(crate) struct Position {
     pub(super) assignment: u64,
     pub(super) partition: i32,
     pub(super) offset: i64,
-    /// The record, if its message does not show all of it.
+    /// The raw parts of the record, if the conversion to a message loses any of them.
     original: Option<Arc<Original>>,
 }
 
@@ -97,7 +97,7 @@ pub(super) fn read(
         let is_tombstone = record.payload().is_none();
         Arc::new(Original { key, headers: headers.collect(), is_tombstone })
     });
-    // The time tells the record from one of an earlier topic with the same name.
+    // A topic that is created again repeats its offsets, so the ID includes the timestamp.
     message.id.get_or_insert_with(|| {
         let time = record.timestamp().to_millis().unwrap_or(0);
         format!("{}{partition}-{offset}-{time}", Message::GENERATED_ID_PREFIX)
