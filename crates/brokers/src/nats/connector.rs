@@ -131,7 +131,7 @@ impl Login {
     }
 
     fn apply(&self, options: ConnectOptions) -> Result<ConnectOptions, Error> {
-        // The path can be the secret itself, so no error shows it.
+        // A user may pass the secret instead of its path, so no error shows the path.
         let invalid =
             |option, fault| Error::new(ErrorKind::Input, format!("the `{option}` file {fault}"));
         let read = |option, path| match std::fs::read_to_string(path) {

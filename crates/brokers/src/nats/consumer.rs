@@ -38,7 +38,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number and size of the delayed messages that a consumer sets aside.
 const ASIDE_MAX: (usize, usize) = (50_000, 4 * BATCH_BYTES_MAX);
-/// How many of them an idle consumer copies before it looks for ready messages again.
+/// How many set-aside messages an idle consumer copies before it looks for ready messages again.
 const ASIDE_STEP: usize = 250;
 /// The first handle of messages without a key. Those with a key have their sequence number.
 const UNKEYED: u64 = 1 << 63;
@@ -59,12 +59,12 @@ struct State {
     held: HashMap<u64, (Pulled, Duration)>,
     /// When the acknowledgement timeout was checked, and whether it exceeds the lease.
     checked: Option<(Duration, bool)>,
-    /// When the keyed and retried messages last yielded any, and when they last yielded none.
+    /// When a claim of keyed or retried messages last found some, and when it last found none.
     found_at: Option<Duration>,
     missed_at: Option<Duration>,
     /// Alternates under load, so that keyed messages do not starve the others.
     skips_keyed: bool,
-    /// How many messages of the last pull of new ones were not due.
+    /// How many messages of the last pull from the main consumer were not due.
     postponed: usize,
     /// The delayed messages that have no copy yet, each with the end of its lease.
     aside: VecDeque<(Pulled, Duration)>,
@@ -86,7 +86,8 @@ impl State {
             && let Some((pulled, deadline)) = self.aside.pop_front()
         {
             self.aside_bytes -= pulled.envelope.message.size();
-            // The server delivers the others again, perhaps to a consumer that has copied them.
+            // Skips a message whose lease has expired. The server redelivers it, and another
+            // consumer may have copied it already.
             taken.extend((clock::now() < deadline).then_some(pulled));
         }
         taken
@@ -103,7 +104,7 @@ impl Consumer {
         &self.keyed.log.group
     }
 
-    /// Returns whether each lease needs a timer of its own, because the shared one is longer.
+    /// Returns whether each lease needs its own timer, because the shared `ack_wait` is longer.
     async fn check_timeout(&self, link: &Link) -> Result<bool, Error> {
         let checked = self.state.lock().checked;
         if let Some((_, is_longer)) = checked.filter(|it| clock::since(it.0) < CHECK_INTERVAL) {
@@ -139,7 +140,8 @@ impl Consumer {
         let needs_timers = self.check_timeout(link).await?;
         let lease = self.settings.lease;
         let deadline = clock::now() + lease;
-        // A message that is not due fills no claim, so the caller's limit does not grow with it.
+        // Messages that are not due never reach the caller, so its limit does not grow with them. A
+        // larger pull gets past them faster.
         let is_main = consumer == self.group().main_consumer();
         let extended = if is_main { 2 * self.state.lock().postponed } else { 0 };
         let pulled =
@@ -154,7 +156,8 @@ impl Consumer {
         let is_idle = pulled.is_empty();
         for mut pulled in pulled {
             if is_main && pulled.envelope.due > 0 {
-                // It runs only as a copy, because this one also returns after it was set aside.
+                // A delayed message runs only as a copy. The original can be redelivered after it
+                // was set aside, which must not count as an attempt.
                 pulled.envelope.token += u64::from(pulled.is_redelivered);
                 if needs_timers || pulled.envelope.due < after(2 * lease) {
                     moves.push(pulled);
@@ -198,8 +201,8 @@ impl Consumer {
     }
 
     /// Replaces each of `moves` by a copy with its envelope, and sends the other `acks`. Returns
-    /// for each move whether it was the first. Without room for its copy, a message returns after
-    /// its lease, so that the others can still make room.
+    /// for each move whether its copy is new. If the storage is too full for a copy, the message is
+    /// redelivered after its lease, so that other messages can finish and free space.
     async fn finish(
         &self,
         link: &Link,
@@ -249,7 +252,7 @@ impl Consumer {
         let mut claimed = link.limit(self.pull(link, again, limit, Duration::ZERO)).await?;
         if claimed.is_empty() {
             claimed = match self.keyed.claim(limit, &self.settings).await {
-                // The messages without a key need no record, and make room for it.
+                // Messages without a key need no state record, and finishing them frees space.
                 Err(error) if is_full(&error) => {
                     let main = self.group().main_consumer();
                     let claimed = link.limit(self.pull(link, main, limit, Duration::ZERO)).await?;
@@ -362,7 +365,8 @@ impl Subscription for Consumer {
                 return Ok(claimed);
             }
         }
-        // A wait on the server cannot end early when an outcome frees the next message of a key.
+        // Waits locally if keyed or retried messages are likely. A wait on the server cannot end
+        // early when an outcome frees the next message of a key.
         let start = clock::now();
         let on_server = if expects_others { Duration::ZERO } else { wait };
         let claimed = link.limit(self.pull(&link, main(), limit, on_server)).await?;
@@ -382,7 +386,8 @@ impl Subscription for Consumer {
         let timers = replies.map(|pulled| (pulled.reply, timer(lease))).collect();
         let link = self.keyed.log.connector.link().await?;
         link.limit(link.acknowledge(timers)).await?;
-        // A leader that is cut off confirms timers, while its successor delivers the messages.
+        // Checks for a majority, because a partitioned leader still confirms renewals while its
+        // successor redelivers the messages.
         if !unkeyed.is_empty() {
             link.limit(link.reach_majority(self.group().renewal_subject())).await?;
         }

@@ -85,7 +85,8 @@ impl Log for KeyedLog {
         let is_done = |swapped: &Result<_, Error>| !swapped.as_ref().is_err_and(is_full);
         let mut swapped = swap().await;
         if !is_done(&swapped) {
-            // What the new record leaves behind is finished, even if another record wins.
+            // Frees space by deleting the messages that the new record no longer needs. They are
+            // finished even if the compare-and-swap fails.
             link.limit(self.delete_finished(&link, Some(&bytes))).await?;
             swapped = swap().await;
         }

@@ -1,7 +1,7 @@
 //! Refuses a stream whose limits drop messages.
 //!
-//! Althing creates its streams without limits, and an operator can add some. At most of them, the
-//! server acknowledges a new message and deletes the oldest, finished or not.
+//! Althing creates its streams without limits, and an operator can add some. With most kinds of
+//! limit, the server acknowledges a new message and deletes the oldest, finished or not.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -21,7 +21,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Checked(Mutex<HashMap<String, Duration>>);
 
 /// Fails if `stream` would delete unfinished messages, or has fewer than these `replicas`. Returns
-/// `true`, at most once in each interval, if it rejects new ones at a limit.
+/// `true`, at most once in each interval, if the stream has a limit at which it rejects new
+/// messages.
 pub(super) async fn check(
     link: &Link,
     stream: String,
@@ -74,7 +75,8 @@ fn require_replicas(stream: &str, config: &Value, replicas: Option<u8>) -> Resul
     }
 }
 
-/// A consumer inherits the stream's threshold, and its deletion takes the group's backlog with it.
+/// Rejects a stream with an `inactive_threshold`. Its consumers inherit the threshold, and deleting
+/// an idle consumer loses the group's backlog.
 fn require_lasting_consumers(stream: &str, config: &Value) -> Result<(), Error> {
     if number(&config["consumer_limits"]["inactive_threshold"]) == 0 {
         return Ok(());

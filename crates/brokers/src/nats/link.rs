@@ -44,7 +44,7 @@ pub(super) struct Stored {
     pub(super) envelope: Envelope,
 }
 
-/// Where a stream has a message that was sent, or the first one with its ID.
+/// The location of a published message or, for a duplicate, of the first message with its ID.
 pub(super) struct Published {
     pub(super) is_new: bool,
     pub(super) stream: String,
@@ -136,7 +136,7 @@ impl Link {
     ) -> Result<bool, Error> {
         let mut headers = envelope.headers();
         let own = || Some(headers.iter().find(|(name, _)| name == "althing-id")?.1.clone());
-        // The server keeps each ID in memory for an hour, which a generated one does not need.
+        // Generated IDs skip deduplication, because the server keeps every ID in memory.
         let id = id.or_else(|| envelope.message.chosen_id().and_then(|_| own()));
         headers.extend(id.map(|id| ("Nats-Msg-Id".to_owned(), id)));
         Ok(self.store(&subject, &headers, &envelope.message.body).await?.is_new)
@@ -218,8 +218,8 @@ impl Link {
         }
     }
 
-    /// Returns whether `consumer` has a leader. A cluster lists and describes a new consumer
-    /// earlier, while that still misses new messages. Only a leader rejects a malformed pull.
+    /// Returns whether `consumer` has a leader. A cluster lists and describes a new consumer before
+    /// that consumer receives messages. Only a leader rejects a malformed pull.
     pub(super) async fn is_running(&self, consumer: &str) -> bool {
         let answer = self.client.request(self.pull_subject(consumer), "{".into());
         matches!(timeout(Duration::from_secs(1), answer).await, Ok(Ok(_)))

@@ -141,7 +141,7 @@ impl Nats {
         link.limit(streams::create_consumer(link, &consumer, None)).await
     }
 
-    /// Returns the dead messages after the cursor `after`, each with its own.
+    /// Returns the dead messages after the cursor `after`, each with its cursor.
     async fn dead(
         &self,
         name: &GroupName,
@@ -177,7 +177,7 @@ impl MessageQueues for Nats {
         if !self.is_complete(name).await? {
             self.complete(&link, name).await?;
         }
-        // Only senders fail, so that a backlog can drain.
+        // Missing replicas only cause a warning here, so that a backlog can drain. Senders fail.
         for stream in [group.stream("queue"), group.stream("state"), group.own_stream()] {
             let Some(replicas @ 2..) = self.streams.replicas else { break };
             if let Err(error) = link.limit(limits::check_replicas(&link, &stream, replicas)).await
@@ -242,7 +242,7 @@ impl MessageQueues for Nats {
         }
         let size = messages.iter().map(Message::size).max().unwrap_or(0);
         if reserve::keep(&link, &self.streams, size).await.is_err() {
-            // Consumers delete finished messages only while they work.
+            // Frees space here, because consumers delete finished messages only while they work.
             link.limit(self.ledger(&name).log.delete_finished(&link, None)).await?;
             reserve::keep(&link, &self.streams, size).await?;
         }
@@ -278,7 +278,8 @@ impl MessageQueues for Nats {
         let link = self.connector.link().await?;
         let group = Group::new(name);
         let mut counts = self.ledger(name).counts().await?.ok_or_else(|| broker::vanished(name))?;
-        // A message that moves meanwhile is rather counted twice than not at all.
+        // Counts the copies before and after, because counting a moving message twice is better
+        // than missing it.
         let [waited, _] = link.limit(group.count_copies(&link)).await?;
         for consumer in [group.main_consumer(), group.own_consumer(AGAIN)] {
             let info = link.limit(streams::consumer_info(&link, &consumer)).await?;

@@ -43,8 +43,8 @@ pub(super) async fn pull(
     Ok(pull_plain(link, consumer, limit, wait).await?.into_iter().map(Pulled::new).collect())
 }
 
-/// Receives up to `limit` messages, and waits up to `wait` for the first. A consumer that is
-/// missing or has no leader has none.
+/// Receives up to `limit` messages, and waits up to `wait` for the first. Returns no messages if
+/// the consumer is missing or has no leader.
 pub(super) async fn pull_plain(
     link: &Link,
     consumer: &str,
@@ -55,7 +55,7 @@ pub(super) async fn pull_plain(
     let mut request = json!({
         "batch": limit, "max_bytes": BATCH_BYTES_MAX, "no_wait": true, "expires": expires
     });
-    // Each of the two limits can need one correction.
+    // Three tries, because the batch size and the byte limit can each need one correction.
     for _ in 0..3 {
         let (pulled, end) = receive(link, consumer, &request, wait).await?;
         match end.filter(|_| pulled.is_empty()) {

@@ -28,12 +28,12 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The wait for the padding. NATS never responds to a user who lacks a right.
 const WAIT: Duration = Duration::from_secs(2);
 
-/// Until when a connection need not look, and for which size of the padding.
+/// The time until which the last check of the padding is valid, and the size that it covers.
 #[derive(Default)]
 pub(super) struct Reserve(Mutex<(Duration, usize)>);
 
 impl Reserve {
-    /// Makes the next send look, after the storage has rejected one.
+    /// Makes the next send check the padding. Call it after a send has found the storage full.
     pub(super) fn doubt(&self) {
         *self.0.lock() = Default::default();
     }
@@ -42,7 +42,7 @@ impl Reserve {
 /// Fails if the storage has no room for the padding that messages of this `size` need. Any other
 /// obstacle, such as a limit on streams, does not stop the sender.
 pub(super) async fn keep(link: &Link, settings: &Settings, size: usize) -> Result<(), Error> {
-    // A server accepts the message that exceeds its limit.
+    // The padding includes `size`, because a server can exceed its limit by one message.
     let needed =
         (ROOM_BYTES + size.next_multiple_of(ROOM_BYTES / 8)).min(link.client.max_payload());
     let start = clock::now();
@@ -80,7 +80,8 @@ pub(super) async fn release(link: &Link) {
     let _ = timeout(WAIT, link.api(format!("STREAM.PURGE.{STREAM}"), Value::Null)).await;
 }
 
-/// Stores a consumer's copies, each with its subject and ID, with the reserve if they need it.
+/// Stores a consumer's copies, each with its subject and ID. If the storage is full, deletes the
+/// padding and tries again.
 pub(super) async fn store_copies(link: &Link, copies: &[(String, String, Envelope)]) -> Answers {
     let store = async |(subject, id, envelope): &(String, String, Envelope)| {
         link.publish(subject.clone(), Some(id.clone()), envelope).await

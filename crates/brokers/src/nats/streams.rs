@@ -27,7 +27,8 @@ pub(super) const DEAD: &str = "dead";
 pub(super) const LEASE_MIN: Duration = Duration::from_secs(1);
 /// How long a message ID rejects duplicates. The server keeps the IDs in memory.
 const ID_WINDOW: Duration = Duration::from_secs(3600);
-/// The shortest such time. An ID also keeps two consumers from moving one message twice.
+/// The minimum duplicate window. Deduplication also keeps two consumers from both copying a
+/// message.
 const ID_WINDOW_MIN: Duration = Duration::from_secs(10);
 /// The codes for a configuration that the server refuses, and for a missing or excessive limit.
 const INVALID_CONFIG: u64 = 10052;
@@ -182,7 +183,7 @@ async fn create_stream(
         "num_replicas": settings.replicas.unwrap_or(1),
         "max_bytes": settings.bytes_max.map_or(-1, |bytes| bytes as i64),
     });
-    // A server checks its limits before it sees that the stream exists.
+    // Creating an existing stream can fail on the server's limits. That error is ignored.
     let Err(error) = link.api(format!("STREAM.CREATE.{name}"), config).await else { return Ok(()) };
     if !state(link, &name).await?.is_null() {
         return Ok(());

@@ -21,15 +21,15 @@ use crate::nats::response::{no_response, number};
 const DESCRIPTION: &str = "created by Althing";
 /// The `ack_wait` until the first reader raises it.
 const ACK_WAIT_FIRST: Duration = Duration::from_secs(4);
-/// The time in which a group that claims a consumer at the same moment shows itself. An update of a
-/// consumer has no condition.
+/// The wait for a competing group's claim on the same consumer to become visible. JetStream has no
+/// conditional update of a consumer.
 const RIVAL_TIME: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct Durable {
     stream: String,
     names: Names,
-    /// The one of them that the group uses.
+    /// The name in use: the short or the long name of `names`.
     name: String,
     filter: Option<String>,
     is_ordered: bool,
@@ -68,7 +68,7 @@ impl Durable {
         })
     }
 
-    /// Returns the end of the subjects of its requests.
+    /// Returns `STREAM.CONSUMER`, the suffix of this consumer's API subjects.
     pub(super) fn path(&self) -> String {
         format!("{}.{}", self.stream, self.name)
     }
@@ -165,7 +165,7 @@ impl Durable {
         }
         let mut config = info.ok_or_else(no_response)?["config"].take();
         self.check(&config)?;
-        // Only a reader uses up deliveries.
+        // Only a reader passes `ack_wait`, and only a reader can reach `max_deliver`.
         if ack_wait.is_some() {
             self.check_limit(&config)?;
         }

@@ -23,11 +23,11 @@ use super::response::{NO_RESPONDERS, TOO_LARGE, code, number};
 use crate::broker::Waves;
 use crate::broker::existing::{self, Broker, Existing, Fields, Holdings, Options, Template};
 
-/// What a key cannot have as one token of a subject.
+/// The characters to escape so that a key is one token of a subject.
 const NO_TOKEN: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'.').add(b'*').add(b'>');
 /// The header in which JetStream and its clients expect an ID.
 const ID: &str = "Nats-Msg-Id";
-/// The header with the ID of a message whose [`ID`] had to be another.
+/// The header that keeps a message's ID if [`ID`] must be different or absent.
 const OWN_ID: &str = "althing-id";
 /// The wait for a request that a sender may lack the right to. NATS then never responds.
 const OPTIONAL_WAIT: Duration = Duration::from_secs(1);
@@ -75,7 +75,7 @@ fn check_subject(subject: &str, allows_wildcards: bool) -> Result<(), Error> {
     })
 }
 
-/// `own` is what the server allows Althing's own queues.
+/// `own` has the guarantees of Althing's own queues on this server.
 pub(super) fn open(
     connector: Arc<Connector>,
     own: QueueGuarantees,
@@ -127,7 +127,8 @@ impl Shared {
         let Some(id) = message.chosen_id().filter(|_| !is_new && template.has_queue()) else {
             return Ok(is_new);
         };
-        // An ID belongs to its queue, but a stream compares those of all its subjects.
+        // IDs are unique per queue, but a stream deduplicates across all its subjects. So this
+        // checks whether the earlier message has the same subject.
         let first = link.api(format!("STREAM.MSG.GET.{stream}"), json!({ "seq": sequence }));
         let first = timeout(OPTIONAL_WAIT, first).await.ok().and_then(Result::ok).flatten();
         let first = first.as_ref().and_then(|it| it["message"]["subject"].as_str());
@@ -181,7 +182,8 @@ impl Broker for Streams {
     type Source = Reader;
 
     async fn send(&self, queue: &str, messages: &[Message]) -> Result<u64, Error> {
-        // A fault of the URL is none of the messages, which a relay would set aside.
+        // A bad URL gives `NotFound`. With `Input`, an outbox relay would blame the messages and
+        // set them aside.
         let template = self.0.settings.subject.as_ref().ok_or_else(|| {
             Error::new(ErrorKind::NotFound, "the URL has no subject to send to")
                 .with_hint("add `subject=NAME`")

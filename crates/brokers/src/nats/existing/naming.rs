@@ -39,7 +39,7 @@ impl Names {
         config["metadata"][OWNER].as_str().is_some_and(|owner| owner != self.owner)
     }
 
-    /// Whether another group could take this consumer for its own too.
+    /// Whether the consumer has no recorded owner, and another group could have its short name.
     pub(super) fn is_ambiguous(&self, config: &Value) -> bool {
         self.short.contains('_') && config["metadata"][OWNER].is_null()
     }
@@ -56,7 +56,8 @@ impl Names {
     }
 }
 
-/// Returns where a group with this filter continues that may have shared the consumer.
+/// Returns the sequence number at which a group with this filter resumes, if the group may have
+/// shared the consumer.
 pub(super) fn shared_until(config: &Value, filter: Option<&str>) -> Option<u64> {
     let sequence = config["metadata"][SHARED_UNTIL].as_str()?.parse().ok();
     sequence.filter(|_| filter == config["filter_subject"].as_str())

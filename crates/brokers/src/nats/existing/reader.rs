@@ -63,7 +63,7 @@ impl Reader {
                 () = own.keep_pulling() => {}
                 never = own.keep_confirming() => match never {},
             }
-            // Otherwise they return after `ack_wait`.
+            // Releases the held messages now. If this fails, they are redelivered after `ack_wait`.
             let _ = own.tell_all("-NAK").await;
             drop(alive);
         });
@@ -114,7 +114,7 @@ impl Task {
                 pulled.push(received);
             }
         }
-        // After a pause of this process, they may be another consumer's.
+        // If this process was paused for a lease, another consumer may have the messages by now.
         if clock::since(start) > self.holdings.settings.lease {
             return Ok(0);
         }
@@ -139,7 +139,7 @@ impl Task {
         let is_copied =
             self.holdings.rescue(message, &to, || self.copy(message, &to, &headers)).await;
         if is_copied {
-            // Otherwise the limit ends the original, and the rest of the batch must not wait.
+            // No retry, which would delay the batch: `max_deliver` ends the original anyway.
             let _ = self.tell(vec![(handle.subject.clone(), "+ACK".to_owned())]).await;
         }
         is_copied
@@ -154,7 +154,7 @@ impl Task {
         check_subject(subject, false)?;
         let link = self.shared.connector.link().await?;
         let mut headers = self.shared.headers(message)?;
-        // The stream that has the original would drop a copy with its ID.
+        // Avoids `Nats-Msg-Id`, because the original's stream would drop the copy as a duplicate.
         headers.extend(message.id.clone().map(|id| (OWN_ID.to_owned(), id)));
         headers.extend(more.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
         limit(&link, store(&link, subject, &headers, message)).await.map(drop)
@@ -164,7 +164,8 @@ impl Task {
         loop {
             sleep(self.holdings.confirm_interval()).await;
             let start = clock::now();
-            // The server accepts this for a message that it has given to another consumer too.
+            // Checks for a lapse locally, because the server accepts `+WPI` even for a message that
+            // it has given to another consumer.
             let is_told = !self.holdings.has_lapsed() && self.tell_all("+WPI").await == Some(true);
             match self.holdings.has_lapsed() {
                 true => self.holdings.clear(),
