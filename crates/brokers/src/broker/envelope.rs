@@ -15,7 +15,7 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 /// One stored copy of a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Envelope {
-    /// Its delay is zero.
+    /// Its `delay` is always zero, because `due` replaces it.
     pub(crate) message: Message,
     /// When it is ready, by [`now_ms`].
     pub(crate) due: u64,

@@ -45,15 +45,15 @@ pub(crate) trait Log: fmt::Debug + Send + Sync + 'static {
     /// Returns the numbers of the messages in the log.
     async fn range(&self) -> Result<Range<u64>, Error>;
 
-    /// Returns the messages with the first of these ascending numbers, at least one. A message is
-    /// `None` if the log does not have it.
+    /// Reads the messages for a non-empty prefix of these ascending numbers. A message is `None` if
+    /// the log does not have it.
     async fn read(&self, numbers: &[u64]) -> Result<Vec<Option<Envelope>>, Error>;
 
     /// Stores dead messages, each with its number in the log.
     async fn bury(&self, dead: Vec<(u64, Envelope)>) -> Result<(), Error>;
 
-    /// Returns the size to which waiting messages may grow the record. Without one, they count
-    /// like all others.
+    /// Returns the size to which waiting messages may grow the record. With `None`, waiting
+    /// messages count toward `WINDOW_MAX` like all others.
     fn record_bytes_max(&self) -> Option<usize> {
         None
     }
@@ -131,8 +131,9 @@ impl<L: Log> Ledger<L> {
         Self { log, name: name.clone(), cache: Mutex::default() }
     }
 
-    /// Creates the record, unless it exists. A new group starts at the end of the log. One that
-    /// `is_established` has lost its record, and rather repeats messages than skips any.
+    /// Creates the record, unless it exists. A new group starts at the end of the log. With
+    /// `is_established`, the group has lost its record and starts at the beginning, because
+    /// repeating messages is better than skipping them.
     pub(crate) async fn create(&self, is_established: bool) -> Result<(), Error> {
         for attempt in 0..TRIES {
             let (version, None) = self.load(attempt).await? else { return Ok(()) };
@@ -262,7 +263,7 @@ impl<L: Log> Ledger<L> {
         let cache = &mut *self.cache.lock().await;
         let mut buried = HashSet::new();
         for attempt in 0..TRIES {
-            // A dead copy cannot be undone, so it needs the current record.
+            // Storing a dead copy cannot be undone, so a dead outcome bypasses the cached record.
             let is_dead = |(_, outcome): &(_, Outcome)| matches!(outcome, Outcome::Dead { .. });
             let (version, state) = match cache.last.take() {
                 Some((version, state)) if !outcomes.iter().any(is_dead) => (version, Some(state)),
@@ -368,8 +369,8 @@ impl<L: Log> Ledger<L> {
         Ok(())
     }
 
-    /// Also leases the messages that have no attempt left, so that only one client stores them as
-    /// dead, and returns their outcomes.
+    /// Leases up to `limit` messages. Messages with no attempt left are leased too, so that only
+    /// one client stores them as dead. The second list has their outcomes.
     async fn lease(
         &self,
         state: &mut State,
@@ -423,8 +424,8 @@ impl<L: Log> Ledger<L> {
         }
     }
 
-    /// Puts messages into the cache. Returns how many of the `numbers`, from the first, are now
-    /// there unless the log lacks them. That is at least one.
+    /// Loads messages into the cache. Returns the length of the prefix of `numbers` that is now
+    /// cached or known to be missing from the log. It is at least 1 unless `numbers` is empty.
     async fn fetch(&self, numbers: &[u64], cache: &mut Cache) -> Result<usize, Error> {
         let missing = numbers.iter().filter(|number| !cache.bodies.contains_key(number));
         let missing: Vec<u64> = missing.copied().collect();
@@ -459,9 +460,9 @@ impl<L: Log> Ledger<L> {
 }
 
 impl Cache {
-    /// Returns `true` once if the log keeps ending before the group's position. One such answer
-    /// can be older than the record. The group stays where it is, because so can many from a
-    /// former leader, and going back would give running messages a second holder.
+    /// Returns `true` once, when five claims in a row find the log's end before the group's
+    /// position. A single response can be stale. The group never rewinds: a former leader can send
+    /// many stale responses, and rewinding would give running messages a second holder.
     fn finds_lost_end(&mut self, next: u64, end: u64) -> bool {
         let before = if self.overshoot.0 == next { self.overshoot.1 } else { 0 };
         self.overshoot = (next, if end < next { before.saturating_add(1) } else { 0 });

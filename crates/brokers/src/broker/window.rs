@@ -21,7 +21,8 @@ pub(crate) struct Window(pub(crate) Vec<Entry>);
 pub(crate) struct Entry {
     /// Identifies the message on the broker.
     pub(crate) number: u64,
-    /// The hash of its key, or zero. Keys that collide only wait for each other.
+    /// The hash of its key, or zero. A collision is safe: it only makes two keys wait for each
+    /// other.
     pub(crate) key: u64,
     /// The attempts so far, including a running one.
     pub(crate) attempts: u32,
@@ -113,7 +114,7 @@ impl Window {
             bytes.push(number as u8);
         };
         [FORMAT, fields.len() as u64].iter().chain(fields).for_each(|number| write(*number));
-        // Neighbors mostly have consecutive numbers and the same time.
+        // Delta encoding saves space: neighbors mostly have consecutive numbers and the same time.
         let mut last = Entry::default();
         for entry in &self.0 {
             let attempts = u64::from(entry.attempts) << 1 | u64::from(entry.is_leased);

@@ -60,7 +60,8 @@ impl<H> Backlog<H> {
         }
     }
 
-    /// Forgets all messages but for their retries. No receipt matches a later one.
+    /// Forgets all messages, but keeps their retry state. The counters continue, so an old receipt
+    /// never matches a later delivery.
     pub(super) fn clear(&mut self) {
         if self.interrupted.values().map(Vec::len).sum::<usize>() > INTERRUPTED_MAX {
             self.interrupted.clear();
@@ -96,7 +97,8 @@ impl<H> Backlog<H> {
         retry
     }
 
-    /// A message may lack an ID, and the broker changes its headers.
+    /// Identifies a message across redeliveries. The hash includes the key and the body because the
+    /// ID may be missing, and omits the headers because the broker changes them.
     fn fingerprint(&self, message: &Message) -> u64 {
         self.interrupted.hasher().hash_one((&message.id, &message.key, &message.body))
     }
@@ -129,7 +131,7 @@ impl<H> Backlog<H> {
         term: Range<Duration>,
         token_min: u64,
     ) -> Vec<Claimed> {
-        // A delivery whose outcome could not be stored ends only this way.
+        // Only lease expiry frees a message whose outcome could not be stored.
         let expired = self.leases.extract_if(|_, (_, end)| *end <= term.start);
         self.ready.extend(expired.map(|(number, _)| number));
         while self.next_due().is_some_and(|due| due <= term.start) {

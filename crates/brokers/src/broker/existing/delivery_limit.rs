@@ -1,4 +1,4 @@
-//! Moves a message out of the way of a broker that counts deliveries.
+//! Moves a message elsewhere before the broker's delivery limit drops it.
 //!
 //! The broker drops a message whose last delivery ends without an acknowledgement, and a crash can
 //! end any delivery. So that delivery starts no work: the reader copies the message at once.
@@ -12,7 +12,8 @@ use althing_engine_api::queue::Message;
 use super::{ATTEMPTS_HEADER, Holdings, REASON_HEADER};
 
 const PAUSE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
-/// From this number of deliveries on, one is kept in reserve for a crash during the move.
+/// With a delivery limit of at least this, a message moves one delivery early, so that it survives
+/// a crash during the move.
 const RESERVE_FROM: u64 = 5;
 
 /// Whether a message must move on its `delivery`, which counts from 1.

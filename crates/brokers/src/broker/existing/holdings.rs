@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::backlog::Backlog;
 use crate::broker::TIMEOUT;
 
-/// A confirmation is recent for this share of a lease.
+/// A confirmation counts as recent for the lease duration divided by this number.
 pub(super) const RECENT_SHARE: u32 = 6;
 /// How long ready messages wait for a confirmation before a claim calls that an outage.
 const UNCONFIRMED_MAX: Duration = Duration::from_millis(500);
@@ -42,7 +42,7 @@ pub(super) struct State<H> {
     pub(super) backlog: Backlog<H>,
     /// The start of the last request that showed that the broker holds the messages for us.
     confirmed: Option<Duration>,
-    /// Since when claims have found ready messages without such a request.
+    /// Since when claims have found ready messages but no recent confirmation.
     unconfirmed: Option<Duration>,
     /// `None` until the reader has reached the broker or failed.
     health: Option<Result<(), Error>>,
@@ -150,7 +150,7 @@ impl<H> Holdings<H> {
     }
 }
 
-/// The side of the reader.
+/// The methods that the reader task calls.
 #[cfg_attr(
     not(all(feature = "amqp", feature = "kafka", feature = "nats")),
     allow(dead_code, reason = "each broker uses only a part")
@@ -223,8 +223,8 @@ impl<H> Holdings<H> {
         self.state.lock().backlog.handles().cloned().collect()
     }
 
-    /// Waits until a claim finds nothing while the number of held messages `is_right`. Returns the
-    /// claim's limit.
+    /// Waits until a claim finds no ready message and `is_right` accepts the number of held
+    /// messages. Returns the claim's limit.
     pub(crate) async fn demand(&self, is_right: impl Fn(usize) -> bool) -> usize {
         self.wait_until(|state| {
             let is_starved = state.demand > 0 && !state.backlog.has_ready();
@@ -242,7 +242,8 @@ impl<H> Holdings<H> {
     }
 }
 
-/// No broker numbers the deliveries of one message across consumers and retries.
+/// Derives a token from the wall clock, because no broker numbers the deliveries of one message
+/// across consumers and retries.
 fn token_by_clock() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_micros() as u64)
 }

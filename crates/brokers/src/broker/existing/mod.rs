@@ -201,7 +201,8 @@ impl<B: Broker> MessageQueues for Existing<B> {
         Ok(Some(Counts { sent: counts.unfinished(), ..counts }))
     }
 
-    /// Althing cannot create what is missing, so that is an error that names it.
+    /// A missing topic, queue or stream is an error instead of `false`, because Althing cannot
+    /// create it.
     async fn has_group(&self, group: &GroupName) -> Result<bool, Error> {
         self.broker.find(group).await.map(|()| true)
     }

@@ -71,8 +71,8 @@ impl Template {
         Ok(self.fill(queue, key.unwrap_or_default()))
     }
 
-    /// Returns the part of `name` that is in the place of `{key}`, which is empty without that.
-    /// Returns `None` if `name` does not belong to `queue`.
+    /// Returns the part of `name` that is in the place of `{key}`, or an empty string if the
+    /// template has no `{key}`. Returns `None` if `name` does not belong to `queue`.
     pub(crate) fn key_in<'a>(&self, queue: &str, name: &'a str) -> Option<&'a str> {
         let rest = name.strip_prefix(&self.parts.0.replace(QUEUE, queue))?;
         match &self.parts.1 {
