@@ -123,7 +123,7 @@ impl Access {
 }
 
 pub(super) fn tcp_settings() -> TcpSettings {
-    // The connection for subscriptions can be idle for longer than a NAT remembers it.
+    // Keepalives stop a NAT from dropping the idle connection for subscriptions.
     let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(10));
     TcpSettings::default().set_nodelay(true).set_keepalive(keepalive)
 }

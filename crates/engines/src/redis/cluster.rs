@@ -34,7 +34,7 @@ pub(super) struct Cluster {
     access: Access,
     /// The nodes of the URL. They are never forgotten, because their names can get new addresses.
     seeds: Vec<Host>,
-    /// The nodes that the last client reached. They start the next one if the seeds are gone.
+    /// The nodes that the last client reached. The next client uses them if the seeds are gone.
     reached: Mutex<Vec<Host>>,
 }
 
@@ -125,7 +125,8 @@ pub(super) async fn run(
 ) -> RedisResult<(Value, RedisResult<u32>)> {
     let is_missing = |error: &RedisError| error.kind() == ServerErrorKind::NoScript.into();
     match run_after(Pipeline::new(), connection, call).await {
-        // The crate would load the script on all nodes, and fail if one is down.
+        // Loads the script on this node only. The `redis` crate would load it on all nodes, and
+        // fail if one is down.
         Err(error) if is_missing(&error) => {
             let mut load = Pipeline::new();
             load.load_script(call.script);
@@ -156,8 +157,8 @@ async fn run_after(
     Ok((result, acknowledged))
 }
 
-/// The client also fails the requests in flight if it cannot read the map of slots. Only an error
-/// about the keys proves that a script did not run.
+/// Turns an error into an unknown outcome, unless its code proves that the script did not run. The
+/// cluster client also fails requests in flight if it cannot read the slot map.
 fn doubt_unless_refused(error: RedisError) -> RedisError {
     let is_refusal =
         matches!(error.code(), Some("MOVED" | "ASK" | "TRYAGAIN" | "CLUSTERDOWN" | "READONLY"));

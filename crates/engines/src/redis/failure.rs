@@ -70,7 +70,7 @@ pub(super) fn from_redis(address: &str, error: RedisError, was_sent: bool) -> Er
         Kind::Io | Kind::ClusterConnectionNotFound => {
             (ErrorKind::Unreachable, "cannot be reached", NOT_RUNNING_HINT)
         }
-        // The library's text would suggest a wrong name.
+        // Omits the library's message, which suggests that the service name is wrong.
         Kind::MasterNameNotFoundBySentinel => {
             let message = format!("{address} is down, or is no longer the primary");
             return Error::new(ErrorKind::Unreachable, message);

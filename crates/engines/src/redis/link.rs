@@ -29,7 +29,8 @@ pub(super) enum Link {
     Cluster(ClusterConnection),
 }
 
-/// What the clones of a connection to one process share. A cluster's replicas redirect scripts.
+/// The state that the clones of a single-server connection share. A cluster needs no role check,
+/// because its replicas redirect scripts.
 #[derive(Debug, Default)]
 pub(super) struct SingleState {
     acknowledgements: Acknowledgements,
@@ -45,7 +46,7 @@ impl Link {
     }
 
     /// Returns the script's result, and the number of replicas that have its writes. It calls
-    /// `responded` between its round trips, which together can last as long as a stall.
+    /// `responded` between its round trips, so that their total time is not mistaken for a stall.
     pub(super) async fn run(
         self,
         call: &Call<'_>,
@@ -76,7 +77,7 @@ impl Link {
         match self {
             _ if channels.is_empty() => Ok(()),
             Self::Single(mut connection, _) => connection.unsubscribe(channels).await,
-            // The client sends a command to the node of its first channel.
+            // Sends one command per channel, because the client routes by the first channel.
             Self::Cluster(connection) => {
                 let leave = |channel| {
                     let mut connection = connection.clone();

@@ -267,7 +267,7 @@ local function count_later(suffix)
   return call('ZCOUNT', group .. suffix, '(' .. text(now), '+inf')
 end
 
--- Deletes all that is stored about messages that no index lists.
+-- Deletes the remaining data of messages that the caller has removed from their index.
 local function erase(positions)
   bulk('HDEL', ':claims', positions)
   forget_ids(positions)
@@ -330,7 +330,7 @@ end
 
 -- GROUP LIMIT LEASE ATTEMPTS_MAX REASON [RUNNING_MAX]. Returns the token, the position, attempt,
 -- metadata and body of each message, and the messages that have died. Without messages, the first
--- is the microseconds until a delay or a lease ends.
+-- value is the microseconds until a delay or a lease ends.
 function operations.claim()
   local limit, positions, ready_at, buried = tonumber(ARGV[3]), {}, {}, {}
   if ARGV[7] then
@@ -429,7 +429,7 @@ function operations.settle(is_postponed)
   return table.concat(is_stored)
 end
 
--- Like `settle`, for a group whose other consumers wait for room.
+-- Like `settle`, but always wakes the consumers, which may be waiting because of RUNNING_MAX.
 function operations.settle_and_announce()
   announce()
   return operations.settle()

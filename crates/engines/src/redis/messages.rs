@@ -262,7 +262,7 @@ impl Subscription for Consumer {
 
     fn idle(&self, options: ClaimOptions) -> Option<BoxFuture<'_, ()>> {
         Some(Box::pin(async move {
-            // The next claim reports a server that fails.
+            // Ignores a failed subscription, because the next claim reports a failing server.
             let is_notified = self.queues.server.subscribe(&self.listener).await.is_ok();
             let poll = options.poll.unwrap_or(SAFETY_POLL);
             self.idle.wait(is_notified, poll, self.listener.notified()).await;

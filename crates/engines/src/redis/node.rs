@@ -37,7 +37,7 @@ pub(super) struct Node {
     subscriptions: Mutex<Option<Connection>>,
     /// The number of times the command connection was replaced.
     breaks: AtomicU64,
-    /// Where too few replicas acknowledged the last script.
+    /// The parts on which too few replicas acknowledged the last script.
     lacks_replicas: sync::Mutex<HashSet<Part>>,
 }
 
@@ -47,10 +47,10 @@ pub(super) enum Target {
     Cluster(Cluster),
 }
 
-/// What can fail while the rest works: a slot of a cluster. Other targets fail as a whole.
+/// A unit that can fail independently: a cluster slot, or `None` for a whole server.
 type Part = Option<Slot>;
 
-/// What all nodes of one client report to.
+/// The pub/sub listeners and the reconnect count, which all nodes of one client share.
 #[derive(Debug, Default)]
 pub(super) struct Events {
     pub(super) pubsub: Arc<PubSub>,
@@ -144,7 +144,7 @@ impl Node {
         }
     }
 
-    /// Returns the name in messages.
+    /// Returns the node's address for error messages.
     pub(super) fn address(&self) -> &str {
         &self.address
     }

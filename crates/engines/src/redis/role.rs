@@ -1,4 +1,4 @@
-//! Keeps scripts from a server that has become a replica. A writable one would run them.
+//! Prevents scripts from running on a demoted server. A writable replica would accept them.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct RoleCheck(Mutex<Option<Instant>>);
 
 impl RoleCheck {
-    /// Fails on any replica as a write fails on a read-only one. Returns whether it has asked.
+    /// Fails with `READONLY` on any replica, even a writable one. Returns whether it sent a
+    /// request.
     pub(super) async fn require_primary(
         &self,
         connection: &mut MultiplexedConnection,

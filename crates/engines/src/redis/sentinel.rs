@@ -37,7 +37,8 @@ pub(super) struct Sentinels {
 }
 
 struct State {
-    /// The first is asked until it fails, so that two opinions do not alternate in a failover.
+    /// The client asks the first sentinel until it fails, because sentinels can disagree during a
+    /// failover.
     sentinels: Vec<(Host, Arc<Node>)>,
     /// The primary, and the time at which the client last asked for it.
     primary: Option<(Arc<Node>, Instant)>,
@@ -107,7 +108,9 @@ impl Sentinels {
             }
             state.sentinels.rotate_left(1);
         }
-        // A wrong URL explains most at first. Later, one wrong sentinel must not end all waits.
+        // Prefers a permanent error on the first connection, because it points to a wrong URL.
+        // Later prefers a transient error, so that one misconfigured sentinel does not fail all
+        // waiters.
         let is_new = state.primary.is_none();
         let error = errors.into_iter().min_by_key(|error| error.is_transient() == is_new);
         Err(error.expect("the URL has a sentinel"))
@@ -176,13 +179,14 @@ impl Sentinels {
             Ok(Ok((name, port))) => Ok(Host { name, port: Some(port) }.with_port(PORT)),
             Ok(Err(error)) if error.kind() == ErrorKind::Denied => Err(explain_denial(error)),
             Ok(Err(error)) if error.kind() != ErrorKind::Unknown => Err(error),
-            // The caller's own request was not sent.
+            // Reports `Unreachable` instead of `Unknown`, because the caller's request was not
+            // sent.
             _ => Err(failure::connect_timeout_error(sentinel)),
         }
     }
 }
 
-/// Replaces a hint about the login of the servers.
+/// Replaces the hint about the servers' login with a hint about the sentinels' login.
 fn explain_denial(error: Error) -> Error {
     if error.message().contains("certificate") || error.message().contains("TLS") {
         return error;

@@ -26,7 +26,7 @@ const FAILOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PERIOD: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The client of what one URL names.
+/// The client for the server, Sentinel service or cluster of one URL.
 pub(super) struct Server {
     topology: Topology,
     /// Names the server in messages.
@@ -111,7 +111,7 @@ impl Server {
     /// Returns the prefix of a queue's keys. In a cluster, each queue has its own slot.
     pub(super) fn queue_root(&self, queue: &str) -> Cow<'_, str> {
         if self.is_cluster() {
-            // The suffix keeps it apart from the root of a prefix with a slash.
+            // The suffix avoids a collision with a client whose prefix is `PREFIX/QUEUE`.
             format!("{{{}/{queue}}}:queue", self.prefix).into()
         } else {
             self.root().into()
@@ -192,8 +192,9 @@ impl Server {
         }
     }
 
-    /// Keeps requests from a node whose replicas are missing. Otherwise each claim would use up an
-    /// attempt of messages that no consumer gets, and each repeated send would store a copy.
+    /// Fails before a request is sent if the node still lacks replicas. Otherwise each claim would
+    /// use up an attempt of messages that no consumer gets, and each repeated send would store a
+    /// copy.
     async fn check_replicas(&self, node: &Node, root: &str) -> Result<(), Error> {
         match node.run(&self.call(&self.probe, root)).await {
             Err(error) if error.kind() == ErrorKind::Unknown => {

@@ -80,7 +80,7 @@ end
 local operations = {}
 
 -- A server whose memory is full refuses a write that allocates, unless the script has already
--- written. Held locks must survive that, and stay visible.
+-- written. This no-op write lets clients still connect and renew their locks.
 local function allow_writes_when_full()
   call('DEL', root .. 'nothing')
 end
