@@ -81,7 +81,7 @@ impl MySql {
     }
 
     /// Returns a driver for the node that writes the queues of `prefix`, if the server is a Galera
-    /// cluster. Locks are safe on every node, and must not wait for that one.
+    /// cluster. Locks are safe on every node, and must not depend on the queues' writer.
     pub(super) fn for_galera_queues(&self, prefix: &str) -> Option<Self> {
         self.is_galera.load(Ordering::Relaxed).then(|| Self {
             servers: self.servers.clone(),
@@ -125,7 +125,8 @@ impl Driver for MySql {
 
     const INSPECTION_INTERVAL: Duration = Duration::from_secs(2);
 
-    /// Only the first of a group of commits names the replica in its state.
+    /// In a group commit, only the first session shows the semi-sync wait, so the query also
+    /// matches the plain commit states.
     const OVERDUE_COMMITS_QUERY: &str = "
       SELECT 1 FROM information_schema.PROCESSLIST
        WHERE USER = SUBSTRING_INDEX(USER(), '@', 1) AND TIME >= 5
@@ -186,7 +187,7 @@ impl Driver for MySql {
     }
 
     async fn is_running(&self, connection: &mut Conn, session: u64) -> Result<bool, Error> {
-        // After a failover, this connection can have the ID of the other one.
+        // Excludes this connection, which can have the same ID as `session` after a failover.
         let query = format!(
             "SELECT 1 FROM information_schema.PROCESSLIST
               WHERE ID = {session} AND ID <> CONNECTION_ID()

@@ -4,8 +4,9 @@
 //! the row until its timeout, and no node commits anything meanwhile. The election does not guard
 //! the messages, so two writers may overlap for a moment.
 //!
-//! The writer is an entry whose key is no UTF-8, so that no listing includes it. It ends when no
-//! client renews it, or when the cluster has fewer nodes than its revision says.
+//! The writer is stored in an entry whose key is invalid UTF-8, so that no listing includes it. The
+//! entry's `revision` holds the cluster size. The term ends when no client renews it, or when the
+//! cluster shrinks below that size.
 
 use althing_engine_api::Error;
 use althing_engine_api::engine::Weakness;
@@ -31,7 +32,7 @@ pub(super) async fn elect(
     let mut writer = read_writer(connection, prefix, nodes).await?;
     if writer.as_ref().is_none_or(|(writer, left)| writer == node && *left < RENEW_BELOW_SECONDS) {
         match stand(connection, prefix, node, nodes).await.map_err(failure::from_query) {
-            // Another node has won, or the user only reads.
+            // Another node has won the election, or the user has no write permission.
             Err(error) if matches!(failure::code(&error), Some(failure::DEADLOCK | 1142)) => {}
             written => written?,
         }

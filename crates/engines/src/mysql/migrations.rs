@@ -132,7 +132,8 @@ async fn lock(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<Conn, Error> {
     let (mut session, _) = connected.map_err(|_| pool.unreachable_error())??;
     let name = format!("LEFT(CONCAT('{prefix} of ', DATABASE()), 64)");
     let take = format!("SELECT GET_LOCK({name}, 1)");
-    // Behind a holder that hangs, each new process would keep its sessions for the whole wait.
+    // Detects a hung lock holder. Otherwise each new process would keep its sessions open for the
+    // whole `LOCK_TIMEOUT`.
     let find_overdue = format!(
         "SELECT 1 FROM information_schema.PROCESSLIST
           WHERE ID = IS_USED_LOCK({name}) AND COMMAND <> 'Sleep' AND TIME > {}",
@@ -163,12 +164,12 @@ async fn lock(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<Conn, Error> {
     }
 }
 
-/// Splits the migrations into statements. A procedure replaces that of an earlier version. Only
-/// that needs the right to drop one.
+/// Splits the migrations into statements. Drops a procedure only if an earlier version may have
+/// created it, so that other migrations need no right to drop procedures.
 fn statements(series: &Series, prefix: &str, after: u32) -> Vec<String> {
     let mut statements = Vec::new();
     let mut names = BTreeSet::new();
-    // A version before the first migration may have any procedure.
+    // A schema that predates the first migration may already have any of the procedures.
     let is_older = after > 0 && series.after(0).all(|it| it.version > after);
     for migration in series.after(0) {
         let text = migration.expand(prefix);

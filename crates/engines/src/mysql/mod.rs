@@ -1,10 +1,10 @@
 //! The `mysql://` engine, for MySQL 8.0 and MariaDB 10.5 or newer.
 //!
 //! Every operation is one procedure call, such as `CALL althing_enter(...)`: one round trip and one
-//! transaction. Connecting installs the procedures from `schema*.sql` if they are missing. Each
-//! resource name maps to a row of a small table, which serializes changes to the queue and stores
-//! the last token. Only rows decide, so locks work on every node of Galera, where a transaction
-//! that loses a conflict is retried. Queues use one node, which `galera` elects.
+//! transaction. Connecting installs the procedures from `locks/routines.sql` if they are missing.
+//! Each resource name maps to a row of a small table, which serializes changes to the queue and
+//! stores the last token. Only rows decide, so locks work on every node of Galera, where a
+//! transaction that loses a conflict is retried. Queues use one node, which `galera` elects.
 //!
 //! MySQL has no notifications, so waiters poll. The interval starts at a few milliseconds and
 //! grows. It shrinks again when the queue advances and few members are ahead, and a waiter also

@@ -94,12 +94,13 @@ fn is_running_channel(row: &Row) -> bool {
     !is_of_group && states.any(|state| state != "No")
 }
 
-/// Finds a MySQL replica without any privilege: waiting for a position in the source's log returns
-/// NULL elsewhere. It needs the name of that log, which is usually the replica's own or a default.
+/// Detects a MySQL replica without needing a privilege: waiting for a position in the source's
+/// binary log returns NULL on any other server. The query guesses the log's name, which is usually
+/// the replica's own or a default.
 async fn applies_a_known_log(connection: &mut Conn, own_log: &str) -> Result<bool> {
     let source = if connection.server_version() < (8, 0, 26) { "MASTER" } else { "SOURCE" };
     let wait = format!("{source}_POS_WAIT(CONCAT(?, '.000001'), 0, 0.001)");
-    // Proxies send a locking read to the server that gets the writes.
+    // `FOR UPDATE` makes a proxy send the query to the server that gets the writes.
     let query = format!("SELECT COALESCE({wait}, {wait}, {wait}) IS NOT NULL FOR UPDATE");
     let logs = (own_log.rsplit('/').next(), "binlog", "mysql-bin");
     match connection.exec_first(query, logs).await {

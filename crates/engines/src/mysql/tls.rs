@@ -1,4 +1,5 @@
-//! The URL options `ssl-mode` and `ssl-ca`. Unlike in MySQL's programs, a CA counts in each mode.
+//! The URL options `ssl-mode` and `ssl-ca`. Unlike in MySQL's programs, every mode that uses TLS
+//! verifies the server against a given CA.
 
 use althing_engine_api::EngineUrl;
 use althing_engine_api::support::pem;
@@ -57,8 +58,9 @@ impl Tls {
             {
                 connect(None).await
             }
-            // mysql_async 0.37 skips a name mismatch only if the error's text has this word. rustls
-            // no longer prints the word, but prints the expected name. It verifies the chain first.
+            // mysql_async 0.37 skips a name mismatch only if the error's text has
+            // `NotValidForName`. rustls prints only the expected name, so the retry uses that word
+            // as the name. rustls verifies the chain first.
             Err(error) if tls.skip_domain_validation() && is_name_mismatch(&error) => {
                 let tls = tls.clone().with_danger_tls_hostname_override(Some("NotValidForName"));
                 connect(Some(tls)).await
@@ -69,7 +71,7 @@ impl Tls {
 }
 
 fn ssl_options_with_root_ca(file: &str) -> Result<SslOpts, Error> {
-    // The driver also reads one certificate in DER, which starts with a long sequence.
+    // The driver also accepts one DER certificate. These two bytes start its ASN.1 SEQUENCE.
     let roots = match std::fs::read(file) {
         Ok(der) if der.starts_with(&[0x30, 0x82]) => der,
         _ => pem::read(file, "ssl-ca", "CERTIFICATE")?.into_bytes(),

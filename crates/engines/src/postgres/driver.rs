@@ -26,13 +26,15 @@ const POOLER_REJECTIONS: [SqlState; 2] =
 const SESSION_OPTIONS: &str = "-c default_transaction_isolation=read\\ committed \
                                -c lock_timeout=4s -c client_min_messages=warning";
 
-/// Finds a running query by its start. Without `track_activities`, any blocked session may be it.
+/// Finds a running query by the prefix of its text. Without `track_activities` the text is unknown,
+/// so any blocked session of the user matches.
 const RUNNING_QUERY: &str = "
   SELECT FROM pg_stat_activity WHERE usename = session_user AND CASE state
     WHEN 'active' THEN starts_with(query, $1) AND wait_event_type IS DISTINCT FROM 'Client'
     WHEN 'disabled' THEN wait_event_type IN ('Lock', 'IPC', 'IO') END";
 
-/// Starts a query that each connection prepares once. The types of its arguments never change.
+/// The prefix that marks a query to be prepared once per connection. The argument types of such a
+/// query must not change.
 pub(super) const FREQUENT: &str = "/* frequent */ ";
 /// Error codes that say that the session is not the one that has prepared a statement.
 const FOREIGN_SESSION: [SqlState; 2] =
@@ -155,7 +157,7 @@ impl Postgres {
     /// Opens a dedicated session that is read-only outside explicit transactions. Falls back to an
     /// ordinary session if that is not possible. The setting `althing.session` shows which it is.
     pub(super) async fn connect_for_transactions(&self) -> Result<Client, Error> {
-        // Failover finds the writable host by the read-only setting, so it cannot be used then.
+        // Failover finds the primary by the read-only setting, so only a single-host URL sets it.
         let is_single_host = self.hosts.len() == 1
             && self.hosts[0].get_target_session_attrs() == TargetSessionAttrs::Any;
         let options = match is_single_host {
@@ -279,11 +281,11 @@ impl Driver for Postgres {
 /// Drives a socket until it closes, or until a wait for the synchronous standby is cancelled.
 ///
 /// The server reports such a commit as a success, after a warning. Closing the connection at the
-/// warning makes its outcome unknown, as it is.
+/// warning makes the caller see an unknown outcome instead.
 async fn drive(mut connection: Connection<Socket, Stream>) {
     while let Some(message) = poll_fn(|context| connection.poll_message(context)).await {
         match message {
-            // The text depends on the server's language.
+            // Matches the routine's name, because the message depends on the server's language.
             Ok(AsyncMessage::Notice(notice)) if notice.routine() == Some("SyncRepWaitForLSN") => {
                 tracing::warn!("a commit may not have reached the standby: {}", notice.message());
                 return;

@@ -104,7 +104,7 @@ pub(super) async fn run(
         return Err(if_busy(error));
     }
     let denied = series.denied(prefix, found, error);
-    // Programs take the first tables' script from the hint, where it follows the first line.
+    // Programs read the script that creates the lock tables from the hint, after its first line.
     let hint =
         format!("{}:\n{}", denied.next_step().unwrap_or_default(), script(series, prefix, 0));
     Err(if (found, series.part) == (0, Part::Locks) { denied.with_hint(hint) } else { denied })

@@ -1,9 +1,9 @@
 //! The `postgres://` engine, for PostgreSQL 12 or newer.
 //!
-//! Every operation is one call of a function in `schema*.sql`, such as `SELECT * FROM
-//! althing_enter(...)`, so it takes one round trip and one transaction. Opening the engine creates
-//! missing tables and functions. A transaction-level advisory lock serializes changes to a wait
-//! queue. Fencing tokens come from one sequence, so empty queues need no rows.
+//! Every operation is one call of a function in `locks/routines.sql`, such as
+//! `SELECT * FROM althing_enter(...)`, so it takes one round trip and one transaction. Opening the
+//! engine creates missing tables and functions. A transaction-level advisory lock serializes
+//! changes to a wait queue. Fencing tokens come from one sequence, so empty queues need no rows.
 //!
 //! `NOTIFY` wakes waiters through one shared connection, which is open only while there are
 //! waiters. PostgreSQL serializes commits that notify, so a lock release notifies only if the lock

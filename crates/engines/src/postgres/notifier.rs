@@ -2,7 +2,7 @@
 //!
 //! A commit with `NOTIFY` holds a lock of the whole server. In a transaction that writes, it holds
 //! that lock while the disk syncs, so all such commits take turns. A transaction that only notifies
-//! does not wait for the disk. A client has one of them at a time, for all its queues.
+//! does not wait for the disk. A client runs one such transaction at a time, for all its queues.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -76,8 +76,8 @@ impl Wakeups for Notifier {
         self.listener.subscribe(Topic::Queue(queue.to_owned()))
     }
 
-    /// The process can exit after this call, so it waits for the notification. It need not while
-    /// the consumers are about to look again because of an earlier one.
+    /// Waits until the notification is sent, because the process may exit after this call. Skips
+    /// the wait if a recent notification makes the consumers poll again anyway.
     async fn announce(&self, queue: &str) {
         let payload = format!("0 queue/{queue}");
         self.listener.wake(&payload);
@@ -92,7 +92,7 @@ impl Wakeups for Notifier {
             (!is_covered).then(|| state.next.sent.subscribe())
         };
         if let Some(mut sent) = sent {
-            // The poll finds what a lost notification does not announce.
+            // A timeout is harmless, because consumers also poll.
             let _ = timeout(WAIT_MAX, sent.changed()).await;
         }
     }

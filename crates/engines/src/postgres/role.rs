@@ -7,7 +7,7 @@ use tokio_postgres::types::Type;
 use super::errors;
 use crate::sql::primary::Role;
 
-/// A copy of a server keeps its system identifier, so the start time identifies it. A logical
+/// The start time identifies the server, because a copy shares the system identifier. A logical
 /// subscriber is a replica only for the tables that it subscribes to.
 const QUERY: &str = "
   SELECT extract(epoch FROM pg_postmaster_start_time())::text,

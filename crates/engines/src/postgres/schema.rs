@@ -75,7 +75,8 @@ impl Schema {
               WHERE (SELECT set_config('search_path', ${last}, true)) IS NOT NULL",
             parameters.join(",")
         );
-        // An older client can create a second set at any time. No lease is valid after that.
+        // An older client can create a second set of tables in another schema. Locks are then no
+        // longer exclusive, so grants and renewals must fail.
         if matches!(routine, "grant" | "renew") {
             query += &format!(" AND (SELECT count(*) FROM {}) <= 1", lease_tables_sql(prefix));
         }

@@ -211,7 +211,7 @@ fn revoke(
     let unreadable = |path: &str| {
         Error::new(ErrorKind::Input, format!("the revocation lists in `{path}` cannot be read"))
     };
-    // libpq accepts a name under which there is no list yet.
+    // A missing file or folder only causes a warning, because libpq accepts it too.
     let exists = |path: &String| {
         let is_missing = matches!(Path::new(path).try_exists(), Ok(false));
         if is_missing {

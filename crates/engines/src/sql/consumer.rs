@@ -34,7 +34,8 @@ pub(super) struct Consumer {
     idle: Idle,
     /// When a cleanup last left nothing behind, or a claim found nothing to clean up.
     forgotten: Mutex<Option<Instant>>,
-    /// Whether others can wait for one of its messages to finish, because of a key or a limit.
+    /// Whether other consumers may be waiting for this consumer's messages to finish, because of a
+    /// key or `running_max`.
     holds_others_up: AtomicBool,
 }
 
@@ -133,7 +134,7 @@ impl Subscription for Consumer {
             Wakes::Asks(interval) => interval,
         });
         Some(Box::pin(async move {
-            // A cleanup that has left rows behind goes on with the next claim.
+            // Skips the wait if the cleanup is unfinished, because the next claim continues it.
             if self.forgotten.lock().is_some() {
                 self.idle.wait(self.changes.is_notified(), poll, self.changes.woken()).await;
             }

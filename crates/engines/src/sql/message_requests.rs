@@ -16,8 +16,8 @@ pub(crate) enum Request {
     /// Deletes some rows of a detached group. No row if there is no such group.
     Sweep,
     Create(GroupName),
-    /// The number of messages that every group knew. `repeated` counts those that the caller has
-    /// left out, because their ID is twice in the batch.
+    /// The number of messages that were duplicates in every group. `repeated` counts those that the
+    /// caller has left out, because their ID is twice in the batch.
     Send {
         queue: String,
         messages: Vec<Message>,
@@ -30,7 +30,7 @@ pub(crate) enum Request {
 /// A call that concerns one existing group.
 #[derive(Clone, Debug)]
 pub(crate) enum GroupRequest {
-    /// Takes the name from the group, so that a sweep deletes it.
+    /// Clears the group's queue name, so that a sweep deletes the group.
     Detach,
     Counts,
     /// The number of deleted messages whose retention has ended.
@@ -98,8 +98,8 @@ pub(crate) enum Replay {
 }
 
 impl Request {
-    /// Returns the nearest request that the routines of this `version` know, or `None` if an answer
-    /// without rows takes its place.
+    /// Downgrades the request for the routines of this `version`. Returns `None` if they do not
+    /// support it, and the caller then assumes an empty result.
     pub(crate) fn for_version(mut self, version: u32) -> Option<Self> {
         match &mut self {
             _ if version >= 3 => {}
@@ -182,7 +182,7 @@ impl GroupRequest {
                 ("queue_purge", vec![Value::Flag(what == Purge::Dead), signed(last).into()])
             }
             Self::Peek { stage, after, limit } => {
-                // The databases' types of time end in the year 9999.
+                // Caps the time, so that it stays within the databases' timestamp range.
                 let numbers = [after.time.min(1 << 57), after.position, limit as u64];
                 let numbers = numbers.map(|it| signed(it).into());
                 ("queue_peek", std::iter::once(stage.name().into()).chain(numbers).collect())

@@ -10,8 +10,8 @@
 //! - A token is the time of the claim in microseconds, or the previous token plus one if that is
 //!   greater. It is not repeated even if the group is deleted and created again.
 //!
-//! A dead message has its time of death in `ready_at`. Version 1 leaves a time there that is not
-//! after the token, which tells the two apart.
+//! A dead message has its time of death in `ready_at`. The routines of version 1 do not store it,
+//! so `ready_at` is a time of death only if it is later than the token.
 //!
 //! A routine whose work has no natural bound handles [`BATCH_MESSAGES_MAX`] rows, and is repeated.
 
@@ -136,7 +136,7 @@ impl MessageQueues for Queues {
         self.routines.call(Request::Create(group.clone())).await.map(drop)
     }
 
-    /// Takes the name from the group, and then deletes the rows of all groups without a name. The
+    /// Detaches the group from its queue, and then deletes the rows of all detached groups. The
     /// next deletion therefore completes an interrupted one.
     async fn delete_group(&self, group: &GroupName) -> Result<(), Error> {
         self.routines.call_on(group, GroupRequest::Detach).await?;
@@ -217,7 +217,7 @@ impl MessageQueues for Queues {
     /// Visits each position once, so a message that dies again stays dead.
     async fn replay(&self, group: &GroupName, id: Option<&str>) -> Result<u64, Error> {
         let mut replay = match id {
-            // The routines would read it as every message.
+            // The routines would treat an empty ID as "all messages".
             Some("") => return Ok(0),
             Some(id) => Replay::Id(id.to_owned()),
             None => Replay::After(0),
@@ -234,7 +234,7 @@ impl MessageQueues for Queues {
         }
     }
 
-    /// Leaves the messages that are sent during the call, so it ends under any load.
+    /// Skips the messages that are sent during the call, so that the purge ends under any load.
     async fn purge(&self, group: &GroupName, what: Purge) -> Result<u64, Error> {
         let Some(Counts { sent, .. }) = self.counts(group).await? else { return Ok(0) };
         let request = GroupRequest::Purge { what, last: sent };

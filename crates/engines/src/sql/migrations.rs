@@ -55,7 +55,7 @@ pub struct Migration {
 }
 
 /// How the installed routines of locks draw tokens. A user who may not migrate keeps the routines
-/// of the first migration, which are right until a restore.
+/// of the first migration, whose tokens can repeat after a restore.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Tokens {
     FollowClock,
@@ -100,7 +100,8 @@ impl Series {
         })
     }
 
-    /// Returns the version of queues with which a client goes on after its migration has failed.
+    /// Returns the installed version of the queue routines if the migration was denied and that
+    /// version is still usable. Otherwise returns `error`.
     pub(crate) async fn older_queues(
         &self,
         prefix: &str,

@@ -60,12 +60,12 @@ pub enum Selection<'a> {
 pub struct Notifications(Subscription);
 
 impl Notifications {
-    /// Waits for the next one. Returns immediately if one has arrived since the last call.
+    /// Waits for the next notification. Returns immediately if one has arrived since the last call.
     pub async fn next(&self) {
         self.0.woken().await;
     }
 
-    /// Returns whether they currently arrive.
+    /// Returns whether notifications currently arrive.
     pub fn are_arriving(&self) -> bool {
         self.0.is_notified()
     }
@@ -90,11 +90,11 @@ pub struct Backlog {
     pub queue: String,
     /// The number of rows that wait for a relay.
     pub pending: u64,
-    /// The age of the oldest of them.
+    /// The age of the oldest pending row.
     pub oldest: Option<Duration>,
     /// The number of rows that were set aside.
     pub refused: u64,
-    /// The reason for one of them.
+    /// The reason for one of the rows that were set aside.
     pub reason: Option<String>,
     /// Each reason, with its number of rows.
     pub reasons: BTreeMap<String, u64>,
@@ -224,11 +224,11 @@ impl Dialect {
             _ => "octet_length(body) + COALESCE(octet_length(headers), 0)",
         };
         let (filter, body) = match self {
-            // Without statistics, the planner assumes that most rows pass `<>` and few pass `=`.
-            // With few, it would sort the whole table for each batch.
+            // The filter ends in `<> 0` because, without statistics, the planner assumes that few
+            // rows pass `=`. It would then sort the whole table for each batch.
             Self::Postgres => {
                 let part = "COALESCE(abs(hashtext(NULLIF(order_key, ''))::bigint), seq) % $1";
-                // Before version 15, `<> ALL` compares each row with each element.
+                // Uses `NOT IN`, because `<> ALL` scans the array for each row before version 15.
                 let is_new = "seq NOT IN (SELECT unnest($3))";
                 (format!("({is_wanted} AND {part} = $2 AND {is_new})::int <> 0"), "body")
             }
@@ -236,10 +236,10 @@ impl Dialect {
                 format!("{is_wanted} AND COALESCE(CRC32(NULLIF(order_key, '')), seq) % ? = ?"),
                 "body",
             ),
-            // One relay keeps up with the one writer of a file, so the others stand by.
+            // Share 0 gets all rows, because one relay keeps up with SQLite's single writer.
             Self::Sqlite => (format!("{is_wanted} AND ? > 0 AND ? = 0"), "CAST(body AS BLOB)"),
         };
-        // MySQL would copy the bodies into a temporary table on disk.
+        // MySQL joins the bodies last, or it would copy them into a temporary table on disk.
         let (columns, index, join) = match self {
             Self::MySql => (
                 "seq AS found",
@@ -287,7 +287,7 @@ impl Table {
         self.database.run(self.dialect.trigger()?.to_owned(), Vec::new()).await.map(drop)
     }
 
-    /// Returns whether the table has that trigger.
+    /// Returns whether the table has the enabled trigger that wakes the relays.
     ///
     /// # Errors
     /// See [`Self::create`].
@@ -393,7 +393,7 @@ impl Table {
                 arguments.push(Value::Numbers(sequences.to_vec()));
                 "DELETE FROM althing_outbox WHERE seq = ANY ($1)".to_owned()
             }
-            // A scan would wait for the rows of open transactions.
+            // Forces primary key lookups, because a scan would block on uncommitted rows.
             Dialect::MySql => format!(
                 "DELETE althing_outbox
                    FROM JSON_TABLE('[{}]', '$[*]' COLUMNS (sent BIGINT PATH '$')) j

@@ -10,7 +10,8 @@ use serde_json::Value as Json;
 
 use super::Row;
 
-/// Encodes headers for the column `headers`. Lines suit older relays too, but lose outer spaces.
+/// Encodes headers for the column `headers`. Prefers lines, which older relays can read too. Uses
+/// JSON if lines would change a header, such as by trimming its spaces.
 pub fn encode_headers(message: &Message) -> String {
     let lines = message.encode_headers();
     if decode_headers(&lines).is_ok_and(|it| it == message.headers) {
@@ -69,7 +70,7 @@ fn decode_headers(text: &str) -> Result<BTreeMap<String, String>, Error> {
         Json::String(text) => Some(Ok((name, text))),
         Json::Bool(_) => Some(Ok((name, value.to_string()))),
         Json::Number(number) if !number.is_f64() => Some(Ok((name, number.to_string()))),
-        // A fraction or a longer integer would arrive with other digits.
+        // A float or an integer beyond 64 bits could lose digits in parsing.
         _ => Some(Err(invalid(&format!(
             "the header {name:?} must be a string, an integer or a boolean"
         )))),

@@ -77,7 +77,7 @@ pub(crate) struct Pool<D: Driver> {
     /// Idle connections, each with the time of its last use.
     idle: Mutex<Vec<(PooledConnection<D>, Instant)>>,
     slots: Slots,
-    /// The slot in which overdue requests ask the server about themselves.
+    /// Allows one query at a time that checks whether an overdue request is still running.
     inquiry_slot: Semaphore,
     /// Whether [`Self::require_commits_to_end`] has passed.
     may_commit: AtomicBool,
@@ -104,11 +104,11 @@ const BLOCKED_HINT: &str =
     "look for a lock on Althing's tables, a synchronous standby that is away, or a network fault";
 
 type Response = Result<Vec<Row>, Error>;
-/// The task that waits for a response, until it has one.
+/// The channel to the waiting caller. `None` once the caller has a response.
 type Caller = Option<oneshot::Sender<Response>>;
 
 impl<D: Driver> Pool<D> {
-    /// The number of overdue commits on the server at which a new client adds none.
+    /// A new client refuses to write if the server has this many overdue commits.
     const OVERDUE_COMMITS_MAX: usize = 3;
     /// Maximum idle time after which a connection is reused.
     const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -183,7 +183,7 @@ impl<D: Driver> Pool<D> {
         let session = D::session(&open.connection);
         let request = self.retry_conflicts(&mut open.connection, query, arguments);
         let response = self.await_end(session, request, caller).await;
-        // The server of such a connection may have become a standby, or be shutting down.
+        // Drops the connection after a transient error: its server may be demoted or stopping.
         match &response {
             Err(error) if error.is_transient() => self.count_broken_connection(),
             _ => self.idle.lock().push((open, Instant::now())),
@@ -191,8 +191,9 @@ impl<D: Driver> Pool<D> {
         response
     }
 
-    /// The session of a commit outlives its process. Processes that start again and again, as from
-    /// a crontab, would each leave one behind, so a client looks before its first change.
+    /// Fails if too many commits wait for a standby. A blocked commit keeps its session after its
+    /// process exits, so each run of a cron job would leak a session. A client therefore checks
+    /// before its first write.
     async fn require_commits_to_end(&self, caller: &mut Caller) -> Result<(), Error> {
         let overdue = match self.execute(D::OVERDUE_COMMITS_QUERY, &[], caller).await {
             Ok(rows) => rows.len(),
@@ -213,7 +214,7 @@ impl<D: Driver> Pool<D> {
     }
 
     async fn take_slot(&self, lane: Lane) -> Result<Option<Slot<'_>>, Error> {
-        // The tasks of a runtime that is shutting down can hold all slots.
+        // Bypasses the limit, because the tasks of a runtime that shuts down can hold all slots.
         if IS_COMPLETING.get() {
             return Ok(None);
         }
@@ -275,7 +276,8 @@ impl<D: Driver> Pool<D> {
         Err(self.timeout_error())
     }
 
-    /// Finds out that no response will come, because the network or a failover has lost it.
+    /// Waits until the server no longer runs the request. This detects a response that the network
+    /// or a failover has lost.
     async fn wait_until_not_running(&self, session: u64) {
         while self.inquire(session).await.unwrap_or(true) {
             sleep(INQUIRY_INTERVAL).await;

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::REQUEST_TIMEOUT;
 
-/// Tells a server from its replicas, and from other servers behind its address.
+/// Distinguishes a server from its replicas, and from other servers behind its address.
 pub(crate) type ServerId = Arc<str>;
 
 /// What an inspection has found.
@@ -73,7 +73,7 @@ impl Primary {
         Self { hosts, purpose, accepted, preferred: 0.into(), current: Mutex::default() }
     }
 
-    /// Returns a choice among the same hosts that is independent of this one.
+    /// Returns a copy with the same hosts that chooses its server independently.
     pub(crate) fn another(&self) -> Self {
         Self {
             hosts: self.hosts,
@@ -105,7 +105,7 @@ impl Primary {
                     self.preferred.store(index, Ordering::Relaxed);
                     return Ok(connection);
                 }
-                // Only the inspection was sent, and none of the caller's requests.
+                // The outcome is known, because none of the caller's requests was sent.
                 Ok(Err(error)) if error.is_transient() => {
                     errors.push(error.with_kind(ErrorKind::Unreachable));
                 }
@@ -116,7 +116,8 @@ impl Primary {
                 }
             }
         }
-        // A wrong login explains the most. A replica explains the least: its primary may be away.
+        // Reports the most useful error: a permanent one such as a wrong login comes first. A
+        // refused replica comes last, because the real cause may be that its primary is down.
         let rank = |error: &Error| (error.kind() == ErrorKind::Unsafe, error.is_transient());
         Err(errors.into_iter().min_by_key(rank).expect("a URL has a host"))
     }
@@ -130,7 +131,7 @@ impl Primary {
     /// Fails if the client must not use a server in this role.
     pub(crate) fn check(&self, server: &str, role: Role) -> Result<(), Error> {
         let Some(refusal) = self.refusal(server, role) else { return Ok(()) };
-        // To a running client this is a failover, which it outlasts.
+        // For a running client, a changed role means a failover, so the error is transient.
         let is_running = self.current.lock().is_some();
         Err(if is_running { refusal.with_kind(ErrorKind::Unreachable) } else { refusal })
     }

@@ -42,7 +42,7 @@ pub(crate) enum Request {
     Members(Resource),
     /// The kind and name of each resource that has a member.
     Resources,
-    /// The same, with the number of members. It is a plain query, and needs no routine.
+    /// The kind, name and member count of each resource. It is a plain query, and needs no routine.
     MemberCounts,
     /// The key and revision of the first entries from `first` to `last`, and a number if they
     /// expire. It is a plain query too.
@@ -92,7 +92,7 @@ impl Request {
             }
             Self::Members(resource) => ("line", of_resource(&resource, [])),
             Self::Resources => ("lines", Vec::new()),
-            // MySQL returns numbers only for a query with an argument.
+            // The dummy argument is for MySQL, which otherwise returns numbers as text.
             Self::MemberCounts => ("counts", vec![Value::Number(0)]),
             Self::Keys { first, last, limit } => {
                 ("keys", vec![first.into(), last.into(), limit.into()])

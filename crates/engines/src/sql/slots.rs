@@ -2,27 +2,27 @@
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Maximum number of concurrent requests for messages, and for everything else. Both together have
-/// one more, so either leaves a slot to the other.
+/// Maximum number of concurrent requests in each of the lanes `Messages` and `Ordinary`. Their
+/// combined limit is one higher, so a full lane leaves a slot for the other.
 const REQUESTS_MAX: usize = 4;
 /// Maximum number of concurrent renewals of messages, and of sessions.
 const RENEWALS_MAX: usize = 3;
 
-/// The queries with which a query shares a limited number of connections.
+/// A class of queries that share a limited number of connections.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Lane {
     Ordinary(Effect),
     Messages(Effect),
     /// Renewals of messages must not wait behind claims. Each consumer of a process can have one.
     MessageRenewal,
-    /// Renewals of sessions must not wait behind either.
+    /// Renewals of sessions must not wait behind claims or renewals of messages.
     SessionRenewal,
 }
 
 /// What a query is for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Effect {
-    /// It reads, or sets up the client. An operator needs it while no commit ends.
+    /// A read or a setup statement. It runs even while commits hang, so operators can investigate.
     Look,
     Change,
 }

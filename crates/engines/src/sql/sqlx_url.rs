@@ -1,4 +1,4 @@
-//! Rewrites the options of sqlx, so that one `DATABASE_URL` serves both.
+//! Rewrites the URL options of sqlx, so that one `DATABASE_URL` serves sqlx and Althing.
 
 use althing_engine_api::{EngineUrl, Error, ErrorKind};
 
@@ -16,7 +16,7 @@ pub(crate) fn adapt_postgres(url: &mut EngineUrl) -> Result<(), Error> {
 }
 
 pub(crate) fn adapt_mysql(url: &mut EngineUrl) -> Result<(), Error> {
-    // Althing stores bytes, and times in UTC.
+    // Ignores these options: Althing stores raw bytes and UTC times.
     for option in ["statement-cache-capacity", "charset", "collation", "timezone", "time-zone"] {
         url.take(option);
     }

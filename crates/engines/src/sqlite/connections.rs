@@ -63,7 +63,7 @@ impl Connections {
         let identity = FileIdentity::of(path, &resolved).map_err(|it| disappeared(path, it))?;
         let identity = Mutex::new(identity);
         let writer = Mutex::new(Some(writer));
-        // The working directory can change before the file is opened again.
+        // Keeps the absolute path, because the working directory can change before a reopen.
         let path = if path.exists() { resolved.into() } else { path.to_owned() };
         let shared = Arc::new(Shared { path, identity, reader: Mutex::default(), writer });
         lock(&ALL_FILES).push(shared.clone());
@@ -120,7 +120,8 @@ impl Drop for Connections {
 
 impl Shared {
     fn close(&self) {
-        // The last connection of all processes deletes the logs.
+        // SQLite deletes the `-wal` and `-shm` files when the last connection closes, so their
+        // inodes can change.
         lock(&self.identity).forget_logs();
         lock(&self.reader).take();
         lock(&self.writer).take();

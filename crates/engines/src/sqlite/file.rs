@@ -260,7 +260,7 @@ pub(super) fn map_error(error: rusqlite::Error, message: String) -> Error {
             (ErrorKind::Denied, "this process needs write permission for the file and its folder")
         }
         Some(ErrorCode::DiskFull) => (ErrorKind::Server, "free disk space"),
-        // The file can hold the application's own tables.
+        // The hint advises recovery, because the file can also hold the application's tables.
         Some(ErrorCode::NotADatabase | ErrorCode::DatabaseCorrupt) => (
             ErrorKind::Server,
             "check the path; if the database is damaged, stop its programs, copy it with its \

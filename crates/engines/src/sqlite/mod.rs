@@ -70,7 +70,8 @@ pub fn path_of(url: &EngineUrl) -> Result<String, Error> {
     Ok(path.to_owned())
 }
 
-/// SQLAlchemy reads a relative path after three slashes, and sqlx one after two.
+/// Rejects a URL that can mean two files. SQLAlchemy reads a relative path after three slashes, and
+/// sqlx reads one after two.
 fn refuse_two_readings(url: &EngineUrl) -> Result<(), Error> {
     let (own, other) = match url.hosts() {
         [host, ..] if host.name != "." => (url.path(), format!("{}/{}", host.name, url.path())),

@@ -1,4 +1,4 @@
-//! The routines by which an operator looks at a group and steers it.
+//! The administrative routines that inspect and control a group.
 
 use althing_engine_api::queue::{BATCH_BYTES_MAX, Receipt, Stage};
 use althing_engine_api::support::cursor::Cursor;

@@ -3,8 +3,8 @@
 --
 -- Tokens and revisions follow the clock, so they keep growing after a restore.
 
--- Locks a bucket, and returns its next number: at least the time in microseconds. A dump of only
--- the schema has no buckets.
+-- Locks a bucket, and returns its next number: at least the time in microseconds. Creates a missing
+-- bucket, because a schema-only dump has none.
 CREATE PROCEDURE {prefix}_draw(of_bucket INT, OUT drawn BIGINT) SQL SECURITY INVOKER
 BEGIN
   SELECT MAX(last) INTO drawn FROM {prefix}_numbers WHERE bucket = of_bucket FOR UPDATE;
@@ -200,8 +200,8 @@ BEGIN
 END
 $$
 
--- These differ from version 2 only in how they draw their number. They have new names, because a
--- procedure is missing for running clients while it is replaced.
+-- The next two procedures have a version suffix, because replacing a procedure under the same name
+-- makes it briefly unavailable to running clients.
 CREATE PROCEDURE {prefix}_enter_3(
   of_kind VARBINARY(16), of_name VARBINARY(512), of_claim VARBINARY(32), of_lease BIGINT,
   shares BOOLEAN, permits BIGINT, waits BOOLEAN, says LONGBLOB

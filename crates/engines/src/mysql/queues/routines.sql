@@ -6,9 +6,9 @@
 --
 -- Every query names its index and its join order, because a queue's statistics are out of date.
 --
--- A changed procedure has a new name, because clients would miss it between DROP and CREATE.
+-- A changed procedure gets a new name, because calls would fail between DROP and CREATE.
 
--- Starts a transaction. MariaDB cuts the result of JSON_ARRAYAGG at this setting.
+-- Starts a transaction. Raises group_concat_max_len, at which MariaDB truncates JSON_ARRAYAGG.
 CREATE PROCEDURE {prefix}_queue_begin() SQL SECURITY INVOKER
 BEGIN
   SET SESSION group_concat_max_len = 1048576;
@@ -27,8 +27,8 @@ BEGIN
 END
 $$
 
--- Takes messages out of the order of their keys. Offers the next message of each key whose current
--- one is among them.
+-- Removes messages from the per-key order. If a removed message was the first of its key, unblocks
+-- the next message of that key.
 CREATE PROCEDURE {prefix}_queue_unblock(of_group BIGINT, positions JSON) SQL SECURITY INVOKER
 BEGIN
   DECLARE following JSON;
@@ -82,7 +82,8 @@ BEGIN
   DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END;
   START TRANSACTION;
   SELECT id INTO detached FROM {prefix}_queue_groups WHERE queue IS NULL LIMIT 1 FOR UPDATE;
-  -- None of these tables has more rows of the group than the table of messages.
+  -- A group has at least as many messages as rows in each other table, so its other rows are gone
+  -- once no message is left.
   DELETE FROM {prefix}_queue_ids WHERE group_id = detached LIMIT {rows_max};
   DELETE FROM {prefix}_queue_keys WHERE group_id = detached LIMIT {rows_max};
   DELETE FROM {prefix}_queue_results WHERE group_id = detached LIMIT {rows_max};
@@ -304,9 +305,9 @@ storing: BEGIN
 END
 $$
 
--- Returns the number of messages that every group knew. The IDs are distinct: `repeated` counts
--- those that the client has dropped. `is_plain` means that there is no key and no chosen ID. A row
--- of the batch has the delay, the body, the headers, the ID and the key.
+-- Returns the number of messages that were duplicates in every group. The IDs are distinct:
+-- `repeated` counts those that the client has dropped. `is_plain` means that there is no key and no
+-- chosen ID. A row of the batch has the delay, the body, the headers, the ID and the key.
 CREATE PROCEDURE {prefix}_queue_send_2(
   of_queue VARBINARY(80), repeated BIGINT, is_plain BOOLEAN, batch JSON, bytes LONGBLOB
 ) SQL SECURITY INVOKER
@@ -444,7 +445,7 @@ BEGIN
 END
 $$
 
--- Sets aside the messages whose lease has expired on their last attempt, and returns them.
+-- Marks messages as dead if their lease has expired on their last attempt, and returns them.
 CREATE PROCEDURE {prefix}_queue_bury_2(
   of_queue VARBINARY(80), of_name VARBINARY(80), attempts_max BIGINT
 ) SQL SECURITY INVOKER
@@ -639,14 +640,14 @@ SQL SECURITY INVOKER
     LEFT JOIN {prefix}_queue_controls ON group_id = id WHERE queue = of_queue AND name = of_name
 $$
 
--- Changes what is not NULL. Returns a row if the group exists.
+-- Updates each setting whose argument is not NULL. Returns a row if the group exists.
 CREATE PROCEDURE {prefix}_queue_configure(
   of_queue VARBINARY(80), of_name VARBINARY(80), paused BOOLEAN, encoded BLOB
 ) SQL SECURITY INVOKER
 BEGIN
   DECLARE of_group BIGINT;
   DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END;
-  -- A sweep leaves the row of its group.
+  -- Deletes the settings of deleted groups, because a sweep does not.
   DELETE FROM {prefix}_queue_controls
    WHERE group_id NOT IN (SELECT id FROM {prefix}_queue_groups);
   CALL {prefix}_queue_lock(of_queue, of_name, of_group);
@@ -744,7 +745,7 @@ SQL SECURITY INVOKER
   CALL {prefix}_queue_counts_2(of_queue, of_name)
 $$
 
--- Sets aside the messages whose lease has expired on their last attempt.
+-- Marks messages as dead if their lease has expired on their last attempt.
 CREATE PROCEDURE {prefix}_queue_bury(
   of_queue VARBINARY(80), of_name VARBINARY(80), attempts_max BIGINT
 ) SQL SECURITY INVOKER

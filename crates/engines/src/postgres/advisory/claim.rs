@@ -192,7 +192,7 @@ mod tests {
         LockClaim::new(&Claim { line, id, lease, access, waits: true, payload }, Arc::default())
     }
 
-    /// Otherwise it would get the lock eventually, and no task would release it.
+    /// A released claim that kept acquiring would get the lock, and no task would release it.
     #[tokio::test]
     async fn a_released_claim_stops_acquiring() {
         let claim = claim();

@@ -97,7 +97,8 @@ impl Session {
         };
         let (backend_pid, unlock) = prepared.await.map_err(errors::query_error)?;
         if *schema.tokens() == Tokens::FollowClock {
-            // The lock statement reads the sequence itself, which this advances after a restore.
+            // The lock statement reads the sequence directly, so `draw` first advances the sequence
+            // to the clock, in case of a restore.
             schema.call("draw", Vec::new()).await?;
         }
         Ok(Self {

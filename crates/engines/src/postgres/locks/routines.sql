@@ -4,8 +4,8 @@
 -- Tokens and revisions follow the clock, so they keep growing after a restore, and after
 -- logical replication, which leaves sequences behind.
 --
--- The sequence may lag by 100,000 microseconds. Other sessions cannot draw that many numbers while
--- one sets it, so it never goes back.
+-- The sequence is set only if it lags the clock by over 100,000 microseconds. Other sessions cannot
+-- draw that many numbers while one session sets it, so it never goes back.
 
 -- Advances the sequence to the current time. It has its owner's rights, because clients need only
 -- USAGE on the sequence.
@@ -132,7 +132,8 @@ BEGIN
   DELETE FROM {prefix}_leases WHERE id = of_lease;
 END $$;
 
--- These differ from version 5 only in how they draw their number.
+-- Adds a claim to a wait queue. Returns its token, then the tokens of its blockers. Returns 0 if
+-- the lease has expired, and no rows if the claim is blocked and does not wait.
 CREATE OR REPLACE FUNCTION {prefix}_enter(
   of_kind text, of_name text, of_claim text, of_lease bigint,
   shares boolean, permits bigint, waits boolean, says bytea
@@ -305,8 +306,9 @@ BEGIN
   RETURN NEXT new_revision;
 END $$;
 
--- The clock covers the numbers that a crash has lost, and the skip only matters if it was set
--- back. A longer skip would stay ahead of the clock, and a restore would then repeat its numbers.
+-- Sets up a session for advisory locks. A crash can lose drawn numbers, so the first session after
+-- it advances the sequence to the clock, and by at least 2^20 in case the clock was set back. A
+-- longer skip would stay ahead of the clock, and a restore would then repeat its numbers.
 CREATE OR REPLACE FUNCTION {prefix}_attend(lasts bigint) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
   IF NOT EXISTS (SELECT FROM {prefix}_awake) THEN
@@ -371,7 +373,7 @@ BEGIN
    ORDER BY lock.granted DESC, 1;
 END $$;
 
--- Roles that may call the functions below keep working, whatever the default privileges are.
+-- Other functions call these two, so every role needs them, whatever the default privileges are.
 GRANT EXECUTE ON FUNCTION {prefix}_catch_up, {prefix}_draw TO PUBLIC;
 
 -- Marks the schema as complete and at version 5.

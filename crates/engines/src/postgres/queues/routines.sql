@@ -86,8 +86,9 @@ BEGIN
   RETURN known;
 END $$;
 
--- Returns the number of messages that every group knew. The IDs are distinct: `repeated` counts
--- those that the client has dropped. `is_plain` means that there is no key and no chosen ID.
+-- Returns the number of messages that were duplicates in every group. The IDs are distinct:
+-- `repeated` counts those that the client has dropped. `is_plain` means that there is no key and no
+-- chosen ID.
 CREATE OR REPLACE FUNCTION {prefix}_queue_send(
   of_queue text, repeated bigint, is_plain boolean,
   delays bigint[], bodies bytea[], all_headers text[], ids text[], keys text[]
@@ -370,8 +371,8 @@ BEGIN
   RETURN total;
 END $$;
 
--- The row of a claim without messages. It tells whether a retention has ended, and the time until
--- the first delay or lease ends after `since`.
+-- Returns the status row for a claim that finds no messages. It tells whether a retention has
+-- ended, and the time until the first delay or lease ends after `since`.
 CREATE OR REPLACE FUNCTION {prefix}_queue_outlook(
   of_group bigint, moment timestamptz, since timestamptz
 ) RETURNS TABLE (
@@ -390,8 +391,8 @@ CREATE OR REPLACE FUNCTION {prefix}_queue_outlook(
          NULL::text, NULL::text, '', ''::bytea $$;
 
 -- Leases expired messages or, if there are none, waiting ones. `running_max` is 0 without a limit.
--- Messages whose lease has expired on their last attempt are set aside first, in a call of their
--- own, which returns them with the token 0.
+-- Messages whose lease has expired on their last attempt are marked as dead first, in a call of
+-- their own, which returns them with the token 0.
 --
 -- The server sends the rows before it commits. If they did not fit into the socket's buffers, a
 -- stopped client would keep them locked. A large claim therefore returns NULL for the contents, and
@@ -481,7 +482,7 @@ BEGIN
     FROM leased ORDER BY ready_at, position;
 END $$;
 
--- The claim of older clients, so that a pause stops them too.
+-- Older clients call this function. It wraps the current one, so that a pause stops them too.
 CREATE OR REPLACE FUNCTION {prefix}_queue_claim(
   of_queue text, of_name text, wanted bigint, lasts bigint, attempts_max bigint
 ) RETURNS TABLE (
@@ -539,8 +540,8 @@ DECLARE
   deleted record;
 BEGIN
   SELECT * INTO locked FROM {prefix}_queue_groups WHERE queue = of_queue AND name = of_name;
-  -- One statement sees each message in one state, and stops at the first match. It holds no lock,
-  -- because it can read all ready messages.
+  -- A single statement cannot miss a message that changes state. It runs before the group is
+  -- locked, because it may scan all ready messages.
   SELECT handle INTO sought FROM (
     SELECT handle FROM {prefix}_queue_messages WHERE group_id = locked.id AND id = of_id
      UNION ALL
