@@ -44,7 +44,8 @@ impl Idle {
 
     fn next_pause(&self, is_notified: bool, poll: Duration) -> Duration {
         let mut state = self.0.lock();
-        // A message that is due already is locked by another claim, which can still fail.
+        // A message that is due but was not delivered is locked by another claim. That claim can
+        // fail without a notification, so the consumer polls.
         let (due_in, is_notified) = match state.due_in {
             Some(Duration::ZERO) => (Duration::MAX, false),
             time => (time.unwrap_or(Duration::MAX), is_notified),

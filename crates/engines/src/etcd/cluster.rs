@@ -34,7 +34,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Cluster {
     client: Client,
-    /// Those to the URL's endpoints, and to the members that none of them reaches.
+    /// The connections to the URL's endpoints, and to the members that no endpoint reaches.
     connections: Mutex<BTreeMap<String, Arc<Connection>>>,
 }
 

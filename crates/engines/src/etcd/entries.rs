@@ -52,7 +52,7 @@ impl Entries for Etcd {
                 listed.truncate(page.limit());
                 return Ok(listed);
             };
-            // Members of locks have taken the places of entries.
+            // Keys of lock holders and waiters have used up part of the page, so this reads on.
             (range.key, range.limit) = ([&last.key[..], &[0]].concat().into(), PAGE_KEYS_MAX);
         }
     }

@@ -98,7 +98,8 @@ fn from_status(status: &Status, endpoint: &str) -> Error {
     }
 }
 
-/// A connection dials again by itself after its server has died.
+/// Returns whether the cause is a refused TCP connection. A request can fail this way, because a
+/// channel reconnects by itself after its server has died.
 fn is_refused(status: &Status) -> bool {
     let mut causes = std::iter::successors(status.source(), |&it| it.source());
     causes.any(|it| {

@@ -74,7 +74,8 @@ impl Store {
         &self,
         range: RangeRequest,
     ) -> Result<RangeResponse, Error> {
-        // Sorting by value comes before the limit, so a first read finds the end of the page.
+        // `keys_with_leases` sorts by value, so a limit would select the wrong keys. A first read
+        // therefore finds the end of the page.
         let mut rest = RangeRequest { keys_only: true, ..range };
         loop {
             let page = self.range(rest.clone()).await?;

@@ -64,8 +64,8 @@ impl ClaimKeys<'_> {
         sort_by_creation(SortOrder::Descend, self.page_request())
     }
 
-    /// Returns a request for as many keys as usually decide admission. A member is known by its
-    /// lease, which etcd 3.7 leaves out with `keys_only`.
+    /// Returns a request for as many keys as usually decide admission. It avoids `keys_only`, with
+    /// which etcd 3.7 omits the lease that identifies a member.
     fn page_request(&self) -> RangeRequest {
         let permits = self.claim.access.permits().map_or(0, NonZeroU32::get);
         let limit = i64::from(permits.saturating_add(EXTRA_FRONT_KEYS)).min(PAGE_KEYS_MAX);

@@ -268,7 +268,8 @@ impl Subscription {
             }
             match self.responses.recv().await {
                 Some(response) if !response.canceled => self.buffered.push(response),
-                // An overflow is no reason to pause.
+                // The stream is healthy and only this subscription overflowed, so no pause is
+                // needed.
                 None if self.shared.is_open() => return false,
                 _ => {
                     tokio::time::sleep(CANCEL_PAUSE).await;

@@ -257,7 +257,7 @@ impl Group {
         if let Some(entry) = self.unfinished.get_mut(&receipt.handle)
             && entry.lease.is_some_and(|(token, _)| token == receipt.token)
         {
-            // Encoding applies the limits of size.
+            // The round trip through the encoding applies the record's size limits.
             entry.record = AttemptRecord::decode(&record.encode()).map(Box::new);
         }
     }

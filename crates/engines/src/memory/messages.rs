@@ -196,7 +196,7 @@ impl Subscription for Consumer {
 
     fn idle(&self, _: ClaimOptions) -> Option<BoxFuture<'_, ()>> {
         let (mut changes, due) = self.outlook.lock().clone()?;
-        // The caller checks its group between two waits.
+        // Waits at most a second, so that the caller can check its group between waits.
         let until = due.unwrap_or(Duration::MAX).min(clock::now() + Duration::from_secs(1));
         Some(Box::pin(async move {
             tokio::select! {

@@ -87,7 +87,7 @@ impl Entries for ZooKeeper {
             keys.sort();
             let mut keys = keys.into_iter().peekable();
             let mut listed = Vec::new();
-            // A key can be deleted meanwhile, and only the last page may be short.
+            // Refills the page if keys were deleted meanwhile: only the last page may be short.
             while listed.len() < page.limit() && keys.peek().is_some() {
                 let next: Vec<_> = keys.by_ref().take(page.limit() - listed.len()).collect();
                 let stats = next.into_iter().map(|(key, name)| {

@@ -126,7 +126,7 @@ impl Leases {
         }
         let handle = self.session_of(lease)?;
         match with_timeout(handle.client.list_ephemerals("/")).await {
-            // Such a server also closes the connection, so the client asks only once.
+            // A server before 3.6 also closes the connection, so the client asks only once.
             Err(ZkError::Unimplemented) => {
                 self.can_list_nodes.store(false, Ordering::Relaxed);
                 Ok(None)

@@ -77,7 +77,7 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
         ensemble.shared_session(Instant::now() + REQUEST_TIMEOUT).await.map_err(to_error)?;
     let longest = shared.session_timeout();
     let config = with_timeout(shared.get_config()).await;
-    // At the connection limit, the next session has to replace this one.
+    // Frees this connection, because the server's limit may not allow a second session.
     drop(shared);
     let short = ensemble.open_session(PROBE_SESSION_TIMEOUT).await;
     let shortest = short.map_or(DEFAULT_MIN_SESSION_TIMEOUT, |client| client.session_timeout());

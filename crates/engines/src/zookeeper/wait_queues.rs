@@ -235,10 +235,11 @@ impl ZooKeeper {
 
     async fn delete_node(&self, claim: &Claim) -> Result<bool, Error> {
         let Ok(handle) = self.leases.session_of(&claim.lease) else { return Ok(false) };
-        // A restore can bring back the node of a claim that has left.
+        // Searches even for an unknown claim, because a restore can bring back a deleted node.
         let claim_state = handle.claim_state(claim).unwrap_or_default();
         let resource = self.paths.resource(&claim.line);
-        // A session outlives the runtime of its client, and another session can delete its nodes.
+        // If the lease's runtime has shut down, its session and nodes still exist on the server.
+        // The shared session then deletes the node.
         let client = match handle.runtime_probe.is_shut_down() {
             true => self
                 .ensemble
@@ -264,7 +265,8 @@ impl ZooKeeper {
             Err(ZkError::NoNode) => claim_state.delete_may_have_run,
             Err(zk_error) => {
                 handle.set_claim_state(claim, ClaimState { node: own, delete_may_have_run: true });
-                // A client that its runtime has closed leaves the session and the node alive.
+                // `ClientClosed` does not mean that the lease is lost: after a runtime shutdown,
+                // the session and the node still exist.
                 let is_closed = zk_error == ZkError::ClientClosed;
                 return Err(to_error(if is_closed { ZkError::ConnectionLoss } else { zk_error }));
             }

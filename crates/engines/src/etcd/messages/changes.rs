@@ -28,7 +28,7 @@ impl Changes {
         self.seen.store(revision, Ordering::Relaxed);
     }
 
-    /// Returns whether an event has ended the last wait, once.
+    /// Returns whether an event has ended the last wait, and clears that flag.
     pub(super) fn take_event(&self) -> bool {
         self.has_event.swap(false, Ordering::Relaxed)
     }

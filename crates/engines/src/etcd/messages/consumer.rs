@@ -46,14 +46,14 @@ pub(super) struct Consumer {
     lease: AtomicI64,
     /// Locked during a change of the head, so that a claim and an outcome do not conflict.
     local: Mutex<Local>,
-    /// When the library last received or renewed each position. The lease also keeps claims whose
-    /// response was lost, and those whose outcome the library gave up on. They have no recent time.
+    /// When the library last received or renewed each position. A claim without a recent time is
+    /// orphaned: its response was lost or its outcome was not stored, yet the lease keeps it.
     delivered: althing_engine_api::sync::Mutex<BTreeMap<u64, Duration>>,
 }
 
 #[derive(Default)]
 struct Local {
-    /// The lease that keeps done messages, and the time until which it takes more.
+    /// The lease that retains done messages, and the time until which more can be attached to it.
     retention: Option<(i64, Duration)>,
     /// Whether the last claim found nothing.
     is_idle: bool,
@@ -88,7 +88,8 @@ impl Subscription for Consumer {
     }
 
     fn idle(&self, options: ClaimOptions) -> Option<BoxFuture<'_, ()>> {
-        // Each claim renews the lease, so a longer default would cost a write for a new one.
+        // Each claim renews the lease. With slower polling, the lease could expire, and a new lease
+        // costs a write.
         let poll = options.poll.unwrap_or_else(|| SAFETY_POLL.min(self.settings.lease / 2));
         Some(Box::pin(self.changes.wait(&self.group, poll)))
     }
@@ -96,7 +97,7 @@ impl Subscription for Consumer {
     async fn renew(&self, receipts: &[Receipt]) -> Result<Vec<bool>, Error> {
         self.delivered.lock().extend(receipts.iter().map(|it| (it.handle, clock::now())));
         let lease = self.lease.load(Ordering::Relaxed);
-        // Their order does not matter: no consumer takes over the claims of a live lease.
+        // Both requests can run concurrently: no consumer takes over the claims of a live lease.
         let (is_live, state) = tokio::join!(self.leases.renew(lease), self.group.state(Vec::new()));
         let state = if is_live? { state? } else { None };
         let head = state.map(|(head, ..)| head).unwrap_or_default();
@@ -107,7 +108,7 @@ impl Subscription for Consumer {
     }
 
     async fn record_attempts(&self, records: &[(Receipt, AttemptRecord)]) -> Result<(), Error> {
-        // A claim of this consumer would make the transaction fail.
+        // The lock keeps this consumer's own claims from conflicting with the transaction.
         let _local = self.local.lock().await;
         self.group.record_attempts(records).await
     }
@@ -145,7 +146,7 @@ impl Subscription for Consumer {
 
     async fn close(&self) {
         if let lease @ 1.. = self.lease.load(Ordering::Relaxed) {
-            // Otherwise the lease expires.
+            // If the revocation fails, the lease expires by itself.
             let _ = self.leases.revoke(lease).await;
         }
     }
@@ -232,7 +233,7 @@ impl Consumer {
             if candidates.is_empty() {
                 return Ok(Vec::new());
             }
-            // Every earlier token is at most the revision at which the head stored it.
+            // This exceeds all earlier tokens, because none is greater than the head's revision.
             let token = head.revision.unsigned_abs() + 1;
             let mut change = Change::default();
             for claim in &mut candidates {
@@ -261,7 +262,7 @@ impl Consumer {
         let keys = &self.group.keys;
         let mut reads = vec![get_prefix(&keys.at("consumer/")), get_key_only(&keys.at("paused"))];
         if local.is_idle {
-            // This saves the first message after a wait one round trip.
+            // Reading the waiting messages now saves a round trip for the first one after a wait.
             reads.extend(self.waiting(wanted + IDLE_CLAIMS));
         }
         // The member that sent the watch event has applied that change, so a local read sees it.
@@ -369,7 +370,7 @@ impl Consumer {
                 changes_keys |= message.message.key.is_some();
                 let is_free = !is_counted && matches!(outcome, Outcome::Retry { .. });
                 let message = Stored { attempts: claim.attempts - u32::from(is_free), ..message };
-                // Each change of the head has a greater revision than the one before it.
+                // Completion numbers grow, because each change of the head raises its revision.
                 let completion = head.revision.unsigned_abs() << 7 | stored.len() as u64;
                 self.record(local, &mut change, (message, next), outcome, completion).await?;
             }
@@ -387,8 +388,9 @@ impl Consumer {
         Ok(Some(stored))
     }
 
-    /// Reads the messages that an outcome moves or whose names it needs, each with the next message
-    /// of its key. A message is missing only if the head has changed, which fails the transaction.
+    /// Reads the messages that an outcome moves or whose ID or key it needs, each with the next
+    /// message of its key. A message is missing only if the head has changed, which fails the
+    /// transaction.
     async fn read_contents(
         &self,
         head: &Head,

@@ -16,7 +16,7 @@ use crate::etcd::store::{delete, get_key, get_prefix};
 /// The prefixes that hold the results of dead messages.
 pub(super) const DEAD_PREFIXES: [&str; 2] = ["dead-result/", "dead-order/"];
 
-/// What the keys of a result say.
+/// The metadata that is encoded in the keys of a result.
 #[derive(Clone, Copy, Debug)]
 struct Index {
     is_dead: bool,
@@ -68,7 +68,7 @@ pub(super) fn put(
 ) {
     let size = (stored.message.size() + result.map_or(0, <[u8]>::len)) as u64;
     let index = Index { is_dead: lease == 0, position: stored.position, completion, size };
-    // A dead message has a key of its own.
+    // A dead message is already stored under `dead/`, so its result omits it.
     let message = if index.is_dead { Vec::new() } else { stored.encode() };
     let start = format!("{:x}.{}\0", message.len(), u8::from(result.is_some()));
     let value = [start.as_bytes(), &message, result.unwrap_or_default()].concat();
@@ -135,7 +135,7 @@ impl Group {
                 self.first_of_each(reads.map(|it| get_key(&it)).collect::<Vec<_>>()).await?;
             let mut records = Vec::new();
             for (index, found) in page.iter().zip(found.chunks(2)) {
-                // It has expired or was replayed since the page was read.
+                // Skips a result that has expired or was replayed since the page was read.
                 let Some(result) = &found[0] else { continue };
                 let (message, result) = decode(&result.value)?;
                 let Stored { message, attempts, reason, .. } = match (index.is_dead, &found[1]) {

@@ -102,7 +102,7 @@ impl Change {
 }
 
 impl Group {
-    /// Runs linearizable reads. Each run of 126 sees one revision.
+    /// Runs the reads in transactions of up to 126. Each transaction sees one revision.
     pub(super) async fn read(
         &self,
         ranges: Vec<RangeRequest>,

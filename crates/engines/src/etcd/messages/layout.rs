@@ -25,7 +25,7 @@ use althing_engine_api::{Error, ErrorKind};
 /// The states in which an ID is known.
 pub(super) const ID_STATES: [&str; 3] = ["unfinished", "dead", "done"];
 
-/// Marks a time of death. Older clients leave the last due time in its place.
+/// The bit that marks `due_ms` as a time of death. Older clients leave the last due time there.
 pub(super) const DIED: u64 = 1 << 62;
 
 /// The keys of one group.
@@ -239,7 +239,7 @@ pub(super) fn now_ms() -> u64 {
 
 /// Returns the [`Slot::due_ms`] of a message with this delay.
 pub(super) fn due_ms(delay: Duration) -> u64 {
-    // The clock and the delay are both rounded down.
+    // Adds 2 ms so that no message is early: the clock and the delay are both rounded down.
     if delay.is_zero() { 0 } else { now_ms() + delay.as_millis() as u64 + 2 }
 }
 

@@ -34,7 +34,8 @@ use super::leases::Leases;
 use super::store::{Store, create_revision_is, delete, get_key, get_key_only, get_prefix, put};
 
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
-/// The number of dead messages in one read. Their size and that of their results is not known.
+/// The number of dead messages in one read. It assumes the maximum size for each message and its
+/// result, because the sizes are not known in advance.
 const PAGE: usize = BATCH_BYTES_MAX / (2 * MESSAGE_BYTES_MAX);
 
 static GUARANTEES: LazyLock<QueueGuarantees> = LazyLock::new(|| QueueGuarantees {

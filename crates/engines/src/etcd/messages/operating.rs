@@ -1,4 +1,4 @@
-//! The calls by which an operator looks at a group and steers it.
+//! The administrative calls that inspect and control a group.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
@@ -20,7 +20,8 @@ use crate::etcd::store::{delete, get_key, get_key_only, get_prefix, revision};
 
 /// The number of messages in one read of a search.
 const SEARCH_PAGE: usize = 128;
-/// A cursor is the end of a key, which can hold a message's key.
+/// The characters to escape in a cursor. A cursor is the suffix of an etcd key, which can contain a
+/// message's ordering key.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-');
 
 impl Group {
