@@ -35,7 +35,8 @@ pub(super) async fn consume(url: &str, plan: &Plan) -> Result<()> {
     let channel = connection.create_channel().await?;
     let queue = plan.queue.as_str();
     channel.basic_qos(plan.batch as u16, Default::default()).await?;
-    let (options, arguments) = Default::default();
+    let options = Default::default();
+    let arguments = Default::default();
     let mut deliveries = channel.basic_consume(queue.into(), "".into(), options, arguments).await?;
     for number in 1..=plan.count {
         let delivery = deliveries.next().await.context("the consumer has ended")??;

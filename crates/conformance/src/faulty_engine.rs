@@ -41,15 +41,14 @@ pub(crate) enum InjectedFault {
 impl FaultyEngine {
     pub(crate) fn new(engine: Arc<dyn Engine>) -> Arc<Self> {
         let [queries, renewals, leaves] = [0; 3].map(AtomicUsize::new);
-        let (fault, delayed_enter, delayed_leave) = Default::default();
         Arc::new(Self {
             engine,
             queries,
             renewals,
             leaves,
-            fault,
-            delayed_enter,
-            delayed_leave,
+            fault: Default::default(),
+            delayed_enter: Default::default(),
+            delayed_leave: Default::default(),
             last_entered: Mutex::default(),
         })
     }

@@ -99,7 +99,8 @@ impl<Id: Ord + Clone> Loads<Id> {
     ///
     /// let ring = Ring::new(["a", "b"])?;
     /// let mut loads = Loads::new(0);
-    /// let (first, second) = (loads.assign(&ring, "key")?, loads.assign(&ring, "key")?);
+    /// let first = loads.assign(&ring, "key")?;
+    /// let second = loads.assign(&ring, "key")?;
     /// assert_ne!(first, second);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```

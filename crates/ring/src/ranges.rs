@@ -34,7 +34,8 @@ pub struct OwnedRange<'a, Id> {
 /// ```
 /// use althing_ring::{Move, Ring};
 ///
-/// let (empty, ring) = (Ring::default(), Ring::new(["a"])?);
+/// let empty = Ring::default();
+/// let ring = Ring::new(["a"])?;
 /// assert_eq!(empty.diff(&ring), [Move { range: 0..=u64::MAX, from: None, to: Some(&"a") }]);
 /// assert_eq!(ring.diff(&empty), [Move { range: 0..=u64::MAX, from: Some(&"a"), to: None }]);
 /// # Ok::<(), althing_ring::RingError>(())

@@ -277,7 +277,8 @@ impl<Id: Ord, H> Ring<Id, H> {
     /// ```
     /// use althing_ring::{Node, Ring};
     ///
-    /// let (a, b) = (Node::new("a").points([2 << 40]), Node::new("b").points([2 << 40, 1 << 40]));
+    /// let a = Node::new("a").points([2 << 40]);
+    /// let b = Node::new("b").points([2 << 40, 1 << 40]);
     /// let ring = Ring::new([b, a])?;
     /// assert!(ring.points().eq([(1 << 40, &"b"), (2 << 40, &"a"), (2 << 40, &"b")]));
     /// # Ok::<(), althing_ring::RingError>(())

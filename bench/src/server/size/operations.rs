@@ -88,7 +88,8 @@ pub(super) async fn compact(cluster: &Cluster) -> Result<Instant> {
 /// Deletes the first `count` keys with one request, and waits until every node has applied it.
 pub(super) async fn delete(cluster: &Cluster, count: u64) -> Result<Instant> {
     let channels = cluster.connect_to_each().await?;
-    let (key, range_end) = (key(0), key(count));
+    let range_end = key(count);
+    let key = key(0);
     let request =
         pb::DeleteRangeRequest { key: key.clone(), range_end: range_end.clone(), prev_kv: false };
     let began = Instant::now();

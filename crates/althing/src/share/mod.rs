@@ -5,8 +5,10 @@
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! # let (here, there) = (tempfile::tempdir()?, tempfile::tempdir()?);
-//! # let (model, folder) = (here.path().join("weights.bin"), there.path());
+//! # let here = tempfile::tempdir()?;
+//! # let there = tempfile::tempdir()?;
+//! # let model = here.path().join("weights.bin");
+//! # let folder = there.path();
 //! # std::fs::write(&model, "numbers")?;
 //! let althing = althing::Althing::connect("mem:").await?;
 //! let source = althing.share("model").serve(model); // It serves until it is dropped.

@@ -47,7 +47,8 @@ impl Consumer {
         group: Group,
         settings: ConsumerSettings,
     ) -> Arc<Self> {
-        let (signals, state): (Signals, _) = Default::default();
+        let signals = Signals::default();
+        let state = Default::default();
         let consumer = Arc::new(Self { endpoints, group, settings, signals, state });
         tokio::spawn(Self::tend(Arc::downgrade(&consumer), consumer.signals.clone()));
         consumer

@@ -77,7 +77,8 @@ impl Publisher {
     pub(super) async fn announce(&self, body: String) -> Result<Write, Error> {
         self.start(async move |group, open| {
             let exchange = group.consumers();
-            let (options, properties) = Default::default();
+            let options = Default::default();
+            let properties = Default::default();
             let channel = &open.unconfirmed;
             let sent =
                 channel.basic_publish(exchange, "".into(), options, body.as_ref(), properties);

@@ -231,7 +231,8 @@ fn is_found(look: lapin::Result<()>) -> Result<bool, Error> {
 }
 
 async fn bind(channel: &Channel, from: ShortString, to: ShortString) -> Result<(), Error> {
-    let (options, none) = Default::default();
+    let options = Default::default();
+    let none = Default::default();
     channel.exchange_bind(to, from, "".into(), options, none).await.map_err(failed)
 }
 

@@ -77,19 +77,18 @@ impl Unkeyed {
         group: Group,
         settings: &ConsumerSettings,
     ) -> Self {
-        let (postponed, careful_until, buffer, taken, held, buffered_at) = Default::default();
         let ConsumerSettings { attempts_max, lease, .. } = *settings;
         Self {
             subscriber,
             group,
             attempts_max,
             lease,
-            postponed,
-            careful_until,
-            buffer,
-            buffered_at,
-            taken,
-            held,
+            postponed: Default::default(),
+            careful_until: Default::default(),
+            buffer: Default::default(),
+            buffered_at: Default::default(),
+            taken: Default::default(),
+            held: Default::default(),
             publisher,
             moves: Moves::default(),
         }

@@ -143,7 +143,8 @@ impl Window {
         let entries = entries.iter().map(|&[number, key, attempts, token, until]| {
             let number = last.number.wrapping_add(number);
             let until = last.until ^ until;
-            let (attempts, is_leased) = ((attempts >> 1) as u32, attempts & 1 == 1);
+            let is_leased = attempts & 1 == 1;
+            let attempts = (attempts >> 1) as u32;
             last = Entry { number, key, attempts, token, until, is_leased };
             last
         });

@@ -70,15 +70,14 @@ impl Client {
         url.finish()?;
         let consumer_config = consumer;
         let producer_config = producer;
-        let (listener, producer, admin) = Default::default();
         Ok(Self {
             config,
             consumer_config,
             producer_config,
             auto_creates,
-            listener,
-            producer,
-            admin,
+            listener: Default::default(),
+            producer: Default::default(),
+            admin: Default::default(),
         })
     }
 

@@ -42,8 +42,12 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn new(client: Arc<Client>) -> Self {
-        let (registers, checked, has_warned) = Default::default();
-        Self { client, registers, checked, has_warned }
+        Self {
+            client,
+            registers: Default::default(),
+            checked: Default::default(),
+            has_warned: Default::default(),
+        }
     }
 
     pub(super) fn register(&self, topic: String) -> Arc<Register> {

@@ -38,8 +38,12 @@ pub(super) struct Topic {
 
 impl Topic {
     pub(super) fn new(client: &Arc<Client>, name: String) -> Arc<Self> {
-        let (exists, reader) = Default::default();
-        Arc::new(Self { client: client.clone(), name, exists, reader })
+        Arc::new(Self {
+            client: client.clone(),
+            name,
+            exists: Default::default(),
+            reader: Default::default(),
+        })
     }
 
     /// Creates the topic unless it exists. Kafka deletes records only beyond `bytes_max`.

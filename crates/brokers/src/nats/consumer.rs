@@ -96,8 +96,13 @@ impl State {
 
 impl Consumer {
     pub(super) fn new(keyed: Ledger<KeyedLog>, settings: ConsumerSettings) -> Self {
-        let (settled, state) = Default::default();
-        Self { keyed, settings, handles: AtomicU64::new(UNKEYED), settled, state }
+        Self {
+            keyed,
+            settings,
+            handles: AtomicU64::new(UNKEYED),
+            settled: Default::default(),
+            state: Default::default(),
+        }
     }
 
     fn group(&self) -> &Group {

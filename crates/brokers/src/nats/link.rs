@@ -55,8 +55,15 @@ impl Link {
     pub(super) fn new(client: Client, domain: Option<&str>, broken: watch::Sender<bool>) -> Self {
         let api_prefix = domain.map_or_else(|| "$JS.API".to_owned(), |it| format!("$JS.{it}.API"));
         let runtime = RuntimeProbe::current();
-        let (consumers, checked, reserve) = Default::default();
-        Self { client, api_prefix, broken, runtime, consumers, checked, reserve }
+        Self {
+            client,
+            api_prefix,
+            broken,
+            runtime,
+            consumers: Default::default(),
+            checked: Default::default(),
+            reserve: Default::default(),
+        }
     }
 
     pub(super) fn is_open(&self) -> bool {

@@ -183,7 +183,8 @@ fn kubeadms_static_pod_starts_althing() {
 fn a_member_joins_with_what_etcdctl_prints_and_restarts_with_any_initial_flags() {
     let etcdctl = program("etcdctl");
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (folder, members) = (folder.path(), Member::numbered(2, folder.path()));
+    let members = Member::numbered(2, folder.path());
+    let folder = folder.path();
     let etcdctl = |at: usize, arguments: &str| {
         run(clean_command(&etcdctl), &format!("--endpoints {} {arguments}", members[at].endpoint()))
     };
@@ -218,7 +219,8 @@ fn a_member_joins_with_what_etcdctl_prints_and_restarts_with_any_initial_flags()
 #[test]
 fn etcds_folder_is_refused_until_althings_data_is_beside_it() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (folder, members) = (folder.path(), Member::numbered(2, folder.path()));
+    let members = Member::numbered(2, folder.path());
+    let folder = folder.path();
     let source = &members[0];
     let target = &members[1];
     let data = target.data.display();

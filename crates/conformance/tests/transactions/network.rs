@@ -68,7 +68,8 @@ pub(crate) async fn the_network_is_lost_at_each_message(mut bank: Bank) {
     let mysql = Proxy::open(&bank.mysql.addresses()[0]).await;
     bank.postgres_url = bank.postgres.url_through(&[postgres.address().to_string()]);
     bank.mysql_url = bank.mysql.url_through(&[mysql.address().to_string()]);
-    let (bank, transactions) = (&bank, &bank.transactions(&bank.log("each message")).await);
+    let transactions = &bank.transactions(&bank.log("each message")).await;
+    let bank = &bank;
     let (east, west) = &bank.databases().await;
     for decider in [Decider::Log, Decider::Postgres, Decider::MariaDb] {
         for proxy in [&postgres, &mysql] {

@@ -372,7 +372,8 @@ fn initial_configuration(nodes: u64) -> Configuration {
 }
 
 fn change((step, Node(node)): &(String, Node)) -> Result<Change, String> {
-    let (node, metadata) = (*node, node.to_string().into_bytes().into());
+    let metadata = node.to_string().into_bytes().into();
+    let node = *node;
     Ok(match step.as_str() {
         "add" => Change::AddVoter { node, metadata },
         "learner" => Change::AddLearner { node, metadata },

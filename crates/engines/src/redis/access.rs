@@ -76,7 +76,8 @@ impl Access {
 
     /// Returns the address of `host`. `port` is the default if the host has none.
     pub(super) fn address(&self, host: &Host, port: u16) -> ConnectionAddr {
-        let (host, port) = (host.name.clone(), host.port.unwrap_or(port));
+        let port = host.port.unwrap_or(port);
+        let host = host.name.clone();
         match self.tls {
             Some(_) => ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None },
             None => ConnectionAddr::Tcp(host, port),

@@ -112,8 +112,14 @@ impl MessageQueues for Queues {
         let queues = self.clone();
         let group = group.clone();
         let settings = settings.clone();
-        let (idle, is_limited) = Default::default();
-        Ok(Arc::new(Consumer { queues, group, settings, listener, idle, is_limited }))
+        Ok(Arc::new(Consumer {
+            queues,
+            group,
+            settings,
+            listener,
+            idle: Default::default(),
+            is_limited: Default::default(),
+        }))
     }
 
     async fn counts(&self, group: &GroupName) -> Result<Option<Counts>, Error> {

@@ -38,7 +38,8 @@ impl Server {
     async fn enable_auth(&self) {
         let mut auth = self.auth().await;
         for name in ["root", "ann"] {
-            let (name, password) = (name.to_owned(), name.to_owned());
+            let password = name.to_owned();
+            let name = name.to_owned();
             let user = pb::AuthUserAddRequest { name, password, ..Default::default() };
             auth.user_add(user).await.expect("it is new");
         }

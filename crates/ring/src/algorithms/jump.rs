@@ -73,7 +73,8 @@ impl<Id: crate::NodeName> Jump<Id> {
     /// ```
     /// use althing_ring::Jump;
     ///
-    /// let (nodes, reversed) = (Jump::new(["a", "b"])?, Jump::new(["b", "a"])?);
+    /// let nodes = Jump::new(["a", "b"])?;
+    /// let reversed = Jump::new(["b", "a"])?;
     /// assert_ne!(nodes.owner("user:42"), reversed.owner("user:42"));
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```

@@ -74,7 +74,8 @@ impl<Id: crate::NodeName> Memento<Id> {
     /// ```
     /// use althing_ring::Memento;
     ///
-    /// let (nodes, reversed) = (Memento::new(["a", "b"])?, Memento::new(["b", "a"])?);
+    /// let nodes = Memento::new(["a", "b"])?;
+    /// let reversed = Memento::new(["b", "a"])?;
     /// assert_eq!(nodes.owner("user:42"), reversed.owner("user:42"));
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```

@@ -325,7 +325,8 @@ impl Task {
         let Session { link, channel, .. } = session;
         link.limit(async {
             channel.basic_qos(prefetch as u16, Default::default()).await.map_err(rejected)?;
-            let (options, arguments) = Default::default();
+            let options = Default::default();
+            let arguments = Default::default();
             let queue = self.names.1.clone();
             let tag = CONSUMER_TAG.into();
             channel.basic_consume(queue, tag, options, arguments).await.map_err(rejected)

@@ -47,15 +47,14 @@ pub(super) struct Entry<H> {
 
 impl<H> Backlog<H> {
     pub(super) fn new() -> Self {
-        let (entries, ready, waiting, lanes, leases) = Default::default();
         Self {
-            entries,
+            entries: Default::default(),
             last_number: 0,
             last_token: 0,
-            ready,
-            waiting,
-            lanes,
-            leases,
+            ready: Default::default(),
+            waiting: Default::default(),
+            lanes: Default::default(),
+            leases: Default::default(),
             interrupted: HashMap::new(),
         }
     }

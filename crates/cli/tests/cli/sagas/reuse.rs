@@ -34,8 +34,14 @@ async fn reuse_name(fault: Fault) {
     let inner = Althing::connect(&format!("mem:{fault:?}")).await.expect("it opens");
     let client = Coordinator::new(&inner);
     client.submit("pay", saga(1), None).await.expect("it is valid");
-    let (is_replaced, watched) = Default::default();
-    let engine = Faulty { inner, client, fault, next: saga(2), is_replaced, watched };
+    let engine = Faulty {
+        inner,
+        client,
+        fault,
+        next: saga(2),
+        is_replaced: Default::default(),
+        watched: Default::default(),
+    };
     tokio::spawn(Coordinator::new(&Althing::with_engine(Arc::new(engine))).run());
     service.receives("2").await;
 }

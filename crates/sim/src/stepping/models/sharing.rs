@@ -67,17 +67,16 @@ impl Peer {
         stored.iter().for_each(|piece| pieces.store(*piece));
         let mut neighbours = Neighbours::new(index as u64, Time::ZERO);
         neighbours.set_members(0..NAMES.len() as u64);
-        let (is_fetching, lanes, wants, uploads, uplink_free_at, uploaded) = Default::default();
         Self {
             pieces,
             stored,
             neighbours,
-            is_fetching,
-            lanes,
-            wants,
-            uploads,
-            uplink_free_at,
-            uploaded,
+            is_fetching: Default::default(),
+            lanes: Default::default(),
+            wants: Default::default(),
+            uploads: Default::default(),
+            uplink_free_at: Default::default(),
+            uploaded: Default::default(),
         }
     }
 

@@ -51,10 +51,19 @@ pub(crate) struct Effect<'a, M> {
 impl<P: Narrated> Commitment<P> {
     fn new(termination: Termination, bug: Option<Bug>) -> Self {
         let parties = (0..NAMES.len()).map(|index| P::new(index, true, termination)).collect();
-        let (refusing, in_favor, decided, violated) = Default::default();
         let disks = vec![None; NAMES.len()];
         let has_begun = false;
-        Self { parties, disks, has_begun, refusing, in_favor, termination, bug, decided, violated }
+        Self {
+            parties,
+            disks,
+            has_begun,
+            refusing: Default::default(),
+            in_favor: Default::default(),
+            termination,
+            bug,
+            decided: Default::default(),
+            violated: Default::default(),
+        }
     }
 
     fn state(&self, index: usize) -> &'static str {
