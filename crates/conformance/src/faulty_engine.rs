@@ -139,7 +139,7 @@ impl WaitQueues for FaultyEngine {
         &'a self,
         claim: &'a Claim,
     ) -> BoxFuture<'a, Result<Option<QueuePosition>, Error>> {
-        Box::pin(async move { self.count_queue_read().look(claim).await })
+        Box::pin(async move { self.count_queue_read().position(claim).await })
     }
 
     fn wait_removed<'a>(
@@ -147,7 +147,7 @@ impl WaitQueues for FaultyEngine {
         resource: &'a Resource,
         places: &'a [Token],
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { self.engine.gone(resource, places).await })
+        self.engine.wait_removed(resource, places)
     }
 
     fn ends_with_connection(&self, resource: &Resource) -> bool {
@@ -185,11 +185,11 @@ impl WaitQueues for FaultyEngine {
         claim: &'a Claim,
         payload: &'a [u8],
     ) -> BoxFuture<'a, Result<bool, Error>> {
-        Box::pin(async move { self.engine.say(claim, payload).await })
+        self.engine.set_payload(claim, payload)
     }
 
     fn members<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, Result<Vec<Member>, Error>> {
-        Box::pin(async move { self.count_queue_read().places(resource).await })
+        Box::pin(async move { self.count_queue_read().members(resource).await })
     }
 
     async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
@@ -197,7 +197,7 @@ impl WaitQueues for FaultyEngine {
     }
 
     fn resources(&self) -> BoxFuture<'_, Result<Vec<Resource>, Error>> {
-        Box::pin(async move { self.engine.lines().await })
+        self.engine.resources()
     }
 }
 
@@ -220,6 +220,6 @@ impl Entries for FaultyEngine {
         prefix: &'a str,
         known: &'a [Entry],
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { self.engine.altered(prefix, known).await })
+        self.engine.wait_changed(prefix, known)
     }
 }

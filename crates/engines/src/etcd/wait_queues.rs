@@ -90,7 +90,7 @@ impl Etcd {
 
     /// Returns the position of a claim, given the `front` of its queue. Returns `None` if its key
     /// is gone.
-    async fn position(
+    async fn find_position(
         &self,
         claim_keys: &ClaimKeys<'_>,
         front: &QueuePage,
@@ -274,7 +274,7 @@ impl WaitQueues for Etcd {
             }
             let front = claim_keys.parse_page(&first_range);
             if found.next().is_some_and(|own| !own.kvs.is_empty()) {
-                let position = self.position(&claim_keys, &front).await?.ok_or_else(gone)?;
+                let position = self.find_position(&claim_keys, &front).await?.ok_or_else(gone)?;
                 return self.leave_if_refused(claim, position).await;
             }
             if !self.would_be_admitted(&claim_keys, &front, outcome.revision).await? {
@@ -293,7 +293,7 @@ impl WaitQueues for Etcd {
         Box::pin(async move {
             let claim_keys = self.claim_keys(claim);
             let front = self.store.range_local(claim_keys.front_request()).await?;
-            self.position(&claim_keys, &claim_keys.parse_page(&front)).await
+            self.find_position(&claim_keys, &claim_keys.parse_page(&front)).await
         })
     }
 
@@ -400,7 +400,7 @@ impl WaitQueues for Etcd {
             ..Default::default()
         };
         let subscription = self.store.watches.subscribe(&[watched]).await?;
-        if !Member::are_as_known(&self.places(resource).await?, known) {
+        if !Member::are_as_known(&self.members(resource).await?, known) {
             return Ok(());
         }
         // Keys of other resources can have the same prefix, followed by another slash.

@@ -47,7 +47,7 @@ impl Access {
     }
 
     /// Takes the options `sentinel_user` and `sentinel_password`, and returns the sentinels'
-    /// access. Their connections do not concern waiters or holders.
+    /// access. It has its own events, so a reconnect to a sentinel wakes no waiter or holder.
     pub(super) fn for_sentinels(&self, url: &mut EngineUrl) -> Result<Self, Error> {
         let user = url.take("sentinel_user");
         let password = url.take("sentinel_password");

@@ -489,9 +489,9 @@ mod tests {
         let members = [member];
         let entries = [entry];
         let noticed = async {
-            one.gone(&resource, &[token]).await.expect("a response");
+            one.wait_removed(&resource, &[token]).await.expect("a response");
             two.changed(&resource, &members).await.expect("a response");
-            three.altered("k", &entries).await.expect("a response");
+            three.wait_changed("k", &entries).await.expect("a response");
         };
         tokio::time::timeout(Duration::from_secs(10), noticed)
             .await

@@ -45,7 +45,7 @@ impl WaitQueues for ZooKeeper {
         let handle = self.leases.session_of(&claim.lease)?;
         // If an earlier create request had no response, find its node instead of creating another.
         if handle.claim_state(claim).is_some()
-            && let Some(position) = self.look(claim).await?
+            && let Some(position) = self.position(claim).await?
         {
             return self.leave_if_refused(claim, position).await;
         }
@@ -167,7 +167,7 @@ impl WaitQueues for ZooKeeper {
         };
         // The watches are set before the read, so no later change is missed.
         let watchers = self.ensemble.read(watch).await.map_err(to_error)?;
-        if !watchers.is_empty() && Member::are_as_known(&self.places(resource).await?, known) {
+        if !watchers.is_empty() && Member::are_as_known(&self.members(resource).await?, known) {
             wait_for_any(watchers).await;
         }
         Ok(())

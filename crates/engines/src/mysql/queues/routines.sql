@@ -216,7 +216,8 @@ END
 $$
 
 -- Deletes some dead or unfinished messages up to a position, and returns their number. The index
--- lists blocked messages first, so none is offered, and leased ones last, because claims continue.
+-- lists blocked messages first, so none is offered. It lists leased messages last, so the purge
+-- also finds those that are claimed meanwhile.
 CREATE PROCEDURE {prefix}_queue_purge(
   of_queue VARBINARY(80), of_name VARBINARY(80), of_dead BOOLEAN, newest BIGINT
 ) SQL SECURITY INVOKER

@@ -161,7 +161,7 @@ impl Advisory {
 
     /// Lists the holders and then the waiters of a lock. The local queues of other processes are
     /// not visible.
-    async fn members(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
+    async fn read_members(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
         let key = Key::new(self.rows.0.schema.prefix(), resource).text();
         let rows = self.rows.0.schema.call("sessions", vec![key.into()]).await?;
         let member = |row: &Row| {
@@ -294,7 +294,7 @@ impl WaitQueues for Advisory {
     ) -> BoxFuture<'a, Result<Option<QueuePosition>, Error>> {
         Box::pin(async move {
             if !is_advisory(&claim.line) {
-                return self.rows.look(claim).await;
+                return self.rows.position(claim).await;
             }
             let lock_claim = self.claims.get(claim).filter(|lock_claim| !lock_claim.is_lost());
             let Some(lock_claim) = lock_claim.filter(|_| self.is_lease_valid(&claim.lease)) else {
@@ -311,7 +311,7 @@ impl WaitQueues for Advisory {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             if !is_advisory(resource) {
-                return self.rows.gone(resource, places).await;
+                return self.rows.wait_removed(resource, places).await;
             }
             let own = places
                 .iter()
@@ -328,7 +328,7 @@ impl WaitQueues for Advisory {
                 None => {
                     let mut backoff = Polling::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1);
                     loop {
-                        let members = self.members(resource).await?;
+                        let members = self.read_members(resource).await?;
                         if !places.iter().all(|member| members.iter().any(|it| it.token == *member))
                         {
                             break;
@@ -367,7 +367,7 @@ impl WaitQueues for Advisory {
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             if !is_advisory(&claim.line) {
-                return self.rows.say(claim, payload).await;
+                return self.rows.set_payload(claim, payload).await;
             }
             let session = self.claims.get(claim).and_then(|lock_claim| lock_claim.session());
             let Some(session) = session.filter(|session| !session.is_closed()) else {
@@ -383,9 +383,9 @@ impl WaitQueues for Advisory {
     fn members<'a>(&'a self, resource: &'a Resource) -> BoxFuture<'a, Result<Vec<Member>, Error>> {
         Box::pin(async move {
             if is_advisory(resource) {
-                self.members(resource).await
+                self.read_members(resource).await
             } else {
-                self.rows.places(resource).await
+                self.rows.members(resource).await
             }
         })
     }
@@ -395,7 +395,7 @@ impl WaitQueues for Advisory {
             return self.rows.changed(resource, known).await;
         }
         let mut backoff = Polling::new(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1);
-        while Member::are_as_known(&self.members(resource).await?, known) {
+        while Member::are_as_known(&self.read_members(resource).await?, known) {
             backoff.wait(Duration::MAX).await;
         }
         Ok(())
@@ -433,6 +433,6 @@ impl Entries for Advisory {
         prefix: &'a str,
         known: &'a [Entry],
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { self.rows.altered(prefix, known).await })
+        self.rows.wait_changed(prefix, known)
     }
 }

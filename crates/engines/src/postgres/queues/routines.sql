@@ -341,7 +341,8 @@ BEGIN
 END $$;
 
 -- Deletes some dead or unfinished messages up to a position, and returns their number. Blocked
--- messages go first, so that none is offered. Leased ones go last, because claims continue.
+-- messages go first, so that none is offered. Leased messages go last, so that the purge also
+-- finds those that are claimed meanwhile.
 CREATE OR REPLACE FUNCTION {prefix}_queue_purge(
   of_queue text, of_name text, is_dead boolean, last bigint
 ) RETURNS bigint LANGUAGE plpgsql {settings} AS $$
@@ -621,7 +622,8 @@ RETURNS SETOF bigint LANGUAGE sql {settings} AS $$
    WHERE group_id = (SELECT id FROM {prefix}_queue_groups WHERE queue = of_queue AND name = of_name)
      AND id = of_id AND state < 'dead' $$;
 
--- Roles that were granted the functions of version 2 keep working. Each needs rights on the tables.
+-- Roles that were granted the functions of version 2 keep working. A caller still needs rights on
+-- the tables.
 GRANT EXECUTE ON FUNCTION {prefix}_queue_postpone, {prefix}_queue_record, {prefix}_queue_unfinished
    TO PUBLIC;
 
