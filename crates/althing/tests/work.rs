@@ -9,9 +9,10 @@ use althing::kv::Write;
 use althing::queue::{Message, Stage};
 use althing::schedule::{Cron, Missed};
 use althing::tasks::Task;
-use althing::work::{Attempt, Failure, Worker, roster};
+use althing::work::{Attempt, Ending, Failure, Worker, roster};
 use althing::{Althing, Error, ErrorKind};
 use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep, timeout};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -155,4 +156,36 @@ async fn a_private_store_follows_the_paused_clock() -> Result<(), Error> {
         assert_eq!(althing.kv().get("session").await?.is_some(), is_kept);
     }
     guard.release().await
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_only_attempt_keeps_its_slot_until_its_outcome_is_stored() -> Result<(), Error> {
+    let queue = Althing::in_memory().queue("payments");
+    queue.send("first").await?;
+    let consumer = queue.consumer().attempts(1).start().await?;
+    let has_run = Notify::new();
+    let handler = async |_: &_| {
+        has_run.notify_one();
+        Ok::<_, Error>(())
+    };
+    consumer.run_until(has_run.notified(), 1, handler).await?;
+    assert_eq!(queue.counts().await?.done, 1);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_worker_interrupts_and_closes_its_attempts() -> Result<(), Error> {
+    let queue = Althing::in_memory().queue("images");
+    queue.send("large").await?;
+    let (sender, mut started) = mpsc::channel(1);
+    let consuming = Worker::new(1).consume(queue.consumer().start().await?);
+    let running = tokio::spawn(consuming.run(move |attempt| {
+        sender.try_send(attempt).expect("there is one attempt");
+        pending()
+    }));
+    let attempt = started.recv().await.expect("it starts");
+    running.abort();
+    timeout(MINUTE, attempt.interrupt().closed()).await.expect("it has left its slot");
+    assert_eq!(attempt.interrupt().ending(), Some(Ending::Stop));
+    Ok(())
 }

@@ -127,25 +127,13 @@ async fn attempt<T, F: Future<Output = Result<(), Failure>>>(
     confirms: bool,
 ) -> Result<(), Error> {
     let interrupt = Interrupt::default();
+    let _closing = interrupt.close_on_drop();
     let span = delivery.span();
     let attempt = Attempt::new(&mut delivery, interrupt.clone());
     let work = async { handler(admitted, attempt).await };
     let finish = run.supervise(limits(&delivery), &interrupt, span, work).await;
-    let must_confirm = confirms || delivery.is_only_attempt();
-    if must_confirm && !matches!(finish, Finish::Interrupted(Ending::Lost, _)) {
-        let id = delivery.message().id.clone();
-        tokio::select! {
-            // Closing the consumer waits a bounded time for it.
-            () = run.interrupted() => {}
-            stored = settle(delivery, finish) => if let Err(error) = stored {
-                tracing::warn!(id, error = error.message(), "an outcome may not be stored");
-            },
-        }
-    } else {
-        settle(delivery, finish).detach();
-    }
+    conclude(&run, delivery, finish, confirms).await;
     drop(slot);
-    interrupt.close();
     Ok(())
 }
 
@@ -157,7 +145,7 @@ async fn borrowed_attempt<E: fmt::Display>(
     let interrupt = Interrupt::default();
     let work = async { handler(&delivery).await.map_err(Failure::retry) };
     let finish = run.supervise(limits(&delivery), &interrupt, delivery.span(), work).await;
-    settle(delivery, finish).detach();
+    conclude(run, delivery, finish, false).await;
     drop(slot);
     Ok(())
 }
@@ -171,6 +159,23 @@ fn limits(delivery: &Delivery) -> Limits<impl Future<Output = Duration>> {
         delivery.lease_lost().await
     };
     Limits { lost, deadline: delivery.deadline() }
+}
+
+/// Stores the outcome. An only attempt waits for that, or a crash of the next would leave it dead.
+async fn conclude(run: &Run, delivery: Delivery, finish: Finish<(), Failure>, confirms: bool) {
+    let must_confirm = confirms || delivery.is_only_attempt();
+    if must_confirm && !matches!(finish, Finish::Interrupted(Ending::Lost, _)) {
+        let id = delivery.message().id.clone();
+        tokio::select! {
+            // Closing the consumer waits a bounded time for it.
+            () = run.interrupted() => {}
+            stored = settle(delivery, finish) => if let Err(error) = stored {
+                tracing::warn!(id, error = error.message(), "an outcome may not be stored");
+            },
+        }
+    } else {
+        settle(delivery, finish).detach();
+    }
 }
 
 fn settle(delivery: Delivery, finish: Finish<(), Failure>) -> Settled {

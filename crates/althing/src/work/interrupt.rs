@@ -56,7 +56,7 @@ impl Interrupt {
         let _ = self.0.ending.set(ending);
     }
 
-    pub(super) fn close(&self) {
-        let _ = self.0.closed.set(());
+    pub(super) fn close_on_drop(&self) -> impl Send {
+        scopeguard::guard(&self.0.closed, |closed| _ = closed.set(()))
     }
 }
