@@ -189,3 +189,13 @@ async fn a_cancelled_worker_interrupts_and_closes_its_attempts() -> Result<(), E
     assert_eq!(attempt.interrupt().ending(), Some(Ending::Stop));
     Ok(())
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_waits_for_its_job_can_be_drained() -> Result<(), Error> {
+    let althing = Althing::in_memory();
+    let waiting = tokio::spawn(althing.jobs::<u8, ()>("later").worker().run(async |_| Ok(())));
+    sleep(MINUTE).await;
+    let [listed] = &roster::list(&althing).await?[..] else { panic!("there is one worker") };
+    roster::drain(&althing, listed).await?;
+    timeout(MINUTE, waiting).await.expect("it is drained").expect("no panic")
+}

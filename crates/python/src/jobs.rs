@@ -137,24 +137,29 @@ async fn work(
     };
     let mut left = None;
     let slots = jobs::Slots::from(slots);
-    while !tasks.is_closed() && !slots.is_draining() {
-        let status = tokio::select! {
-            status = job.status() => status?,
-            () = tasks.closed() => None,
-        };
-        match status.filter(|status| !status.phase.has_stopped() && left != Some(status.id)) {
-            Some(status) if status.description != description() => return Err(foreign(&status)),
-            Some(status) => {
-                let worker = job.worker().slots(slots.clone()).only(status.id);
-                match worker.run_until(tasks.closed(), handler.clone()).await {
-                    Err(error) if error.message() == HANDED_BACK => left = Some(status.id),
-                    ended => ended?,
+    let serving = async {
+        while !tasks.is_closed() && !slots.is_draining() {
+            let status = tokio::select! {
+                status = job.status() => status?,
+                () = tasks.closed() => None,
+            };
+            match status.filter(|status| !status.phase.has_stopped() && left != Some(status.id)) {
+                Some(status) if status.description != description() => {
+                    return Err(foreign(&status));
                 }
+                Some(status) => {
+                    let worker = job.worker().slots(slots.clone()).only(status.id);
+                    match worker.run_until(tasks.closed(), handler.clone()).await {
+                        Err(error) if error.message() == HANDED_BACK => left = Some(status.id),
+                        ended => ended?,
+                    }
+                }
+                None => drop(tokio::time::timeout(SUCCESSOR_INTERVAL, tasks.closed()).await),
             }
-            None => drop(tokio::time::timeout(SUCCESSOR_INTERVAL, tasks.closed()).await),
         }
-    }
-    Ok(())
+        Ok(())
+    };
+    job.worker().slots(slots.clone()).listed_during(Box::pin(serving)).await
 }
 
 #[pyclass(frozen, module = "althing._althing")]

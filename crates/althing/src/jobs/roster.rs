@@ -92,5 +92,5 @@ pub async fn publish(
     jobs: impl Fn() -> Vec<JobEntry> + Send + Sync + 'static,
 ) -> Infallible {
     let jobs = Box::new(move || serde_json::json!(jobs()));
-    Membership::for_jobs(worker, &althing.client, jobs).keep().await
+    Membership::for_jobs(worker, &althing.client, Some(jobs)).keep().await
 }

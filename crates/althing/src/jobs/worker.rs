@@ -24,7 +24,7 @@ use super::task::{Next, decode, index_of};
 use super::{Failed, Slots, Task};
 use crate::queue::retry::{Denials, persist};
 use crate::queue::{Consumer, Delivery, Settled};
-use crate::work::roster::Source;
+use crate::work::roster::{Membership, Source};
 use crate::work::{self, Ending, Finish, Interrupt, Limits, Run, spawned};
 use crate::{Error, ErrorKind, Guard};
 
@@ -114,6 +114,23 @@ impl<I: DeserializeOwned + Send + 'static, O: Serialize + Send + 'static> Worker
     /// See [`Worker::run`].
     pub async fn run_until<F>(
         self,
+        stop: impl Future<Output = ()>,
+        handler: impl Fn(Task<I>) -> F + Send + Sync + 'static,
+    ) -> Result<(), Error>
+    where
+        F: Future<Output = Result<O, Failed<O>>> + Send + 'static,
+    {
+        self.listed_during(pin!(self.work(stop, handler))).await
+    }
+
+    /// Keeps this worker in the roster until `work` ends.
+    #[doc(hidden)]
+    pub async fn listed_during<T>(&self, work: impl Future<Output = T>) -> T {
+        Membership::for_jobs(&self.worker, &self.store.althing.client, None).during(work).await
+    }
+
+    async fn work<F>(
+        &self,
         stop: impl Future<Output = ()>,
         handler: impl Fn(Task<I>) -> F + Send + Sync + 'static,
     ) -> Result<(), Error>

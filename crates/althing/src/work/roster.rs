@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use althing_engine_api::sync::Mutex;
+use futures_util::FutureExt as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
@@ -207,10 +208,21 @@ impl Membership {
     pub(crate) fn for_jobs(
         worker: &Worker,
         client: &Arc<Client>,
-        jobs: Box<dyn Fn() -> Value + Send + Sync>,
+        jobs: Option<Box<dyn Fn() -> Value + Send + Sync>>,
     ) -> Self {
         let publisher = worker.slots.listing.publisher(client, &JOBS);
-        Self { worker: worker.clone(), publisher, jobs: Some(jobs) }
+        Self { worker: worker.clone(), publisher, jobs }
+    }
+
+    /// Stays in the list until `work` ends.
+    pub(crate) async fn during<T>(self, work: impl Future<Output = T>) -> T {
+        let result = tokio::select! {
+            biased;
+            never = self.keep().boxed() => match never {},
+            result = work => result,
+        };
+        self.leave().boxed().await;
+        result
     }
 
     pub(crate) async fn keep(&self) -> Infallible {
@@ -229,7 +241,7 @@ impl Membership {
     }
 
     /// Leaves the list, unless the worker has another source there.
-    pub(super) async fn leave(self) {
+    async fn leave(self) {
         let last = Arc::into_inner(self.publisher);
         if let Some(guard) = last.and_then(|publisher| publisher.guard.into_inner()) {
             let _ = timeout(LEAVE_TIMEOUT, guard.release()).await;

@@ -71,13 +71,7 @@ impl Run {
         start: impl Fn(T) -> F,
     ) -> Result<(), Error> {
         let membership = Membership::new(&self.worker, client, &self.activity);
-        let result = tokio::select! {
-            biased;
-            never = membership.keep().boxed() => match never {},
-            result = self.start_and_finish(stop, offers, start) => result,
-        };
-        membership.leave().boxed().await;
-        result
+        membership.during(pin!(self.start_and_finish(stop, offers, start))).await
     }
 
     /// Runs `work` until it returns, panics or must end.
