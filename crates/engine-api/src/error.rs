@@ -17,6 +17,7 @@ struct ErrorFields {
     hint: Option<String>,
     source: Option<Arc<dyn StdError + Send + Sync>>,
     stored: Vec<usize>,
+    is_full: bool,
 }
 
 /// The category of an error, which shows whether the operation took effect and whether to retry.
@@ -53,7 +54,14 @@ impl Error {
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         let message = message.into();
         let stored = Vec::new();
-        Self(Box::new(ErrorFields { kind, message, hint: None, source: None, stored }))
+        Self(Box::new(ErrorFields {
+            kind,
+            message,
+            hint: None,
+            source: None,
+            stored,
+            is_full: false,
+        }))
     }
 
     /// Adds advice on what to do next. [`Error::next_step`] returns it.
@@ -133,6 +141,18 @@ impl Error {
     /// Returns whether the lock or other claim was lost ([`ErrorKind::Lost`]).
     pub const fn is_lost(&self) -> bool {
         matches!(self.0.kind, ErrorKind::Lost)
+    }
+
+    /// Sets what [`Self::is_full`] returns.
+    #[must_use]
+    pub const fn with_full(mut self, is_full: bool) -> Self {
+        self.0.is_full = is_full;
+        self
+    }
+
+    /// Returns whether the server refuses writes until it has room again.
+    pub const fn is_full(&self) -> bool {
+        self.0.is_full
     }
 }
 

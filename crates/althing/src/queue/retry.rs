@@ -28,6 +28,20 @@ where
     }
 }
 
+/// Like [`persist`], and also waits for room in a full store. That suits a service, but no command.
+#[cfg(feature = "schedules")]
+pub(crate) async fn persist_while_full<T, F>(mut request: impl FnMut() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    loop {
+        match persist(&mut request).await {
+            Err(error) if error.is_full() => {}
+            result => return result,
+        }
+    }
+}
+
 /// The consecutive failures of one request.
 #[derive(Default)]
 pub(super) struct Failures {
@@ -56,7 +70,7 @@ impl Failures {
 }
 
 /// The recent errors of a worker whose login has worked before. A server can refuse it for a
-/// moment, as during a change of passwords.
+/// moment, as during a change of passwords. A full store ends no worker, because workers empty it.
 #[derive(Default)]
 pub(crate) struct Denials {
     /// The times of the first and the latest.
@@ -72,6 +86,10 @@ impl Denials {
         const INTERVAL: Duration = Duration::from_secs(1);
         let error = match result {
             Err(error) if error.kind() == ErrorKind::Denied => error,
+            Err(error) if error.is_full() => {
+                tokio::time::sleep(INTERVAL).await;
+                return Ok(None);
+            }
             result => return result.map(Some),
         };
         let now = clock::now();
@@ -86,5 +104,37 @@ impl Denials {
         }
         tokio::time::sleep(INTERVAL).await;
         Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_worker_outlasts_a_full_store_and_a_short_denial() {
+        clock::follow_paused_time();
+        let full = Error::new(ErrorKind::Server, "no room").with_full(true);
+        let denied = Error::new(ErrorKind::Denied, "wrong password");
+        let other = Error::new(ErrorKind::Server, "no table");
+        for (error, seconds, ends) in
+            [(&full, 600, false), (&denied, 20, false), (&denied, 40, true), (&other, 40, true)]
+        {
+            let mut denials = Denials::default();
+            let worker = async { while denials.outlast::<()>(Err(error.clone())).await.is_ok() {} };
+            assert_eq!(
+                timeout(Duration::from_secs(seconds), worker).await.is_ok(),
+                ends,
+                "{error}"
+            );
+        }
+        for (error, ends) in [(full, false), (other, true)] {
+            let request = persist_while_full(|| ready(Err::<(), _>(error.clone())));
+            assert_eq!(timeout(Duration::from_secs(600), request).await.is_ok(), ends, "{error}");
+        }
     }
 }

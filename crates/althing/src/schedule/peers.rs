@@ -4,7 +4,7 @@
 use std::time::{Duration, SystemTime};
 
 use super::Cron;
-use crate::queue::retry::{Denials, persist};
+use crate::queue::retry::{Denials, persist_while_full};
 use crate::{Error, Group, Guard};
 
 /// This process's place among them.
@@ -20,7 +20,8 @@ impl Peers {
     pub(super) async fn join(group: Group, lease: Duration, cron: &Cron) -> Result<Self, Error> {
         let start = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
         let payload = format!("{start:020} {} {}", cron.expression(), cron.zone_name());
-        let membership = persist(|| group.join(&payload).lease(lease).into_future()).await?;
+        let membership =
+            persist_while_full(|| group.join(&payload).lease(lease).into_future()).await?;
         Ok(Self { group, lease, payload, membership })
     }
 
@@ -30,7 +31,7 @@ impl Peers {
         let mut denials = Denials::default();
         loop {
             let join = || self.group.join(&self.payload).lease(self.lease).into_future();
-            match denials.outlast(persist(join).await).await {
+            match denials.outlast(persist_while_full(join).await).await {
                 Ok(Some(membership)) => drop(membership.lost().await),
                 Ok(None) => {}
                 Err(error) => return error,
@@ -40,7 +41,7 @@ impl Peers {
 
     /// Returns the times of the newest process if they differ from those of this one.
     pub(super) async fn other_times(&self) -> Result<Option<String>, Error> {
-        let members = persist(|| self.group.members()).await?;
+        let members = persist_while_full(|| self.group.members()).await?;
         let payloads = members.iter().map(|it| String::from_utf8_lossy(&it.payload).into_owned());
         let newest = payloads.filter(|it| *it > self.payload).max();
         let times = |payload: &str| payload.split_once(' ').map(|it| it.1.to_owned());

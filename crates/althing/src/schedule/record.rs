@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Cron;
 use crate::kv::{Entry, Write};
 use crate::queue::operating::nearest;
-use crate::queue::retry::persist;
+use crate::queue::retry::persist_while_full;
 use crate::{Althing, Error, ErrorKind, Kind, Page};
 
 /// The start of the name of each schedule's key, lock and group.
@@ -60,7 +60,7 @@ impl Record {
     ) -> Result<Self, Error> {
         let kv = althing.kv();
         loop {
-            if let Some(entry) = persist(|| kv.get(key)).await? {
+            if let Some(entry) = persist_while_full(|| kv.get(key)).await? {
                 return Self::decode(&entry);
             }
             let mut record = Self { passed: unix(crate::clock::system_time()), ..Self::default() };
@@ -94,10 +94,11 @@ impl Record {
         let write =
             if self.revision == 0 { write.if_absent() } else { write.if_revision(self.revision) };
         let kv = althing.kv();
-        let mut revision = persist(|| kv.write(write.clone())).await?;
+        let mut revision = persist_while_full(|| kv.write(write.clone())).await?;
         if revision.is_none() {
             // A repeated write fails if the first has taken effect.
-            let found = persist(|| kv.get(key)).await?.as_ref().map(Self::decode).transpose()?;
+            let found =
+                persist_while_full(|| kv.get(key)).await?.as_ref().map(Self::decode).transpose()?;
             revision = found.filter(|it| it.nonce == self.nonce).map(|it| it.revision);
         }
         Ok(revision.map(|revision| self.revision = revision).is_some())

@@ -12,7 +12,7 @@ use super::peers::Peers;
 use super::record::unix;
 use super::turns::{Turn, wait_until};
 use super::{FINISH_TIMEOUT, Missed, Schedule, Tick};
-use crate::queue::retry::{Denials, persist};
+use crate::queue::retry::{Denials, persist_while_full};
 use crate::queue::rules::{overdue_reason, storable_reason};
 use crate::queue::{Message, check_message};
 use crate::work::roster::Source;
@@ -86,7 +86,7 @@ impl Schedule {
         let message = message.id(id).header("tick", &due);
         check_message(queue.guarantees().await?, &message)?;
         // Without the lock, the next holder sends it.
-        if let Ok(sent) = turn.guard.run(persist(|| queue.send(message.clone()))).await {
+        if let Ok(sent) = turn.guard.run(persist_while_full(|| queue.send(message.clone()))).await {
             sent?;
             tracing::info!(schedule = self.name, tick = due, "a tick is sent");
             turn.record.outcome = Some(Ok(()));

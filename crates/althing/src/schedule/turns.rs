@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use super::peers::Peers;
 use super::record::{Record, time, unix};
 use super::{FINISH_TIMEOUT, Missed, Schedule, Tick};
-use crate::queue::retry::persist;
+use crate::queue::retry::persist_while_full;
 use crate::work::Worker;
 use crate::{Error, ErrorKind, Guard, Queue, clock};
 
@@ -109,7 +109,7 @@ impl Schedule {
 
     pub(super) async fn lock(&self) -> Result<Guard, Error> {
         let lock = self.althing.lock(&self.key());
-        persist(|| lock.acquire().lease(self.lease).into_future()).await
+        persist_while_full(|| lock.acquire().lease(self.lease).into_future()).await
     }
 
     async fn record(&self) -> Result<Record, Error> {
@@ -120,7 +120,7 @@ impl Schedule {
     async fn is_behind(&self, destination: Option<&Queue>, record: &Record) -> Result<bool, Error> {
         match destination.zip(record.message.as_deref()) {
             Some((queue, id)) if self.missed != Missed::All => {
-                persist(|| queue.is_unfinished(id)).await
+                persist_while_full(|| queue.is_unfinished(id)).await
             }
             _ => Ok(false),
         }

@@ -246,8 +246,11 @@ fn a_new_consumer_drains_a_queue_above_maxmemory() {
         open(deployment).await.queue("mail").send("a").await.expect("it is stored");
         command(deployment, &["CONFIG", "SET", "maxmemory", "1"]);
         let queue = open(deployment).await.queue("mail");
-        let consumer = queue.consumer().start().await.expect("the group exists");
-        consumer.receive().await.expect("a message").done().await.expect("it is finished");
+        assert!(queue.send("b").await.expect_err("there is no room").is_full());
+        let consumer = queue.consumer().lease(LEASE).start().await.expect("the group exists");
+        let delivery = consumer.receive().await.expect("a message");
+        timeout(2 * LEASE, delivery.lost()).await.expect_err("its lease is renewed");
+        delivery.done().await.expect("it is finished");
     });
 }
 

@@ -87,9 +87,9 @@ fn from_status(status: &Status, endpoint: &str) -> Error {
             "grant access with `role grant-permission ROLE readwrite NAME/ --prefix` of `althing` \
              or `etcdctl`",
         ),
-        Reason::NoSpace => {
-            error(Server, "the storage quota is exceeded").with_hint(FREE_SPACE_HINT)
-        }
+        Reason::NoSpace => error(Server, "the storage quota is exceeded")
+            .with_hint(FREE_SPACE_HINT)
+            .with_full(true),
         Reason::RequestTooLarge => error(Server, "the request exceeds the cluster's size limit"),
         Reason::Unimplemented => {
             refused(Server).with_hint("check that this is an etcd v3 client port")

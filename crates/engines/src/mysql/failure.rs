@@ -57,9 +57,9 @@ pub(super) fn from_query(error: mysql_async::Error) -> Error {
             .with_hint("grant the user all privileges on Althing's tables and procedures"),
         1146 | 1305 => Error::new(ErrorKind::Server, message)
             .with_hint("Althing's tables or procedures are missing; the next start recreates them"),
-        1021 | 1114 => {
-            Error::new(ErrorKind::Server, message).with_hint("free disk space on the server")
-        }
+        1021 | 1114 => Error::new(ErrorKind::Server, message)
+            .with_hint("free disk space on the server")
+            .with_full(true),
         _ => Error::new(ErrorKind::Server, message),
     };
     found.with_source(error)

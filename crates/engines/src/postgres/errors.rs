@@ -80,7 +80,8 @@ pub(super) fn query_error(error: tokio_postgres::Error) -> Error {
             "Althing's tables or functions are missing; they are recreated at the next start",
         ),
         "53100" => Error::new(ErrorKind::Server, message)
-            .with_hint("free disk space on the PostgreSQL server"),
+            .with_hint("free disk space on the PostgreSQL server")
+            .with_full(true),
         _ => Error::new(ErrorKind::Server, message),
     };
     converted.with_source(error)

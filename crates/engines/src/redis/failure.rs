@@ -81,7 +81,9 @@ pub(super) fn from_redis(address: &str, error: RedisError, was_sent: bool) -> Er
         }
         _ => describe_code(code(&error)),
     };
-    let mapped = Error::new(kind, format!("{address} {what}")).with_source(error);
+    let is_full = matches!(code(&error), "OOM" | "MISCONF");
+    let mapped =
+        Error::new(kind, format!("{address} {what}")).with_full(is_full).with_source(error);
     if hint.is_empty() { mapped } else { mapped.with_hint(hint) }
 }
 

@@ -366,6 +366,7 @@ end
 
 -- GROUP LEASE, then the position and token of each delivery. Returns a `1` or `0` for each.
 function operations.renew()
+  allow_writes_when_full()
   local positions, attempts = current(4, 2)
   local is_held, lease_end = {}, text(now + ARGV[3])
   for index, position in ipairs(positions) do

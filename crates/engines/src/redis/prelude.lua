@@ -36,6 +36,12 @@ local function tell(channel, message)
   redis.pcall('PUBLISH', root .. channel, message or '')
 end
 
+-- A server whose memory is full refuses a write that allocates, unless the script has already
+-- written. This no-op write lets clients still connect and renew their leases.
+local function allow_writes_when_full()
+  call('DEL', root .. 'nothing')
+end
+
 -- Ends a script. The client defines GUARD before this file: `primary` makes a server that was
 -- demoted refuse even a read. `replicas` also gives each call a write for WAIT to confirm, so that
 -- no response rests on an earlier write that the replicas lack.

@@ -79,12 +79,6 @@ end
 
 local operations = {}
 
--- A server whose memory is full refuses a write that allocates, unless the script has already
--- written. This no-op write lets clients still connect and renew their locks.
-local function allow_writes_when_full()
-  call('DEL', root .. 'nothing')
-end
-
 -- Checks that the user has write permission.
 function operations.greet()
   allow_writes_when_full()

@@ -268,7 +268,8 @@ pub(super) fn map_error(error: rusqlite::Error, message: String) -> Error {
         ),
         _ => return Error::new(ErrorKind::Server, message).with_source(error),
     };
-    Error::new(kind, message).with_hint(hint).with_source(error)
+    let is_full = error.sqlite_error_code() == Some(ErrorCode::DiskFull);
+    Error::new(kind, message).with_hint(hint).with_full(is_full).with_source(error)
 }
 
 /// Returns the error for a call whose worker thread or runtime has stopped.
