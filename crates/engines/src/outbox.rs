@@ -8,7 +8,7 @@ use crate::sql::outbox::Statements;
 pub use crate::sql::outbox::{
     Backlog, CHANNEL, Dialect, Notifications, Pending, Selection, Share, Table,
 };
-pub use crate::sql::outbox_row::encode_headers;
+pub use crate::sql::outbox_row::{encode_headers, store_header};
 
 impl Table {
     /// Prepares connections to the database of an engine URL.
@@ -37,6 +37,12 @@ impl Table {
                 return Err(crate::scheme_with_driver(other).unwrap_or_else(unsupported));
             }
         };
-        Ok(Self { database, dialect })
+        Ok(Self { database, dialect, store_header: None })
+    }
+
+    /// Reads only the rows that have the [`store_header`] of `engine`.
+    #[doc(hidden)]
+    pub fn for_store(self, engine: &EngineUrl) -> Self {
+        Self { store_header: store_header(engine), ..self }
     }
 }

@@ -85,6 +85,11 @@ impl Connection {
         Ok(Self { url: url.into(), is_closed: AtomicBool::new(false), link, consumers })
     }
 
+    /// Returns the header with which the workers of this engine find their tasks in an outbox.
+    fn store_header(&self) -> Option<String> {
+        althing_engines::outbox::store_header(&self.url.parse().ok()?)
+    }
+
     /// Connects, and returns the engine's description.
     fn open(&self, py: Python<'_>) -> PyResult<Call> {
         self.cancellable(py, async |althing| Ok(althing.guarantees().engine.clone()))

@@ -9,6 +9,7 @@ import psycopg
 
 import althing
 import servers
+from althing.tasks import Tasks
 from support import TIMEOUT, eventually, line, running
 
 ORDERS = 120
@@ -33,6 +34,9 @@ def test_each_order_is_billed_once_despite_a_panic_and_kills() -> None:
         queue = client.queue("billing")
         # This row is meant for another engine.
         database.execute("INSERT INTO althing_outbox (queue, body) VALUES ('audit', '')")
+        # This task belongs to another application with a queue of the same name.
+        other = Tasks("billing", f"{url}?prefix=staging").task(name="shop.bill")(lambda *_: None)
+        other.options(transaction=database).send(1, 1000)
         database.commit()
         # The lock keeps tasks running until their replicas are killed.
         database.execute("LOCK althing_inbox")
@@ -51,5 +55,6 @@ def test_each_order_is_billed_once_despite_a_panic_and_kills() -> None:
         assert [it.reason for it in queue.dead()] == ["the handler panicked: an order has no price"]
         billed = database.execute("SELECT billed FROM orders ORDER BY id").fetchall()
         assert billed == [(order,) for order in range(ORDERS)]
-        assert database.execute("SELECT queue FROM althing_outbox").fetchall() == [("audit",)]
+        left = database.execute("SELECT queue FROM althing_outbox ORDER BY seq").fetchall()
+        assert left == [("audit",), ("billing",)]
         assert all(process.poll() is None for process, _ in replicas)

@@ -112,7 +112,13 @@ impl Outbox {
     /// See [`Self::backlogs`] and [`Althing::connect`].
     pub async fn obstacles(&self) -> Result<Option<BTreeMap<String, String>>, Error> {
         let name = self.table.identify().await?;
-        let relays = Althing::connect_with(self.url.clone()).await?.group(&name).members().await?;
+        let althing = Althing::connect_with(self.url.clone()).await?;
+        let mut relays = althing.group(&name).members().await?;
+        for Backlog { queue, .. } in self.backlogs().await? {
+            if GroupName::new(&queue, GroupName::DEFAULT).is_ok() {
+                relays.extend(althing.group(&relays_of_queue(&name, &queue)).members().await?);
+            }
+        }
         let reported = relays.iter().flat_map(|relay| obstacles::decode(&relay.payload));
         Ok((!relays.is_empty()).then(|| reported.collect()))
     }
@@ -169,12 +175,17 @@ impl Outbox {
         if !self.exists().await? {
             return Ok(None);
         }
-        let relays = althing.group(&format!("{}/{queue}", self.table.identify().await?));
+        let relays = althing.group(&relays_of_queue(&self.table.identify().await?, queue));
         let guarantees = althing.queue(queue).guarantees().await?.clone();
-        let relay =
-            Relay::new(self.table.clone(), althing.clone(), relays, althing.clone(), guarantees);
+        let table = self.table.clone().for_store(&self.url);
+        let relay = Relay::new(table, althing.clone(), relays, althing.clone(), guarantees);
         Ok(Some(relay.only(queue)))
     }
+}
+
+/// Returns the group of the workers that relay the tasks of their own queue.
+fn relays_of_queue(outbox: &str, queue: &str) -> String {
+    format!("{outbox}/{queue}")
 }
 
 /// A validated message on its way into the outbox.

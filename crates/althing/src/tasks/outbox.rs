@@ -8,6 +8,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use althing_engine_api::backoff::Backoff;
+use althing_engines::outbox::store_header;
 
 use super::{Sending, Tasks};
 use crate::outbox::{self, Executor, Outbox};
@@ -32,7 +33,9 @@ impl Tasks {
         guard.release().await
     }
 
-    pub(super) async fn relay_during<T>(self, work: impl Future<Output = T>) -> T {
+    /// Moves this queue's tasks out of the outbox in the engine's database, until `work` ends.
+    #[doc(hidden)]
+    pub async fn relay_during<T>(self, work: impl Future<Output = T>) -> T {
         tokio::select! {
             result = work => result,
             never = Box::pin(self.relay()) => match never {},
@@ -62,12 +65,15 @@ impl Tasks {
 impl Sending {
     /// Writes the task into the outbox, so that it is sent only if `transaction` commits.
     ///
-    /// If the queue is in that database, its Rust workers take the task from there. Otherwise run a
+    /// If the queue is in that database, its workers take the task from there. Otherwise run a
     /// [relay](crate::outbox::Relay).
     ///
     /// # Errors
     /// See [`outbox::send`].
     pub async fn within<E: Executor>(self, transaction: E) -> Result<(), Error> {
-        outbox::send(transaction, &self.tasks.name, self.message?).await
+        let mut message = self.message?;
+        let store = self.tasks.althing.url.as_deref().and_then(store_header);
+        message.headers.extend(store.map(|name| (name, String::new())));
+        outbox::send(transaction, &self.tasks.name, message).await
     }
 }

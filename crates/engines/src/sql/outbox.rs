@@ -24,6 +24,8 @@ pub const CHANNEL: &str = "althing_outbox";
 pub struct Table {
     pub(crate) database: Arc<dyn Statements>,
     pub(crate) dialect: Dialect,
+    /// The header that a row needs in order to be read.
+    pub(crate) store_header: Option<String>,
 }
 
 /// The kind of database that holds an outbox or an inbox.
@@ -187,11 +189,8 @@ impl Dialect {
         }
     }
 
-    /// Returns the query for the oldest rows of a share, whose arguments are its count and index.
-    /// On PostgreSQL, a third one lists rows to leave out.
-    fn select_oldest(self, selection: Selection<'_>) -> String {
-        let bytes = BATCH_BYTES_MAX;
-        let age = self.age("created_at");
+    /// Returns the condition for the rows of `selection` with this `header`, and their limit.
+    fn condition(self, selection: Selection<'_>, header: Option<&str>) -> (String, usize) {
         let quote = |name: &str| format!("'{}'", name.replace(['\'', '\\'], ""));
         let (is_wanted, rows) = match selection {
             Selection::Except([]) => ("refusal IS NULL".to_owned(), BATCH_MESSAGES_MAX),
@@ -203,6 +202,17 @@ impl Dialect {
                 (format!("refusal IS NULL AND queue = {}", quote(name)), rows)
             }
         };
+        let find = if self == Self::Postgres { "strpos" } else { "INSTR" };
+        let has_header = header.map(|name| format!(" AND {find}(headers, {}) > 0", quote(name)));
+        (is_wanted + &has_header.unwrap_or_default(), rows)
+    }
+
+    /// Returns the query for the oldest rows of a share, whose arguments are its count and index.
+    /// On PostgreSQL, a third one lists rows to leave out.
+    fn select_oldest(self, selection: Selection<'_>, header: Option<&str>) -> String {
+        let bytes = BATCH_BYTES_MAX;
+        let age = self.age("created_at");
+        let (is_wanted, rows) = self.condition(selection, header);
         let (delay, created) = match self {
             // `extract` computes in decimal, which is slow, and only a row without an ID needs it.
             Self::Postgres => (
@@ -370,7 +380,9 @@ impl Table {
     ) -> Result<Vec<Pending>, Error> {
         let mut arguments = vec![i64::from(share.count).into(), i64::from(share.index).into()];
         arguments.extend((self.dialect == Dialect::Postgres).then_some(Value::Numbers(left_out)));
-        let rows = self.run(self.dialect.select_oldest(selection), arguments).await?;
+        let rows = self
+            .run(self.dialect.select_oldest(selection, self.store_header.as_deref()), arguments)
+            .await?;
         let pending = |mut row: Row| {
             let sequence = row.number(0)?;
             let age = row.duration(1).unwrap_or_default();

@@ -5,10 +5,22 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use althing_engine_api::queue::{GroupName, Message};
-use althing_engine_api::{Error, ErrorKind};
+use althing_engine_api::{EngineUrl, Error, ErrorKind};
 use serde_json::Value as Json;
 
-use super::Row;
+use super::{Row, take_prefix};
+
+/// The start of the name of a [`store_header`].
+const STORE_HEADER: &str = "althing-store(";
+
+/// Returns the name of the header that marks a row as meant for the queues of `engine`, or `None`
+/// if that is no SQL database. Applications with different prefixes share one outbox.
+#[doc(hidden)]
+pub fn store_header(engine: &EngineUrl) -> Option<String> {
+    let is_sql = matches!(engine.scheme(), "postgres" | "postgresql" | "mysql" | "sqlite");
+    let prefix = take_prefix(&mut engine.clone()).ok().filter(|_| is_sql)?;
+    Some(format!("{STORE_HEADER}{prefix})"))
+}
 
 /// Encodes headers for the column `headers`. Prefers lines, which older relays can read too. Uses
 /// JSON if lines would change a header, such as by trimming its spaces.
@@ -28,7 +40,8 @@ pub(super) fn read_content(row: &mut Row) -> Result<(String, Message), Error> {
     };
     let queue = text(3, "queue")?.unwrap_or_default();
     GroupName::new(&queue, GroupName::DEFAULT)?;
-    let headers = decode_headers(&text(7, "headers")?.unwrap_or_default())?;
+    let mut headers = decode_headers(&text(7, "headers")?.unwrap_or_default())?;
+    headers.retain(|name, _| !name.starts_with(STORE_HEADER));
     // Every copy of the row needs the same ID, and the queue would replace a generated one.
     let id = match text(4, "id")? {
         None => format!("outbox-{}-{}", row.number(9).unwrap_or(0), row.number(0)?),

@@ -7,6 +7,7 @@ import inspect
 import os
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from functools import update_wrapper
@@ -23,7 +24,7 @@ from ._database import execute, execute_async
 from ._queue import Queue
 from ._url import DatabaseUrl
 from .aio import _loop
-from .errors import InvalidInput
+from .errors import Error, InvalidInput
 from .records import Duration, Message
 
 __all__ = ["Attempt", "Sender", "Task", "Tasks", "current"]
@@ -162,6 +163,7 @@ class Sender(Generic[P]):
         message, tasks = self._encode(args, kwargs), self._task._tasks
         if self._transaction is None:
             return tasks.queue.put_all([message]) > 0
+        message = self._for_outbox(message)
         return execute(self._transaction, lambda it: it.send(tasks.name, message)) > 0
 
     async def send_async(self, /, *args: P.args, **kwargs: P.kwargs) -> bool:
@@ -169,6 +171,7 @@ class Sender(Generic[P]):
         message, tasks = self._encode(args, kwargs), self._task._tasks
         if self._transaction is None:
             return await _loop.wait(tasks.queue._start_put_all([message])) > 0
+        message = self._for_outbox(message)
         return await execute_async(self._transaction, lambda it: it.send(tasks.name, message)) > 0
 
     def message(self, /, *args: P.args, **kwargs: P.kwargs) -> Message:
@@ -176,6 +179,13 @@ class Sender(Generic[P]):
         if self._transaction is not None:
             raise InvalidInput("a message cannot keep its transaction (call `send` for each task)")
         return self._encode(args, kwargs)
+
+    def _for_outbox(self, message: Message) -> Message:
+        # A program that sends only in transactions need not name an engine.
+        with suppress(Error):
+            if header := self._task._tasks.queue._session.connection.store_header():
+                return replace(message, headers={header: ""})
+        return message
 
     def _encode(self, args: tuple[object, ...], kwargs: dict[str, object]) -> Message:
         self._task._signature.bind(*args, **kwargs)
