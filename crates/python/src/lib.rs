@@ -9,6 +9,7 @@ mod call;
 mod claim;
 mod connection;
 mod convert;
+mod feeder;
 #[cfg(all(any(target_os = "linux", target_os = "macos"), target_pointer_width = "64"))]
 mod file_locks;
 mod fork;
@@ -34,6 +35,7 @@ mod _althing {
         call::{Call, Notifier},
         claim::{Guard, Resource},
         connection::{Connection, exported_url},
+        feeder::Feeder,
         fork::{after_fork, before_fork},
         gossip::{Gossip, Remote},
         jobs::{Job, Submission, Task},

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use althing::queue::{
     self, Consumer, ConsumerBuilder, Counts, GroupName, Message, Peeked, Settled, Stage, State,
 };
-use althing::schedule::{Cron, Missed};
 use althing::{Althing, Error, ErrorKind};
 use futures_util::{FutureExt as _, TryStreamExt as _};
 use pyo3::prelude::*;
@@ -110,26 +109,6 @@ impl Queue {
     fn send(&self, py: Python<'_>, messages: Vec<Fields<Outgoing>>) -> PyResult<Call> {
         let messages: Vec<Message> = messages.into_iter().map(|it| it.0.into()).collect();
         self.write(py, async |queue| Ok(queue.send_all(messages).await?.stored))
-    }
-
-    /// Sends `body` at each tick of the schedule `name`, until the call is cancelled.
-    fn schedule(
-        &self,
-        py: Python<'_>,
-        name: String,
-        cron: &str,
-        zone: &str,
-        overlaps: bool,
-        body: Vec<u8>,
-    ) -> PyResult<Call> {
-        let cron = Cron::new(cron).and_then(|it| it.zone(zone)).map_err(raise)?;
-        let group = self.group();
-        self.connection.get().cancellable(py, async move |althing| {
-            let schedule = althing.schedule(&name, cron);
-            let queue = group(&althing);
-            let schedule = schedule.missed(if overlaps { Missed::All } else { Missed::Latest });
-            schedule.send(&queue, |_| Message::new(body.clone())).await.map(drop)
-        })
     }
 
     /// Returns `None` after the wait.

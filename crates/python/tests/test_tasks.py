@@ -3,16 +3,18 @@
 import asyncio
 import os
 import signal
+import sqlite3
 import subprocess
 import sys
 from collections.abc import Callable
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager, closing, suppress
 from pathlib import Path
 
 import pytest
 
 import althing
 import chores
+from althing import outbox
 from althing.tasks import Tasks
 from support import TESTS, TIMEOUT, across_processes, eventually, running
 
@@ -184,3 +186,12 @@ def test_a_call_that_cannot_arrive_as_it_is_fails_in_the_sender() -> None:
         tasks.task(name="same")(chores.fail._function)
     with pytest.raises(althing.InvalidInput, match="no name"):
         tasks.task(lambda: None)
+
+
+@pytest.mark.parametrize("url", ["sqlite"], indirect=True)
+def test_a_worker_relays_the_tasks_in_its_own_database(report: Report, url: str) -> None:
+    with closing(sqlite3.connect(url.removeprefix("sqlite:"))) as database, database:
+        database.executescript(";".join(outbox.schema("sqlite")))
+        chores.note.options(transaction=database).send("committed")
+    with worker("--processes", "1"):
+        eventually(lambda: report() == ["committed"])

@@ -178,13 +178,32 @@ impl Schedule {
         queue: &Queue,
         message: impl Fn(Tick) -> Message,
     ) -> Result<Infallible, Error> {
+        self.clone().send_on(Worker::new(1), queue.clone(), message).await?;
+        Err(drained_error())
+    }
+
+    /// Like [`Self::send`], until `worker` stops or is drained. Sending takes none of its slots.
+    ///
+    /// # Errors
+    /// See [`Self::send`].
+    pub async fn send_on(
+        self,
+        worker: Worker,
+        queue: Queue,
+        message: impl Fn(Tick) -> Message,
+    ) -> Result<(), Error> {
         queue.guarantees().await?;
         let act = |_, turn: Turn| {
             let message = message(turn.tick);
-            self.send_tick(turn, queue, message)
+            let sending = self.send_tick(turn, &queue, message);
+            async {
+                tokio::select! {
+                    sent = sending => sent,
+                    () = worker.stopping() => Ok(()),
+                }
+            }
         };
-        self.serve(&Worker::new(1), Some(queue), pending(), act).await?;
-        Err(drained_error())
+        self.serve(&worker, Some(&queue), pending(), act).await
     }
 
     async fn run_borrowed<E: fmt::Display>(

@@ -26,8 +26,10 @@ pub(super) struct Turn {
     pub(super) guard: Guard,
     pub(super) record: Record,
     pub(super) tick: Tick,
-    /// Its worker's slot, and the permit that keeps this process from the next tick.
-    _permits: [OwnedSemaphorePermit; 2],
+    /// `None` for a tick that is only sent.
+    _slot: Option<OwnedSemaphorePermit>,
+    /// Keeps this process from the next tick.
+    _own: OwnedSemaphorePermit,
 }
 
 impl Turn {
@@ -75,7 +77,10 @@ impl Schedule {
         let mut passed = time(self.record().await?.passed);
         loop {
             wait_until(self.cron.next_after(passed).ok_or_else(never)?).await;
-            let slot = worker.slots.acquire(1).await;
+            let slot = match destination {
+                None => Some(worker.slots.acquire(1).await),
+                Some(_) => None,
+            };
             let guard = self.lock().await?;
             let mut record = self.record().await?;
             passed = passed.max(time(record.passed));
@@ -88,7 +93,7 @@ impl Schedule {
             } else if !is_behind && let Some(time) = self.choose(passed, now) {
                 record.start(time, &worker.machine, &self.cron);
                 let tick = Tick { time, token: guard.token() };
-                return Ok(Turn { tick, guard, record, _permits: [slot, own] });
+                return Ok(Turn { tick, guard, record, _slot: slot, _own: own });
             }
             let _ = timeout(FINISH_TIMEOUT, guard.release()).await;
             if !is_behind {

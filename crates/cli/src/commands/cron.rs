@@ -4,7 +4,6 @@ use std::ffi::OsString;
 use std::num::NonZero;
 use std::time::{Duration, SystemTime};
 
-use althing::ErrorKind;
 use althing::queue::Message;
 use althing::resolver::Store;
 use althing::schedule::{Cron, Missed, Schedule, Status, Tick};
@@ -165,16 +164,7 @@ async fn serve(
             message
         };
         let queue = destination.queue(queue);
-        let sending = async {
-            tokio::select! {
-                Err(error) = schedule.send(&queue, message) => match error.kind() {
-                    // An operator has drained it.
-                    ErrorKind::Aborted => Ok(()),
-                    _ => Err(error),
-                },
-                () = commands.worker.stopping() => Ok(()),
-            }
-        };
+        let sending = schedule.send_on(commands.worker.clone(), queue, message);
         commands.until_stopped(global.format(), sending).await
     } else {
         let running = run_commands(schedule, name.to_owned(), cron, arguments, commands.clone());

@@ -10,7 +10,7 @@ import time
 
 from .. import _althing
 from .._base import log
-from ..errors import Aborted, Error, InvalidInput
+from ..errors import Error, InvalidInput
 from ..tasks import Tasks
 
 # The seconds between two looks at the processes.
@@ -62,7 +62,9 @@ class Supervisor:
         for number in (signal.SIGTERM, signal.SIGINT, *([] if is_detached else [signal.SIGHUP])):
             signal.signal(number, lambda *_: self._stops.add_signal())
         signal.signal(signal.SIGURG, self._drain)
-        schedules = self._start_schedules()
+        feeder, feeding = self._start_feeder()
+        watcher = threading.Thread(target=self._watch, args=[feeding], daemon=True)
+        watcher.start()
         children = [_Child(self._command) for _ in range(self._count)]
         names = ", ".join(sorted(self._tasks._by_name))
         log.info(
@@ -73,9 +75,9 @@ class Supervisor:
                 children = [self._alive(child) for child in children]
                 time.sleep(_TICK)
         finally:
-            for schedule in schedules:
-                schedule.cancel()
+            feeder.stop()
             self._stop(children)
+            watcher.join()
         if self._errors:
             raise self._errors[0]
 
@@ -83,23 +85,18 @@ class Supervisor:
         """An operator has drained one of the processes, which stops them all."""
         self._is_drained = True
 
-    def _start_schedules(self) -> list[_althing.Call[object]]:
+    def _start_feeder(self) -> tuple[_althing.Feeder, _althing.Call[object]]:
         queue = self._tasks.queue
-        calls = [
-            queue._native.schedule(
-                f"{queue.name}.{it.name}", *it._rules.schedule, it.message().body
-            )
+        schedules = [
+            (f"{queue.name}.{it.name}", *it._rules.schedule, it.message().body)
             for it in self._tasks._by_name.values()
             if it._rules.schedule
         ]
-        for call in calls:
-            threading.Thread(target=self._watch, args=[call], daemon=True).start()
-        return calls
+        return _althing.Feeder.start(queue._session.connection, queue.name, schedules)
 
-    def _watch(self, schedule: _althing.Call[object]) -> None:
+    def _watch(self, feeding: _althing.Call[object]) -> None:
         try:
-            schedule.wait()
-        except Aborted:
+            feeding.wait()
             self._drain()
         except Error as error:
             self._errors.append(error)
