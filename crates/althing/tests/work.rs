@@ -199,3 +199,18 @@ async fn a_worker_that_waits_for_its_job_can_be_drained() -> Result<(), Error> {
     roster::drain(&althing, listed).await?;
     timeout(MINUTE, waiting).await.expect("it is drained").expect("no panic")
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_reaches_a_worker_that_was_suspended_beyond_its_lease() -> Result<(), Error> {
+    let althing = Althing::in_memory();
+    let consuming = Worker::new(1).consume(althing.queue("mail").consumer().start().await?);
+    let running = tokio::spawn(consuming.run(async |_| Ok(())));
+    sleep(MINUTE).await;
+    let listed = &roster::list(&althing).await?[0];
+    roster::drain(&althing, listed).await?;
+    assert!(roster::is_drain_pending(&althing, listed).await?);
+    tokio::time::advance(60 * MINUTE).await;
+    timeout(MINUTE, running).await.expect("it is drained").expect("no panic")?;
+    assert!(!roster::is_drain_pending(&althing, listed).await?);
+    Ok(())
+}

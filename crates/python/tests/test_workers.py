@@ -3,6 +3,7 @@
 import json
 import re
 import signal
+import subprocess
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -204,3 +205,18 @@ def test_each_front_end_follows_the_rule(row: Callable[[FrontEnd], None], tmp_pa
         errors = [it for it in pool.map(run, range(len(columns)), columns) if it]
     if errors:
         raise ExceptionGroup("front ends break the rule", errors)
+
+
+def test_a_silent_worker_does_not_pass_for_a_drained_one(tmp_path: Path) -> None:
+    with FrontEnd("`work`", tmp_path / "worker") as end:
+        end.prepare()
+        end.start()
+        eventually(lambda: end.run("althing workers -o raw"))
+        name = end.run("althing workers -o raw").split()[0]
+        end.process.send_signal(signal.SIGSTOP)
+        end.callback(end.process.send_signal, signal.SIGCONT)
+        with pytest.raises(subprocess.CalledProcessError, match="exit status 6"):
+            end.run(f"althing workers drain {name} --wait")
+        end.process.send_signal(signal.SIGCONT)
+        end.touch("finish")
+        assert end.process.wait(TIMEOUT) == 0

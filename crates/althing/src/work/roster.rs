@@ -20,7 +20,7 @@ use crate::kv::Write;
 use crate::{Althing, Error, ErrorKind, Group, Guard, Kv, Token};
 
 /// How long a request to drain waits for its worker.
-const REQUEST_TTL: Duration = Duration::from_secs(600);
+const REQUEST_TTL: Duration = Duration::from_hours(24);
 /// Maximum wait for leaving the list. After that, the lease expires.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -73,6 +73,9 @@ pub struct Entry {
     request_key: String,
     #[serde(skip)]
     runs_jobs: bool,
+    /// Whether it deletes a request that it has seen. Older workers, which list no sources, do not.
+    #[serde(skip)]
+    confirms: bool,
 }
 
 /// A queue, job or schedule for which a worker runs attempts.
@@ -99,9 +102,14 @@ pub async fn list(althing: &Althing) -> Result<Vec<Entry>, Error> {
     let mut entries = Vec::new();
     for section in [&JOBS, &OTHERS] {
         for member in althing.group(section.group).members().await? {
-            let Ok(entry) = serde_json::from_slice(&member.payload) else { continue };
-            let request_key = section.request_key(member.token);
-            entries.push(Entry { request_key, runs_jobs: section.group == JOBS.group, ..entry });
+            let payload: Value = serde_json::from_slice(&member.payload).unwrap_or_default();
+            let Ok(entry) = Entry::deserialize(&payload) else { continue };
+            entries.push(Entry {
+                request_key: section.request_key(member.token),
+                runs_jobs: section.group == JOBS.group,
+                confirms: payload.get("sources").is_some(),
+                ..entry
+            });
         }
     }
     entries.sort_by_key(|entry| (entry.machine.clone(), entry.pid));
@@ -114,6 +122,15 @@ pub async fn list(althing: &Althing) -> Result<Vec<Entry>, Error> {
 /// The engine fails the request.
 pub async fn drain(althing: &Althing, worker: &Entry) -> Result<(), Error> {
     althing.kv().write(Write::put(&worker.request_key, "").ttl(REQUEST_TTL)).await.map(drop)
+}
+
+/// Returns whether a worker has yet to see its request to [drain]. A worker that is cut off leaves
+/// the list too, so its absence does not prove that it has stopped.
+///
+/// # Errors
+/// The engine fails the request.
+pub async fn is_drain_pending(althing: &Althing, worker: &Entry) -> Result<bool, Error> {
+    Ok(worker.confirms && althing.kv().get(&worker.request_key).await?.is_some())
 }
 
 impl Entry {
@@ -159,6 +176,19 @@ struct Publisher {
     client: Arc<Client>,
     section: &'static Section,
     guard: tokio::sync::Mutex<Option<Guard>>,
+}
+
+impl Publisher {
+    /// Drains `worker` if an operator has asked for that, and confirms by deleting the request.
+    async fn take_request(&self, membership: &Guard, worker: &Worker) -> Result<(), Error> {
+        let kv = Kv::new(&self.client);
+        let key = self.section.request_key(membership.token());
+        if kv.get(&key).await?.is_some() {
+            worker.slots.drain();
+            kv.delete(&key).await?;
+        }
+        Ok(())
+    }
 }
 
 impl Listing {
@@ -242,10 +272,13 @@ impl Membership {
 
     /// Leaves the list, unless the worker has another source there.
     async fn leave(self) {
-        let last = Arc::into_inner(self.publisher);
-        if let Some(guard) = last.and_then(|publisher| publisher.guard.into_inner()) {
-            let _ = timeout(LEAVE_TIMEOUT, guard.release()).await;
-        }
+        let Some(mut publisher) = Arc::into_inner(self.publisher) else { return };
+        let Some(guard) = publisher.guard.get_mut().take() else { return };
+        let leave = async {
+            publisher.take_request(&guard, &self.worker).await?;
+            guard.release().await
+        };
+        let _ = timeout(LEAVE_TIMEOUT, leave).await;
     }
 
     async fn publish(
@@ -254,6 +287,10 @@ impl Membership {
         published: &mut Vec<u8>,
     ) -> Result<(), Error> {
         let Publisher { client, section, .. } = &*self.publisher;
+        // A request can have come for a membership that has expired since.
+        if let Some(guard) = guard {
+            self.publisher.take_request(guard, &self.worker).await?;
+        }
         guard.take_if(|guard| guard.check().is_err());
         let Some(guard) = guard else {
             *published = self.payload();
@@ -261,9 +298,6 @@ impl Membership {
             *guard = Some(group.join(&published).lease(section.lease).await?);
             return Ok(());
         };
-        if Kv::new(client).get(&section.request_key(guard.token())).await?.is_some() {
-            self.worker.slots.drain();
-        }
         let payload = self.payload();
         if payload != *published {
             guard.set_payload(&payload).await?;

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
-use crate::output::{self, Format, note, print, print_json, printable};
+use crate::output::{self, Format, note, print, print_json, printable, warn};
 
 /// The interval at which `drain --wait` reads the list.
 const WAIT_INTERVAL: Duration = Duration::from_millis(250);
@@ -95,6 +95,19 @@ pub(crate) async fn drain(
     let names: Vec<_> = workers.iter().map(Entry::name).collect();
     while waits && find().await?.iter().any(|worker| names.contains(&worker.name())) {
         tokio::time::sleep(WAIT_INTERVAL).await;
+    }
+    for worker in workers.iter().filter(|_| waits) {
+        if roster::is_drain_pending(althing, worker).await? {
+            let message = format!("{} has not confirmed the drain", worker.name());
+            // Scripts rely on the success of `jobs drain` for a worker that was killed.
+            if scope == Scope::Jobs {
+                warn(&message);
+                continue;
+            }
+            return Err(Failure::new(Kind::Unknown, message)
+                .cause("it is dead, suspended, or cut off from the engine")
+                .hint("check that the process has ended; if it returns within a day, it drains"));
+        }
     }
     if format == Format::Json { print_json(json!({ "draining": names })) } else { Ok(()) }
 }
