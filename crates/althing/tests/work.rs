@@ -214,3 +214,21 @@ async fn a_drain_reaches_a_worker_that_was_suspended_beyond_its_lease() -> Resul
     assert!(!roster::is_drain_pending(&althing, listed).await?);
     Ok(())
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_task_with_many_attempts_holds_up_no_other() -> Result<(), Error> {
+    let tasks = Althing::in_memory().tasks("chores");
+    let queue = tasks.queue();
+    queue.send(r#"{"task":"newer","args":[],"kwargs":{}}"#).await?;
+    let newer = queue.consumer().attempts(25).start().await?;
+    for _ in 0..2 {
+        newer.receive().await?.retry_after(MINUTE / 12, "no luck").await?;
+    }
+    newer.close().await;
+    tasks.send(&Chore { kind: "hangs".into() }).await?;
+    tasks.send(&Chore { kind: "is quick".into() }).delay(MINUTE / 6).await?;
+    tokio::spawn(tasks.handlers(counter()).handle(chore).run(Worker::new(8)));
+    sleep(MINUTE / 4).await;
+    assert_eq!(queue.counts().await?.done, 1);
+    Ok(())
+}

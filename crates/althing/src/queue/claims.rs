@@ -150,7 +150,7 @@ impl Source {
         let mut claimed = engine.claim_with(limit, wait, options).await;
         telemetry::record_receive(&inventory.name, start, &claimed);
         let messages = claimed.as_mut().map(std::mem::take).unwrap_or_default();
-        if *isolates && messages.iter().any(|it| it.attempt > attempts_max) {
+        if *isolates && inventory.with(|state| state.has_crashed(&messages, attempts_max)) {
             let name = &inventory.name;
             tracing::warn!("a message of {name} was in a crash; its last attempt runs alone");
         }

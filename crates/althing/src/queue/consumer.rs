@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::Delivery;
-use super::inventory::{Inventory, State};
+use super::inventory::{Inventory, KnownTasks, State};
 use crate::Error;
 use crate::client::Client;
 use crate::work::{Worker, drained_error, run_borrowed};
@@ -150,6 +150,10 @@ impl Consumer {
     /// Returns its groups, for people to read.
     pub(crate) fn names(&self) -> String {
         Vec::from_iter(self.inventories.iter().map(|it| it.name.to_string())).join(",")
+    }
+
+    pub(crate) fn set_known_tasks(&self, tasks: KnownTasks) {
+        self.update(|state| state.known_tasks = Some(tasks.clone()));
     }
 
     pub(crate) fn isolate(&self) {

@@ -75,6 +75,8 @@ pub(super) struct State {
     /// Whether a crash on the last attempt earns a message one more, alone.
     pub(super) wants_isolation: bool,
     isolation: Option<Isolation>,
+    /// The tasks that it can run, if its messages are tasks.
+    pub(super) known_tasks: Option<KnownTasks>,
     /// The messages on their last attempt whose release is not stored yet. A crash would make them
     /// dead, so no work starts meanwhile.
     endangered: BTreeSet<Receipt>,
@@ -94,6 +96,13 @@ pub(super) struct State {
     pub(super) is_closed: bool,
     /// Whether the subscription is closed too.
     pub(super) is_finished: bool,
+}
+
+/// The names of some tasks, and how to find the name in a body.
+#[derive(Clone, Debug)]
+pub(crate) struct KnownTasks {
+    pub(crate) names: BTreeSet<Arc<str>>,
+    pub(crate) name_in: fn(&[u8]) -> Option<Arc<str>>,
 }
 
 /// Why a consumer claims nothing until it holds nothing.
@@ -312,7 +321,7 @@ impl State {
         self.is_claiming = false;
         self.wants_look &= messages.is_empty();
         self.filled_at = (messages.len() == limit).then_some(since);
-        if isolates && messages.iter().any(|it| it.attempt > attempts_max) {
+        if isolates && self.has_crashed(&messages, attempts_max) {
             let is_alone = self.holds.is_empty() && messages.len() == 1;
             let draining = Isolation::Draining(term.ends_at());
             self.isolation = Some(if is_alone { Isolation::Alone } else { draining });
@@ -336,6 +345,18 @@ impl State {
                 self.buffer.push_back(buffered);
             }
         }
+    }
+
+    /// Returns whether a message is beyond its last attempt. An unknown task does not count: the
+    /// workers that know it can allow more attempts.
+    pub(super) fn has_crashed(&self, messages: &[Claimed], attempts_max: u32) -> bool {
+        let is_known = |body: &[u8]| match &self.known_tasks {
+            Some(KnownTasks { names, name_in }) => {
+                name_in(body).is_some_and(|name| names.contains(&name))
+            }
+            None => true,
+        };
+        messages.iter().any(|it| it.attempt > attempts_max && is_known(&it.message.body))
     }
 
     /// Gives back the messages that have waited too long for a receiver.

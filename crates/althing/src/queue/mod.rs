@@ -47,6 +47,7 @@ pub use engine::{
     AttemptRecord, Control, Counts, Feature, GroupName, Message, Peeked, Policy, QueueGuarantees,
     Record, Stage, State,
 };
+pub(crate) use inventory::KnownTasks;
 
 use self::engine::{BATCH_MESSAGES_MAX, Listing, MessageQueues, Purge};
 use self::ids::GeneratedId;

@@ -8,7 +8,7 @@ use althing_engine_api::sync::Mutex;
 
 use super::format::Call;
 use crate::queue::operating::nearest;
-use crate::queue::{Consumer, ConsumerBuilder, Delivery};
+use crate::queue::{Consumer, ConsumerBuilder, Delivery, KnownTasks};
 use crate::work::{Attempt, Consuming, Failure};
 use crate::{Error, ErrorKind, clock};
 
@@ -75,7 +75,12 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
         };
         // A crash would cost a task that is claimed ahead its only attempt.
         let builder = if attempts.contains(&1) { builder.prefetch(1) } else { builder };
-        builder.attempts(most).start().await
+        let consumer = builder.attempts(most).start().await?;
+        consumer.set_known_tasks(KnownTasks {
+            names: self.tasks.keys().cloned().collect(),
+            name_in: |body| Some(serde_json::from_slice::<Call<'_>>(body).ok()?.task.into()),
+        });
+        Ok(consumer)
     }
 
     /// Runs the known tasks with `handler`, and leaves the others to other workers.
