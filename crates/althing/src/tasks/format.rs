@@ -1,15 +1,18 @@
 //! The body of a task, which Rust and Python share: `{"task": NAME, "args": [], "kwargs": {}}`.
 
+use std::any::type_name;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::de::value::MapDeserializer;
-use serde::de::{Error as _, Visitor};
+use serde::de::{DeserializeSeed, Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 use serde_json::value::RawValue;
 
 use super::Task;
 use crate::{Error, ErrorKind};
+
+const TOO_MANY: &str = "too many arguments have no name";
 
 /// A task whose arguments are not decoded yet.
 #[derive(Deserialize)]
@@ -43,24 +46,27 @@ impl<'de> Deserializer<'de> for Call<'de> {
     type Error = serde_json::Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> serde_json::Result<V::Value> {
-        self.deserialize_struct("", &[], visitor)
+        if !self.args.is_empty() {
+            return Err(Self::Error::custom(TOO_MANY));
+        }
+        self.kwargs.deserialize_map(visitor)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _: &str,
-        fields: &'static [&'static str],
+        _: &'static [&'static str],
         visitor: V,
     ) -> serde_json::Result<V::Value> {
         if self.args.is_empty() {
             return self.kwargs.deserialize_map(visitor);
         }
-        if self.args.len() > fields.len() {
-            return Err(Self::Error::custom("too many arguments have no name"));
-        }
         let named = BTreeMap::<String, &RawValue>::deserialize(self.kwargs)?;
-        let unnamed = fields.iter().map(|&field| field.to_owned()).zip(self.args);
-        visitor.visit_map(MapDeserializer::new(unnamed.chain(named)))
+        let unnamed = self.args.into_iter().enumerate();
+        visitor.visit_map(Arguments {
+            unnamed: Some(MapDeserializer::new(unnamed)),
+            named: MapDeserializer::new(named.into_iter()),
+        })
     }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(
@@ -96,6 +102,40 @@ impl<'de> Deserializer<'de> for Call<'de> {
     }
 }
 
+/// Gives serde the position of an unnamed argument, because its list of names includes aliases.
+struct Arguments<U, N> {
+    /// `None` after the last.
+    unnamed: Option<U>,
+    named: N,
+}
+
+impl<'de, U: MapAccess<'de>, N: MapAccess<'de, Error = U::Error>> MapAccess<'de>
+    for Arguments<U, N>
+{
+    type Error = U::Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, U::Error> {
+        self.unnamed.take_if(|unnamed| unnamed.size_hint() == Some(0));
+        match &mut self.unnamed {
+            Some(unnamed) => unnamed.next_key_seed(seed),
+            None => self.named.next_key_seed(seed),
+        }
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, U::Error> {
+        // A struct skips the value of a position for which it has no field.
+        let is_skipped = type_name::<S::Value>() == type_name::<IgnoredAny>();
+        match &mut self.unnamed {
+            Some(_) if is_skipped => Err(U::Error::custom(TOO_MANY)),
+            Some(unnamed) => unnamed.next_value_seed(seed),
+            None => self.named.next_value_seed(seed),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde::Serialize;
@@ -104,6 +144,7 @@ mod tests {
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Mail {
+        #[serde(alias = "purchase")]
         order: u64,
         to: Option<String>,
     }
