@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 use serde_json::value::RawValue;
 
 use super::Task;
+use super::finite::RequireFinite;
 use crate::{Error, ErrorKind};
 
 const TOO_MANY: &str = "too many arguments have no name";
@@ -29,6 +30,10 @@ pub(super) fn encode<T: Task>(task: &T) -> Result<String, Error> {
     let invalid = |fault| Error::new(ErrorKind::Input, format!("the task `{}` {fault}", T::NAME));
     let json = serde_json::to_string(task)
         .map_err(|error| invalid("has no form in JSON").with_source(error))?;
+    if json.contains("null") {
+        task.serialize(RequireFinite)
+            .map_err(|error| invalid("has no form in JSON").with_source(error))?;
+    }
     let fields = if json == "null" && size_of::<T>() == 0 { "{}" } else { &json };
     if !fields.starts_with('{') {
         return Err(invalid("has no named fields").with_hint("put the value in a struct's field"));
@@ -180,6 +185,24 @@ mod tests {
         ] {
             let body = format!(r#"{{"task":"mail","args":{args},"kwargs":{kwargs}}}"#);
             assert_eq!(decode(body.as_bytes()).ok(), expected, "{body}");
+        }
+    }
+
+    #[test]
+    fn a_float_arrives_unchanged_or_is_refused() {
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        struct Plot {
+            points: Vec<Option<f64>>,
+        }
+
+        impl Task for Plot {
+            const NAME: &str = "plot";
+        }
+
+        let exact = Plot { points: vec![Some(985.690_694_632_869_5), None] };
+        assert_eq!(decode(encode(&exact).expect("it is finite").as_bytes()).ok(), Some(exact));
+        for point in [f64::NAN, f64::INFINITY] {
+            encode(&Plot { points: vec![Some(point)] }).expect_err("it would arrive as `None`");
         }
     }
 

@@ -30,6 +30,7 @@
 //! # }
 //! ```
 
+mod finite;
 mod format;
 mod handlers;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
