@@ -71,6 +71,13 @@ impl Call {
         Self { progress: Local::new(process, progress), task }
     }
 
+    /// Returns a call that has its result already, and needs no other thread.
+    pub(crate) fn ready(process: &'static Process, value: impl Output) -> Self {
+        let progress = Arc::new(Progress::default());
+        progress.replace(State::Finished(Ok(Box::new(|py| value.into_py_any(py)))));
+        Self { progress: Local::new(process, progress), task: Local::new(process, None) }
+    }
+
     /// Starts a write or a release, which a cancellation must not cut in half.
     pub(crate) fn finishing<T: Output>(
         process: &'static Process,

@@ -171,6 +171,10 @@ impl Submission {
     fn push(&self, input: String) -> PyResult<Call> {
         let input = json(input)?;
         let sender = lock(self.0.get().map_err(raise)?).clone();
+        if let Some(room) = sender.as_ref().and_then(|sender| sender.try_reserve().ok()) {
+            room.send(input);
+            return Ok(Call::ready(self.0.process(), true));
+        }
         Ok(Call::cancellable(self.0.process(), async move {
             let Some(sender) = sender else { return Ok(false) };
             Ok(sender.send(input).await.is_ok())

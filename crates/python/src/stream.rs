@@ -1,12 +1,13 @@
 //! A stream whose items Python takes one call at a time.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use althing::backoff::Backoff;
 use althing::{Althing, Error};
-use futures_util::stream::{BoxStream, unfold};
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::stream::{BoxStream, Peekable, unfold};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
 use tokio::sync::Mutex;
@@ -28,7 +29,7 @@ enum Source {
     Other(Arc<dyn Fn() -> Result<Items, Error> + Send + Sync>),
 }
 
-type Items = BoxStream<'static, Result<Item, Error>>;
+type Items = Peekable<BoxStream<'static, Result<Item, Error>>>;
 
 struct Item(Conversion);
 
@@ -69,18 +70,21 @@ impl Stream {
 
 #[pymethods]
 impl Stream {
-    /// Returns the next item in a list, which is empty at the end of the stream.
-    fn next(&self, py: Python<'_>) -> PyResult<Call> {
+    /// Returns the next item, and up to `limit` if more are ready. The list is empty at the end.
+    #[pyo3(signature = (limit = 1))]
+    fn next(&self, py: Python<'_>, limit: usize) -> PyResult<Call> {
         let (process, items) = self.items.get(py)?;
         let closed = self.closed.clone();
         match &self.source {
             Source::Engine(connection, open) => {
                 let open = open.clone();
-                connection.get().cancellable(py, |it| next(items, closed, move || open(it)))
+                connection
+                    .get()
+                    .cancellable(py, move |it| next(items, closed, limit, move || open(it)))
             }
             Source::Other(open) => {
                 let open = open.clone();
-                Ok(Call::cancellable(process, next(items, closed, move || open())))
+                Ok(Call::cancellable(process, next(items, closed, limit, move || open())))
             }
         }
     }
@@ -95,20 +99,29 @@ impl Stream {
 fn items<T: Output>(
     values: impl futures_util::Stream<Item = Result<T, Error>> + Send + 'static,
 ) -> Items {
-    values.map_ok(|value| Item(Box::new(|py| value.into_py_any(py)))).fuse().boxed()
+    values.map_ok(|value| Item(Box::new(|py| value.into_py_any(py)))).boxed().peekable()
 }
 
 async fn next(
     items: Arc<Mutex<Option<Items>>>,
     closed: CancellationToken,
+    limit: usize,
     open: impl FnOnce() -> Result<Items, Error>,
 ) -> Result<Vec<Item>, Error> {
     let next = async {
         let mut items = items.lock().await;
         let stream = items.take().map_or_else(open, Ok)?;
-        items.insert(stream).try_next().await
+        let mut stream = Pin::new(items.insert(stream));
+        let mut batch = Vec::from_iter(stream.try_next().await?);
+        // An error waits for the next call.
+        while batch.len() < limit
+            && let Some(Some(Ok(item))) = stream.as_mut().next_if(Result::is_ok).now_or_never()
+        {
+            batch.push(item);
+        }
+        Ok(batch)
     };
-    Ok(Vec::from_iter(closed.run_until_cancelled(next).await.transpose()?.flatten()))
+    closed.run_until_cancelled(next).await.unwrap_or_else(|| Ok(Vec::new()))
 }
 
 /// Returns a watch that waits for an unreachable engine, and then reports what it has missed.

@@ -450,7 +450,8 @@ def _body(value: Any) -> bytes:
     return encode(value if is_raw else json.dumps(value, allow_nan=False))
 
 
-def iterate(stream: _althing.Stream[T], _owner: object) -> Iterator[T]:
+def iterate(stream: _althing.Stream[T], _owner: object, batch: int = 1) -> Iterator[T]:
     """Yields the items of a stream, and keeps its owner, such as a session, open meanwhile."""
-    while items := stream.next().wait():
-        yield items.pop()
+    while items := stream.next(batch).wait():
+        while items:
+            yield items.pop(0)

@@ -1,14 +1,18 @@
 """The format in which the arguments and results of tasks and jobs travel."""
 
 import json
+from collections.abc import Iterable
 from typing import Any
+
+_ENCODER = json.JSONEncoder(allow_nan=False, separators=(",", ":"))
+_CONTAINERS = (dict, list, tuple)
 
 
 def encode(value: object) -> str:
     """Returns JSON. Raises `TypeError` for another type, or for a key that is not text."""
     # This comes first, because it refuses a value that contains itself.
-    text = json.dumps(value, allow_nan=False, separators=(",", ":"))
-    _require_text_keys(value)
+    text = _ENCODER.encode(value)
+    _require_text_keys([value])
     return text
 
 
@@ -17,10 +21,12 @@ def decode(text: str | bytes) -> Any:
     return json.loads(text)
 
 
-def _require_text_keys(value: object) -> None:
-    if isinstance(value, dict):
-        if others := [key for key in value if not isinstance(key, str)]:
-            raise TypeError(f"JSON would turn the key {others[0]!r} into text (use text keys)")
-        value = list(value.values())
-    for item in value if isinstance(value, list | tuple) else ():
-        _require_text_keys(item)
+def _require_text_keys(items: Iterable[object]) -> None:
+    if isinstance(items, dict):
+        for key in items:
+            if not isinstance(key, str):
+                raise TypeError(f"JSON would turn the key {key!r} into text (use text keys)")
+        items = items.values()
+    for item in items:
+        if isinstance(item, _CONTAINERS):
+            _require_text_keys(item)

@@ -25,6 +25,8 @@ T = TypeVar("T")
 
 # The seconds after which the interpreter's exit logs what it waits for.
 _EXIT_NOTICE = 5
+# The results that one call takes, because each call costs two switches of threads.
+_RESULTS_MAX = 64
 
 
 class Jobs(Executor):
@@ -206,7 +208,7 @@ class _Run:
 
     def _collect(self) -> None:
         try:
-            for index, output, reason in iterate(self._results, self._session):
+            for index, output, reason in iterate(self._results, self._session, _RESULTS_MAX):
                 if future := self._futures.pop(index, None):
                     if reason is None:
                         future.set_result(_codec.decode(output or "null"))

@@ -60,8 +60,13 @@ class Origin(NamedTuple):
     @classmethod
     def of(cls, fields: dict[str, Any]) -> "Origin":
         """Returns the origin in a call, which leaves out the empty fields."""
-        empty = cls("", "", "", "", {})
-        return empty._replace(**{key: fields[key] for key in cls._fields if key in fields})
+        return cls(
+            fields.get("module", ""),
+            fields.get("owner", ""),
+            fields.get("script", ""),
+            fields.get("digest", ""),
+            fields.get("version", {}),
+        )
 
     def has_version_of(self, other: "Origin") -> bool:
         """Returns whether the code is the same, as far as both processes can tell."""
