@@ -16,11 +16,16 @@ pub(crate) fn all(root: &Path) -> Result<String> {
 }
 
 pub(crate) fn lint_all(root: &Path) -> Result<bool> {
-    let mut fuzzers = cargo(&root.join("fuzz/libfuzzer"), &["clippy", "--quiet", "--target-dir"]);
-    // Nothing is linked, so the library need not exist.
-    fuzzers.env("CUSTOM_LIBFUZZER_PATH", "./libfuzzer.a");
-    fuzzers.arg(target_dir(root)).args(["--", "-D", "warnings"]);
-    Ok(lint(root, &["--all-targets", &all(root)?])? & succeeds(&mut fuzzers)?)
+    let mut passed = lint(root, &["--all-targets", &all(root)?])?;
+    for folder in ["bench/queue-peers/apalis", "fuzz/libfuzzer"] {
+        let folder = root.join(folder);
+        let mut clippy = cargo(&folder, &["clippy", "--quiet", "--target-dir"]);
+        // Nothing is linked, so the library need not exist.
+        clippy.env("CUSTOM_LIBFUZZER_PATH", "./libfuzzer.a");
+        passed &= succeeds(clippy.arg(target_dir(root)).args(["--", "-D", "warnings"]))?;
+        passed &= succeeds(&mut cargo(&folder, &["fmt", "--check"]))?;
+    }
+    Ok(passed)
 }
 
 /// Lints the command as `cargo install` builds it, and the library with one engine.

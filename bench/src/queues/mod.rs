@@ -14,6 +14,7 @@ mod redis;
 mod relay;
 mod sqlite;
 pub(crate) mod topic;
+mod typed;
 
 use std::cell::{Cell, OnceCell};
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Althing's queues on PostgreSQL beside River and graphile-worker, in `bench/queue-peers`.
+//! Althing's queues and tasks on PostgreSQL, beside the programs in `bench/queue-peers`.
 //!
 //! Each side runs twice a round, on a new database: with its settings for latency, and with those
 //! for throughput. A peer's program takes the mode, the URL, the number of messages and the gap in
@@ -14,7 +14,7 @@ use clap::Args;
 use comfy_table::Table;
 
 use super::delivery::{self, GAP, WARM_UP, summarize};
-use super::{Plan, library, postgres};
+use super::{Plan, library, postgres, typed};
 use crate::warn_if_unoptimized;
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/queue-peers");
@@ -35,20 +35,26 @@ pub(crate) struct Options {
 
 struct Side {
     name: &'static str,
-    /// The program and its arguments. Althing has none.
-    command: Vec<PathBuf>,
+    kind: Kind,
     milliseconds: Vec<f64>,
     sent: Vec<f64>,
     consumed: Vec<f64>,
+}
+
+enum Kind {
+    Messages,
+    Tasks,
+    /// Has its program and arguments.
+    Peer(Vec<PathBuf>),
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     warn_if_unoptimized();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let folder = tempfile::tempdir()?;
-    let mut sides = build(folder.path())?.map(|(name, command)| Side {
+    let mut sides = build(folder.path())?.map(|(name, kind)| Side {
         name,
-        command,
+        kind,
         milliseconds: Vec::new(),
         sent: Vec::new(),
         consumed: Vec::new(),
@@ -59,7 +65,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         postgres::connect(&server.url()).await
     })?;
     for round in 0..usize::from(options.rounds) {
-        for index in (round..).take(sides.len()).map(|it| it % 3) {
+        for turn in 0..sides.len() {
+            let index = (round + turn) % sides.len();
             let base = server.url().rsplit_once('/').context("no database")?.0.to_owned();
             runtime.block_on(administrator.batch_execute("CREATE DATABASE side"))?;
             let start = Instant::now();
@@ -81,7 +88,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-fn build(folder: &Path) -> Result<[(&'static str, Vec<PathBuf>); 3]> {
+fn build(folder: &Path) -> Result<[(&'static str, Kind); 5]> {
     let river = folder.join("river");
     let sources = Path::new(SOURCES);
     output(Command::new("go").current_dir(sources).args(["build", "-o"]).arg(&river))?;
@@ -90,16 +97,27 @@ fn build(folder: &Path) -> Result<[(&'static str, Vec<PathBuf>); 3]> {
     }
     output(Command::new("npm").current_dir(folder).args(["install", "--engine-strict"]))?;
     let graphile = vec!["node".into(), folder.join("graphile.mjs")];
-    Ok([("Althing", Vec::new()), ("River", vec![river]), ("graphile-worker", graphile)])
+    // Beside this program, the build lasts until the next run.
+    let target = std::env::current_exe()?.with_file_name("apalis");
+    let mut cargo = Command::new("cargo");
+    cargo.current_dir(sources.join("apalis")).args(["build", "--release", "--target-dir"]);
+    output(cargo.arg(&target))?;
+    Ok([
+        ("Althing, messages", Kind::Messages),
+        ("Althing, typed tasks", Kind::Tasks),
+        ("River", Kind::Peer(vec![river])),
+        ("apalis", Kind::Peer(vec![target.join("release/apalis-side")])),
+        ("graphile-worker", Kind::Peer(graphile)),
+    ])
 }
 
 fn measure(side: &mut Side, url: &str, options: &Options) -> Result<()> {
     let samples = usize::from(options.samples);
     let count = options.messages as usize;
-    let (milliseconds, seconds) = if let [program, arguments @ ..] = &side.command[..] {
+    let (milliseconds, seconds) = if let Kind::Peer(words) = &side.kind {
         let run = |mode: &str, count: usize| -> Result<Vec<f64>> {
-            let mut command = Command::new(program);
-            command.args(arguments).args([
+            let mut command = Command::new(&words[0]);
+            command.args(&words[1..]).args([
                 mode,
                 url,
                 &count.to_string(),
@@ -108,6 +126,11 @@ fn measure(side: &mut Side, url: &str, options: &Options) -> Result<()> {
             Ok(serde_json::from_slice(&output(&mut command)?)?)
         };
         (run("latency", WARM_UP + samples)?.split_off(WARM_UP), run("throughput", count)?)
+    } else if let Kind::Tasks = side.kind {
+        // This is the runtime of `#[tokio::main]`, which apalis has too.
+        let runtime = tokio::runtime::Runtime::new()?;
+        let mut milliseconds = runtime.block_on(typed::latency(url, WARM_UP + samples))?;
+        (milliseconds.split_off(WARM_UP), runtime.block_on(typed::throughput(url, count))?)
     } else {
         // Its connections end with the runtime.
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
