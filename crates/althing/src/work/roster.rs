@@ -184,7 +184,8 @@ impl Publisher {
         let kv = Kv::new(&self.client);
         let key = self.section.request_key(membership.token());
         if kv.get(&key).await?.is_some() {
-            worker.slots.drain();
+            // The drain can end the process, so the confirmation goes first.
+            let _drain = scopeguard::guard((), |()| worker.slots.drain());
             kv.delete(&key).await?;
         }
         Ok(())
