@@ -8,6 +8,8 @@ use crate::{Error, ErrorKind, clock};
 
 /// The first and the longest pause after a failed request.
 const PAUSE: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+/// The pause after a denial, and after the error of a full store.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 /// How long a server error counts as a restart in progress.
 const SERVER_ERROR_GRACE: Duration = Duration::from_secs(30);
 
@@ -36,7 +38,7 @@ where
 {
     loop {
         match persist(&mut request).await {
-            Err(error) if error.is_full() => {}
+            Err(error) if error.is_full() => tokio::time::sleep(REFUSAL_PAUSE).await,
             result => return result,
         }
     }
@@ -83,11 +85,10 @@ impl Denials {
         &mut self,
         result: Result<T, Error>,
     ) -> Result<Option<T>, Error> {
-        const INTERVAL: Duration = Duration::from_secs(1);
         let error = match result {
             Err(error) if error.kind() == ErrorKind::Denied => error,
             Err(error) if error.is_full() => {
-                tokio::time::sleep(INTERVAL).await;
+                tokio::time::sleep(REFUSAL_PAUSE).await;
                 return Ok(None);
             }
             result => return result.map(Some),
@@ -102,7 +103,7 @@ impl Denials {
         if now > *first + SERVER_ERROR_GRACE {
             return Err(error);
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(REFUSAL_PAUSE).await;
         Ok(None)
     }
 }
