@@ -204,7 +204,7 @@ impl Session {
     }
 
     /// Answers the requests that have arrived. Fails if another consumer announces that it has
-    /// taken over a message of this session.
+    /// taken over a message that this consumer holds.
     async fn answer(&mut self) -> Result<(), Error> {
         while let Some(request) = self.requests.next_notice()? {
             let held =
