@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+pub(crate) use althing::health::all;
 use althing::{Error, ErrorKind};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 pub(crate) const BEAT: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,8 +22,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const PATIENCE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(1));
 /// The number of different reads that are kept.
 const SLOTS_MAX: usize = 128;
-/// The number of requests that one read sends at a time.
-const REQUESTS_MAX: usize = 8;
 
 pub(crate) struct Cache {
     start: Instant,
@@ -181,17 +179,7 @@ pub(crate) fn key<T>(arguments: &impl std::fmt::Debug) -> String {
 
 /// Ends a read that takes too long. Some calls of the library would wait out a whole outage.
 pub(crate) async fn in_time<T>(read: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    timeout(READ_TIMEOUT, read).await.unwrap_or_else(|_| {
-        let message = format!("the server has not responded within {READ_TIMEOUT:?}");
-        Err(Error::new(ErrorKind::Unreachable, message))
-    })
-}
-
-/// Runs the requests of one read a few at a time, and returns their results in order.
-pub(crate) async fn all<T>(
-    requests: Vec<impl Future<Output = Result<T, Error>>>,
-) -> Result<Vec<T>, Error> {
-    stream::iter(requests).buffered(REQUESTS_MAX).try_collect().await
+    althing::health::within(READ_TIMEOUT, read).await
 }
 
 #[cfg(test)]

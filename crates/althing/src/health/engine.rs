@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Finding, Health, Problem, Report, within};
 use crate::client::is_accepted;
-use crate::engine::{Reach, Weakness};
+use crate::engine::{Obstruction, Reach, Weakness};
 use crate::{Error, ErrorKind};
 
 /// Maintenance can lock a table for a moment.
@@ -16,38 +16,39 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let althing = health.althing().await?;
     let start = tokio::time::Instant::now();
     let mut obstruction = althing.engine().obstruction().await?;
-    if obstruction.is_some() && start.elapsed() < SECOND_LOOK {
+    if matches!(obstruction, Some(Obstruction::Blocked(_))) && start.elapsed() < SECOND_LOOK {
         tokio::time::sleep(SECOND_LOOK).await;
         obstruction = althing.engine().obstruction().await?;
     }
     let accepted = health.scope.engine.clone().take_accepted().to_owned();
-    match obstruction {
-        Some(cause) => {
-            let is_meant = cause.contains("read-only") && is_accepted("read-only", &accepted);
-            report.findings.push(
-                Finding::new(Problem::WritesBlocked, "engine").cause(cause).notice_if(is_meant),
-            );
-        }
-        None => match althing.kv().get("althing/health").await {
-            Err(error) if !matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::Denied) => {
-                return Err(error);
-            }
-            _ => {}
-        },
-    }
+    report.findings.extend(obstruction.map(|it| finding_of(it, &accepted)));
     if !report.is_healthy() {
         return Ok(report);
+    }
+    if let Err(error) = althing.kv().get("althing/health").await
+        && !matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::Denied)
+    {
+        return Err(error);
     }
     let ask = weaknesses(health, is_new);
     for Weakness { word, found, remedy, is_grave } in
         &health.memory.weaknesses.get(String::new(), health.scope.thresholds.wait, ask).await?
     {
-        let problem =
-            if *word == "read-only" { Problem::Unchecked } else { Problem::UnsafeSetting };
-        let finding = Finding::new(problem, word).cause(format!("{found} ({remedy})"));
+        let finding =
+            Finding::new(Problem::UnsafeSetting, word).cause(format!("{found} ({remedy})"));
         report.findings.push(finding.notice_if(!is_grave || is_accepted(word, &accepted)));
     }
     Ok(report)
+}
+
+fn finding_of(obstruction: Obstruction, accepted: &str) -> Finding {
+    let blocked = Finding::new(Problem::WritesBlocked, "engine");
+    let finding = match obstruction {
+        Obstruction::Hidden(_) => Finding::new(Problem::Unchecked, ""),
+        Obstruction::ReadOnly(_) => blocked.notice_if(is_accepted("read-only", accepted)),
+        _ => blocked,
+    };
+    finding.cause(obstruction.into_cause())
 }
 
 /// An open connection outlasts a changed setting, a revoked login and a server without room for

@@ -118,7 +118,12 @@ impl Health {
                 }
             }
         };
-        Report::join(join_all(Part::ALL.iter().copied().map(observe)).await)
+        let mut report = Report::join(join_all(Part::ALL.iter().copied().map(observe)).await);
+        if report.is_healthy() && report.is_unused() {
+            let cause = "it has no queue, job, schedule, lock or saga; is the URL right?";
+            report.findings.push(Finding::new(Problem::Unused, "").cause(cause.to_owned()));
+        }
+        report
     }
 
     /// Takes one look at one part.
@@ -218,6 +223,12 @@ impl Report {
         self.findings.iter().all(|it| it.severity == Severity::Notice)
     }
 
+    fn is_unused(&self) -> bool {
+        let totals = [Metric::Queues, Metric::Jobs, Metric::Locks, Metric::Sagas];
+        totals.iter().all(|it| self.sum(*it, &[]) == 0)
+            && self.gauges_of(Metric::ScheduleProcesses).next().is_none()
+    }
+
     fn extend(&mut self, other: Self) {
         self.findings.extend(other.findings);
         self.gauges.extend(other.gauges);
@@ -246,7 +257,8 @@ impl Report {
 }
 
 /// Some calls of the library would wait out a whole outage.
-async fn within<T>(
+#[doc(hidden)]
+pub async fn within<T>(
     limit: Duration,
     read: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
@@ -257,6 +269,9 @@ async fn within<T>(
 }
 
 /// Runs requests a few at a time, and returns their results in order.
-async fn all<T>(requests: Vec<impl Future<Output = Result<T, Error>>>) -> Result<Vec<T>, Error> {
+#[doc(hidden)]
+pub async fn all<T>(
+    requests: Vec<impl Future<Output = Result<T, Error>>>,
+) -> Result<Vec<T>, Error> {
     stream::iter(requests).buffered(REQUESTS_MAX).try_collect().await
 }

@@ -138,6 +138,7 @@ problems! {
     UnsafeSetting "unsafe_setting" Engine Critical "engine" "a setting weakens the guarantees";
     Incomplete "incomplete" Engine Warning "unreadable" "only the first # are checked";
     Unchecked "unchecked" Engine Notice "unreadable" "only partly checked";
+    Unused "unused" Engine Notice "unreadable" "nothing uses it";
 }
 
 impl Problem {

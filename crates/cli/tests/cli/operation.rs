@@ -74,7 +74,7 @@ fn every_alert_has_its_page() {
     let alerts = file("ops/alerts.yml") + &file("ops/work-alerts.yml");
     for problem in althing::health::Problem::ALL {
         let word = problem.word();
-        let is_notice = matches!(word, "schedule_paused" | "postponed" | "unchecked");
+        let is_notice = matches!(word, "schedule_paused" | "postponed" | "unchecked" | "unused");
         assert!(alerts.contains(word) || is_notice, "{word} has no alert");
         assert!(alerts.contains(problem.runbook()));
         assert!(file("docs/reference/health.md").contains(&format!("`{word}`")), "{word}");

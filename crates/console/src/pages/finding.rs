@@ -150,6 +150,7 @@ const fn chinese(problem: Problem) -> Option<&'static str> {
         Problem::QueuePaused => "已暂停，# 条消息在等待",
         Problem::Postponed => "# 条消息被推迟",
         Problem::Unchecked => "仅做了部分检查",
+        Problem::Unused => "尚未被使用",
         Problem::JobFailed => "# 个任务失败",
         Problem::JobHalted => "已中止，# 个任务失败",
         Problem::MissingResults => "# 个输入没有结果",

@@ -18,6 +18,7 @@ mod access;
 mod claim;
 mod entry;
 mod guarantees;
+mod obstruction;
 mod page;
 mod resource;
 
@@ -25,6 +26,7 @@ pub use access::{Access, QueuePosition};
 pub use claim::{Claim, ClaimId, Lease};
 pub use entry::{Condition, Entry, ListedKey, Write, Written};
 pub use guarantees::{Durability, Guarantees, Reach, Wakes, Weakness};
+pub use obstruction::Obstruction;
 pub use page::Page;
 #[doc(hidden)]
 pub use resource::check_name;
@@ -65,7 +67,7 @@ pub trait Engine: WaitQueues + Entries + fmt::Debug + Send + Sync + 'static {
     fn guarantees(&self) -> &Guarantees;
 
     /// Asks why the server takes no writes now, although it responds. It writes nothing itself.
-    fn obstruction(&self) -> BoxFuture<'_, Result<Option<String>, Error>> {
+    fn obstruction(&self) -> BoxFuture<'_, Result<Option<Obstruction>, Error>> {
         Box::pin(std::future::ready(Ok(None)))
     }
 

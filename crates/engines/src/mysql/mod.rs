@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use althing_engine_api::EngineUrl;
 use althing_engine_api::Error;
-use althing_engine_api::engine::{Engine, Guarantees};
+use althing_engine_api::engine::{Engine, Guarantees, Obstruction};
 use althing_engine_api::queue::MessageQueues;
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
@@ -130,18 +130,24 @@ impl Server for StoredProcedures {
         self.pool.query(query, arguments, crate::sql::Lane::of(routine)).await
     }
 
-    async fn obstruction(&self) -> Result<Option<String>, Error> {
+    async fn obstruction(&self) -> Result<Option<Obstruction>, Error> {
         let rows = self.pool.run("SHOW GLOBAL VARIABLES LIKE 'read_only'").await?;
         let value = rows.first().map(|row| row.text(1)).transpose()?;
         if value.is_some_and(|it| role::is_on(&it)) {
-            return Ok(Some("it is read-only, because `read_only` is on".to_owned()));
+            return Ok(Some(Obstruction::ReadOnly(
+                "it is read-only, because `read_only` is on".to_owned(),
+            )));
         }
         // It waits as a write does, and locks no row. A user who may not ask gets an error at once.
         let probe =
             self.pool.run(format!("SELECT 1 FROM {}_leases LIMIT 0 FOR UPDATE", self.prefix));
-        let is_blocked = tokio::time::timeout(Duration::from_millis(1500), probe).await.is_err();
-        Ok(is_blocked
-            .then(|| "writes wait for a lock, as under FLUSH TABLES WITH READ LOCK".to_owned()))
+        let is_blocked =
+            tokio::time::timeout(super::sql::WRITE_PROBE_TIMEOUT, probe).await.is_err();
+        Ok(is_blocked.then(|| {
+            Obstruction::Blocked(
+                "writes wait for a lock, as under FLUSH TABLES WITH READ LOCK".to_owned(),
+            )
+        }))
     }
 
     async fn queues(&self) -> Result<Arc<dyn MessageQueues>, Error> {

@@ -35,7 +35,7 @@ mod tls;
 use std::sync::Arc;
 
 use althing_engine_api::EngineUrl;
-use althing_engine_api::engine::{Engine, Guarantees, Wakes};
+use althing_engine_api::engine::{Engine, Guarantees, Obstruction, Wakes};
 use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
@@ -75,9 +75,6 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     }
     let schema = Arc::new(Schema::open(pool.clone(), prefix).await?);
     guarantees.weaknesses.extend(schema.tokens().weakness());
-    if url.only_looks() {
-        guarantees.weaknesses.extend(obstruction::blind_spot(&pool).await?);
-    }
     let channel = (guarantees.wakes == Wakes::Told).then_some(schema.prefix());
     let listener = Arc::new(Listener::new(pool.clone(), channel));
     let releases = ReleaseBatch::new(schema.clone());
@@ -176,7 +173,7 @@ impl Server for StoredFunctions {
         Ok(rows)
     }
 
-    async fn obstruction(&self) -> Result<Option<String>, Error> {
+    async fn obstruction(&self) -> Result<Option<Obstruction>, Error> {
         obstruction::find(&self.pool, &tables(self.schema.prefix())).await
     }
 

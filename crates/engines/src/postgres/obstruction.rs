@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use althing_engine_api::Error;
-use althing_engine_api::engine::Weakness;
+use althing_engine_api::engine::Obstruction;
 
 use super::driver::Postgres;
 use super::role::READ_ONLY_QUERY;
@@ -64,34 +64,26 @@ const FILE_QUERY: &str = "
     FROM pg_show_all_file_settings()
    WHERE name = 'default_transaction_read_only' AND applied AND setting ~* '^(on|t|y|1)'";
 
+const HIDDEN: &str = "this read-only session cannot see whether the server is read-only too \
+                      (grant it EXECUTE ON FUNCTION pg_show_all_file_settings)";
+
 pub(super) async fn find(
     pool: &Arc<Pool<Postgres>>,
     tables: &[String],
-) -> Result<Option<String>, Error> {
-    let mut queries = vec![
-        STALE_QUERY,
-        READ_ONLY_QUERY,
-        DATABASE_SETTING_QUERY,
-        MISSING_STANDBY_QUERY,
-        BLOCKER_QUERY,
-        WAITER_QUERY,
-    ];
-    queries.extend((may_read_hidden(pool).await? == Some(true)).then_some(FILE_QUERY));
+) -> Result<Option<Obstruction>, Error> {
+    let may_read_hidden =
+        pool.run(HIDDEN_QUERY).await?.first().map(|row| row.flag(0)).transpose()?;
+    let blocked = |query: &str| format!("SELECT *, false FROM ({query}) found");
+    let read_only = |query: &str| format!("SELECT *, true FROM ({query}) found");
+    let mut queries = vec![blocked(STALE_QUERY)];
+    queries.extend([READ_ONLY_QUERY, DATABASE_SETTING_QUERY].map(read_only));
+    queries.extend([MISSING_STANDBY_QUERY, BLOCKER_QUERY, WAITER_QUERY].map(blocked));
+    queries.extend((may_read_hidden == Some(true)).then(|| read_only(FILE_QUERY)));
     let query = format!("({}) LIMIT 1", queries.join(") UNION ALL ("));
     let rows = pool.run(query.replace("{tables}", &tables.join("', '"))).await?;
-    rows.first().map(|row| row.text(0)).transpose()
-}
-
-/// Returns what keeps [`find`] from seeing that the server is read-only.
-pub(super) async fn blind_spot(pool: &Arc<Pool<Postgres>>) -> Result<Option<Weakness>, Error> {
-    Ok((may_read_hidden(pool).await? == Some(false)).then(|| Weakness {
-        word: "read-only",
-        found: "this read-only session cannot see whether the server is read-only too".to_owned(),
-        remedy: "grant it EXECUTE ON FUNCTION pg_show_all_file_settings".to_owned(),
-        is_grave: false,
-    }))
-}
-
-async fn may_read_hidden(pool: &Arc<Pool<Postgres>>) -> Result<Option<bool>, Error> {
-    pool.run(HIDDEN_QUERY).await?.first().map(|row| row.flag(0)).transpose()
+    Ok(match rows.first() {
+        Some(row) if row.flag(1)? => Some(Obstruction::ReadOnly(row.text(0)?)),
+        Some(row) => Some(Obstruction::Blocked(row.text(0)?)),
+        None => (may_read_hidden == Some(false)).then(|| Obstruction::Hidden(HIDDEN.to_owned())),
+    })
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use althing_engine_api::engine::{Durability, Guarantees, Reach, Wakes, Weakness};
+use althing_engine_api::engine::{Durability, Guarantees, Obstruction, Reach, Wakes, Weakness};
 use althing_engine_api::{Error, ErrorKind};
 use futures_util::future::try_join_all;
 use redis::InfoDict;
@@ -59,11 +59,16 @@ pub(super) async fn check_server(server: &Server) -> Result<Guarantees, Error> {
 }
 
 /// Returns why one of the primaries refuses writes.
-pub(super) async fn find_obstruction(server: &Server) -> Result<Option<String>, Error> {
+pub(super) async fn find_obstruction(server: &Server) -> Result<Option<Obstruction>, Error> {
     for node in server.primaries().await? {
         let info = node.query(&redis::cmd("INFO")).await?;
-        if let Some(reason) = (ServerInfo { info, sync: None, pauses_sync: false }).obstruction() {
-            return Ok(Some(format!("{} {reason}", node.address())));
+        let info = ServerInfo { info, sync: None, pauses_sync: false };
+        let address = node.address();
+        if info.text("role") == "slave" && info.text("slave_read_only") != "0" {
+            return Ok(Some(Obstruction::ReadOnly(format!("{address} is a read-only replica"))));
+        }
+        if let Some(reason) = info.obstruction() {
+            return Ok(Some(Obstruction::Blocked(format!("{address} {reason}"))));
         }
     }
     Ok(None)
@@ -126,9 +131,7 @@ impl ServerInfo {
             self.number("used_memory").saturating_sub(self.number("mem_not_counted_for_evict"));
         // A server that refuses writes falls a little below its limit.
         let is_full = limit > 0 && used > limit - limit / 50 && !self.can_evict();
-        if self.text("role") == "slave" && self.text("slave_read_only") != "0" {
-            Some("is a read-only replica")
-        } else if is_full {
+        if is_full {
             Some("is full: it has reached `maxmemory`")
         } else if self.text("aof_last_write_status") == "err" {
             Some("cannot write its append-only file")

@@ -49,7 +49,7 @@ use std::time::Duration;
 
 use althing_engine_api::EngineUrl;
 use althing_engine_api::Error;
-use althing_engine_api::engine::{Engine, Guarantees};
+use althing_engine_api::engine::{Engine, Guarantees, Obstruction};
 use althing_engine_api::queue::MessageQueues;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
@@ -86,7 +86,7 @@ impl Engine for Redis {
         &self.guarantees
     }
 
-    fn obstruction(&self) -> BoxFuture<'_, Result<Option<String>, Error>> {
+    fn obstruction(&self) -> BoxFuture<'_, Result<Option<Obstruction>, Error>> {
         Box::pin(checks::find_obstruction(&self.server))
     }
 

@@ -39,7 +39,7 @@ use std::time::Duration;
 
 use althing_engine_api::engine::{
     Access, Claim, Condition, Engine, Entries, Entry, Guarantees, Kind, Lease, ListedKey, Member,
-    Page, QueuePosition, Resource, Token, WaitQueues, Write, Written,
+    Obstruction, Page, QueuePosition, Resource, Token, WaitQueues, Write, Written,
 };
 use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::{Error, ErrorKind};
@@ -73,7 +73,7 @@ pub(super) trait Server: fmt::Debug + Send + Sync + 'static {
     async fn call(&self, request: Request) -> Result<Vec<Row>, Error>;
 
     /// See [`Engine::obstruction`].
-    async fn obstruction(&self) -> Result<Option<String>, Error> {
+    async fn obstruction(&self) -> Result<Option<Obstruction>, Error> {
         Ok(None)
     }
 
@@ -118,6 +118,9 @@ pub(super) struct Database<S>(pub(super) S);
 /// The minimum and maximum lease duration.
 pub(super) const LEASE_RANGE: (Duration, Duration) =
     (Duration::from_millis(100), Duration::from_secs(366 * 24 * 3600));
+/// The wait from which writes count as blocked.
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+pub(crate) const WRITE_PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Clamps `ttl` to the supported lease range.
 pub(super) fn clamp_lease(ttl: Duration) -> Duration {
@@ -219,7 +222,7 @@ impl<S: Server> Engine for Database<S> {
         self.0.guarantees()
     }
 
-    fn obstruction(&self) -> BoxFuture<'_, Result<Option<String>, Error>> {
+    fn obstruction(&self) -> BoxFuture<'_, Result<Option<Obstruction>, Error>> {
         self.0.obstruction()
     }
 

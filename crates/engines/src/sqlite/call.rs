@@ -14,6 +14,8 @@ pub(super) enum Call {
     InstallQueues,
     /// Lists the tokens of all members.
     Tokens,
+    /// Waits as a write does, and changes nothing.
+    TakeWriteLock,
 }
 
 impl Call {
@@ -21,7 +23,7 @@ impl Call {
         match self {
             Self::Locks(request) => routines::is_read_only(request),
             Self::Queues(request) => messages::may_be_read_only(request),
-            Self::InstallQueues => false,
+            Self::InstallQueues | Self::TakeWriteLock => false,
             Self::Tokens => true,
         }
     }
@@ -32,7 +34,7 @@ impl Call {
             Self::Locks(request) => !rows.is_empty() && routines::needs_sync(request),
             Self::Queues(request) => messages::needs_sync(request),
             Self::InstallQueues => true,
-            Self::Tokens => false,
+            Self::Tokens | Self::TakeWriteLock => false,
         }
     }
 
@@ -55,6 +57,7 @@ impl Call {
             Self::Queues(request) => messages::run(connection, prefix, request),
             Self::InstallQueues => messages::install(connection, prefix).map(|()| Vec::new()),
             Self::Tokens => Tables { connection, prefix }.tokens(),
+            Self::TakeWriteLock => Ok(Vec::new()),
         }
     }
 }

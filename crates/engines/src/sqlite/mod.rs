@@ -27,14 +27,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::EngineUrl;
-use althing_engine_api::engine::{Durability, Engine, Guarantees, Reach, Wakes, Weakness};
+use althing_engine_api::engine::{
+    Durability, Engine, Guarantees, Obstruction, Reach, Wakes, Weakness,
+};
 use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 
 pub use self::connections::{ClosedForFork, close_for_fork};
 use super::sql::{
-    Database, LEASE_RANGE, Request, Row, Server, Subscription, Topic, message_requests, take_prefix,
+    Database, LEASE_RANGE, Request, Row, Server, Subscription, Topic, WRITE_PROBE_TIMEOUT,
+    message_requests, take_prefix,
 };
 use crate::sql::messages::{LocalWakeups, MessageRoutines};
 use call::Call;
@@ -141,6 +144,16 @@ impl Server for SqliteServer {
         let response = File::call(&self.file, Call::Locks(request)).await;
         self.watcher.poll_now();
         response
+    }
+
+    async fn obstruction(&self) -> Result<Option<Obstruction>, Error> {
+        let probe = File::call(&self.file, Call::TakeWriteLock);
+        let cause = match tokio::time::timeout(WRITE_PROBE_TIMEOUT, probe).await {
+            Ok(Ok(_)) => return Ok(None),
+            Ok(Err(error)) => error.message().to_owned(),
+            Err(_) => "another connection holds the file's write lock".to_owned(),
+        };
+        Ok(Some(Obstruction::Blocked(cause)))
     }
 
     async fn queues(&self) -> Result<Arc<dyn MessageQueues>, Error> {

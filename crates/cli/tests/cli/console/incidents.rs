@@ -176,6 +176,12 @@ fn prometheus_fires(stage: &mut Stage, console: Console, ports: [u16; 2]) {
         until(|| has_series(&query));
     }
     until(|| fires("alertname='AlthingNoReport'").err().map(drop).ok_or_else(|| "it fires".into()));
+    until(|| {
+        stage.run("seq 10 10 300 | althing queue send shop --lines");
+        fires("alertname='AlthingAttemptsFail'")
+    });
+    stage.processes.remove(0);
+    until(|| fires(&format!("alertname='AlthingNotReady',instance='{}'", targets[1])));
     drop(console);
     until(|| fires("alertname='AlthingNoReport'"));
 }

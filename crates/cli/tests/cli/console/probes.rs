@@ -151,8 +151,10 @@ async fn a_migration_behind_a_long_read_names_that_session() {
     let postgres = servers::postgres().expect("it is installed");
     let mut stage = Stage::new(&postgres.url()).await;
     assert_eq!(stage.doctor("")["healthy"], true);
+    assert!(stage.run("althing doctor").contains("nothing uses it"));
     assert!(!stage.run(r"psql $ALTHING_ENGINE -Xc '\dt'").contains("althing_queue"));
     stage.run("althing queue send mail x");
+    assert!(!stage.run("althing doctor").contains("nothing uses it"));
     stage.start("psql $ALTHING_ENGINE -Xc 'SELECT pg_sleep(600) FROM althing_queue_messages'");
     let reader = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
     let pid = || stage.run(&format!("psql $ALTHING_ENGINE -XAtc \"{reader}\""));
@@ -203,4 +205,42 @@ async fn work_that_waits_for_other_work_is_healthy() {
         let report = stage.doctor("--max-wait 1s");
         (report["healthy"] == true).then_some(()).ok_or_else(|| report.to_string())
     });
+}
+
+#[tokio::test]
+async fn a_transaction_that_stays_open_on_sqlite_is_not_healthy() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let file = folder.path().join("a.db");
+    let stage = Stage::new(&format!("sqlite:{}", file.display())).await;
+    let console = Console::start(&stage.engine, &[]);
+    console.wait_for("/", "Nothing needs attention");
+    let other = rusqlite::Connection::open(file).expect("it opens");
+    other.execute_batch("BEGIN IMMEDIATE").expect("it locks");
+    console.wait_for("/metrics", "writes_blocked");
+}
+
+#[tokio::test]
+#[ignore = "needs postgres"]
+async fn a_monitoring_login_sees_a_forgotten_transaction() {
+    let postgres = servers::postgres().expect("it is installed");
+    let mut stage = Stage::new(&postgres.url()).await;
+    let user = "CREATE USER looker PASSWORD 'pw' IN ROLE pg_read_all_data, pg_monitor";
+    stage.run(&format!("althing queue create mail; psql $ALTHING_ENGINE -Xc \"{user}\""));
+    let statement = "SELECT FROM althing_queue_groups FOR UPDATE; SELECT pg_sleep(600)";
+    stage.start(&format!("psql $ALTHING_ENGINE -Xc '{statement}'"));
+    stage.engine =
+        format!("postgres://looker:pw@{}", stage.engine.split_once('@').expect("a user").1);
+    stage.diagnoses("", &[("writes_blocked", "engine", "holds RowShareLock")]);
+}
+
+#[tokio::test]
+#[ignore = "needs redis"]
+async fn a_login_without_hscan_sees_the_first_retries() {
+    let setup = RedisSetup::redis().expect("it is installed");
+    let redis = setup.single();
+    let stage = Stage::new(&redis.url()).await;
+    stage.run("seq 120 | althing queue send a --lines");
+    stage.run("althing queue run a --backoff 1h --wait 2s -- false");
+    setup.command(&redis.addresses()[0], &["acl", "setuser", "default", "-hscan"]);
+    stage.diagnoses("", &[("queue_failing", "a", "exit status: 1")]);
 }

@@ -71,8 +71,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::engine::{
-    Claim, Durability, Engine, Entries, Entry, Guarantees, Kind, Lease, ListedKey, Member, Page,
-    QueuePosition, Resource, Token, WaitQueues, Wakes, Write, Written,
+    Claim, Durability, Engine, Entries, Entry, Guarantees, Kind, Lease, ListedKey, Member,
+    Obstruction, Page, QueuePosition, Resource, Token, WaitQueues, Wakes, Write, Written,
 };
 use althing_engine_api::queue::MessageQueues;
 use althing_engine_api::sync::Mutex;
@@ -203,7 +203,7 @@ impl Engine for Advisory {
         &self.guarantees
     }
 
-    fn obstruction(&self) -> BoxFuture<'_, Result<Option<String>, Error>> {
+    fn obstruction(&self) -> BoxFuture<'_, Result<Option<Obstruction>, Error>> {
         self.rows.obstruction()
     }
 
