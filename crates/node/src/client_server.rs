@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use crate::client::{self, Services};
-use crate::handle::Handle;
-use crate::initial_auth;
+use crate::client::{self, Port, Services};
+use crate::life::Life;
 use crate::listener_set::{ListenerSet, Socket};
 use crate::settings::Settings;
 use crate::tls::{ClientTls, ReloadingTls};
@@ -39,13 +38,12 @@ impl ClientServer {
         settings: &Settings,
         sockets: Vec<Socket>,
         tls: Option<Arc<ReloadingTls<ClientTls>>>,
-        handle: Handle,
+        life: watch::Receiver<Life>,
         mut stopped: watch::Receiver<bool>,
     ) -> std::io::Result<Self> {
         let limits = settings.limits.clone();
         let tokens = settings.tokens.clone();
         let origins = settings.allowed_origins.clone();
-        let needs_auth = settings.root_password.is_some();
         let threads = settings.client_threads.max(usize::from(tls.is_some()));
         let serve = async move {
             let listeners = match ListenerSet::new(sockets) {
@@ -55,19 +53,14 @@ impl ClientServer {
                     return;
                 }
             };
-            if needs_auth {
-                // Accept no clients before authentication is enabled.
-                tokio::select! {
-                    () = initial_auth::wait_for_auth(&handle) => {}
-                    _ = stopped.wait_for(|stop| *stop) => return,
-                }
-            }
             let shutdown = async move {
                 // A dropped sender also means that the node has stopped.
                 let _ = stopped.wait_for(|stop| *stop).await;
             };
-            let services = Services::new(handle, &limits, &tokens).with_allowed_origins(origins);
-            client::serve(listeners, tls, services, limits, shutdown).await;
+            let build =
+                |handle| Services::new(handle, &limits, &tokens).with_allowed_origins(origins);
+            let port = Port { tls, life, limits: limits.clone(), is_for_monitoring: false };
+            client::serve(listeners, port, build, shutdown).await;
         };
         if threads == 0 {
             return Ok(Self::OnConsensusThread(tokio::spawn(serve)));

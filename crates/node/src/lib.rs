@@ -31,12 +31,14 @@ mod initial_auth;
 mod initial_settings;
 mod known_commands;
 mod leases;
+mod life;
 mod listener_set;
 mod log_thread;
 mod members;
 pub mod metrics;
 mod node;
 mod offline_backup;
+mod options;
 mod pace;
 mod peer_positions;
 mod peers;
@@ -68,12 +70,13 @@ pub use known_commands::UnknownCommand;
 pub use listener_set::Socket;
 pub use members::{ChangeOrTransferError, MemberChangeRejection, NewMember};
 pub use metrics::Metrics;
-pub use node::{AdditionalListeners, Listeners, Node, NodeError, Sockets};
+pub use node::{AdditionalListeners, Listeners, Node, NodeError, Sockets, Startup};
 pub use offline_backup::{OfflineBackupError, backup_offline};
+pub use options::Options;
 pub use peers::OtherProtocol;
 pub use retention::Retention;
 pub use settings::{MemberAddress, Settings, SettingsError};
-pub use tls::{TlsError, TlsFiles, TlsPolicy, tls_problems};
+pub use tls::{AllowedNames, TlsError, TlsFiles, TlsPolicy, tls_problems};
 
 #[cfg(test)]
 mod tests {

@@ -14,7 +14,16 @@ use tokio::net::{TcpListener, TcpStream, UnixListener};
 #[derive(Debug)]
 pub struct Socket {
     listener: Listener<net::TcpListener, unix::net::UnixListener>,
-    is_plain: bool,
+    security: Security,
+}
+
+/// Whether the connections of a socket use the TLS of its service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Security {
+    Tls,
+    Plain,
+    /// The first bytes of each connection decide.
+    Either,
 }
 
 #[derive(Debug)]
@@ -30,7 +39,24 @@ const LISTEN_BACKLOG: i32 = 4096;
 impl Socket {
     /// Exempts the socket from the TLS of its service.
     pub fn without_tls(self) -> Self {
-        Self { is_plain: true, ..self }
+        Self { security: Security::Plain, ..self }
+    }
+
+    /// Lets each connection choose whether it uses the TLS of its service.
+    pub fn with_optional_tls(self) -> Self {
+        Self { security: Security::Either, ..self }
+    }
+
+    pub(crate) fn is_plain(&self) -> bool {
+        self.security == Security::Plain
+    }
+
+    pub(crate) fn try_clone(&self) -> io::Result<Self> {
+        let listener = match &self.listener {
+            Listener::Tcp(socket) => Listener::Tcp(socket.try_clone()?),
+            Listener::Unix(socket) => Listener::Unix(socket.try_clone()?),
+        };
+        Ok(Self { listener, security: self.security })
     }
 
     /// Returns the address of a TCP socket.
@@ -41,7 +67,7 @@ impl Socket {
         }
     }
 
-    fn register(self) -> io::Result<(Listener, bool)> {
+    fn register(self) -> io::Result<(Listener, Security)> {
         let socket = match &self.listener {
             Listener::Tcp(socket) => SockRef::from(socket),
             Listener::Unix(socket) => SockRef::from(socket),
@@ -52,27 +78,26 @@ impl Socket {
             Listener::Tcp(socket) => Listener::Tcp(socket.try_into()?),
             Listener::Unix(socket) => Listener::Unix(socket.try_into()?),
         };
-        Ok((listener, self.is_plain))
+        Ok((listener, self.security))
     }
 }
 
 impl From<net::TcpListener> for Socket {
     fn from(socket: net::TcpListener) -> Self {
-        Self { listener: Listener::Tcp(socket), is_plain: false }
+        Self { listener: Listener::Tcp(socket), security: Security::Tls }
     }
 }
 
 impl From<unix::net::UnixListener> for Socket {
     fn from(socket: unix::net::UnixListener) -> Self {
-        Self { listener: Listener::Unix(socket), is_plain: false }
+        Self { listener: Listener::Unix(socket), security: Security::Tls }
     }
 }
 
 /// The listening sockets of one service.
 #[derive(Debug)]
 pub(crate) struct ListenerSet {
-    /// The sockets, each with its [`Accepted::is_plain`].
-    sockets: Vec<(Listener, bool)>,
+    sockets: Vec<(Listener, Security)>,
     /// The socket that is polled first. It rotates, so that a busy socket starves no other.
     next: usize,
 }
@@ -84,8 +109,26 @@ pub(crate) struct Accepted {
     pub(crate) stream: TcpStream,
     /// The other side. That of a Unix socket counts as loopback.
     pub(crate) address: SocketAddr,
-    /// Whether its socket is exempt from the TLS of the service.
-    pub(crate) is_plain: bool,
+    security: Security,
+}
+
+impl Accepted {
+    /// Returns whether it uses TLS, if the service has that. It may wait for the first bytes.
+    pub(crate) async fn wants_tls(&self) -> io::Result<bool> {
+        match self.security {
+            Security::Either => starts_with_tls(&self.stream).await,
+            security => Ok(security == Security::Tls),
+        }
+    }
+}
+
+/// Waits for the first bytes, and returns whether they start a TLS handshake record.
+pub(crate) async fn starts_with_tls(stream: &TcpStream) -> io::Result<bool> {
+    /// The record's type and major version (RFC 8446 section 5.1).
+    const START: [u8; 2] = [22, 3];
+    let mut first = START;
+    stream.peek(&mut first).await?;
+    Ok(first == START)
 }
 
 impl ListenerSet {
@@ -99,11 +142,11 @@ impl ListenerSet {
     pub(crate) async fn accept(&mut self) -> io::Result<Accepted> {
         poll_fn(|context| {
             for _ in 0..self.sockets.len() {
-                let (socket, is_plain) = &self.sockets[self.next];
+                let (socket, security) = &self.sockets[self.next];
                 self.next = (self.next + 1) % self.sockets.len();
                 if let Poll::Ready(accepted) = socket.poll_accept(context) {
                     let (stream, address) = accepted?;
-                    return Poll::Ready(Ok(Accepted { stream, address, is_plain: *is_plain }));
+                    return Poll::Ready(Ok(Accepted { stream, address, security: *security }));
                 }
             }
             Poll::Pending
@@ -128,6 +171,6 @@ impl Listener {
 #[cfg(test)]
 impl From<TcpListener> for ListenerSet {
     fn from(socket: TcpListener) -> Self {
-        Self { sockets: vec![(Listener::Tcp(socket), false)], next: 0 }
+        Self { sockets: vec![(Listener::Tcp(socket), Security::Tls)], next: 0 }
     }
 }

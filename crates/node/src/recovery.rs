@@ -1,5 +1,6 @@
 //! Recovers a node's state from its data folder at startup.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_consensus::RecoveredState;
@@ -18,12 +19,11 @@ use crate::snapshots;
 pub(crate) struct RecoveredNode {
     pub(crate) opened: OpenedStore<RealDisk>,
     pub(crate) replica_state: RecoveredState,
-    pub(crate) keyspace: Keyspace,
     /// Set if the stored lease promise is longer than the current settings require.
     pub(crate) stale_promise: Option<StaleLeasePromise>,
     /// The stored log positions of the peers.
-    pub(crate) peer_positions: PeerPositionTracker,
-    pub(crate) cluster_identity: IdentityTracker,
+    pub(crate) peer_positions: Arc<PeerPositionTracker>,
+    pub(crate) cluster_identity: Arc<IdentityTracker>,
 }
 
 /// A lease promise from an earlier run that is longer than the current one. It must stay on disk
@@ -52,7 +52,7 @@ impl RecoveredNode {
         settings: &Settings,
         disk: RealDisk,
         node_identity: NodeIdentity,
-    ) -> Result<Self, NodeError> {
+    ) -> Result<(Self, Keyspace), NodeError> {
         let mut opened = Store::open(
             disk.clone(),
             expected_store_identity(settings, node_identity),
@@ -95,15 +95,12 @@ impl RecoveredNode {
             true => IdentityTracker::create(disk.clone(), has_log),
             false => IdentityTracker::load_or_create(disk.clone(), has_log),
         };
-        let peer_positions = PeerPositionTracker::load(disk);
-        Ok(Self {
-            opened,
-            replica_state,
+        let cluster_identity = Arc::new(cluster_identity);
+        let peer_positions = Arc::new(PeerPositionTracker::load(disk));
+        Ok((
+            Self { opened, replica_state, stale_promise, peer_positions, cluster_identity },
             keyspace,
-            stale_promise,
-            peer_positions,
-            cluster_identity,
-        })
+        ))
     }
 }
 

@@ -137,6 +137,7 @@ mod tests {
         response_of: LeaderResponse,
     ) -> (Result<Option<i64>, RequestError>, Vec<&'static str>) {
         let info = NodeInfo {
+            options: crate::Options::default(),
             cluster: ClusterId(1),
             node: NodeId::new(1).expect("not zero"),
             name: "only".to_owned(),

@@ -15,6 +15,7 @@ use crate::client::{AllowedOrigins, Limits, TokenSettings};
 use crate::consensus::Consensus;
 use crate::handle::{NodeInfo, TimeLimits};
 use crate::members::MemberInfo;
+use crate::options::Options;
 use crate::peers::NodeIdentity;
 use crate::retention::Retention;
 use crate::tls::{TlsFiles, TlsPolicy};
@@ -317,6 +318,7 @@ impl Settings {
             consensus: self.consensus,
             initial_members: self.initial_members(),
             quota_bytes: self.quota_bytes,
+            options: Options::default(),
             limits: TimeLimits {
                 token_ttl: self.tokens.ttl(),
                 timeout: self.request_timeout,

@@ -4,22 +4,24 @@ use std::time::Duration;
 
 use althing_etcd_api::DESCRIPTORS;
 use axum::Router;
+use futures_util::stream::{self, BoxStream, StreamExt as _};
 use tonic::service::Routes;
-use tonic_health::ServingStatus;
-use tonic_health::server::{HealthReporter, health_reporter};
+use tonic::{Request, Response, Status};
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_server::{Health, HealthServer};
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use super::authorized::AuthorizedHandle;
 
 /// The service name that denotes the whole server.
 const WHOLE_SERVER: &str = "";
 
-/// How often the health status is updated.
-const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a watch looks for a change.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Adds the health and reflection services to `routes`.
 pub(super) fn add_health_and_reflection(routes: Router, handle: &AuthorizedHandle) -> Router {
-    let (reporter, health) = health_reporter();
-    tokio::spawn(report_health(reporter, handle.clone()));
+    let health = HealthServer::new(NodeHealth(handle.clone()));
     let describe = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(DESCRIPTORS)
@@ -34,24 +36,55 @@ pub(super) fn add_health_and_reflection(routes: Router, handle: &AuthorizedHandl
         .into_axum_router()
 }
 
-/// Reports `SERVING` while the node knows a leader and its storage works, until it stops. The
-/// witness always reports `NOT_SERVING`.
-async fn report_health(reporter: HealthReporter, handle: AuthorizedHandle) {
-    let watching = async {
-        loop {
-            let status = handle.status();
-            let has_leader = status.leader.is_some();
-            let is_healthy = has_leader && status.storage_failed.is_none() && !status.is_witness;
-            let status =
-                if is_healthy { ServingStatus::Serving } else { ServingStatus::NotServing };
-            reporter.set_service_status(WHOLE_SERVER, status).await;
+#[derive(Clone)]
+struct NodeHealth(AuthorizedHandle);
+
+impl NodeHealth {
+    fn status(&self) -> HealthCheckResponse {
+        let node = &self.0;
+        let is_serving = (node.has_leader() || node.options.follows_etcd)
+            && node.storage_failed.get().is_none()
+            && !node.is_witness()
+            && !node.is_stopping();
+        let status = if is_serving { ServingStatus::Serving } else { ServingStatus::NotServing };
+        HealthCheckResponse { status: status.into() }
+    }
+
+    async fn next_after(&self, last: HealthCheckResponse) -> Option<HealthCheckResponse> {
+        while self.status() == last {
+            if self.0.is_stopping() {
+                return None;
+            }
             tokio::time::sleep(UPDATE_INTERVAL).await;
         }
-    };
-    tokio::select! {
-        () = watching => {}
-        () = handle.stopping() => {
-            reporter.set_service_status(WHOLE_SERVER, ServingStatus::NotServing).await;
+        Some(self.status())
+    }
+}
+
+#[tonic::async_trait]
+impl Health for NodeHealth {
+    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
+
+    async fn check(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<HealthCheckResponse>, Status> {
+        match &*request.get_ref().service {
+            WHOLE_SERVER => Ok(Response::new(self.status())),
+            _ => Err(Status::not_found("service not registered")),
         }
+    }
+
+    async fn watch(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        self.check(request).await?;
+        let start = (self.clone(), HealthCheckResponse::default());
+        let changes = stream::unfold(start, |(health, last)| async move {
+            let status = health.next_after(last).await?;
+            Some((Ok(status), (health, status)))
+        });
+        Ok(Response::new(changes.boxed()))
     }
 }

@@ -4,18 +4,22 @@
 //! of a connection select the protocol, also under TLS. The number of connections is limited, and
 //! so are the streams, buffered bytes and idle time of each.
 
+use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use hyper::server::conn::{http1, http2};
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::sync::watch;
+use tokio::sync::{SetOnce, watch};
 use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
@@ -23,29 +27,46 @@ use super::connection_service::{ClientInfo, ConnectionService};
 use super::credentials::ClientAddress;
 use super::deferred_flush::DeferredFlush;
 use super::rewind::Rewind;
-use super::{CertificateName, Limits, Services};
+use super::{CertificateName, Limits, Services, starting};
 use crate::connection_limit::{ConnectionLimiter, Slot};
-use crate::listener_set::{Accepted, ListenerSet};
+use crate::handle::Handle;
+use crate::life::Life;
+use crate::listener_set::{Accepted, ListenerSet, starts_with_tls};
 use crate::tls::{ClientTls, ReloadingTls, Stream, certificate_common_name, log_failed_handshake};
 
-/// Serves clients until `shutdown` resolves, then waits for requests in flight.
+/// What a listener knows before its node has started.
+pub(crate) struct Port {
+    pub(crate) tls: Option<Arc<ReloadingTls<ClientTls>>>,
+    pub(crate) life: watch::Receiver<Life>,
+    pub(crate) limits: Limits,
+    /// Whether every connection is that of a probe or a scraper.
+    pub(crate) is_for_monitoring: bool,
+}
+
+/// Serves clients until `shutdown` resolves, then waits for requests in flight. While the node
+/// starts, probes get an answer and other connections wait.
 ///
 /// Requires a Tokio runtime of either flavor with I/O and timers enabled.
 pub(crate) async fn serve(
     listeners: impl Into<ListenerSet>,
-    tls: Option<Arc<ReloadingTls<ClientTls>>>,
-    services: Services,
-    limits: Limits,
+    port: Port,
+    build: impl FnOnce(Handle) -> Services,
     shutdown: impl Future<Output = ()>,
 ) {
     let mut listeners = listeners.into();
     let (closing, _) = watch::channel(Shutdown::No);
-    let server = Arc::new(Server::new(services, tls, limits));
+    let mut started = pin!(Life::serving(port.life.clone()).map(build).fuse());
+    let server = Arc::new(Server::new(port));
     let mut shutdown = pin!(shutdown);
     loop {
         let accepted = tokio::select! {
-            accepted = listeners.accept() => accepted,
+            biased;
             () = &mut shutdown => break,
+            services = &mut started => {
+                let _ = server.services.set(services);
+                continue;
+            }
+            accepted = listeners.accept() => accepted,
         };
         match accepted {
             Ok(accepted) => server.spawn_connection(accepted, &closing),
@@ -54,7 +75,7 @@ pub(crate) async fn serve(
     }
     drop(listeners);
     closing.send_replace(Shutdown::AfterRequestsInFlight);
-    if timeout(server.limits.shutdown_grace, closing.closed()).await.is_err() {
+    if timeout(server.port.limits.shutdown_grace, closing.closed()).await.is_err() {
         closing.send_replace(Shutdown::Now);
         closing.closed().await;
     }
@@ -69,16 +90,16 @@ enum Shutdown {
 }
 
 struct Server {
-    services: Services,
-    tls: Option<Arc<ReloadingTls<ClientTls>>>,
-    limits: Limits,
+    services: SetOnce<Services>,
+    port: Port,
     http1: http1::Builder,
     http2: http2::Builder<TokioExecutor>,
     limiter: Arc<ConnectionLimiter>,
 }
 
 impl Server {
-    fn new(services: Services, tls: Option<Arc<ReloadingTls<ClientTls>>>, limits: Limits) -> Self {
+    fn new(port: Port) -> Self {
+        let limits = &port.limits;
         let mut http1 = http1::Builder::new();
         http1
             .timer(TokioTimer::new())
@@ -102,14 +123,13 @@ impl Server {
             .keep_alive_timeout(limits.http2_ping_timeout);
 
         let limiter = ConnectionLimiter::new(limits.connections);
-        Self { services, tls, limits, http1, http2, limiter }
+        Self { services: SetOnce::new(), port, http1, http2, limiter }
     }
 
     /// Spawns the task for a connection, or closes it if no connection slot is available.
     fn spawn_connection(self: &Arc<Self>, accepted: Accepted, closing: &watch::Sender<Shutdown>) {
         let Some(slot) = self.limiter.acquire() else {
-            self.services.handle.metrics.client_connections_refused.increment();
-            return;
+            return self.count_eviction();
         };
         let server = Arc::clone(self);
         let closing = closing.subscribe();
@@ -124,21 +144,22 @@ impl Server {
         slot: Arc<Slot>,
         mut closing: watch::Receiver<Shutdown>,
     ) {
-        let _open = ConnectionGaugeGuard::new(&self.services);
+        let early = self.services.get().map(ConnectionGaugeGuard::new);
         let address = Some(ClientAddress(accepted.address.ip()));
         let opened = tokio::select! {
-            opened = self.negotiate_connection(accepted, &slot) => opened,
+            opened = self.open(accepted, &slot) => opened,
             _ = closing.changed() => return,
             () = slot.evicted() => return self.count_eviction(),
         };
-        let Ok(ReadyConnection { protocol, stream, certificate }) = opened else {
+        let Some((ReadyConnection { protocol, stream, certificate, .. }, services)) = opened else {
             return;
         };
-        let response_memory = self.services.new_response_memory();
-        let streams = self.limits.streams_per_connection;
+        let _open = early.unwrap_or_else(|| ConnectionGaugeGuard::new(services));
+        let response_memory = services.new_response_memory();
+        let streams = self.port.limits.streams_per_connection;
         let client = ClientInfo { certificate, address };
         let mut services =
-            ConnectionService::new(&self.services, &slot, &response_memory, client, streams);
+            ConnectionService::new(services, &slot, &response_memory, client, streams);
         let serving = async {
             // Connection errors are caused by the client and are not logged.
             match protocol {
@@ -168,14 +189,16 @@ impl Server {
         tokio::select! {
             () = serving => {}
             () = slot.evicted() => self.count_eviction(),
-            () = response_memory.stalled(self.limits.response_timeout) => {
+            () = response_memory.stalled(self.port.limits.response_timeout) => {
                 tracing::debug!("closed the connection of a client that stopped reading responses");
             }
         }
     }
 
     fn count_eviction(&self) {
-        self.services.handle.metrics.client_connections_refused.increment();
+        if let Some(services) = self.services.get() {
+            services.handle.metrics.client_connections_refused.increment();
+        }
     }
 }
 
@@ -187,59 +210,102 @@ struct ReadyConnection {
     protocol: Protocol,
     stream: Rewind<Stream>,
     certificate: Option<CertificateName>,
+    is_probe: bool,
 }
 
 impl Server {
+    /// Returns the connection once the node serves, unless it has ended by then.
+    async fn open(
+        &self,
+        accepted: Accepted,
+        slot: &Arc<Slot>,
+    ) -> Option<(ReadyConnection, &Services)> {
+        let ready = self.negotiate_connection(accepted, slot).await.ok()?;
+        let reason = match *self.port.life.borrow() {
+            Life::Starting(reason) if ready.is_probe => Some(reason),
+            _ => None,
+        };
+        let Some(reason) = reason else { return Some((ready, self.services.wait().await)) };
+        let respond = service_fn(move |request| {
+            std::future::ready(Ok::<_, Infallible>(starting::respond(&request, reason)))
+        });
+        let stream = TokioIo::new(ready.stream);
+        match ready.protocol {
+            Protocol::Http1 => {
+                let _ =
+                    self.http1.clone().keep_alive(false).serve_connection(stream, respond).await;
+            }
+            Protocol::Http2 => tokio::select! {
+                _ = self.http2.serve_connection(stream, respond) => {}
+                _ = self.services.wait() => {}
+            },
+        }
+        None
+    }
+
     /// Performs the TLS handshake, if configured, and detects the HTTP version.
     async fn negotiate_connection(
         &self,
-        Accepted { stream, is_plain, .. }: Accepted,
+        accepted: Accepted,
         slot: &Arc<Slot>,
     ) -> io::Result<ReadyConnection> {
+        let wants_tls =
+            timeout(self.port.limits.first_bytes_timeout, accepted.wants_tls()).await??;
+        let stream = accepted.stream;
         // Each response is a single write, so Nagle's algorithm would only delay it. A Unix socket
         // has none, and fails here.
         let _ = stream.set_nodelay(true);
-        let tls = self.tls.as_ref().filter(|_| !is_plain);
+        let tls = self.port.tls.as_ref().filter(|_| wants_tls);
         let mut stream = match tls {
             None => Either::Left(stream),
-            Some(tls) => self.tls_handshake(&tls.get(), stream).await?,
+            Some(tls) => self.tls_handshake(tls, stream).await?,
         };
         let (protocol, first) =
-            timeout(self.limits.first_bytes_timeout, detect_protocol(&mut stream)).await??;
+            timeout(self.port.limits.first_bytes_timeout, detect_protocol(&mut stream)).await??;
         let is_user = tls.is_some_and(|tls| !tls.policy.ignores_common_names);
         let name = certificate_common_name(&stream).filter(|_| is_user);
         let certificate = name.map(|name| CertificateName(name.into()));
+        let is_probe = self.port.is_for_monitoring || starting::is_probe(&first);
         let stream = Rewind::new(first, stream, Arc::clone(slot));
-        Ok(ReadyConnection { protocol, stream, certificate })
+        Ok(ReadyConnection { protocol, stream, certificate, is_probe })
     }
 
-    async fn tls_handshake(&self, tls: &ClientTls, stream: TcpStream) -> io::Result<Stream> {
+    async fn tls_handshake(
+        &self,
+        tls: &ReloadingTls<ClientTls>,
+        stream: TcpStream,
+    ) -> io::Result<Stream> {
         let from = stream.peer_addr().ok();
-        match timeout(self.limits.handshake_timeout, accept_tls(tls, stream)).await {
-            Ok(Ok(stream)) => return Ok(Either::Right(Box::new(stream.into()))),
+        let config = tls.get();
+        let acceptor =
+            if self.services.initialized() { &config.acceptor } else { &config.while_starting };
+        let handshake = async { tls.admit(accept_tls(acceptor, stream).await?.into()) };
+        match timeout(self.port.limits.handshake_timeout, handshake).await {
+            Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => log_failed_handshake("client", from, &error),
             Err(_) => tracing::debug!("TLS handshake with a client timed out"),
         }
-        self.services.handle.metrics.client_handshakes_failed.increment();
+        if let Some(services) = self.services.get() {
+            services.handle.metrics.client_handshakes_failed.increment();
+        }
         Err(io::ErrorKind::ConnectionAborted.into())
     }
 }
 
-async fn accept_tls(tls: &ClientTls, mut stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-    /// The first byte of a TLS handshake record (RFC 8446 section 5.1).
-    const TLS_HANDSHAKE_BYTE: u8 = 22;
+async fn accept_tls(
+    acceptor: &TlsAcceptor,
+    mut stream: TcpStream,
+) -> io::Result<TlsStream<TcpStream>> {
     /// The response to plain HTTP on a TLS port, with the same text as Go's server.
     const PLAIN_HTTP_RESPONSE: &[u8] =
         b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\n\r\n\
         Client sent an HTTP request to an HTTPS server.\n";
-    let mut first = [TLS_HANDSHAKE_BYTE];
-    stream.peek(&mut first).await?;
-    if first != [TLS_HANDSHAKE_BYTE] {
+    if !starts_with_tls(&stream).await? {
         stream.write_all(PLAIN_HTTP_RESPONSE).await?;
         close_gracefully(stream).await;
         return Err(io::Error::other("the client sent plain text to a TLS port"));
     }
-    match tls.0.accept(stream).into_fallible().await {
+    match acceptor.accept(stream).into_fallible().await {
         Ok(stream) => Ok(stream),
         Err((error, stream)) => {
             close_gracefully(stream).await;

@@ -45,6 +45,7 @@ mod rewind;
 mod scrape;
 mod services;
 mod snapshot;
+mod starting;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -63,7 +64,7 @@ pub use auth::{JwtError, JwtKey, TokenSettings};
 pub use cors::{AllowedOrigins, OriginError};
 pub use credentials::CertificateName;
 pub use limits::{Limits, MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX, WRITE_BYTES_CEILING};
-pub(crate) use listener::serve;
+pub(crate) use listener::{Port, serve};
 pub use monitoring::serve_monitoring;
 pub(crate) use monitoring::serve_monitoring_on;
 pub use response::ResponseFuture;

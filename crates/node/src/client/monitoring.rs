@@ -7,12 +7,14 @@ use axum::routing::get;
 use axum::{Json, Router};
 use http::header::CONTENT_TYPE;
 use serde_json::json;
+use tokio::sync::watch;
 
 use super::{
-    Api, ETCD_CLUSTER_VERSION, ETCD_VERSION, Limits, Services, health, metrics_format, scrape,
-    serve,
+    Api, ETCD_CLUSTER_VERSION, ETCD_VERSION, Limits, Port, Services, health, metrics_format,
+    scrape, serve,
 };
 use crate::handle::Handle;
+use crate::life::Life;
 use crate::listener_set::{ListenerSet, Socket};
 use crate::tls::{ClientTls, ReloadingTls};
 
@@ -39,19 +41,21 @@ pub async fn serve_monitoring(
     handle: Handle,
     shutdown: impl Future<Output = ()>,
 ) -> std::io::Result<()> {
-    serve_monitoring_on(vec![listener.into()], None, handle, shutdown).await
+    let (_, life) = watch::channel(Life::Serving(handle));
+    serve_monitoring_on(vec![listener.into()], None, life, shutdown).await
 }
 
 pub(crate) async fn serve_monitoring_on(
     sockets: Vec<Socket>,
     tls: Option<Arc<ReloadingTls<ClientTls>>>,
-    handle: Handle,
+    life: watch::Receiver<Life>,
     shutdown: impl Future<Output = ()>,
 ) -> std::io::Result<()> {
     const CONNECTIONS_MAX: usize = 256;
     let limits = Limits { connections: CONNECTIONS_MAX, ..Limits::default() };
-    let services = Services::for_monitoring(handle, &limits);
-    serve(ListenerSet::new(sockets)?, tls, services, limits, shutdown).await;
+    let build = |handle| Services::for_monitoring(handle, &limits);
+    let port = Port { tls, life, limits: limits.clone(), is_for_monitoring: true };
+    serve(ListenerSet::new(sockets)?, port, build, shutdown).await;
     Ok(())
 }
 

@@ -33,6 +33,28 @@ pub(super) fn render(handle: &AuthorizedHandle) -> String {
     text
 }
 
+/// Like [`render`], for a node that does not serve yet.
+pub(super) fn render_starting() -> String {
+    let mut registry = Registry::default();
+    registry.register_collector(Box::new(StartingCollector));
+    let mut text = String::new();
+    encode(&mut text, &registry).expect("writing to a string does not fail");
+    text
+}
+
+#[derive(Debug)]
+struct StartingCollector;
+
+impl Collector for StartingCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let page = &mut MetricWriter(&mut encoder);
+        for name in ["althing_server_has_leader", "etcd_server_has_leader"] {
+            page.gauge(name, "1 if this member knows a leader, otherwise 0.", 0_u64)?;
+        }
+        process_metrics::write(page)
+    }
+}
+
 type WriteMetrics = fn(&AuthorizedHandle, &mut MetricWriter<'_, '_>) -> fmt::Result;
 
 struct NodeCollector {

@@ -43,6 +43,7 @@ impl Server {
         let name = "only".to_owned();
         let keyspace = Keyspace::new();
         let info = NodeInfo {
+            options: crate::Options::default(),
             consensus: crate::Consensus::Raft,
             cluster: ClusterId(1),
             node,
@@ -65,12 +66,12 @@ impl Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
         let address = listener.local_addr().expect("it is bound");
         let (shutdown, told) = oneshot::channel::<()>();
-        let services = Services::new(
-            Handle::new(Arc::clone(&shared), requests),
-            &limits,
-            &TokenSettings::default(),
-        );
-        let serving = tokio::spawn(serve(listener, None, services, limits, async {
+        let handle = Handle::new(Arc::clone(&shared), requests);
+        let (_, life) = watch::channel(crate::life::Life::Serving(handle));
+        let port =
+            super::Port { tls: None, life, limits: limits.clone(), is_for_monitoring: false };
+        let build = move |handle| Services::new(handle, &limits, &TokenSettings::default());
+        let serving = tokio::spawn(serve(listener, port, build, async {
             // Dropping the sender also stops the server.
             let _ = told.await;
         }));

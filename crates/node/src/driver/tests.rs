@@ -113,6 +113,7 @@ async fn driver(
     let second = Duration::from_secs(1);
     let (_stop, stopping) = watch::channel(false);
     let info = NodeInfo {
+        options: crate::Options::default(),
         cluster,
         node,
         name: "late".into(),
@@ -128,7 +129,7 @@ async fn driver(
     let context = PeerContext {
         identity: NodeIdentity { cluster, node },
         configured_cluster_id: cluster,
-        tls: None,
+        transport: Arc::default(),
         membership: shared.subscribe_membership(),
         own_addresses: Arc::new([]),
         handle: Handle::new(shared.clone(), mpsc::channel(1).0),

@@ -20,6 +20,7 @@ use super::status::{MemberStatus, PublishedStatus, Status};
 use crate::consensus::Consensus;
 use crate::members::{MemberInfo, MembershipView};
 use crate::metrics::Metrics;
+use crate::options::Options;
 use crate::space_alarm::SpaceAlarm;
 use crate::tokens::Tokens;
 use crate::watches::Watches;
@@ -35,6 +36,7 @@ pub(crate) struct NodeInfo {
     pub(crate) initial_members: BTreeMap<NodeId, MemberInfo>,
     pub(crate) quota_bytes: u64,
     pub(crate) limits: TimeLimits,
+    pub(crate) options: Options,
 }
 
 /// Time limits for requests, leases and tokens.
@@ -67,6 +69,7 @@ pub struct NodeState {
     /// Whether the keyspace contains every write acknowledged before this node started.
     has_caught_up: AtomicBool,
     pub(crate) limits: TimeLimits,
+    pub(crate) options: Options,
     /// Becomes `true` when the node starts to shut down.
     stopping: watch::Receiver<bool>,
     /// The next proposal ID. It starts at a random value, so that entries of an earlier run are not
@@ -100,8 +103,16 @@ impl Shared {
         stopping: watch::Receiver<bool>,
         keyspace: Keyspace,
     ) -> Self {
-        let NodeInfo { cluster, node, name, consensus, initial_members, quota_bytes, limits } =
-            info;
+        let NodeInfo {
+            cluster,
+            node,
+            name,
+            consensus,
+            initial_members,
+            quota_bytes,
+            limits,
+            options,
+        } = info;
         let watches = Arc::new(Watches::default());
         // No watches exist yet. This only records the current revision as the starting point.
         watches.notify(&keyspace);
@@ -120,6 +131,7 @@ impl Shared {
             is_auth_enabled,
             has_caught_up: AtomicBool::new(false),
             limits,
+            options,
             stopping,
             next_proposal_id: AtomicU64::new(first_proposal),
             hasher: RandomState::new(),
@@ -256,6 +268,10 @@ impl NodeState {
     pub(crate) fn random_id(&self) -> u64 {
         let number = self.next_proposal_id.fetch_add(1, Ordering::Relaxed);
         self.hasher.hash_one(number)
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        *self.stopping.borrow()
     }
 
     /// Resolves when the node starts to shut down.

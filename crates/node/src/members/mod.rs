@@ -237,6 +237,7 @@ mod tests {
         let nodes = [1, 2, 3].map(|id| NodeId::new(id).expect("not zero"));
         let timeout = Duration::from_secs(60);
         let info = NodeInfo {
+            options: crate::Options::default(),
             cluster: ClusterId(1),
             node: nodes[0],
             name: "n1".into(),

@@ -21,25 +21,21 @@
 //!   URLs, if the peers that it contacted have restarted since.
 
 use std::collections::BTreeMap;
-use std::net;
 use std::sync::Arc;
 use std::time::Duration;
 
 use althing_core::NodeId;
-use tokio::io::split;
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::Tls;
-use super::frame::{FrameError, FrameReader};
+use super::Transport;
+use super::frame::FrameError;
 use super::handshake::{
     BootstrapRequest, BootstrapResponse, Handshake, HelloResponse, OtherProtocol,
 };
-use super::inbound::{accept_tls, reply};
-use super::outbound::{configure_socket, request_bootstrap};
-use crate::listener_set::{Accepted, ListenerSet};
+use super::outbound::request_bootstrap;
+use crate::listener_set::{Accepted, ListenerSet, Socket};
 
 /// The bootstrap check of one initial member.
 pub(crate) struct BootstrapCheck {
@@ -48,7 +44,7 @@ pub(crate) struct BootstrapCheck {
     pub(crate) name_id: NodeId,
     /// The peer addresses of the other initial members, as `host:port`.
     pub(crate) others: Vec<String>,
-    pub(crate) tls: Tls,
+    pub(crate) transport: Arc<Transport>,
 }
 
 /// The reason why a member must not bootstrap the cluster.
@@ -71,10 +67,7 @@ const REQUESTS_MAX: usize = 64;
 
 impl BootstrapCheck {
     /// Polls the peers until the check is decided, and serves their requests meanwhile.
-    pub(crate) async fn run(
-        self,
-        sockets: Vec<net::TcpListener>,
-    ) -> std::io::Result<BootstrapResult> {
+    pub(crate) async fn run(self, sockets: Vec<Socket>) -> std::io::Result<BootstrapResult> {
         if self.others.is_empty() {
             return Ok(Ok(()));
         }
@@ -92,16 +85,16 @@ impl BootstrapCheck {
         loop {
             let mut requests = JoinSet::new();
             for address in &self.others {
-                let tls = self.tls.clone();
+                let transport = self.transport.clone();
                 let address = address.clone();
                 let request = self.request.clone();
                 let name_id = self.name_id;
                 requests.spawn(async move {
-                    let response = request_bootstrap(&tls, &address, request.clone()).await;
+                    let response = request_bootstrap(&transport, &address, request.clone()).await;
                     let by_name = match &response {
                         Ok(first) => {
                             let request = BootstrapRequest { node: name_id, ..request };
-                            ask_by_name(&tls, &address, request, first.clone()).await
+                            ask_by_name(&transport, &address, request, first.clone()).await
                         }
                         Err(_) => None,
                     };
@@ -189,7 +182,7 @@ impl BootstrapCheck {
         let mut requests = JoinSet::new();
         loop {
             while requests.try_join_next().is_some() {}
-            let Ok(Accepted { stream, address, .. }) = listeners.accept().await else {
+            let Ok(accepted @ Accepted { address, .. }) = listeners.accept().await else {
                 sleep(BACKOFF_MIN).await;
                 continue;
             };
@@ -197,7 +190,7 @@ impl BootstrapCheck {
             let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else { continue };
             let this = Arc::clone(&self);
             requests.spawn(async move {
-                let served = timeout(REQUEST_TIMEOUT, this.serve_request(stream)).await;
+                let served = timeout(REQUEST_TIMEOUT, this.serve_request(accepted)).await;
                 if let Ok(Err(error)) = served {
                     tracing::debug!("connection from {address}: {error}");
                 }
@@ -207,18 +200,16 @@ impl BootstrapCheck {
     }
 
     /// Responds to a bootstrap request. Other requests are dropped, and their senders retry.
-    async fn serve_request(&self, stream: TcpStream) -> Result<(), FrameError> {
-        configure_socket(&stream)?;
-        let (reader, mut writer) = split(accept_tls(&self.tls, stream).await?);
-        let mut reader = FrameReader::new(reader);
+    async fn serve_request(&self, accepted: Accepted) -> Result<(), FrameError> {
+        let mut connection = self.transport.accept(accepted).await?;
         let BootstrapRequest { cluster, protocol, .. } = &self.request;
-        let other = match Handshake::decode(reader.next().await?)? {
+        let other = match Handshake::decode(connection.reader.next().await?)? {
             Handshake::Bootstrap(other) => other,
             Handshake::OtherVersion => {
                 let refusal = HelloResponse::version_mismatch(protocol);
-                return reply(&mut writer, |payload| refusal.encode(payload)).await;
+                return connection.send(|payload| refusal.encode(payload)).await;
             }
-            Handshake::Hello(_) | Handshake::Join(_) => return Ok(()),
+            Handshake::Hello(_) | Handshake::Join(_) | Handshake::Offer { .. } => return Ok(()),
         };
         let response = if other.cluster != *cluster {
             BootstrapResponse::OtherCluster(*cluster)
@@ -227,14 +218,14 @@ impl BootstrapCheck {
         } else {
             BootstrapResponse::Empty
         };
-        reply(&mut writer, |payload| response.encode(payload)).await
+        connection.send(|payload| response.encode(payload)).await
     }
 }
 
 /// Repeats a request with the cluster ID and protocol that `response` names. Returns what then
 /// speaks against a bootstrap. Nothing speaks for it, because the peer would reject this member.
 async fn ask_by_name(
-    tls: &Tls,
+    transport: &Transport,
     address: &str,
     mut request: BootstrapRequest,
     mut response: BootstrapResponse,
@@ -246,7 +237,7 @@ async fn ask_by_name(
             BootstrapResponse::OtherProtocol(protocol) => request.protocol = protocol,
             _ => return None,
         }
-        response = match request_bootstrap(tls, address, request.clone()).await {
+        response = match request_bootstrap(transport, address, request.clone()).await {
             Ok(BootstrapResponse::StartedBefore) => return Some(BootstrapResponse::StartedBefore),
             Ok(BootstrapResponse::NeverStarted | BootstrapResponse::Unknown) | Err(_) => {
                 return Some(BootstrapResponse::Unknown);
@@ -276,7 +267,7 @@ mod tests {
             name_id: request.node,
             request,
             others: vec![String::new(); others],
-            tls: None,
+            transport: Arc::default(),
         }
     }
 

@@ -31,6 +31,9 @@ pub(super) enum Handshake {
     Join(JoinRequest),
     /// An initial member with an empty data folder checks whether it may bootstrap the cluster.
     Bootstrap(BootstrapRequest),
+    /// A member opens a connection for the messages of the other side, which responds with its
+    /// hello. The older version lacks this.
+    Offer { cluster: ClusterId, from: NodeId },
     /// The sender uses a different version, so the rest of the message cannot be decoded.
     OtherVersion,
 }
@@ -181,7 +184,8 @@ impl Handshake {
     pub(super) fn encode(&self, buffer: &mut Vec<u8>) {
         buffer.extend_from_slice(MAGIC);
         let mut writer = Writer(buffer);
-        let is_introduced = matches!(self, Self::Hello(Hello { introduction: Some(_), .. }));
+        let is_introduced =
+            matches!(self, Self::Hello(Hello { introduction: Some(_), .. }) | Self::Offer { .. });
         writer.u32(if is_introduced { VERSION } else { OLDER_VERSION });
         match self {
             Self::Hello(hello) => {
@@ -207,6 +211,11 @@ impl Handshake {
                 writer.u8(2);
                 writer.bytes(protocol.as_bytes());
                 writer.bytes(address.as_bytes());
+            }
+            Self::Offer { cluster, from } => {
+                writer.u8(4);
+                writer.u64(cluster.0);
+                writer.u64(from.number());
             }
             Self::OtherVersion => unreachable!("a node only sends handshakes of its own version"),
         }
@@ -243,6 +252,10 @@ impl Handshake {
                 node: decode_node_id(&mut reader)?,
                 protocol: reader.string(PROTOCOL_SIZE_MAX)?,
             }),
+            4 => Self::Offer {
+                cluster: ClusterId(reader.u64()?),
+                from: decode_node_id(&mut reader)?,
+            },
             tag => return Err(DecodeError::UnknownTag { what: "greeting", tag }),
         };
         reader.finish()?;

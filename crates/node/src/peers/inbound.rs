@@ -1,7 +1,6 @@
 //! Accepts peer connections, checks their handshakes and forwards their messages to the driver.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,29 +8,28 @@ use althing_consensus::Message;
 use althing_core::{ClusterId, ClusterIdentity, Index, NodeId};
 use althing_storage::recognition::{Introduction, Relation};
 use parking_lot::Mutex;
-use tokio::io::{AsyncWriteExt, WriteHalf, split};
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 use tokio_util::either::Either;
 
-use super::frame::{FrameError, FrameReader, FrameWriter, HEADER_SIZE};
+use super::NodeIdentity;
+use super::frame::{FrameError, FrameReader, HEADER_SIZE};
 use super::handshake::{
     BootstrapRequest, BootstrapResponse, Handshake, Hello, HelloResponse, JoinRequest, JoinResponse,
 };
 use super::message::PeerMessage;
-use super::outbound::configure_socket;
-use super::{NodeIdentity, Tls};
+use super::offers::{Offers, Taken};
+use super::transport::{Connection, Transport};
 use crate::cluster_identity::{IdentityTracker, mismatch};
 use crate::connection_limit::{ConnectionLimiter, Slot};
-use crate::handle::Handle;
+use crate::handle::{Handle, MemberStatus};
 use crate::listener_set::{Accepted, ListenerSet};
 use crate::members::MembershipView;
 use crate::peer_positions::PeerPositionTracker;
 use crate::probes::Probe;
 use crate::settings::name_id;
-use crate::tls::{Stream, certificate_allows_server_auth, log_failed_handshake};
+use crate::tls::Stream;
 
 /// Maximum time for a new connection to complete TLS and send its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,7 +60,8 @@ pub(crate) enum PeerEvent<M> {
 pub(super) struct Acceptor<M> {
     pub(super) identity: NodeIdentity,
     pub(super) configured_cluster_id: ClusterId,
-    pub(super) tls: Tls,
+    pub(super) transport: Arc<Transport>,
+    pub(super) offers: Arc<Offers>,
     pub(super) membership: watch::Receiver<MembershipView>,
     /// Used to serve join and bootstrap requests.
     pub(super) handle: Handle,
@@ -76,14 +75,18 @@ pub(super) struct Acceptor<M> {
 
 impl<M: Message> Acceptor<M> {
     /// Accepts peers and forwards their messages to the driver, until dropped.
-    pub(super) async fn accept(self, mut listeners: ListenerSet) {
+    pub(super) async fn accept(self, mut listeners: ListenerSet, mut taken: mpsc::Receiver<Taken>) {
         let this = Arc::new(self);
         let limiter = ConnectionLimiter::new(CONNECTIONS_MAX);
         let mut connections = JoinSet::new();
         loop {
             while connections.try_join_next().is_some() {}
-            let Accepted { stream, address, .. } = match listeners.accept().await {
-                Ok(accepted) => accepted,
+            let arrival = tokio::select! {
+                accepted = listeners.accept() => accepted.map(Either::Left),
+                Some(taken) = taken.recv() => Ok(Either::Right(taken)),
+            };
+            let arrival = match arrival {
+                Ok(arrival) => arrival,
                 Err(error) => {
                     tracing::warn!("cannot accept a peer connection: {error}");
                     sleep(Duration::from_millis(100)).await;
@@ -91,53 +94,75 @@ impl<M: Message> Acceptor<M> {
                 }
             };
             let Some(slot) = limiter.acquire() else {
-                tracing::debug!(
-                    "rejected peer connection from {address}: connection limit reached"
-                );
+                tracing::debug!("rejected a peer connection: connection limit reached");
                 continue;
             };
             let this = Arc::clone(&this);
             connections.spawn(async move {
                 let ended = tokio::select! {
-                    ended = this.serve_connection(stream, &slot) => ended,
+                    ended = this.serve_connection(arrival, &slot) => ended,
                     () = slot.evicted() => Ok(()),
                 };
                 if let Err(error) = ended {
-                    tracing::debug!("connection from {address}: {error}");
+                    tracing::debug!("an inbound peer connection has ended: {error}");
                 }
             });
         }
     }
 
-    async fn serve_connection(&self, stream: TcpStream, slot: &Slot) -> Result<(), FrameError> {
-        configure_socket(&stream)?;
-        let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
-        let stream = timeout_at(deadline, accept_tls(&self.tls, stream)).await??;
-        let (reader, mut writer) = split(stream);
-        let mut reader = FrameReader::new(reader);
-        let handshake = timeout_at(deadline, reader.next()).await?;
-        let hello = match Handshake::decode(handshake?)? {
-            Handshake::Hello(hello) => hello,
+    async fn read_handshake(&self, accepted: Accepted) -> Result<Taken, FrameError> {
+        let mut connection = self.transport.accept(accepted).await?;
+        let handshake = connection.reader.next().await?.to_vec();
+        Ok((connection, handshake))
+    }
+
+    async fn serve_connection(
+        &self,
+        arrival: Either<Accepted, Taken>,
+        slot: &Slot,
+    ) -> Result<(), FrameError> {
+        let (mut connection, handshake) = match arrival {
+            Either::Left(accepted) => {
+                timeout(HANDSHAKE_TIMEOUT, self.read_handshake(accepted)).await??
+            }
+            Either::Right(taken) => taken,
+        };
+        match Handshake::decode(&handshake)? {
+            Handshake::Hello(hello) => self.serve_member(hello, connection, slot).await,
+            Handshake::Offer { cluster, from } => {
+                if cluster == self.identity.cluster {
+                    self.offers.deliver(from, connection);
+                }
+                Ok(())
+            }
             Handshake::Join(request) => {
                 let response = self.handle_join_request(&request).await;
-                return reply(&mut writer, |payload| response.encode(payload)).await;
+                connection.send(|payload| response.encode(payload)).await
             }
             Handshake::Bootstrap(request) => {
                 let response = self.handle_bootstrap_request(&request).await;
-                return reply(&mut writer, |payload| response.encode(payload)).await;
+                connection.send(|payload| response.encode(payload)).await
             }
             Handshake::OtherVersion => {
                 let refusal = HelloResponse::version_mismatch(M::PROTOCOL);
-                return reply(&mut writer, |payload| refusal.encode(payload)).await;
+                connection.send(|payload| refusal.encode(payload)).await
             }
-        };
+        }
+    }
+
+    async fn serve_member(
+        &self,
+        hello: Hello,
+        mut connection: Connection,
+        slot: &Slot,
+    ) -> Result<(), FrameError> {
         let from = hello.from;
         let ours = self.cluster_identity.introduce(from, &self.handle.shared);
         let older = Introduction::of_older_version(hello.last > Index::ZERO);
         let theirs = hello.introduction.unwrap_or(older);
         let (response, has_newer_addresses) = self.handle_hello(&hello, ours.relation(theirs));
         let introduction = hello.introduction.and(Some(ours));
-        reply(&mut writer, |payload| response.encode_introduced(introduction, payload)).await?;
+        connection.send(|payload| response.encode_introduced(introduction, payload)).await?;
         if response != HelloResponse::Accepted {
             log_rejection(&hello, &response, ours, theirs);
             // Dial an unknown peer back. If it knows a longer log of this node, its handshake
@@ -155,14 +180,16 @@ impl<M: Message> Acceptor<M> {
             self.connected_once.lock().insert(from);
         }
         slot.mark_request_received();
+        let _heard = self.offers.hear(from);
         let event = PeerEvent::Connected { addresses: hello.addresses, has_newer_addresses };
         if self.received.send(InboundEvent { from, event }).await.is_err() {
             return Ok(());
         }
         let mut membership = self.membership.clone();
         let removed = membership.wait_for(|membership| membership.was_removed(from));
+        let reader = &mut connection.reader;
         tokio::select! {
-            ended = self.forward_messages(from, theirs.stored(), &mut reader, slot) => ended,
+            ended = self.forward_messages(from, theirs.stored(), reader, slot) => ended,
             // The removed peer reconnects and learns of its removal in the handshake.
             _ = removed => Ok(()),
         }
@@ -287,6 +314,26 @@ impl<M: Message> Acceptor<M> {
             || self.handle.shared.keyspace().members().contains_key(&node)
     }
 
+    /// Returns the one member that has not started, and whose URL leads to the same socket.
+    async fn new_member_at<'a>(
+        &self,
+        address: &str,
+        members: &'a [MemberStatus],
+    ) -> Option<&'a MemberStatus> {
+        let resolver = &self.transport.resolver;
+        let sought = resolver.resolve(address).await.ok()?;
+        let mut found = Vec::new();
+        for member in members.iter().filter(|it| it.name.is_empty() && !self.has_started(it.id)) {
+            for url in &member.peer_urls {
+                let known =
+                    resolver.resolve(crate::members::address(url)).await.unwrap_or_default();
+                found.extend(known.iter().any(|it| sought.contains(it)).then_some(member));
+            }
+        }
+        found.dedup();
+        found.pop().filter(|_| found.is_empty())
+    }
+
     /// Responds to a join request by looking up its address after a linearizable read.
     async fn handle_join_request(&self, request: &JoinRequest) -> JoinResponse {
         if request.protocol != M::PROTOCOL {
@@ -298,6 +345,10 @@ impl<M: Message> Acceptor<M> {
         let members = self.handle.status().members;
         let is_there = |url: &String| crate::members::address(url) == request.address;
         let found = members.iter().find(|member| member.peer_urls.iter().any(is_there));
+        let found = match found {
+            None => self.new_member_at(&request.address, &members).await,
+            found => found,
+        };
         match found {
             None => JoinResponse::NotAMember,
             Some(member) if self.has_started(member.id) => JoinResponse::StartedBefore(member.id),
@@ -306,29 +357,6 @@ impl<M: Message> Acceptor<M> {
             }
         }
     }
-}
-
-pub(super) async fn accept_tls(tls: &Tls, stream: TcpStream) -> io::Result<Stream> {
-    let Some(tls) = tls else { return Ok(Either::Left(stream)) };
-    let from = stream.peer_addr().ok();
-    let accepted = tls.get().acceptor.accept(stream).await;
-    let stream = accepted.inspect_err(|error| log_failed_handshake("peer", from, error))?;
-    let stream = Either::Right(Box::new(stream.into()));
-    if !certificate_allows_server_auth(&stream) {
-        tracing::warn!("rejected a peer that presented a client certificate");
-        return Err(io::ErrorKind::PermissionDenied.into());
-    }
-    Ok(stream)
-}
-
-pub(super) async fn reply(
-    writer: &mut WriteHalf<Stream>,
-    encode: impl FnOnce(&mut Vec<u8>),
-) -> Result<(), FrameError> {
-    let mut reply = Vec::new();
-    FrameWriter::write(&mut reply, encode);
-    writer.write_all(&reply).await?;
-    Ok(writer.flush().await?)
 }
 
 fn log_rejection(

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::handshake::{JoinRequest, JoinResponse, OtherProtocol};
 use super::outbound::request_join;
-use super::{NodeIdentity, Tls};
+use super::{NodeIdentity, Transport};
 
 /// The procedure by which a node joins a running cluster.
 ///
@@ -21,7 +21,7 @@ pub(crate) struct Joiner<'a> {
     /// The advertised peer address of this node.
     pub(crate) address: &'a str,
     pub(crate) protocol: &'static str,
-    pub(crate) tls: &'a Tls,
+    pub(crate) transport: &'a Transport,
 }
 
 /// The reason why a node cannot join.
@@ -45,7 +45,7 @@ impl Joiner<'_> {
                     protocol: self.protocol.to_owned(),
                     address: self.address.to_owned(),
                 };
-                let why = match request_join(self.tls, member, request).await {
+                let why = match request_join(self.transport, member, request).await {
                     Ok(JoinResponse::Member { cluster, node }) => {
                         return Ok(NodeIdentity { cluster, node });
                     }

@@ -1,6 +1,6 @@
 //! The peer transport: framed TCP, with one connection per direction between each pair of members.
 //!
-//! Every member dials every other member and sends only on the connections that it dialed. A
+//! Every member dials every other member and sends on that connection, or on one of [`offers`]. A
 //! handshake verifies the cluster ID, the cluster identity and the protocol. Messages that cannot
 //! be sent are dropped, because consensus retransmits.
 //!
@@ -15,7 +15,10 @@ mod handshake;
 mod inbound;
 mod joining;
 mod message;
+mod offers;
 mod outbound;
+mod resolver;
+mod transport;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +38,9 @@ use inbound::Acceptor;
 pub(crate) use inbound::{InboundEvent, PeerEvent};
 pub(crate) use joining::{JoinError, Joiner};
 pub(crate) use message::PeerMessage;
+use offers::Offers;
 use outbound::{DialTarget, PeerSender, SendQueue};
+pub(crate) use transport::{PlainText, Transport};
 
 use crate::cluster_identity::IdentityTracker;
 use crate::corruption_check::StateHashMessage;
@@ -46,10 +51,6 @@ use crate::listener_set::ListenerSet;
 use crate::members::{MemberChangeMessage, MemberInfo, MembershipView};
 use crate::peer_positions::PeerPositionTracker;
 use crate::probes::Probe;
-use crate::tls::{PeerTls, ReloadingTls};
-
-/// The TLS configuration for peer connections, or `None` for plain TCP.
-pub(crate) type Tls = Option<Arc<ReloadingTls<PeerTls>>>;
 
 /// The cluster and member ID of this node.
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +66,7 @@ pub(crate) struct PeerContext {
     /// The cluster ID derived from the settings alone. It differs from the actual ID if the cluster
     /// was restored from a backup.
     pub(crate) configured_cluster_id: ClusterId,
-    pub(crate) tls: Tls,
+    pub(crate) transport: Arc<Transport>,
     pub(crate) membership: watch::Receiver<MembershipView>,
     /// The peer addresses of this node, as `host:port`.
     pub(crate) own_addresses: Arc<[String]>,
@@ -82,6 +83,7 @@ pub(crate) struct Peers {
     context: PeerContext,
     protocol: &'static str,
     connections: BTreeMap<NodeId, PeerConnection>,
+    offers: Arc<Offers>,
     tasks: JoinSet<()>,
 }
 
@@ -111,10 +113,12 @@ impl Peers {
         received: mpsc::Sender<InboundEvent<M>>,
     ) -> Self {
         let mut tasks = JoinSet::new();
+        let (offers, taken) = Offers::new();
         let acceptor = Acceptor {
+            offers: Arc::clone(&offers),
             identity: context.identity,
             configured_cluster_id: context.configured_cluster_id,
-            tls: context.tls.clone(),
+            transport: context.transport.clone(),
             membership: context.membership.clone(),
             handle: context.handle.clone(),
             peer_positions: Arc::clone(&context.peer_positions),
@@ -122,12 +126,16 @@ impl Peers {
             received,
             connected_once: Mutex::default(),
         };
-        tasks.spawn(acceptor.accept(listeners));
-        Self { context, protocol: M::PROTOCOL, connections: BTreeMap::new(), tasks }
+        tasks.spawn(acceptor.accept(listeners, taken));
+        Self { context, protocol: M::PROTOCOL, connections: BTreeMap::new(), offers, tasks }
     }
 
     /// Sets the members to dial and their addresses. Former members become guests.
     pub(crate) fn set_members(&mut self, members: BTreeMap<NodeId, Vec<String>>) {
+        let view = self.context.membership.borrow().clone();
+        self.context
+            .transport
+            .learn_urls(view.member_infos(&view.current).into_values().flat_map(|it| it.peer_urls));
         for (peer, connection) in &self.connections {
             if !members.contains_key(peer) {
                 connection
@@ -205,7 +213,8 @@ impl Peers {
             identity: self.context.identity,
             peer,
             protocol: self.protocol,
-            tls: self.context.tls.clone(),
+            transport: self.context.transport.clone(),
+            offers: Arc::clone(&self.offers),
             queue: Arc::clone(&queue),
             dial_target: seen,
             membership: self.context.membership.clone(),

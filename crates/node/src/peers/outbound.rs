@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -10,12 +9,9 @@ use althing_core::codec::{DecodeError, Writer};
 use althing_core::{Index, NodeId};
 use althing_storage::recognition::{Introduction, Relation};
 use parking_lot::Mutex;
-use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf};
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::{sleep, timeout};
-use tokio_util::either::Either;
+use tokio::time::sleep;
 
 use super::frame::{FrameReader, FrameWriter};
 use super::handshake::{
@@ -23,13 +19,15 @@ use super::handshake::{
     JoinResponse, OtherProtocol,
 };
 use super::message::encode_identity;
-use super::{Arc, NodeIdentity, Tls};
+use super::offers::Offers;
+use super::transport::{Connection, Transport, within};
+use super::{Arc, NodeIdentity};
 use crate::cluster_identity::{IdentityTracker, mismatch};
 use crate::driver::Event;
 use crate::handle::Handle;
 use crate::members::MembershipView;
 use crate::metrics::PeerTraffic;
-use crate::tls::{Stream, server_name};
+use crate::tls::Stream;
 
 /// Maximum time to connect to a peer and complete the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,9 +35,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of a bootstrap request, which can include a linearizable read on the peer.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum time that sent bytes may stay unacknowledged before the connection is closed. It is also
-/// the TCP keepalive idle time.
-const TCP_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The capacity to which an idle send buffer shrinks, in bytes.
@@ -117,7 +112,8 @@ pub(super) struct PeerSender {
     pub(super) identity: NodeIdentity,
     pub(super) peer: NodeId,
     pub(super) protocol: &'static str,
-    pub(super) tls: Tls,
+    pub(super) transport: Arc<Transport>,
+    pub(super) offers: Arc<Offers>,
     pub(super) queue: Arc<SendQueue>,
     pub(super) dial_target: watch::Receiver<DialTarget>,
     pub(super) membership: watch::Receiver<MembershipView>,
@@ -131,8 +127,7 @@ pub(super) struct PeerSender {
 
 /// A connection on which the peer has responded to a hello.
 struct Greeted {
-    reader: FrameReader<ReadHalf<Stream>>,
-    writer: WriteHalf<Stream>,
+    connection: Connection,
     /// That of the peer, or `None` if it has another version.
     introduction: Option<Introduction>,
     response: HelloResponse,
@@ -143,14 +138,43 @@ impl PeerSender {
     const NON_MEMBER_DIAL_ATTEMPTS_MAX: usize = 5;
 
     /// Connects to the peer, sends the queued frames, and reconnects after failures.
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(self) {
+        let mut offered = self.offers.subscribe(self.peer);
+        loop {
+            let (greeted, address) = tokio::select! {
+                dialed = self.dial_until_accepted() => match dialed {
+                    Some((greeted, address)) => (greeted, Some(address)),
+                    None => return,
+                },
+                Some(greeted) = self.take_offer(&mut offered) => (greeted, None),
+            };
+            // Start scripts wait for these words of etcd.
+            tracing::info!("established TCP streaming connection with remote peer {}", self.peer);
+            let is_current = greeted.introduction.is_some();
+            self.queue.open();
+            let end = tokio::select! {
+                end = send_frames(greeted.connection, &self.queue) => end,
+                never = self.announce(), if is_current => match never {},
+                never = self.offer_while_unheard(address), if is_current => match never {},
+            };
+            self.queue.close();
+            tracing::info!("lost TCP streaming connection with remote peer {}: {end}", self.peer);
+            // An offer from before the loss is stale.
+            let _ = offered.try_recv();
+            sleep(BACKOFF_MIN).await;
+        }
+    }
+
+    /// Returns a connection with its address, or `None` if the peer is no longer worth dialing.
+    async fn dial_until_accepted(&self) -> Option<(Greeted, String)> {
+        let mut dial_target = self.dial_target.clone();
         let mut backoff = BACKOFF_MIN;
         let mut logged = BTreeMap::new();
         let mut failures = 0_usize;
         loop {
-            let DialTarget { addresses, is_member } = self.dial_target.borrow_and_update().clone();
+            let DialTarget { addresses, is_member } = dial_target.borrow_and_update().clone();
             if !is_member && failures >= Self::NON_MEMBER_DIAL_ATTEMPTS_MAX {
-                return;
+                return None;
             }
             // For a member, try the first address on every second attempt. The others may be
             // obsolete and slow to fail.
@@ -160,26 +184,17 @@ impl PeerSender {
                 (true, _) => failures / 2,
             };
             match addresses.get(turn % addresses.len().max(1)) {
-                Some(address) => match self.connect(address).await {
-                    Ok(Greeted { reader, writer, introduction, .. }) => {
-                        tracing::debug!("connected to {} at {address}", self.peer);
-                        logged.clear();
-                        backoff = BACKOFF_MIN;
-                        self.queue.open();
-                        let end = tokio::select! {
-                            end = send_frames(reader, writer, &self.queue) => end,
-                            never = self.announce(), if introduction.is_some() => match never {},
-                        };
-                        self.queue.close();
-                        tracing::debug!("lost connection to {} at {address}: {end}", self.peer);
-                        failures = 0;
-                    }
+                Some(address) => match self.connect(address, None).await {
+                    Ok(greeted) => return Some((greeted, address.clone())),
                     Err(why) => {
                         failures += 1;
                         self.queue.traffic.send_failures.increment();
                         // Log each error only once per address.
                         if logged.get(address) != Some(&why) {
-                            tracing::info!("cannot reach {} at {address}: {why}", self.peer);
+                            // A start script looks for this field in a JSON log.
+                            let error =
+                                Some("cluster ID mismatch").filter(|it| why.starts_with(it));
+                            tracing::info!(error, "cannot reach {} at {address}: {why}", self.peer);
                             logged.insert(address.clone(), why);
                         }
                     }
@@ -188,28 +203,26 @@ impl PeerSender {
             }
             tokio::select! {
                 () = sleep(backoff) => backoff = (backoff * 2).min(BACKOFF_MAX),
-                changed = self.dial_target.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
+                changed = dial_target.changed() => {
+                    changed.ok()?;
                     (failures, backoff) = (0, BACKOFF_MIN);
                 }
             }
         }
     }
 
-    /// Returns a connection that both sides have accepted.
-    async fn connect(&self, address: &str) -> Result<Greeted, String> {
+    /// Returns a connection that both sides have accepted. It dials unless one is `offered`.
+    async fn connect(&self, address: &str, offered: Option<Connection>) -> Result<Greeted, String> {
         let last = self.handle.last_index();
         let ours = self.cluster_identity.introduce(self.peer, &self.handle.shared);
-        let mut greeted = self.greet(address, last, Some(ours)).await?;
+        let mut greeted = self.greet(address, offered, last, Some(ours)).await?;
         let theirs = greeted.introduction.unwrap_or(const { Introduction::of_older_version(true) });
         let relation = ours.relation(theirs);
         // A sole initial member that has lost its data founds a new cluster. Only the members that
         // were added to the old one can tell it so.
         let is_alone = self.membership.borrow().is_alone_without(self.identity.node, self.peer);
         if greeted.introduction.is_none() && (relation != Relation::Strangers || is_alone) {
-            greeted = self.greet(address, last, None).await?;
+            greeted = self.greet(address, None, last, None).await?;
         }
         // The ID of a member that has joined is in no other cluster.
         let has_joined = self.membership.borrow().initial_members.is_empty();
@@ -236,6 +249,7 @@ impl PeerSender {
     async fn greet(
         &self,
         address: &str,
+        offered: Option<Connection>,
         last: Index,
         introduction: Option<Introduction>,
     ) -> Result<Greeted, String> {
@@ -249,16 +263,38 @@ impl PeerSender {
             addresses: self.own_addresses.to_vec(),
             introduction,
         });
-        let connection = async {
-            let (mut reader, writer) = open_connection(&self.tls, address, &hello).await?;
-            let payload = reader.next().await.map_err(|error| error.to_string())?;
-            let decoded = HelloResponse::decode_introduced(payload);
-            let (introduction, response) = decoded.map_err(|error| not_a_peer_error(&error))?;
-            Ok(Greeted { reader, writer, introduction, response })
+        let (connection, payload) = match offered {
+            Some(mut connection) => {
+                let payload = within(HANDSHAKE_TIMEOUT, connection.exchange(&hello)).await?;
+                (connection, payload)
+            }
+            None => self.transport.dial(address, &hello, HANDSHAKE_TIMEOUT).await?,
         };
-        timeout(HANDSHAKE_TIMEOUT, connection)
-            .await
-            .unwrap_or_else(|_| Err("timed out waiting for a response".to_owned()))
+        let decoded = HelloResponse::decode_introduced(&payload);
+        let (introduction, response) = decoded.map_err(|error| not_a_peer_error(&error))?;
+        Ok(Greeted { connection, introduction, response })
+    }
+
+    async fn take_offer(&self, offered: &mut mpsc::Receiver<Connection>) -> Option<Greeted> {
+        loop {
+            match self.connect("", Some(offered.recv().await?)).await {
+                Ok(greeted) => return Some(greeted),
+                Err(why) => tracing::debug!("cannot use a connection from {}: {why}", self.peer),
+            }
+        }
+    }
+
+    async fn offer_while_unheard(&self, address: Option<String>) -> Infallible {
+        let offer = Handshake::Offer { cluster: self.identity.cluster, from: self.identity.node };
+        loop {
+            sleep(BACKOFF_MAX).await;
+            if let Some(address) = address.as_ref().filter(|_| !self.offers.is_heard(self.peer))
+                && let Ok(taken) = self.transport.dial(address, &offer, HANDSHAKE_TIMEOUT).await
+            {
+                // The acceptor stops only with the node.
+                let _ = self.offers.acceptor.send(taken).await;
+            }
+        }
     }
 
     /// Tells the peer when this node has stored the identity, which may be after the handshake.
@@ -284,80 +320,32 @@ impl PeerSender {
 
 /// Sends a join request to `address` and returns the response.
 pub(super) async fn request_join(
-    tls: &Tls,
+    transport: &Transport,
     address: &str,
     request: JoinRequest,
 ) -> Result<JoinResponse, String> {
-    let exchange = exchange_handshake(tls, address, Handshake::Join(request), JoinResponse::decode);
-    timeout(JOIN_TIMEOUT, exchange)
-        .await
-        .unwrap_or_else(|_| Err("timed out waiting for a response".to_owned()))
+    let (_, response) = transport.dial(address, &Handshake::Join(request), JOIN_TIMEOUT).await?;
+    JoinResponse::decode(&response).map_err(|error| not_a_peer_error(&error))
 }
 
 /// Sends a bootstrap request to `address` and returns the response.
 pub(super) async fn request_bootstrap(
-    tls: &Tls,
+    transport: &Transport,
     address: &str,
     request: BootstrapRequest,
 ) -> Result<BootstrapResponse, String> {
-    let exchange =
-        exchange_handshake(tls, address, Handshake::Bootstrap(request), BootstrapResponse::decode);
-    timeout(BOOTSTRAP_TIMEOUT, exchange)
-        .await
-        .unwrap_or_else(|_| Err("timed out waiting for a response".to_owned()))
-}
-
-async fn exchange_handshake<A>(
-    tls: &Tls,
-    address: &str,
-    handshake: Handshake,
-    decode: fn(&[u8]) -> Result<A, DecodeError>,
-) -> Result<A, String> {
-    let (mut reader, _writer) = open_connection(tls, address, &handshake).await?;
-    let response = reader.next().await.map_err(|error| error.to_string())?;
-    decode(response).map_err(|error| not_a_peer_error(&error))
+    let handshake = Handshake::Bootstrap(request);
+    let (_, response) = transport.dial(address, &handshake, BOOTSTRAP_TIMEOUT).await?;
+    BootstrapResponse::decode(&response).map_err(|error| not_a_peer_error(&error))
 }
 
 fn not_a_peer_error(error: &DecodeError) -> String {
     format!("not an Althing peer port: {error}")
 }
 
-async fn open_connection(
-    tls: &Tls,
-    address: &str,
-    handshake: &Handshake,
-) -> Result<(FrameReader<ReadHalf<Stream>>, WriteHalf<Stream>), String> {
-    let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
-    configure_socket(&stream).map_err(|error| error.to_string())?;
-    let (reader, mut writer) = split(connect_tls(tls, address, stream).await?);
-    let mut frame = Vec::new();
-    FrameWriter::write(&mut frame, |payload| handshake.encode(payload));
-    writer.write_all(&frame).await.map_err(|error| error.to_string())?;
-    writer.flush().await.map_err(|error| error.to_string())?;
-    Ok((FrameReader::new(reader), writer))
-}
-
-async fn connect_tls(tls: &Tls, address: &str, stream: TcpStream) -> Result<Stream, String> {
-    let Some(tls) = tls else { return Ok(Either::Left(stream)) };
-    let name = server_name(address).map_err(|error| error.to_string())?;
-    let dialled = tls.get().connector.connect(name, stream).await;
-    let stream = dialled.map_err(|error| format!("TLS handshake failed: {error}"))?;
-    Ok(Either::Right(Box::new(stream.into())))
-}
-
-/// Sets TCP options that disable Nagle's algorithm and detect a dead peer within seconds.
-pub(super) fn configure_socket(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    let socket = SockRef::from(stream);
-    let keepalive = TcpKeepalive::new().with_time(TCP_TIMEOUT).with_interval(TCP_TIMEOUT / 5);
-    socket.set_tcp_keepalive(&keepalive)?;
-    althing_os::socket::limit_unacknowledged_time(&socket, TCP_TIMEOUT)
-}
-
 /// Sends queued frames until the connection closes, and returns the reason.
 async fn send_frames(
-    mut reader: FrameReader<ReadHalf<Stream>>,
-    mut writer: WriteHalf<Stream>,
+    Connection { mut reader, mut writer }: Connection,
     queue: &SendQueue,
 ) -> String {
     let mut sending = Vec::new();

@@ -3,6 +3,7 @@
 //! Certificate renewal tools can replace the files while the node runs. Each connection keeps the
 //! configuration that it started with.
 
+mod names;
 mod pem_files;
 mod policy;
 mod refusal;
@@ -21,6 +22,7 @@ use tokio_util::either::Either;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 
+pub use names::AllowedNames;
 pub use pem_files::TlsError;
 pub use policy::TlsPolicy;
 pub(crate) use refusal::log_failed_handshake;
@@ -29,6 +31,7 @@ pub(crate) use reload::{ClientTls, PeerTls, ReloadingTls};
 use self::pem_files::PemFiles;
 use self::refusal::explain;
 use crate::handle::Shared;
+use crate::options::Options;
 use crate::settings::Settings;
 use crate::tokens::unix_seconds;
 
@@ -106,6 +109,7 @@ pub(crate) fn certificate_allows_server_auth(stream: &Stream) -> bool {
 }
 
 /// The client and peer TLS configurations of a node. `None` means plain TCP.
+#[derive(Debug)]
 pub(crate) struct Tls {
     pub(crate) client: Option<Arc<ReloadingTls<ClientTls>>>,
     pub(crate) peer: Option<Arc<ReloadingTls<PeerTls>>>,
@@ -113,13 +117,20 @@ pub(crate) struct Tls {
 
 impl Tls {
     /// Loads all configured TLS files.
-    pub(crate) fn open(settings: &Settings) -> Result<Self, TlsError> {
+    pub(crate) fn open(settings: &Settings, options: &Options) -> Result<Self, TlsError> {
         let client = settings.client_tls.clone();
         let peer = settings.peer_tls.clone();
         let policy = &settings.tls_policy;
+        if peer.as_ref().is_some_and(|it| it.authorities.is_none()) && !options.trusts_any_peer {
+            return Err(TlsError::NoAuthorities);
+        }
         Ok(Self {
-            client: client.map(|files| ReloadingTls::with_policy(files, policy)).transpose()?,
-            peer: peer.map(|files| ReloadingTls::with_policy(files, policy)).transpose()?,
+            client: client
+                .map(|files| ReloadingTls::with_policy(files, policy, options.client_names.clone()))
+                .transpose()?,
+            peer: peer
+                .map(|files| ReloadingTls::with_policy(files, policy, options.peer_names.clone()))
+                .transpose()?,
         })
     }
 

@@ -114,10 +114,13 @@ impl PemFiles {
         Ok(config)
     }
 
-    /// Builds the configuration for dialing peers. It verifies the peer's name against the CAs and
-    /// presents this node's certificate.
+    /// Builds the configuration for dialing peers. It verifies the peer's name against the CAs, if
+    /// there are any, and presents this node's certificate.
     pub(super) fn peer_client_config(&self) -> Result<ClientConfig, TlsError> {
-        let verifier = self.verifier()?;
+        let verifier = match self.authorities {
+            Some(_) => self.verifier()?,
+            None => Arc::new(Verifier::any_server()),
+        };
         let builder = ClientConfig::builder_with_provider(self.policy.crypto_provider()?);
         let builder = builder
             .with_safe_default_protocol_versions()

@@ -12,7 +12,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A part of an error's debug text, with the cause and the remedy. rustls has no variant of its own
 /// for several of them.
-const EXPLANATIONS: [(&str, &str); 10] = [
+const EXPLANATIONS: [(&str, &str); 11] = [
     (
         "NoCertificatesPresented",
         "there is no certificate, or its key is on P-521; use P-256 or RSA",
@@ -28,6 +28,7 @@ const EXPLANATIONS: [(&str, &str); 10] = [
     ("BadSignature", "another CA of that name has signed it, or an RSA key has under 2048 bits"),
     ("UnknownIssuer", "no CA of the CA file has signed it"),
     ("NotValidForName", "it is for another host; add this one as a subject alternative name"),
+    ("ApplicationVerification", "it has none of the allowed names"),
     ("Expired", "it has expired; renew it"),
     ("Revoked", "it is in the revocation list"),
 ];

@@ -1,17 +1,19 @@
 //! Reloads TLS files when they change, and warns before a certificate expires.
 
 use std::fmt;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use rustls::{ClientConfig, ServerConfig};
+use rustls::{CertificateError, ClientConfig, ServerConfig};
+use tokio::net::TcpStream;
 use tokio::time::sleep;
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::pem_files::{PemFiles, TlsError};
-use super::{TlsFiles, TlsPolicy};
+use super::{AllowedNames, Stream, TlsFiles, TlsPolicy};
 use crate::tokens::unix_seconds;
 
 /// How often the TLS files are checked for changes.
@@ -25,6 +27,7 @@ const DAY_SECONDS: i64 = 86_400;
 pub(crate) struct ReloadingTls<T> {
     files: TlsFiles,
     pub(crate) policy: TlsPolicy,
+    names: AllowedNames,
     last: Mutex<PemFiles>,
     config: RwLock<Arc<T>>,
     /// Expiry of the active certificate in Unix seconds, or 0 if unknown.
@@ -39,12 +42,18 @@ pub(crate) trait FromPemFiles: Sized + Send + Sync + 'static {
 
 /// The TLS acceptor for client connections.
 #[derive(Clone)]
-pub(crate) struct ClientTls(pub(crate) TlsAcceptor);
+pub(crate) struct ClientTls {
+    pub(crate) acceptor: TlsAcceptor,
+    /// Prefers HTTP/1.1, which tells a probe from a gRPC client.
+    pub(crate) while_starting: TlsAcceptor,
+}
 
 impl FromPemFiles for ClientTls {
     fn build(contents: &PemFiles) -> Result<Self, TlsError> {
         let config: ServerConfig = contents.server_config(&[b"h2", b"http/1.1"])?;
-        Ok(Self(Arc::new(config).into()))
+        let mut starting = config.clone();
+        starting.alpn_protocols.reverse();
+        Ok(Self { acceptor: Arc::new(config).into(), while_starting: Arc::new(starting).into() })
     }
 }
 
@@ -66,21 +75,40 @@ impl FromPemFiles for PeerTls {
 impl<T: FromPemFiles> ReloadingTls<T> {
     #[cfg(test)]
     pub(crate) fn open(files: TlsFiles) -> Result<Arc<Self>, TlsError> {
-        Self::with_policy(files, &TlsPolicy::default())
+        Self::with_policy(files, &TlsPolicy::default(), AllowedNames::All)
     }
 
     /// Loads the initial configuration.
-    pub(crate) fn with_policy(files: TlsFiles, policy: &TlsPolicy) -> Result<Arc<Self>, TlsError> {
+    pub(crate) fn with_policy(
+        files: TlsFiles,
+        policy: &TlsPolicy,
+        names: AllowedNames,
+    ) -> Result<Arc<Self>, TlsError> {
         let contents = PemFiles::read(&files, policy)?;
         let config = RwLock::new(Arc::new(T::build(&contents)?));
         let expiry = AtomicI64::new(contents.not_after().unwrap_or(0));
         Ok(Arc::new(Self {
             files,
             policy: policy.clone(),
+            names,
             last: Mutex::new(contents),
             config,
             expiry,
         }))
+    }
+
+    /// Whether the other side of each connection has a verified certificate.
+    pub(crate) const fn has_authorities(&self) -> bool {
+        self.files.authorities.is_some()
+    }
+
+    /// Fails unless the other side's certificate has an allowed name.
+    pub(crate) fn admit(&self, stream: TlsStream<TcpStream>) -> io::Result<Stream> {
+        let stream = Stream::Right(Box::new(stream));
+        if self.names.allow(&stream) {
+            return Ok(stream);
+        }
+        Err(io::Error::other(rustls::Error::from(CertificateError::ApplicationVerificationFailure)))
     }
 
     /// Returns the configuration for new connections.

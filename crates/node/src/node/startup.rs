@@ -1,0 +1,235 @@
+//! Starts a node. Its listeners come first, so that probes get an answer from the first moment.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::thread;
+
+use althing_storage::RealDisk;
+use tokio::runtime::Runtime;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::consensus_thread::ConsensusThread;
+use super::{Node, NodeError, NodeThread, random};
+use crate::client::serve_monitoring_on;
+use crate::client_server::ClientServer;
+use crate::handle::{Handle, NodeInfo, Shared};
+use crate::life::Life;
+use crate::listener_set::Socket;
+use crate::members::address;
+use crate::options::Options;
+use crate::peers::{
+    BootstrapCheck, BootstrapError, BootstrapRequest, JoinError, Joiner, NodeIdentity, PlainText,
+    Transport,
+};
+use crate::recovery::{RecoveredNode, recover_identity};
+use crate::settings::{Settings, name_id};
+use crate::tls::Tls;
+
+/// Capacity of the channel from clients to the driver. Further requests fail as overloaded.
+const REQUEST_QUEUE_CAPACITY: usize = 16_384;
+
+/// A node that has not started yet.
+#[derive(Debug)]
+pub struct Startup {
+    settings: Settings,
+    options: Options,
+    tls: Tls,
+    life: watch::Sender<Life>,
+}
+
+impl Startup {
+    /// Checks the settings, and reads the TLS files.
+    ///
+    /// # Errors
+    /// One of them is unusable.
+    pub fn new(settings: Settings, options: Options) -> Result<Self, NodeError> {
+        settings.validate()?;
+        let tls = Tls::open(&settings, &options)?;
+        Ok(Self { settings, options, tls, life: watch::Sender::new(Life::LOADING) })
+    }
+
+    /// Like [`Node::serve_monitoring`], and it responds during the start too.
+    ///
+    /// # Errors
+    /// Fails if a socket cannot be registered with the runtime.
+    pub fn serve_monitoring(
+        &self,
+        sockets: Vec<Socket>,
+    ) -> impl Future<Output = io::Result<()>> + use<> {
+        serve_monitoring_on(
+            sockets,
+            self.tls.client.clone(),
+            self.life.subscribe(),
+            std::future::pending(),
+        )
+    }
+
+    /// Like [`Node::start`], on these sockets.
+    ///
+    /// # Errors
+    /// See [`Node::start`].
+    pub fn start(self, client: Vec<Socket>, peer: Vec<Socket>) -> Result<Node, NodeError> {
+        let client_address = client.iter().find_map(Socket::tcp_address);
+        let client_address = client_address.unwrap_or_else(|| (Ipv4Addr::UNSPECIFIED, 0).into());
+        let client_tls = self.tls.client.clone();
+        let life = self.life.subscribe();
+        let (stop, stopped) = watch::channel(false);
+        let runtime = new_current_thread_runtime()?;
+        let serving = {
+            let _context = runtime.enter();
+            ClientServer::start(
+                &self.settings,
+                client,
+                client_tls.clone(),
+                life.clone(),
+                stopped.clone(),
+            )?
+        };
+        let (hand_over, recovered) = oneshot::channel::<ConsensusThread>();
+        let (end, ended) = oneshot::channel();
+        let name = format!("althing-{}", self.settings.name);
+        let thread = thread::Builder::new().name(name).spawn(move || {
+            let Ok(recovered) = runtime.block_on(recovered) else { return };
+            // Before each poll of the future that it blocks on, the runtime asks the kernel for
+            // events. A task is polled without that system call.
+            let task = runtime.spawn(recovered.run(serving));
+            let outcome = runtime.block_on(task).unwrap_or(Err(NodeError::Panicked));
+            // The `Node` may have been dropped.
+            let _ = end.send(outcome);
+        })?;
+        let _thread = NodeThread { stop, thread: Some(thread) };
+        let handle = self.recover(peer, stopped, hand_over)?;
+        Ok(Node { handle, client_address, client_tls, life, ended, _thread })
+    }
+
+    fn recover(
+        self,
+        peer_sockets: Vec<Socket>,
+        stopped: watch::Receiver<bool>,
+        hand_over: oneshot::Sender<ConsensusThread>,
+    ) -> Result<Handle, NodeError> {
+        let is_plain = self.tls.peer.is_none() || peer_sockets.iter().all(Socket::is_plain);
+        let transport = self.transport(is_plain);
+        let disk = RealDisk::open(&self.settings.data).map_err(NodeError::Open)?;
+        let identity = match recover_identity(&self.settings, &disk)? {
+            Some(identity) => identity,
+            None => self.ask_peers(&transport, &peer_sockets)?,
+        };
+        let info = self.node_info(identity, is_plain);
+        let Self { settings, tls, life, .. } = self;
+        let (recovered, keyspace) = RecoveredNode::recover(&settings, disk, identity)?;
+        if let Err(error) = settings.save_initial() {
+            // A node with a full disk must still start.
+            tracing::warn!("cannot record the initial settings in the data folder: {error}");
+        }
+        let shared = Arc::new(Shared::new(info, random(), stopped.clone(), keyspace));
+        let (sender, requests) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
+        let handle = Handle::new(shared, sender);
+        let state = ConsensusThread {
+            settings,
+            peer_sockets,
+            tls,
+            transport,
+            life,
+            handle: handle.clone(),
+            recovered,
+            requests,
+            stopped,
+        };
+        hand_over.send(state).map_err(|_| NodeError::Panicked)?;
+        Ok(handle)
+    }
+
+    fn transport(&self, is_plain: bool) -> Arc<Transport> {
+        let plain_text = match self.options.follows_etcd {
+            _ if is_plain => PlainText::Usually,
+            true => PlainText::ForHttpUrls,
+            false => PlainText::Never,
+        };
+        let transport = Transport::new(self.tls.peer.clone(), plain_text);
+        transport.learn_urls(self.options.peer_urls.clone());
+        Arc::new(transport)
+    }
+
+    /// An initial member has the scheme of this node, unless the options name its URL.
+    fn node_info(&self, identity: NodeIdentity, is_plain: bool) -> NodeInfo {
+        let mut info = self.settings.node_info(identity);
+        let scheme = if is_plain { "http" } else { "https" };
+        for url in info.initial_members.values_mut().flat_map(|it| &mut it.peer_urls) {
+            let listed = self.options.peer_urls.iter().find(|it| address(it) == address(url));
+            *url = listed.cloned().unwrap_or_else(|| format!("{scheme}://{}", address(url)));
+        }
+        NodeInfo { options: self.options.clone(), ..info }
+    }
+
+    /// Returns the identity of a node without data.
+    fn ask_peers(
+        &self,
+        transport: &Arc<Transport>,
+        sockets: &[Socket],
+    ) -> Result<NodeIdentity, NodeError> {
+        self.life.send_replace(Life::WAITING_FOR_PEERS);
+        if !self.settings.join.is_empty() {
+            return block_on_thread(request_identity_from_cluster(&self.settings, transport))?;
+        }
+        let sockets = sockets.iter().map(Socket::try_clone).collect::<io::Result<_>>()?;
+        block_on_thread(run_bootstrap_check(&self.settings, transport, sockets))?
+    }
+}
+
+fn new_current_thread_runtime() -> io::Result<Runtime> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()
+}
+
+/// Blocks on a future in a temporary runtime. It uses a new thread, because the caller may already
+/// be inside a runtime.
+fn block_on_thread<T: Send>(future: impl Future<Output = T> + Send) -> io::Result<T> {
+    let run = || new_current_thread_runtime().map(|runtime| runtime.block_on(future));
+    let joined = thread::scope(|scope| scope.spawn(run).join());
+    joined.map_err(|_| io::Error::other("the bootstrap thread panicked"))?
+}
+
+/// Checks with the other initial members that this node may bootstrap the cluster.
+async fn run_bootstrap_check(
+    settings: &Settings,
+    transport: &Arc<Transport>,
+    sockets: Vec<Socket>,
+) -> Result<NodeIdentity, NodeError> {
+    let identity = settings.identity(None);
+    let NodeIdentity { cluster, node } = identity;
+    let protocol = settings.consensus.protocol().to_owned();
+    let others = settings.members.iter().filter(|member| member.name != settings.name);
+    let check = BootstrapCheck {
+        request: BootstrapRequest { cluster, node, protocol },
+        name_id: name_id(&settings.name),
+        others: others.map(|member| member.peer.clone()).collect(),
+        transport: Arc::clone(transport),
+    };
+    check.run(sockets).await?.map_err(|why| match why {
+        BootstrapError::StartedBefore => NodeError::DataLost(node),
+        BootstrapError::Removed => NodeError::Removed,
+        BootstrapError::OtherProtocol(other) => NodeError::OtherProtocol(other),
+    })?;
+    tracing::info!("bootstrapping cluster {cluster} as member {node}");
+    Ok(identity)
+}
+
+/// Requests this node's cluster and member ID from a running cluster.
+async fn request_identity_from_cluster(
+    settings: &Settings,
+    transport: &Arc<Transport>,
+) -> Result<NodeIdentity, NodeError> {
+    let joining = Joiner {
+        members: &settings.join,
+        address: &settings.advertise_peer,
+        protocol: settings.consensus.protocol(),
+        transport,
+    };
+    let admitted = joining.run().await.map_err(|why| match why {
+        JoinError::StartedBefore(node) => NodeError::StartedBefore(node),
+        JoinError::OtherProtocol(other) => NodeError::OtherProtocol(other),
+    })?;
+    tracing::info!("joining cluster {} as member {}", admitted.cluster, admitted.node);
+    Ok(admitted)
+}
