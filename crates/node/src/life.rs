@@ -1,8 +1,12 @@
 //! How far a node has come. All its listeners read this.
 
+use std::time::Duration;
+
+use althing_core::Index;
 use tokio::sync::watch;
 
 use crate::handle::Handle;
+use crate::initial_auth;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Life {
@@ -25,5 +29,27 @@ impl Life {
                 return std::future::pending().await;
             }
         }
+    }
+}
+
+/// The last steps of a start, during which the driver runs.
+pub(crate) struct Admission {
+    pub(crate) life: watch::Sender<Life>,
+    pub(crate) needs_auth: bool,
+    /// Dropped when nothing is left that the node can do without its peers.
+    pub(crate) replaying: std::sync::mpsc::Sender<()>,
+}
+
+impl Admission {
+    pub(crate) async fn run(self, handle: Handle, committed: Index) {
+        while handle.status().applied < committed {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        if self.needs_auth {
+            self.life.send_replace(Life::WAITING_FOR_PEERS);
+            drop(self.replaying);
+            initial_auth::wait_for_auth(&handle).await;
+        }
+        self.life.send_replace(Life::Serving(handle));
     }
 }

@@ -1,12 +1,12 @@
 //! The thread that writes and syncs the write-ahead log.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use althing_core::{LogId, Op, Record};
-use althing_storage::{FRAME_SIZE_MAX, RealDisk, SpareSegment, Wal, WalWriteError};
+use althing_core::{Index, LogId, Op, Record};
+use althing_storage::{CommitMark, FRAME_SIZE_MAX, RealDisk, SpareSegment, Wal, WalWriteError};
 use tokio::sync::mpsc;
 
 use crate::driver::{Event, PanicGuard};
@@ -23,6 +23,7 @@ pub(crate) struct LogWrite {
 /// [`Event::LogFailed`].
 pub(crate) fn start(
     mut wal: Wal<RealDisk>,
+    mark: Option<CommitMark<RealDisk>>,
     shared: Arc<Shared>,
     events: mpsc::UnboundedSender<Event>,
 ) -> std::io::Result<(Sender<LogWrite>, thread::JoinHandle<()>)> {
@@ -30,9 +31,17 @@ pub(crate) fn start(
     let (writes, incoming) = channel();
     let thread = thread::Builder::new().name("althing-log".to_owned()).spawn(move || {
         let _panic_guard = PanicGuard { thread: "log", events: events.clone() };
-        let mut log =
-            LogWriter { wal, shared, spare: None, commits_until_retry: 0, commit_bytes: 0 };
+        let mut log = LogWriter {
+            wal,
+            mark,
+            marked: (Index::ZERO, Instant::now()),
+            shared,
+            spare: None,
+            commits_until_retry: 0,
+            commit_bytes: 0,
+        };
         let result = log.run(&incoming, &events);
+        log.mark_commit();
         let spare = log.spare.take();
         if let Err(error) = result.and_then(|()| log.wal.close()) {
             // The driver may have stopped already.
@@ -49,6 +58,9 @@ pub(crate) fn start(
 struct LogWriter {
     wal: Wal<RealDisk>,
     shared: Arc<Shared>,
+    mark: Option<CommitMark<RealDisk>>,
+    /// What was noted last, and when.
+    marked: (Index, Instant),
     /// The thread that preallocates the next segment file.
     spare: Option<thread::JoinHandle<Option<SpareSegment>>>,
     /// Number of commits left before preallocation is retried.
@@ -66,6 +78,11 @@ const ZERO_FILL_COMMIT_BYTES_MAX: usize = 64 << 10;
 /// Number of commits to wait after a failed preallocation.
 const PREALLOCATION_RETRY_COMMITS: u32 = 10_000;
 
+/// The time by which the commit mark can lag.
+const MARK_INTERVAL: Duration = Duration::from_millis(10);
+/// The interval at which an idle log looks whether the mark is behind.
+const IDLE_MARK_INTERVAL: Duration = Duration::from_secs(1);
+
 impl LogWriter {
     /// Runs group commit without a timer: writes queue up during one sync, and the next sync covers
     /// them together.
@@ -74,7 +91,7 @@ impl LogWriter {
         incoming: &Receiver<LogWrite>,
         events: &mpsc::UnboundedSender<Event>,
     ) -> Result<(), WalWriteError> {
-        while let Ok(LogWrite { mut op, mut records }) = incoming.recv() {
+        while let Some(LogWrite { mut op, mut records }) = self.next_write(incoming) {
             let mut bytes = estimated_size(&records);
             while bytes < FRAME_SIZE_MAX / 2 {
                 match incoming.try_recv() {
@@ -96,6 +113,28 @@ impl LogWriter {
             self.purge_and_preallocate(&records)?;
         }
         Ok(())
+    }
+
+    fn next_write(&mut self, incoming: &Receiver<LogWrite>) -> Option<LogWrite> {
+        let mut wait = MARK_INTERVAL;
+        loop {
+            if self.marked.1.elapsed() >= MARK_INTERVAL {
+                self.mark_commit();
+            }
+            match incoming.recv_timeout(wait) {
+                Err(RecvTimeoutError::Timeout) => wait = (wait * 2).min(IDLE_MARK_INTERVAL),
+                received => return received.ok(),
+            }
+        }
+    }
+
+    fn mark_commit(&mut self) {
+        let held = self.shared.published.held();
+        if let Some(mark) = self.mark.as_mut().filter(|_| held > self.marked.0) {
+            // The log's own writes report a failing disk.
+            let _ = mark.write(held);
+            self.marked = (held, Instant::now());
+        }
     }
 
     /// Purges old segments and manages preallocation. This runs after a commit is reported, to keep

@@ -4,14 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_consensus::RecoveredState;
-use althing_core::{Configuration, LogId, Payload};
-use althing_keyspace::Keyspace;
-use althing_storage::{Identity, OpenError, OpenedStore, Options, RealDisk, SnapshotError, Store};
+use althing_core::{Configuration, Index, LogId, Payload};
+use althing_keyspace::{AuthChange, Command, Keyspace};
+use althing_storage::{
+    CommitMark, Identity, OpenError, OpenedStore, Options, RealDisk, SnapshotError, Store,
+};
 
 use crate::cluster_identity::IdentityTracker;
 use crate::node::{NodeError, random};
 use crate::peer_positions::PeerPositionTracker;
 use crate::peers::NodeIdentity;
+use crate::proposed_command::ProposedCommand;
 use crate::settings::Settings;
 use crate::snapshots;
 
@@ -19,11 +22,26 @@ use crate::snapshots;
 pub(crate) struct RecoveredNode {
     pub(crate) opened: OpenedStore<RealDisk>,
     pub(crate) replica_state: RecoveredState,
+    /// The index up to which the log is known to be committed.
+    pub(crate) committed: Index,
+    pub(crate) commit_mark: Option<CommitMark<RealDisk>>,
     /// Set if the stored lease promise is longer than the current settings require.
     pub(crate) stale_promise: Option<StaleLeasePromise>,
     /// The stored log positions of the peers.
     pub(crate) peer_positions: Arc<PeerPositionTracker>,
     pub(crate) cluster_identity: Arc<IdentityTracker>,
+}
+
+/// What the state is worth that a node has replayed without a leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Replay {
+    /// It lacks at most the last moments of the earlier run.
+    Recent,
+    /// The node is new, or its folder has no commit mark.
+    #[default]
+    Unknown,
+    /// A later entry of the log enables authentication.
+    MayLackAuth,
 }
 
 /// A lease promise from an earlier run that is longer than the current one. It must stay on disk
@@ -95,12 +113,37 @@ impl RecoveredNode {
             true => IdentityTracker::create(disk.clone(), has_log),
             false => IdentityTracker::load_or_create(disk.clone(), has_log),
         };
+        let last = replica_state.entries.last().map_or(begin, |it| it.id).index;
+        // A copy of a running node's folder can have a mark that is newer than its log.
+        let committed = Some(CommitMark::read(&disk)).filter(|it| *it <= last).unwrap_or_default();
+        let commit_mark = CommitMark::open(&disk, committed).ok();
         let cluster_identity = Arc::new(cluster_identity);
         let peer_positions = Arc::new(PeerPositionTracker::load(disk));
         Ok((
-            Self { opened, replica_state, stale_promise, peer_positions, cluster_identity },
+            Self {
+                opened,
+                replica_state,
+                committed,
+                commit_mark,
+                stale_promise,
+                peer_positions,
+                cluster_identity,
+            },
             keyspace,
         ))
+    }
+
+    pub(crate) fn replay(&self) -> Replay {
+        let mut rest = self.replica_state.entries.iter().filter(|it| it.id.index > self.committed);
+        let enables_auth = |bytes| {
+            ProposedCommand::decode(bytes).is_ok_and(|it| {
+                Command::decode(it.command) == Ok(Command::Auth(AuthChange::Enable))
+            })
+        };
+        if rest.any(|it| matches!(&it.payload, Payload::Command(bytes) if enables_auth(bytes))) {
+            return Replay::MayLackAuth;
+        }
+        if self.committed > Index::ZERO { Replay::Recent } else { Replay::Unknown }
     }
 }
 

@@ -38,15 +38,18 @@ pub(crate) fn read<D: Disk>(
 ///
 /// # Errors
 /// No space is left, or the disk failed.
-pub(crate) fn write<D: Disk>(disk: &D, name: &str, mut bytes: Vec<u8>) -> Result<(), DiskError> {
-    let checksum = crc32c::crc32c(&bytes);
-    bytes.extend_from_slice(&checksum.to_le_bytes());
+pub(crate) fn write<D: Disk>(disk: &D, name: &str, bytes: Vec<u8>) -> Result<(), DiskError> {
     let unfinished = format!("{name}-new");
     let mut file = disk.create(&unfinished, 0)?;
-    file.write_at(0, &bytes)?;
+    file.write_at(0, &with_checksum(bytes))?;
     file.sync()?;
     disk.rename(&unfinished, name)?;
     disk.sync_directory()
+}
+
+pub(crate) fn with_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
+    bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+    bytes
 }
 
 /// Like [`read`], for a file that contains one number.

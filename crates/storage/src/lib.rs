@@ -20,6 +20,7 @@
 //! node is rebuilt from its peers.
 
 mod atomic_file;
+mod commit_mark;
 mod error;
 mod frame;
 mod identity;
@@ -42,6 +43,7 @@ mod transfer;
 mod turns;
 mod wal;
 
+pub use commit_mark::CommitMark;
 pub use error::{OpenError, SnapshotError, WalWriteError};
 pub use frame::FRAME_SIZE_MAX;
 pub use identity::Identity;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing_core::{Acceptances, Ballot, LogId, NodeId, Random, Time};
+use althing_core::{Acceptances, Ballot, Index, LogId, NodeId, Random, Time};
 
 use super::configurations::Configurations;
 use super::follower::Follower;
@@ -74,6 +74,15 @@ impl<P: Protocol> Machine<P> {
         };
         machine.on_configuration_changed();
         machine
+    }
+
+    /// Tells a new replica that its recovered log is committed up to `index`.
+    #[must_use]
+    pub fn committed_through(mut self, index: Index) -> Self {
+        if let Some(id) = self.log.id_at(index) {
+            self.on_commit(id);
+        }
+        self
     }
 }
 

@@ -204,7 +204,8 @@ impl Api {
             };
             errors.extend(self.alarms().into_iter().map(alarm));
             let revision = self.handle.revision();
-            let bytes = i64::try_from(status.database_bytes).unwrap_or(i64::MAX);
+            // etcdctl divides by the size.
+            let bytes = i64::try_from(status.database_bytes.max(1)).unwrap_or(i64::MAX);
             Ok(pb::StatusResponse {
                 header: Some(self.header(revision, status.term)),
                 version: ETCD_VERSION.to_owned(),

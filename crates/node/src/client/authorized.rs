@@ -23,6 +23,7 @@ use super::traces::in_span;
 use crate::handle::{Applied, Handle, NodeState, RequestError};
 use crate::known_commands::member_without_large_txns;
 use crate::members::NewMember;
+use crate::recovery::Replay;
 use crate::tokens::{token_digest_of, unix_seconds};
 
 /// A read of at least this many keys runs on a blocking thread. A smaller read takes less time than
@@ -112,6 +113,9 @@ impl AuthorizedHandle {
         principal: &Principal,
         access: AccessRequest<'_>,
     ) -> Result<(), Status> {
+        if self.replay == Replay::MayLackAuth {
+            self.wait_until_caught_up().await?;
+        }
         if self.inner.shared.keyspace().view(principal).authorize(access).is_ok() {
             return Ok(());
         }

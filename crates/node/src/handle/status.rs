@@ -71,6 +71,7 @@ pub(crate) struct PublishedStatus {
     pub(super) term: AtomicU64,
     pub(super) last_index: AtomicU64,
     pub(super) commit: AtomicU64,
+    held: AtomicU64,
     pub(super) applied: AtomicU64,
     pub(super) applied_ballot: Mutex<Ballot>,
 }
@@ -82,7 +83,13 @@ impl PublishedStatus {
         self.term.store(status.promise.round, Ordering::Relaxed);
         self.last_index.store(status.last.index.0, Ordering::Relaxed);
         self.commit.store(status.commit.0, Ordering::Relaxed);
+        self.held.store(status.commit.min(status.durable).0, Ordering::Relaxed);
         self.applied.store(applied.0, Ordering::Relaxed);
+    }
+
+    /// Returns the index up to which the local log is both durable and committed.
+    pub(crate) fn held(&self) -> Index {
+        Index(self.held.load(Ordering::Relaxed))
     }
 
     /// Publishes the ballot of the last applied entry. This must happen before reads that wait for

@@ -20,13 +20,13 @@ use crate::clock::Clock;
 use crate::consensus::Consensus;
 use crate::driver::{Driver, DriverConfig, Event, Inboxes, SnapshotPolicy, StopReason};
 use crate::handle::{Handle, Request, Shared};
-use crate::life::Life;
+use crate::life::Admission;
 use crate::listener_set::{ListenerSet, Socket};
 use crate::peers::{InboundEvent, NodeIdentity, PeerContext, Peers, Transport};
 use crate::recovery::{RecoveredNode, initial_configuration};
 use crate::settings::Settings;
 use crate::tls::Tls;
-use crate::{initial_auth, log_thread, snapshots};
+use crate::{log_thread, snapshots};
 
 /// Capacity of the channel from peers to the driver. When it is full, peer sockets are not read.
 const PEER_QUEUE_CAPACITY: usize = 1024;
@@ -37,7 +37,7 @@ pub(super) struct ConsensusThread {
     pub(super) peer_sockets: Vec<Socket>,
     pub(super) tls: Tls,
     pub(super) transport: Arc<Transport>,
-    pub(super) life: watch::Sender<Life>,
+    pub(super) admission: Admission,
     pub(super) handle: Handle,
     pub(super) recovered: RecoveredNode,
     pub(super) requests: mpsc::Receiver<Request>,
@@ -56,17 +56,20 @@ impl ConsensusThread {
     async fn run_with<P: Protocol>(self, mut serving: ClientServer) -> Result<(), NodeError> {
         let Self { settings, tls, transport, handle, recovered, requests, stopped, .. } = self;
         let RecoveredNode { opened, replica_state, stale_promise, .. } = recovered;
-        let RecoveredNode { peer_positions, cluster_identity, .. } = recovered;
+        let RecoveredNode { committed, commit_mark, peer_positions, cluster_identity, .. } =
+            recovered;
         let shared = Arc::clone(&handle.shared);
         let clock = Clock::start();
         let (report, events) = mpsc::unbounded_channel::<Event>();
         let (deliver, received) = mpsc::channel::<InboundEvent<Message<P>>>(PEER_QUEUE_CAPACITY);
-        let (log, log_thread) = log_thread::start(opened.wal, Arc::clone(&shared), report.clone())?;
+        let (log, log_thread) =
+            log_thread::start(opened.wal, commit_mark, Arc::clone(&shared), report.clone())?;
         let stopping = Arc::new(AtomicBool::new(false));
         let newest = opened.snapshot;
         let initial = initial_configuration(&settings);
         let applied = replica_state.begin;
         let replica = new_replica::<P>(shared.node, &settings, replica_state, clock);
+        let replica = replica.committed_through(committed);
         publish_recovered_state(&shared, &replica, applied.index);
         let context = PeerContext {
             identity: NodeIdentity { cluster: shared.cluster, node: shared.node },
@@ -99,7 +102,7 @@ impl ConsensusThread {
             first_request_id: random(),
         });
         let tls_reloaders = tls.spawn_reloaders(&shared);
-        let admission = admit_clients(self.life, handle.clone(), settings.root_password.is_some());
+        let admission = self.admission.run(handle.clone(), committed);
         let no_leader_timeout = settings.election_timeout;
         let mut tasks =
             spawn_tasks(settings, clock, &handle, stale_promise, peer_positions, cluster_identity);
@@ -121,14 +124,6 @@ impl ConsensusThread {
         join_thread(snapshot_thread).await?;
         outcome.map_err(NodeError::from)
     }
-}
-
-async fn admit_clients(life: watch::Sender<Life>, handle: Handle, needs_auth: bool) {
-    if needs_auth {
-        life.send_replace(Life::WAITING_FOR_PEERS);
-        initial_auth::wait_for_auth(&handle).await;
-    }
-    life.send_replace(Life::Serving(handle));
 }
 
 /// Waits for the stop signal, then for the clients to finish. The driver keeps running meanwhile,

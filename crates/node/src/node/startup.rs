@@ -14,7 +14,7 @@ use super::{Node, NodeError, NodeThread, random};
 use crate::client::serve_monitoring_on;
 use crate::client_server::ClientServer;
 use crate::handle::{Handle, NodeInfo, Shared};
-use crate::life::Life;
+use crate::life::{Admission, Life};
 use crate::listener_set::Socket;
 use crate::members::address;
 use crate::options::Options;
@@ -123,21 +123,27 @@ impl Startup {
             // A node with a full disk must still start.
             tracing::warn!("cannot record the initial settings in the data folder: {error}");
         }
-        let shared = Arc::new(Shared::new(info, random(), stopped.clone(), keyspace));
+        let shared = Arc::new(
+            Shared::new(info, random(), stopped.clone(), keyspace).after(recovered.replay()),
+        );
         let (sender, requests) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let handle = Handle::new(shared, sender);
+        let (replaying, replayed) = std::sync::mpsc::channel();
+        let admission = Admission { life, needs_auth: settings.root_password.is_some(), replaying };
         let state = ConsensusThread {
             settings,
             peer_sockets,
             tls,
             transport,
-            life,
+            admission,
             handle: handle.clone(),
             recovered,
             requests,
             stopped,
         };
         hand_over.send(state).map_err(|_| NodeError::Panicked)?;
+        // `Node::ended` reports a failure of the replay.
+        let _ = replayed.recv();
         Ok(handle)
     }
 
