@@ -14,8 +14,10 @@ use ring::signature::{
     VerificationAlgorithm,
 };
 use ring::{hmac, signature};
-use rustls_pki_types::PrivateKeyDer;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer};
 use serde_json::{Value, json};
+use x509_parser::oid_registry;
+use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certificate};
 use yasna::models::ObjectIdentifier;
 use zeroize::Zeroizing;
 
@@ -50,6 +52,8 @@ enum Key {
     Es256(EcdsaKeyPair),
     Rsa(RsaKeyPair, RsaMethod),
     Hs256(hmac::Key),
+    /// Verifies the tokens that another program issues.
+    Public(&'static str, UnparsedPublicKey<Vec<u8>>),
 }
 
 /// The name of a signing method, and its algorithms to sign and to verify.
@@ -111,9 +115,7 @@ impl JwtKey {
             method: method.to_owned(),
             why,
         };
-        let bytes = std::fs::read(path).map(Zeroizing::new);
-        let bytes = bytes
-            .map_err(|source| JwtError::Unreadable { path: pem::redacted_path(path), source })?;
+        let bytes = read_file(path)?;
         let der = || {
             pem::first_section::<PrivateKeyDer<'_>>(&bytes)
                 .map_err(|error| unusable(format!("no private key in PEM: {error}")))
@@ -143,30 +145,64 @@ impl JwtKey {
                 Key::Hs256(hmac::Key::new(hmac::HMAC_SHA256, secret))
             }
             _ => {
-                let unknown = || JwtError::UnknownMethod { method: method.to_owned() };
-                let method = RSA_METHODS.iter().find(|it| it.0 == method).ok_or_else(unknown)?;
+                let method = rsa_method(method)?;
                 let pair = match der()? {
                     PrivateKeyDer::Pkcs1(key) => RsaKeyPair::from_der(key.secret_pkcs1_der()),
                     key => RsaKeyPair::from_pkcs8(key.secret_der()),
                 };
-                Key::Rsa(pair.map_err(rejected)?, *method)
+                Key::Rsa(pair.map_err(rejected)?, method)
             }
         };
         Ok(Self(Arc::new(key)))
+    }
+
+    /// Reads a public key or a certificate in PEM. A node with such a key refuses logins.
+    ///
+    /// # Errors
+    /// See [`JwtError`].
+    pub fn read_public(method: &str, path: &Path) -> Result<Self, JwtError> {
+        let unusable = |why: &str| JwtError::Unusable {
+            path: path.to_owned(),
+            method: method.to_owned(),
+            why: why.to_owned(),
+        };
+        let (name, algorithm, kind): (_, &'static dyn VerificationAlgorithm, _) = match method {
+            "EdDSA" => ("EdDSA", &ED25519, oid_registry::OID_SIG_ED25519),
+            "ES256" => {
+                ("ES256", &ECDSA_P256_SHA256_FIXED, oid_registry::OID_KEY_TYPE_EC_PUBLIC_KEY)
+            }
+            "HS256" => return Err(unusable("this method has no public key")),
+            _ => rsa_method(method)
+                .map(|it| (it.0, it.2 as _, oid_registry::OID_PKCS1_RSAENCRYPTION))?,
+        };
+        let bytes = read_file(path)?;
+        let alone = pem::first_section::<SubjectPublicKeyInfoDer<'_>>(&bytes);
+        let certificate = pem::first_section::<CertificateDer<'_>>(&bytes);
+        let info = match (&alone, &certificate) {
+            (Ok(key), _) => SubjectPublicKeyInfo::from_der(key).ok().map(|it| it.1),
+            (_, Ok(der)) => {
+                X509Certificate::from_der(der).ok().map(|it| it.1.tbs_certificate.subject_pki)
+            }
+            _ => None,
+        };
+        let info = info.filter(|it| it.algorithm.algorithm == kind);
+        let info = info.ok_or_else(|| unusable("no public key of that type in PEM"))?;
+        let key = UnparsedPublicKey::new(algorithm, info.subject_public_key.data.to_vec());
+        Ok(Self(Arc::new(Key::Public(name, key))))
     }
 
     fn method(&self) -> &'static str {
         match &*self.0 {
             Key::EdDsa(_) => "EdDSA",
             Key::Es256(_) => "ES256",
-            Key::Rsa(_, (name, ..)) => name,
+            Key::Rsa(_, (name, ..)) | Key::Public(name, _) => name,
             Key::Hs256(_) => "HS256",
         }
     }
 
-    fn sign(&self, text: &[u8]) -> Vec<u8> {
+    fn sign(&self, text: &[u8]) -> Option<Vec<u8>> {
         let random = SystemRandom::new();
-        match &*self.0 {
+        Some(match &*self.0 {
             Key::EdDsa(pair) => pair.sign(text).as_ref().to_vec(),
             Key::Es256(pair) => pair.sign(&random, text).expect("randomness").as_ref().to_vec(),
             Key::Rsa(pair, (_, padding, _)) => {
@@ -176,7 +212,8 @@ impl JwtKey {
                 signature
             }
             Key::Hs256(key) => hmac::sign(key, text).as_ref().to_vec(),
-        }
+            Key::Public(..) => return None,
+        })
     }
 
     fn verify_signature(&self, text: &[u8], signature: &[u8]) -> bool {
@@ -187,6 +224,7 @@ impl JwtKey {
             Key::EdDsa(pair) => verify(&ED25519, pair.public_key().as_ref()),
             Key::Es256(pair) => verify(&ECDSA_P256_SHA256_FIXED, pair.public_key().as_ref()),
             Key::Rsa(pair, (.., kind)) => verify(*kind, pair.public_key().as_ref()),
+            Key::Public(_, key) => key.verify(text, signature).is_ok(),
             Key::Hs256(key) => hmac::verify(key, text, signature).is_ok(),
         }
     }
@@ -203,15 +241,15 @@ impl Jwt {
         Self { key, ttl }
     }
 
-    /// Issues a token for a user. `now` is in Unix seconds.
-    pub(crate) fn issue(&self, username: &str, revision: u64, now: u64) -> String {
+    /// Issues a token for a user, unless the key is public. `now` is in Unix seconds.
+    pub(crate) fn issue(&self, username: &str, revision: u64, now: u64) -> Option<String> {
         let head = json!({ "alg": self.key.method(), "typ": "JWT" });
         let end = now.saturating_add(self.ttl.as_secs().max(1));
         let claim = json!({ "username": username, "revision": revision, "exp": end });
         let part = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());
         let text = format!("{}.{}", part(&head), part(&claim));
-        let signature = URL_SAFE_NO_PAD.encode(self.key.sign(text.as_bytes()));
-        format!("{text}.{signature}")
+        let signature = URL_SAFE_NO_PAD.encode(self.key.sign(text.as_bytes())?);
+        Some(format!("{text}.{signature}"))
     }
 
     /// Returns the claims of a token if its signature is valid and it has not expired.
@@ -241,6 +279,19 @@ impl Jwt {
             remaining: Duration::from_secs(remaining).min(self.ttl),
         })
     }
+}
+
+fn read_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, JwtError> {
+    std::fs::read(path)
+        .map(Zeroizing::new)
+        .map_err(|source| JwtError::Unreadable { path: pem::redacted_path(path), source })
+}
+
+fn rsa_method(name: &str) -> Result<RsaMethod, JwtError> {
+    RSA_METHODS
+        .into_iter()
+        .find(|it| it.0 == name)
+        .ok_or_else(|| JwtError::UnknownMethod { method: name.to_owned() })
 }
 
 /// Wraps a SEC1 key in PKCS#8 (RFC 5915 section 2), the only format that ring reads.
@@ -298,7 +349,7 @@ mod tests {
     fn a_token_is_valid_until_it_expires_and_only_for_its_key() {
         let all = all();
         for (at, jwt) in all.iter().enumerate() {
-            let token = jwt.issue("ann", 7, 1000);
+            let token = jwt.issue("ann", 7, 1000).expect("a private key");
             let claim = |remaining| {
                 let remaining = Duration::from_secs(remaining);
                 Some(Claims { username: "ann".to_owned(), revision: 7, remaining })
@@ -315,7 +366,7 @@ mod tests {
     #[test]
     fn a_modified_token_is_rejected() {
         for jwt in all() {
-            let token = jwt.issue("ann", 7, 1000);
+            let token = jwt.issue("ann", 7, 1000).expect("a private key");
             for at in 0..token.len() {
                 let mut changed = token.clone().into_bytes();
                 changed[at] = if changed[at] == b'A' { b'B' } else { b'A' };
@@ -337,7 +388,8 @@ mod tests {
                 let claim = part(json!({ "username": "root", "revision": 1, "exp": 9999 }));
                 let text = format!("{head}.{claim}");
                 assert_eq!(jwt.verify(&format!("{text}."), 1000), None, "{jwt:?}, {algorithm}");
-                let signature = URL_SAFE_NO_PAD.encode(jwt.key.sign(text.as_bytes()));
+                let signature =
+                    URL_SAFE_NO_PAD.encode(jwt.key.sign(text.as_bytes()).expect("a private key"));
                 let is_ours = jwt.key.method() == algorithm;
                 let checked = jwt.verify(&format!("{text}.{signature}"), 1000);
                 assert_eq!(checked.is_some(), is_ours, "{jwt:?}, {algorithm}");
@@ -366,7 +418,10 @@ mod tests {
         for (method, text) in [("HS256", "x".repeat(32).as_str()), ("RS256", RSA)] {
             let clean = read(method, text).expect("a valid key");
             let marked = read(method, &format!("\u{feff}{text}\r\n")).expect("a valid key");
-            assert!(clean.verify_signature(b"claim", &marked.sign(b"claim")), "{method}");
+            assert!(
+                clean.verify_signature(b"claim", &marked.sign(b"claim").expect("a private key")),
+                "{method}"
+            );
         }
         let error = read("HS256", &"x\0".repeat(32)).expect_err("the secret is UTF-16");
         assert!(error.to_string().contains("UTF-16"), "{error}");
@@ -386,6 +441,9 @@ mod tests {
         let sec1 =
             read("ES256", &format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----"));
         let pkcs8 = read("ES256", &pair.serialize_pem()).expect("a valid key");
-        assert!(pkcs8.verify_signature(b"claim", &sec1.expect("a valid key").sign(b"claim")));
+        assert!(pkcs8.verify_signature(
+            b"claim",
+            &sec1.expect("a valid key").sign(b"claim").expect("a private key")
+        ));
     }
 }

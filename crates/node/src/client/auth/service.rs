@@ -46,7 +46,9 @@ impl Api {
                 };
                 let name: Arc<str> = message.name.into();
                 let token = match self.authenticator.jwt() {
-                    Some(jwt) => jwt.issue(&name, since, unix_seconds()),
+                    Some(jwt) => jwt.issue(&name, since, unix_seconds()).ok_or_else(|| {
+                        Status::unknown("auth: token signing attempted with verify-only key")
+                    })?,
                     None => self.issue_simple_token(name, since).await?,
                 };
                 Ok(pb::AuthenticateResponse { header: self.current_header(), token })
