@@ -75,6 +75,8 @@ impl<'a> Export<'a> {
                 file.put(name.as_bytes(), &revision_key(revision, 0))?;
             }
         }
+        // etcd refuses a version above its own, and before 3.6 it reads none.
+        file.put(b"storageVersion", b"3.6.0")?;
         file.end_bucket(schema::META)?;
         file.finish()
     }
