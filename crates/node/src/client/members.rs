@@ -26,6 +26,8 @@ impl Api {
             let node = self.handle.add_member(&caller, member).await?;
             let members = self.members();
             let member = members.iter().find(|member| member.id == node.number()).cloned();
+            // etcdctl words its line by this, and scripts match that line.
+            let member = member.map(|it| pb::Member { is_learner, ..it });
             let header = Some(self.membership_header());
             Ok(pb::MemberAddResponse { header, member, members })
         })

@@ -77,7 +77,8 @@ pub(super) async fn run(
         let request = request.clone();
         async move { stub.member_add(request).await }
     });
-    let added = added.await?.member.unwrap_or_default();
+    // The response has the role that was asked for, and every member starts as a learner.
+    let added = pb::Member { is_learner: true, ..added.await?.member.unwrap_or_default() };
     let command = serve_command(&members, &consensus, &arguments);
     match format {
         Format::Json => {
