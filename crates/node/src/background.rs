@@ -40,7 +40,12 @@ pub(crate) fn spawn_tasks(
     if let Some(password) = settings.root_password.clone() {
         tasks.spawn(enable_auth(password, handle.clone()));
     }
-    tasks.spawn(publish_member(settings, handle.clone()));
+    let publish = publish_member(settings, handle.clone());
+    tasks.spawn(async {
+        publish.await;
+        // Start scripts wait for these words of etcd.
+        tracing::info!("ready to serve client requests");
+    });
     tasks
 }
 

@@ -78,6 +78,7 @@ const ZERO_FILL_COMMIT_BYTES_MAX: usize = 64 << 10;
 /// Number of commits to wait after a failed preallocation.
 const PREALLOCATION_RETRY_COMMITS: u32 = 10_000;
 
+const SLOW_SYNC: Duration = Duration::from_secs(1);
 /// The time by which the commit mark can lag.
 const MARK_INTERVAL: Duration = Duration::from_millis(10);
 /// The interval at which an idle log looks whether the mark is behind.
@@ -106,7 +107,9 @@ impl LogWriter {
             self.commit_bytes = (self.commit_bytes * 7 + bytes) / 8;
             let started = Instant::now();
             self.wal.commit(&records)?;
-            self.shared.metrics.wal_fsync.observe(started.elapsed());
+            let took = started.elapsed();
+            self.shared.metrics.wal_fsync.observe(took);
+            self.shared.metrics.slow_syncs.observe("slow fdatasync", "log", took, SLOW_SYNC);
             if events.send(Event::Persisted(op)).is_err() {
                 return Ok(());
             }

@@ -13,6 +13,9 @@ use althing_core::NodeId;
 use parking_lot::Mutex;
 use tonic::Code;
 
+use crate::operation_counts::OperationCounts;
+use crate::slowness::Slowness;
+
 /// All metrics of one server.
 #[derive(Debug, Default)]
 pub struct Metrics {
@@ -56,6 +59,10 @@ pub struct Metrics {
     pub requests: RequestCounters,
     /// The results of each health check that has run, by its endpoint and its name.
     pub(crate) health_checks: Mutex<BTreeMap<[&'static str; 2], HealthResults>>,
+    pub(crate) operations: OperationCounts,
+    pub(crate) slow_applies: Slowness,
+    pub(crate) slow_requests: Slowness,
+    pub(crate) slow_syncs: Slowness,
 }
 
 /// The results of one health check.
@@ -465,7 +472,13 @@ impl RequestCounters {
     /// Counts one started request.
     pub(crate) fn start(&self, method: Method) -> RunningRequest<'_> {
         self.0[method as usize].started.increment();
-        RunningRequest { counters: self, method, start: Instant::now(), code: Code::Cancelled }
+        RunningRequest {
+            counters: self,
+            method,
+            start: Instant::now(),
+            code: Code::Cancelled,
+            slow: None,
+        }
     }
 
     /// Counts one completed request.
@@ -489,6 +502,14 @@ impl RequestCounters {
     }
 }
 
+impl Method {
+    /// Whether a long call is normal, because it streams or waits for other clients.
+    pub(crate) const fn waits(self) -> bool {
+        use Method::{Campaign, LeaseKeepAlive, Lock, Observe, RangeStream, Snapshot, Watch};
+        matches!(self, Watch | LeaseKeepAlive | RangeStream | Snapshot | Observe | Lock | Campaign)
+    }
+}
+
 /// A started request. It counts as cancelled if it is dropped unfinished, which happens when its
 /// client gives up.
 pub(crate) struct RunningRequest<'a> {
@@ -496,9 +517,15 @@ pub(crate) struct RunningRequest<'a> {
     method: Method,
     start: Instant,
     code: Code,
+    slow: Option<(&'a Slowness, Duration)>,
 }
 
-impl RunningRequest<'_> {
+impl<'a> RunningRequest<'a> {
+    pub(crate) const fn warning_after(mut self, limit: Duration, slowness: &'a Slowness) -> Self {
+        self.slow = Some((slowness, limit));
+        self
+    }
+
     pub(crate) fn finish(mut self, code: Code) {
         self.code = code;
     }
@@ -507,7 +534,11 @@ impl RunningRequest<'_> {
 impl Drop for RunningRequest<'_> {
     fn drop(&mut self) {
         self.counters.record(self.method, self.code);
-        self.counters.durations(self.method).observe(self.start.elapsed());
+        let took = self.start.elapsed();
+        self.counters.durations(self.method).observe(took);
+        if let Some((slowness, limit)) = self.slow.filter(|_| !self.method.waits()) {
+            slowness.observe("request stats: a request is slow", self.method.name(), took, limit);
+        }
     }
 }
 

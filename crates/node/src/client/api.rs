@@ -92,6 +92,7 @@ impl Api {
             let header = pb::ResponseHeader { revision: reply.revision, ..header };
             respond(reply, header)
         };
+        self.handle.metrics.operations.ranges.increment();
         self.handle.read_range(caller, range, response).await
     }
 
@@ -150,7 +151,9 @@ impl Api {
         self.run_authenticated(Method::Txn, &credentials, |caller| async move {
             let txn = txn?;
             let (reply, term) = if txn.is_read_only() {
-                (self.handle.read_txn(&caller, txn).await?, self.handle.term())
+                let reply = self.handle.read_txn(&caller, txn).await?;
+                self.handle.metrics.operations.record_txn(&reply);
+                (reply, self.handle.term())
             } else {
                 let applied = self.handle.propose_txn(&caller, txn).await?;
                 let Reply::Txn(reply) = applied.reply else {
@@ -271,10 +274,14 @@ impl Api {
     ) -> Result<pb::HashKvResponse, Status> {
         self.run_authenticated(Method::HashKv, &credentials, |caller| async move {
             self.handle.require_permission(&caller, AccessRequest::Administer).await?;
+            let kept = self.handle.compacted_hash.get(message.revision).await;
             let (current, hash) = self
                 .handle
                 .hash_snapshot(&caller, move |snapshot| {
-                    Ok((snapshot.revision(), snapshot.hash_of_keys(message.revision)?))
+                    Ok((
+                        snapshot.revision(),
+                        kept.map_or_else(|| snapshot.hash_of_keys(message.revision), Ok)?,
+                    ))
                 })
                 .await?;
             let header = Some(self.header(current, self.handle.term()));
@@ -303,8 +310,9 @@ impl Api {
     /// Whether writes are rejected because of the quota.
     pub(super) fn is_out_of_space(&self) -> bool {
         let status = self.handle.status();
-        self.handle.space_alarm.is_raised()
-            || status.database_bytes.saturating_add(TYPICAL_WRITE_BYTES) > status.quota_bytes
+        let is_full =
+            status.database_bytes.saturating_add(TYPICAL_WRITE_BYTES) > status.quota_bytes;
+        self.handle.space_alarm.is_raised(is_full)
     }
 
     pub(super) fn header(&self, revision: i64, raft_term: u64) -> pb::ResponseHeader {
@@ -331,6 +339,8 @@ impl Api {
     {
         // A future that is passed to `run_with_metrics` is stored twice, and copied for each call.
         let running = self.handle.metrics.requests.start(method);
+        let running = running
+            .warning_after(self.handle.options.slow_request, &self.handle.metrics.slow_requests);
         let mut user = None;
         let response = match self.admit(method, credentials, &mut user).await {
             Ok(caller) => call(caller).await,

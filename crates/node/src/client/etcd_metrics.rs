@@ -20,6 +20,7 @@ pub(super) fn write(handle: &AuthorizedHandle, page: &mut MetricWriter<'_, '_>) 
     write_consensus(&status, &handle.metrics, page)?;
     write_store(handle, &status, page)?;
     write_network(&status, &handle.metrics, page)?;
+    write_operations(&handle.metrics, page)?;
     write_health(&handle.metrics, page)?;
     write_calls(&handle.metrics.requests, page)
 }
@@ -124,6 +125,23 @@ fn write_store(
     page.counter("etcd_debugging_mvcc_events", "Number of events sent to watches.", events)
 }
 
+fn write_operations(metrics: &Metrics, page: &mut MetricWriter<'_, '_>) -> fmt::Result {
+    let counts = &metrics.operations;
+    for (name, what, counter) in [
+        ("etcd_mvcc_put", "puts that this member has applied", &counts.puts),
+        ("etcd_mvcc_delete", "deletes that this member has applied", &counts.deletes),
+        ("etcd_mvcc_range", "ranges that this member has read", &counts.ranges),
+        ("etcd_mvcc_txn", "transactions that this member has run", &counts.txns),
+        ("etcd_debugging_lease_granted", "granted leases", &counts.granted),
+        ("etcd_debugging_lease_revoked", "revoked or expired leases", &counts.revoked),
+        ("etcd_debugging_server_lease_expired", "expired leases", &counts.expired),
+        ("etcd_server_slow_apply", "batches that were slow to apply", &metrics.slow_applies.count),
+    ] {
+        page.counter(name, &format!("Number of {what}."), counter.get())?;
+    }
+    Ok(())
+}
+
 fn write_network(
     status: &Status,
     metrics: &Metrics,
@@ -184,11 +202,7 @@ fn write_calls(requests: &RequestCounters, page: &mut MetricWriter<'_, '_>) -> f
     let started = Method::ALL.map(|method| (method_labels(method), requests.started(method)));
     page.family("grpc_server_started", "Number of started calls.", MetricType::Counter, started)?;
     // A waiting lock is not a slow server, but it would raise etcd's alert for slow requests.
-    let is_timed = |method: &Method| {
-        call_type(*method) == "unary"
-            && !matches!(method, Method::Lock | Method::Campaign)
-            && requests.started(*method) > 0
-    };
+    let is_timed = |method: &Method| !method.waits() && requests.started(*method) > 0;
     let timed = Method::ALL.into_iter().filter(is_timed);
     page.histogram_family(
         "grpc_server_handling",

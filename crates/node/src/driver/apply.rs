@@ -92,7 +92,7 @@ impl<R: Replica> Driver<R> {
         }
         shared.watches.notify(&keyspace);
         drop(keyspace);
-        shared.metrics.apply.observe(started.elapsed());
+        shared.record_apply(started.elapsed());
         if let Some((index, configuration)) = committed_configuration {
             shared.publish_committed_configuration(index, configuration);
         }
@@ -159,7 +159,10 @@ fn apply_command(
         keyspace.skip_entry(index);
         return Ok(None);
     };
+    let mut uncompacted = None;
     if Command::is_compaction(command) {
+        uncompacted =
+            (shared.options.follows_etcd && shared.has_leader()).then(|| keyspace.snapshot());
         // Notify watches before the compaction deletes the history that shows which of them are
         // affected.
         shared.watches.notify(keyspace);
@@ -176,7 +179,15 @@ fn apply_command(
     check_decoded(index, &outcome)?;
     if let Ok(reply) = &outcome {
         leases.on_applied(now, reply);
+        shared.metrics.operations.record(reply);
         match reply {
+            Reply::Compact { .. } => {
+                if let Some(before) = uncompacted {
+                    let revision = keyspace.compacted_revision();
+                    tracing::info!(revision, "finished scheduled compaction");
+                    shared.compacted_hash.compute(revision, before);
+                }
+            }
             Reply::Auth { .. } => shared.sync_auth_flag_and_tokens(keyspace),
             Reply::SignIn { sign_in, .. } => {
                 shared.tokens.add_from_log(sign_in, shared.has_caught_up())

@@ -72,9 +72,10 @@ impl<R: Replica> Driver<R> {
         self.applied = entry.id;
         self.delayed_through = self.commit;
         self.since_snapshot.record_entry(&entry);
-        shared.metrics.apply.observe(now.since(started));
+        shared.record_apply(now.since(started));
         if let Ok(reply) = &outcome {
             self.leases.on_applied(now, reply);
+            shared.metrics.operations.record(reply);
         }
         let mut outcome = Some(outcome);
         if let Some(proposal) = proposal

@@ -278,11 +278,14 @@ impl<R: Replica> Driver<R> {
         if self.stop_at.is_some() {
             return;
         }
+        // Start scripts wait for these words of etcd.
+        let error = "the member has been permanently removed from the cluster";
         match reported_by {
             Some(member) => tracing::warn!(
+                error,
                 "member {member} reports that this node was removed from the cluster"
             ),
-            None => tracing::warn!("this node was removed from the cluster"),
+            None => tracing::warn!(error, "this node was removed from the cluster"),
         }
         self.stop_at = Some(now + self.removal_grace);
     }

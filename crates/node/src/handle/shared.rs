@@ -17,6 +17,7 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 
 use super::status::{MemberStatus, PublishedStatus, Status};
+use crate::compacted_hash::CompactedHash;
 use crate::consensus::Consensus;
 use crate::members::{MemberInfo, MembershipView};
 use crate::metrics::Metrics;
@@ -60,6 +61,7 @@ pub struct NodeState {
     consensus: Consensus,
     pub(crate) quota_bytes: u64,
     pub(crate) space_alarm: SpaceAlarm,
+    pub(crate) compacted_hash: CompactedHash,
     /// The counters, gauges and histograms of this node.
     pub metrics: Metrics,
     pub(crate) storage_failed: OnceLock<String>,
@@ -127,6 +129,7 @@ impl Shared {
             consensus,
             quota_bytes,
             space_alarm: SpaceAlarm::new(),
+            compacted_hash: CompactedHash::default(),
             metrics: Metrics::default(),
             storage_failed: OnceLock::new(),
             published: PublishedStatus::default(),
@@ -161,6 +164,12 @@ impl Shared {
 
     pub(crate) fn keyspace_mut(&self) -> RwLockWriteGuard<'_, Keyspace> {
         self.keyspace.write()
+    }
+
+    pub(crate) fn record_apply(&self, took: Duration) {
+        self.metrics.apply.observe(took);
+        let slow = &self.metrics.slow_applies;
+        slow.observe("apply request took too long", "entries", took, self.options.slow_apply);
     }
 
     /// Allocates a proposal ID.

@@ -375,6 +375,10 @@ fn log_rejection(
         _ if ours.relation(theirs) == Relation::Strangers => {
             tracing::warn!("rejected peer {from} at {addresses:?}: {}", mismatch(ours, theirs));
         }
+        // Start scripts wait for these words of etcd.
+        HelloResponse::OtherNode(_) => {
+            tracing::warn!(%from, to = %hello.to, "ignored streaming request; ID mismatch")
+        }
         // These concern only the peer, which logs them.
         HelloResponse::Removed | HelloResponse::NotAMember => {}
         _ => tracing::warn!(
