@@ -14,6 +14,7 @@ mod folder;
 mod import;
 mod log;
 mod position;
+mod restored;
 mod schema;
 
 #[cfg(test)]
@@ -28,6 +29,7 @@ pub use export::Export;
 pub use import::Database;
 pub use log::LoggedChange;
 pub use position::Position;
+pub use restored::Restored;
 pub use schema::stored_write;
 
 /// An error from reading one of etcd's files.

@@ -10,6 +10,8 @@ use prost::Message as _;
 
 /// Maximum size of a log record in bytes. A larger length is taken for a torn write.
 const RECORD_SIZE_MAX: u64 = 1 << 30;
+/// The [`Record::kind`] with the IDs of the member and its cluster.
+const METADATA_RECORD: i64 = 1;
 /// The [`Record::kind`] of a log entry.
 const ENTRY_RECORD: i64 = 2;
 /// The [`Record::kind`] that notes a snapshot, taken locally or received from the leader.
@@ -93,6 +95,17 @@ impl Log {
         let start = self.0.iter().rposition(|(first_index, _)| *first_index <= index);
         let mut segments = self.0[start.unwrap_or(0)..].iter();
         segments.try_for_each(|(_, path)| visit_segment(path, &mut visitor))
+    }
+
+    /// Returns the encoded IDs at the start of the log.
+    pub(crate) fn metadata(&self) -> io::Result<Bytes> {
+        let mut segment = BufReader::new(File::open(&self.0[0].1)?);
+        while let Some(record) = next_record(&mut segment)? {
+            if record.kind == METADATA_RECORD {
+                return Ok(record.data);
+            }
+        }
+        Ok(Bytes::new())
     }
 
     /// Returns the item that was written last.
