@@ -110,6 +110,11 @@ pub fn usage() -> Usage {
 /// Returns the bytes of memory that the machine has, or less if a control group limits them.
 pub fn memory_limit() -> Option<u64> {
     let total = number_after(&read("/proc/meminfo"), "MemTotal:").map(|kibibytes| kibibytes << 10);
+    group_memory_limit().into_iter().chain(total).min()
+}
+
+/// Returns the bytes of memory that a control group allows, as that of a container does.
+pub fn group_memory_limit() -> Option<u64> {
     let groups = read("/proc/self/cgroup");
     let groups =
         groups.lines().filter_map(|line| match line.split_once(':')?.1.split_once(':')? {
@@ -123,7 +128,8 @@ pub fn memory_limit() -> Option<u64> {
             number_after(&read(&format!("/sys/fs/cgroup{mount}{}/{file}", group.display())), "")
         })
     });
-    limits.chain(total).min()
+    // Version 1 writes no limit as a huge number.
+    limits.filter(|it| *it < 1 << 62).min()
 }
 
 fn read(path: &str) -> String {

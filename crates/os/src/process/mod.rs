@@ -13,9 +13,9 @@ use linux as system;
 #[cfg(not(target_os = "linux"))]
 use portable as system;
 pub use system::{
-    EXTRA_FATAL_SIGNALS, all, die_with_parent, environment, exited_orphans, ignored_signals,
-    is_group_running, is_running, is_younger, memory_limit, own_program, raise_file_limit,
-    signal_group, usage,
+    EXTRA_FATAL_SIGNALS, all, die_with_parent, environment, exited_orphans, group_memory_limit,
+    ignored_signals, is_group_running, is_running, is_younger, memory_limit, own_program,
+    raise_file_limit, signal_group, usage,
 };
 
 /// What this process uses. A value is `None` if the system does not tell it.

@@ -92,6 +92,11 @@ pub fn memory_limit() -> Option<u64> {
     Some(system.total_memory()).filter(|bytes| *bytes > 0)
 }
 
+/// Returns nothing, because only Linux has control groups.
+pub const fn group_memory_limit() -> Option<u64> {
+    None
+}
+
 pub fn usage() -> Usage {
     let files = Usage {
         open_files: fs::read_dir("/dev/fd").ok().map(|entries| entries.count() as u64),
