@@ -10,20 +10,21 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
+use crate::data_folder::locate;
 use crate::settings::{MemberAddress, Settings};
 
-const FILE: &str = "initial-settings.json";
+pub(crate) const FILE: &str = "initial-settings.json";
 const PARTIAL_FILE: &str = "initial-settings.partial";
 
 /// Whether `folder` is the data folder of a node. The check neither creates nor locks it.
 pub fn has_data(folder: &Path) -> bool {
     // The store creates this file for a new node, and a restore moves it into place last.
-    folder.join("identity").exists()
+    locate(folder).join("identity").exists()
 }
 
 /// Whether `folder` records the settings that it was created with. Older folders do not.
 pub fn has_initial_settings(folder: &Path) -> bool {
-    folder.join(FILE).exists()
+    locate(folder).join(FILE).exists()
 }
 
 impl Settings {
@@ -34,7 +35,7 @@ impl Settings {
     /// # Errors
     /// Fails if the record is unreadable or damaged.
     pub fn load_initial(&mut self) -> io::Result<bool> {
-        let path = self.data.join(FILE);
+        let path = locate(&self.data).join(FILE);
         if !has_data(&self.data) || !path.exists() {
             return Ok(false);
         }
@@ -55,17 +56,17 @@ impl Settings {
             "consensus": self.consensus.to_string(),
             "write_quorum": self.write_quorum.map_or(0, NonZero::get),
         });
-        let path = self.data.join(FILE);
+        let path = locate(&self.data).join(FILE);
         let text = format!("{record}\n");
         if fs::read_to_string(&path).is_ok_and(|stored| stored == text) {
             return Ok(());
         }
-        let partial = self.data.join(PARTIAL_FILE);
+        let partial = locate(&self.data).join(PARTIAL_FILE);
         let mut file = File::create(&partial)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         fs::rename(partial, path)?;
-        File::open(&self.data)?.sync_all()
+        File::open(locate(&self.data))?.sync_all()
     }
 
     fn with_record(&self, record: &Value) -> Option<Self> {

@@ -24,6 +24,7 @@ mod compacted_hash;
 mod connection_limit;
 mod consensus;
 mod corruption_check;
+pub mod data_folder;
 mod driver;
 mod exposure;
 mod forwarded;

@@ -8,7 +8,8 @@ use althing_core::Payload;
 use althing_keyspace::Keyspace;
 use althing_storage::{OpenError, OpenedStore, Options, RealDisk, SnapshotError, Store};
 
-use crate::backup::{self, BackupFormat, BackupSummary};
+use crate::backup::{self, Backup, BackupFormat, BackupSummary};
+use crate::data_folder::locate;
 use crate::known_commands::{UnknownCommand, check_decoded};
 use crate::node::random;
 use crate::proposed_command::ProposedCommand;
@@ -50,16 +51,46 @@ pub fn backup_offline(
     format: BackupFormat,
     target: &mut impl Write,
 ) -> Result<BackupSummary, OfflineBackupError> {
+    let keyspace = replay(open(folder)?)?;
+    let bytes = backup::write_backup(format, &keyspace.snapshot(), target)?;
+    Ok(BackupSummary::of(&keyspace, bytes))
+}
+
+impl Backup {
+    /// Reads the state that [`backup_offline`] writes. [`Backup::members`] counts the members at
+    /// the end of the log, and is zero unless the log names this node as one.
+    ///
+    /// # Errors
+    /// See [`OfflineBackupError`].
+    pub fn of_stopped_node(folder: &Path) -> Result<Self, OfflineBackupError> {
+        let opened = open(folder)?;
+        let logged = opened.recovered.entries.iter().rev().find_map(|entry| match &entry.payload {
+            Payload::Configuration(configuration) => Some((**configuration).clone()),
+            _ => None,
+        });
+        let last = logged.or_else(|| opened.snapshots.configuration(opened.snapshot?).ok()?);
+        let members = last
+            .filter(|it| it.contains(opened.identity.node))
+            .map_or(0, |it| it.members().count());
+        Ok(Self {
+            keyspace: replay(opened)?,
+            format: BackupFormat::Althing,
+            bytes: 0,
+            detached: Vec::new(),
+            members,
+            peer_urls: Vec::new(),
+        })
+    }
+}
+
+fn open(folder: &Path) -> Result<OpenedStore<RealDisk>, OfflineBackupError> {
     if !folder.is_dir() {
         return Err(OfflineBackupError::NotADataFolder);
     }
-    let disk = RealDisk::open(folder).map_err(OfflineBackupError::Open)?;
+    let disk = RealDisk::open(locate(folder)).map_err(OfflineBackupError::Open)?;
     let identity = Store::identity(&disk).map_err(OfflineBackupError::Open)?;
     let identity = identity.ok_or(OfflineBackupError::NotADataFolder)?;
-    let opened = Store::open(disk, identity, Options::default(), random());
-    let keyspace = replay(opened.map_err(OfflineBackupError::Open)?)?;
-    let bytes = backup::write_backup(format, &keyspace.snapshot(), target)?;
-    Ok(BackupSummary::of(&keyspace, bytes))
+    Store::open(disk, identity, Options::default(), random()).map_err(OfflineBackupError::Open)
 }
 
 /// Returns the state after the last log entry.

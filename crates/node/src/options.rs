@@ -10,7 +10,7 @@ use crate::tls::AllowedNames;
 pub struct Options {
     /// Behaves like etcd where a node is otherwise stricter or simpler. Default `false`.
     ///
-    /// - gRPC health needs no leader, and after a restart neither do backups and serializable reads.
+    /// - gRPC health needs no leader.
     /// - A peer whose URL has `http` may be dialed without TLS.
     /// - The hash of a revision stays when the history is compacted up to it.
     pub follows_etcd: bool,

@@ -32,18 +32,6 @@ pub(crate) struct RecoveredNode {
     pub(crate) cluster_identity: Arc<IdentityTracker>,
 }
 
-/// What the state is worth that a node has replayed without a leader.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Replay {
-    /// It lacks at most the last moments of the earlier run.
-    Recent,
-    /// The node is new, or its folder has no commit mark.
-    #[default]
-    Unknown,
-    /// A later entry of the log enables authentication.
-    MayLackAuth,
-}
-
 /// A lease promise from an earlier run that is longer than the current one. It must stay on disk
 /// until it has expired.
 pub(crate) struct StaleLeasePromise {
@@ -133,17 +121,14 @@ impl RecoveredNode {
         ))
     }
 
-    pub(crate) fn replay(&self) -> Replay {
+    pub(crate) fn enables_auth_later(&self) -> bool {
         let mut rest = self.replica_state.entries.iter().filter(|it| it.id.index > self.committed);
         let enables_auth = |bytes| {
             ProposedCommand::decode(bytes).is_ok_and(|it| {
                 Command::decode(it.command) == Ok(Command::Auth(AuthChange::Enable))
             })
         };
-        if rest.any(|it| matches!(&it.payload, Payload::Command(bytes) if enables_auth(bytes))) {
-            return Replay::MayLackAuth;
-        }
-        if self.committed > Index::ZERO { Replay::Recent } else { Replay::Unknown }
+        rest.any(|it| matches!(&it.payload, Payload::Command(bytes) if enables_auth(bytes)))
     }
 }
 

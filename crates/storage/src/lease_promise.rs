@@ -6,7 +6,7 @@ use althing_core::{Disk, DiskError};
 
 use crate::{OpenError, Store, atomic_file};
 
-const FILE: &str = "loyalty";
+pub(crate) const FILE: &str = "loyalty";
 
 impl Store {
     /// Loads the longest lease promise that this node may have made, as stored by

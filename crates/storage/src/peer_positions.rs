@@ -7,7 +7,7 @@ use althing_core::{Disk, DiskError, Index, NodeId};
 
 use crate::{OpenError, Store, atomic_file};
 
-const FILE: &str = "holdings";
+pub(crate) const FILE: &str = "holdings";
 
 /// The highest committed index that each peer has reported as durable.
 ///

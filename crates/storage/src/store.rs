@@ -13,12 +13,12 @@ use crate::identity::{self, IdentityFile, InitStage};
 use crate::planted::{Bug, planted};
 use crate::preallocated::SpareSegment;
 use crate::recovery::recover;
-#[cfg(feature = "real-disk")]
-use crate::restored_from;
 use crate::scan::SEGMENT_SIZE_MAX;
 use crate::segment_header::SegmentNumber;
 use crate::snapshot::{is_partial_snapshot_file, parse_snapshot_file_name, snapshot_file_name};
 use crate::{Identity, OpenError, RecoveredLog, SnapshotStore, Wal, WalWriteError};
+#[cfg(feature = "real-disk")]
+use crate::{commit_mark, lease_promise, peer_positions, recognition, restored_from};
 
 /// Settings for the sizes of new log segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,6 +136,17 @@ impl Store {
     /// snapshot.
     pub fn is_store_file(name: &str) -> bool {
         is_data_file(name) || [identity::FILE, restored_from::FILE].contains(&name)
+    }
+
+    /// Returns whether `name` is one of those, or a record that a running node keeps beside them.
+    pub fn is_node_file(name: &str) -> bool {
+        let records = [
+            commit_mark::FILE,
+            lease_promise::FILE,
+            peer_positions::FILE,
+            recognition::record::FILE,
+        ];
+        Self::is_store_file(name) || records.contains(&name)
     }
 
     /// Moves all files of a store to an empty folder on the same file system. The identity file

@@ -1,12 +1,14 @@
 //! Creates the data folder of a new node from a backup.
 
 use std::fs;
+use std::path::Path;
 
 use althing_core::{Ballot, Disk as _, DiskError, LogId, Record};
 use althing_keyspace::Keyspace;
 use althing_storage::{Options, RealDisk, SnapshotError, Store, WalWriteError};
 
 use super::{Backup, BackupSummary, ReadOrRestoreError};
+use crate::data_folder::locate;
 use crate::node::random;
 use crate::recovery::{expected_store_identity, initial_configuration};
 use crate::settings::Settings;
@@ -34,10 +36,10 @@ pub fn restore(
         .map_err(|_| ReadOrRestoreError::RevisionOverflow)?;
     // The folder is reused, because it may be a mount point. Its lock keeps nodes from starting
     // during the restore.
-    let data = RealDisk::open(&settings.data).map_err(ReadOrRestoreError::Open)?;
+    let data = RealDisk::open(locate(&settings.data)).map_err(ReadOrRestoreError::Open)?;
     let write_failed = |error: DiskError| ReadOrRestoreError::Write(error.to_string());
     // Write to a subfolder first: a node started on a partial restore would start with no data.
-    let staging = settings.data.join("restoring");
+    let staging = data.path().join("restoring");
     let was_interrupted =
         staging.exists() && Store::identity(&data).map_err(ReadOrRestoreError::Open)?.is_none();
     for name in data.list().map_err(write_failed)? {
@@ -55,6 +57,16 @@ pub fn restore(
     settings.save_initial().map_err(|error| ReadOrRestoreError::Write(error.to_string()))?;
     fs::remove_dir_all(&staging)?;
     Ok(BackupSummary::of(&keyspace, bytes))
+}
+
+impl Backup {
+    /// Returns whether the stopped node in `folder` was restored or imported from this state.
+    pub fn is_origin_of(&self, folder: &Path) -> bool {
+        let origin = RealDisk::open(locate(folder)).and_then(|disk| Store::restored_from(&disk));
+        let mut keyspace = self.keyspace.clone();
+        keyspace.reset_for_new_cluster(0).is_ok()
+            && origin.is_ok_and(|it| it == Some(keyspace.hash()))
+    }
 }
 
 fn write_data_folder(

@@ -23,7 +23,6 @@ use super::traces::in_span;
 use crate::handle::{Applied, Handle, NodeState, RequestError};
 use crate::known_commands::member_without_large_txns;
 use crate::members::NewMember;
-use crate::recovery::Replay;
 use crate::tokens::{token_digest_of, unix_seconds};
 
 /// A read of at least this many keys runs on a blocking thread. A smaller read takes less time than
@@ -113,11 +112,12 @@ impl AuthorizedHandle {
         principal: &Principal,
         access: AccessRequest<'_>,
     ) -> Result<(), Status> {
-        if self.replay == Replay::MayLackAuth {
+        if self.may_lack_auth {
             self.wait_until_caught_up().await?;
         }
-        if self.inner.shared.keyspace().view(principal).authorize(access).is_ok() {
-            return Ok(());
+        let local = self.inner.shared.keyspace().view(principal).authorize(access);
+        if local.is_ok() || matches!(principal, Principal::Anonymous) && !self.has_leader() {
+            return local.map_err(status::from_rejection);
         }
         // The permission may have just been granted through another node.
         self.linearizable_barrier().await?;

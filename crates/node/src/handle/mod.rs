@@ -7,7 +7,6 @@ mod status;
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Duration;
 
 use althing_core::Entry;
 use althing_keyspace::{AuthorizedCommand, Command, Principal, Rejection};
@@ -20,10 +19,6 @@ pub use self::shared::NodeState;
 pub(crate) use self::shared::{NodeInfo, Shared, TimeLimits};
 pub use self::status::{MemberStatus, Status};
 use crate::proposed_command::ProposedCommand;
-use crate::recovery::Replay;
-
-/// How long after its start a node expects a leader.
-const LEADER_WAIT: Duration = Duration::from_secs(3);
 
 /// Submits requests to a running node, and dereferences to its [`NodeState`]. It is cheap to clone
 /// and usable from any thread.
@@ -106,21 +101,13 @@ impl Handle {
     }
 
     /// Waits until the local keyspace contains every write acknowledged before this node started.
-    /// One that follows etcd and finds no leader makes do with what it has replayed.
+    /// The commit mark can lag, so until then even a serializable read could go back in time.
     ///
     /// # Errors
     /// See [`RequestError`].
     pub(crate) async fn wait_until_caught_up(&self) -> Result<(), RequestError> {
         if self.shared.has_caught_up() {
             return Ok(());
-        }
-        if self.options.follows_etcd && self.replay == Replay::Recent {
-            while !self.has_leader() && self.started.elapsed() < LEADER_WAIT {
-                tokio::time::sleep(LEADER_WAIT / 100).await;
-            }
-            if !self.has_leader() {
-                return Ok(());
-            }
         }
         self.linearizable_barrier().await
     }

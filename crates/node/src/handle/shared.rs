@@ -8,7 +8,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use althing_consensus::ProposalId;
 use althing_core::{Ballot, ClusterId, Configuration, Index, NodeId};
@@ -22,7 +22,6 @@ use crate::consensus::Consensus;
 use crate::members::{MemberInfo, MembershipView};
 use crate::metrics::Metrics;
 use crate::options::Options;
-use crate::recovery::Replay;
 use crate::space_alarm::SpaceAlarm;
 use crate::tokens::Tokens;
 use crate::watches::Watches;
@@ -71,8 +70,8 @@ pub struct NodeState {
     is_auth_enabled: AtomicBool,
     /// Whether the keyspace contains every write acknowledged before this node started.
     has_caught_up: AtomicBool,
-    pub(crate) replay: Replay,
-    pub(super) started: Instant,
+    /// Whether an entry beyond the commit mark enables authentication.
+    pub(crate) may_lack_auth: bool,
     pub(crate) limits: TimeLimits,
     pub(crate) options: Options,
     /// Becomes `true` when the node starts to shut down.
@@ -138,8 +137,7 @@ impl Shared {
             has_caught_up: AtomicBool::new(false),
             limits,
             options,
-            replay: Replay::Unknown,
-            started: Instant::now(),
+            may_lack_auth: false,
             stopping,
             next_proposal_id: AtomicU64::new(first_proposal),
             hasher: RandomState::new(),
@@ -152,8 +150,8 @@ impl Shared {
         Self { state, tokens: Tokens::new(limits.token_ttl) }
     }
 
-    pub(crate) const fn after(mut self, replay: Replay) -> Self {
-        self.state.replay = replay;
+    pub(crate) const fn lacking_auth_if(mut self, may_lack_auth: bool) -> Self {
+        self.state.may_lack_auth = may_lack_auth;
         self
     }
 

@@ -13,6 +13,7 @@ use super::consensus_thread::ConsensusThread;
 use super::{Node, NodeError, NodeThread, random};
 use crate::client::serve_monitoring_on;
 use crate::client_server::ClientServer;
+use crate::data_folder::locate;
 use crate::handle::{Handle, NodeInfo, Shared};
 use crate::life::{Admission, Life};
 use crate::listener_set::Socket;
@@ -103,6 +104,13 @@ impl Startup {
         Ok(Node { handle, client_address, client_tls, life, ended, _thread })
     }
 
+    /// Returns whether the cluster that this node would join has added a member at its address,
+    /// and waits for its first start.
+    pub async fn is_awaited(&self, listens_without_tls: bool) -> bool {
+        let transport = self.transport(listens_without_tls);
+        joiner(&self.settings, &transport).is_awaited().await
+    }
+
     fn recover(
         self,
         peer_sockets: Vec<Socket>,
@@ -111,7 +119,7 @@ impl Startup {
     ) -> Result<Handle, NodeError> {
         let is_plain = self.tls.peer.is_none() || peer_sockets.iter().all(Socket::is_plain);
         let transport = self.transport(is_plain);
-        let disk = RealDisk::open(&self.settings.data).map_err(NodeError::Open)?;
+        let disk = RealDisk::open(locate(&self.settings.data)).map_err(NodeError::Open)?;
         let identity = match recover_identity(&self.settings, &disk)? {
             Some(identity) => identity,
             None => self.ask_peers(&transport, &peer_sockets)?,
@@ -124,7 +132,8 @@ impl Startup {
             tracing::warn!("cannot record the initial settings in the data folder: {error}");
         }
         let shared = Arc::new(
-            Shared::new(info, random(), stopped.clone(), keyspace).after(recovered.replay()),
+            Shared::new(info, random(), stopped.clone(), keyspace)
+                .lacking_auth_if(recovered.enables_auth_later()),
         );
         let (sender, requests) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let handle = Handle::new(shared, sender);
@@ -226,16 +235,19 @@ async fn request_identity_from_cluster(
     settings: &Settings,
     transport: &Arc<Transport>,
 ) -> Result<NodeIdentity, NodeError> {
-    let joining = Joiner {
-        members: &settings.join,
-        address: &settings.advertise_peer,
-        protocol: settings.consensus.protocol(),
-        transport,
-    };
-    let admitted = joining.run().await.map_err(|why| match why {
+    let admitted = joiner(settings, transport).run().await.map_err(|why| match why {
         JoinError::StartedBefore(node) => NodeError::StartedBefore(node),
         JoinError::OtherProtocol(other) => NodeError::OtherProtocol(other),
     })?;
     tracing::info!("joining cluster {} as member {}", admitted.cluster, admitted.node);
     Ok(admitted)
+}
+
+fn joiner<'a>(settings: &'a Settings, transport: &'a Transport) -> Joiner<'a> {
+    Joiner {
+        members: &settings.join,
+        address: &settings.advertise_peer,
+        protocol: settings.consensus.protocol(),
+        transport,
+    }
 }

@@ -41,11 +41,7 @@ impl Joiner<'_> {
         let mut logged: BTreeMap<&str, String> = BTreeMap::new();
         loop {
             for member in self.members {
-                let request = JoinRequest {
-                    protocol: self.protocol.to_owned(),
-                    address: self.address.to_owned(),
-                };
-                let why = match request_join(self.transport, member, request).await {
+                let why = match self.ask(member).await {
                     Ok(JoinResponse::Member { cluster, node }) => {
                         return Ok(NodeIdentity { cluster, node });
                     }
@@ -74,5 +70,18 @@ impl Joiner<'_> {
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Asks each member once whether it would accept this node.
+    pub(crate) async fn is_awaited(&self) -> bool {
+        let responses =
+            futures_util::future::join_all(self.members.iter().map(|it| self.ask(it))).await;
+        responses.iter().any(|it| matches!(it, Ok(JoinResponse::Member { .. })))
+    }
+
+    async fn ask(&self, member: &str) -> Result<JoinResponse, String> {
+        let request =
+            JoinRequest { protocol: self.protocol.to_owned(), address: self.address.to_owned() };
+        request_join(self.transport, member, request).await
     }
 }

@@ -52,6 +52,16 @@ pub struct TlsFiles {
     pub revoked: Option<PathBuf>,
 }
 
+impl TlsFiles {
+    /// Reads the files.
+    ///
+    /// # Errors
+    /// One is unreadable or invalid.
+    pub fn check(&self) -> Result<(), TlsError> {
+        PemFiles::read(self, &TlsPolicy::default())?.server_config(&[]).map(drop)
+    }
+}
+
 /// Describes each fault of the TLS files that would stop the node, or keep others from it.
 ///
 /// Members are taken to share one CA file, so this node verifies its own peer certificate.

@@ -89,18 +89,13 @@ const ABSENT: &[(&[&str], &str)] = &[
     ),
     (
         &[
-            "etcd_mvcc_put_total",
-            "etcd_mvcc_delete_total",
-            "etcd_mvcc_range_total",
-            "etcd_mvcc_txn_total",
             "etcd_mvcc_hash_*",
             "etcd_debugging_lease_*",
-            "etcd_debugging_server_lease_expired_total",
             "etcd_server_client_requests_total",
             "etcd_server_learner_promote_*",
             "grpc_server_msg_*",
         ],
-        "Calls are counted, not the operations or messages in them: see \
+        "See \
          `grpc_server_handled_total` and `althing_lease_count`.",
     ),
     (

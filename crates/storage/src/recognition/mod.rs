@@ -12,7 +12,7 @@
 //! A node without a stored identity passes for a member that has never been seen with one. The
 //! exception is a log from before identities under the name of a member that has never started.
 
-mod record;
+pub(crate) mod record;
 
 use althing_core::ClusterIdentity;
 use althing_core::codec::{DecodeError, Reader, Writer};

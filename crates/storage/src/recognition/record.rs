@@ -8,7 +8,7 @@ use althing_core::{ClusterIdentity, Configuration, Disk, DiskError, NodeId};
 use super::{Claim, Demand, Introduction};
 use crate::{OpenError, atomic_file};
 
-const FILE: &str = "cluster";
+pub(crate) const FILE: &str = "cluster";
 /// Far above any cluster size. Further peers are not recorded.
 const PEERS_MAX: usize = 256;
 const SIZE_MAX: usize = 17 * (PEERS_MAX + 1);
