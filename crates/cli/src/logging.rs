@@ -4,15 +4,18 @@ use std::fs::File;
 use std::sync::Mutex;
 
 use althing_node::client::AUDIT_TARGET;
-use tracing::Subscriber;
+use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _, fmt};
 
 use crate::failure::Failure;
 use crate::input;
-use crate::output::{LogFormat, Verbosity, uses_colour};
+use crate::output::{LogFormat, Verbosity, json_line, uses_colour};
 use crate::traces::Traces;
 
 /// Installs the global logger, unless there is one. It writes to standard error. `ALTHING_LOG` sets
@@ -34,6 +37,35 @@ pub(crate) async fn with_logging<T>(
     outcome
 }
 
+struct EtcdLines;
+
+impl<S, N> FormatEvent<S, N> for EtcdLines
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> std::fmt::Result {
+        let mut line = String::new();
+        let format = fmt::format()
+            .json()
+            .flatten_event(true)
+            .with_span_list(false)
+            .with_current_span(false)
+            .without_time()
+            .with_target(false);
+        format.format_event(context, Writer::new(&mut line), event)?;
+        let mut fields: serde_json::Value =
+            serde_json::from_str(&line).map_err(|_| std::fmt::Error)?;
+        fields["caller"] = event.metadata().target().into();
+        writeln!(writer, "{}", json_line(event.metadata().level().as_str(), fields))
+    }
+}
+
 /// Builds a subscriber that enables only the events and spans that are logged or exported.
 fn log_subscriber(
     level: &str,
@@ -48,9 +80,10 @@ fn log_subscriber(
     // RabbitMQ's client logs each closed channel, also one that only shows a queue to be missing.
     let log_filter = log_filter.unwrap_or_else(|| EnvFilter::new(format!("{level},lapin=off")));
     let to_stderr = fmt::layer().with_writer(std::io::stderr);
-    let to_stderr = match LogFormat::is_json() {
-        true => to_stderr.json().flatten_event(true).with_span_list(false).boxed(),
-        false => to_stderr.with_ansi(uses_colour()).boxed(),
+    let to_stderr = match LogFormat::current() {
+        LogFormat::Etcd => to_stderr.event_format(EtcdLines).boxed(),
+        LogFormat::Json => to_stderr.json().flatten_event(true).with_span_list(false).boxed(),
+        LogFormat::Text => to_stderr.with_ansi(uses_colour()).boxed(),
     };
     let is_audit = filter_fn(|metadata| metadata.target() == AUDIT_TARGET);
     let to_file = audit.map(|file| {

@@ -10,7 +10,8 @@ use crate::lab_page;
 use crate::logging::with_logging;
 use crate::outcome::Outcome;
 use crate::server::{
-    ListenAddress, ListenAddresses, Place, bind_all, node_settings, reject_unimported_data, serve,
+    Launch, ListenAddress, ListenAddresses, Place, bind_all, node_settings, reject_unimported_data,
+    serve,
 };
 use crate::settings::Settings;
 
@@ -22,19 +23,22 @@ pub(crate) async fn run(settings: Settings) -> Result<Outcome, Failure> {
     };
     let addresses = ListenAddresses {
         client: tcp(&settings.listen_client, false),
-        peer: settings.listen_peer.clone(),
+        peer: tcp(&settings.listen_peer, false),
         metrics: tcp(&settings.listen_metrics, true),
     };
     for listener in bind_all(&settings.listen_lab, "--listen-lab")? {
         lab_page::serve(lab_page::Page::find(), listener)?;
     }
     let audit_log = settings.audit_log.clone();
+    let is_quota_default = settings.is_quota_default;
     let tokens = settings.tokens.load_settings()?;
     let root_password = settings.security.read_root_password()?;
     let node = althing_node::Settings { root_password, ..node_settings(settings, tokens) };
     reject_unimported_data(&node)?;
     let audit = audit_log.as_deref().map(open_audit_log).transpose()?;
-    with_logging("info", audit, serve(node, &addresses)).await
+    let launch =
+        Launch { node, options: althing_node::Options::default(), addresses, is_quota_default };
+    with_logging("info", audit, serve(launch)).await
 }
 
 /// Opens the audit log for appending. A new file gets mode 0600, because it contains user names.

@@ -13,11 +13,18 @@ static CURRENT: OnceLock<LogFormat> = OnceLock::new();
 pub(crate) enum LogFormat {
     Text,
     Json,
+    /// JSON with the fields of etcd's log.
+    #[value(skip)]
+    Etcd,
 }
 
 impl LogFormat {
     pub(crate) fn is_json() -> bool {
-        CURRENT.get() == Some(&Self::Json)
+        Self::current() != Self::Text
+    }
+
+    pub(crate) fn current() -> Self {
+        CURRENT.get().copied().unwrap_or(Self::Text)
     }
 
     /// Makes this the format of the process, before its command starts.
@@ -27,8 +34,16 @@ impl LogFormat {
 }
 
 /// Adds the fields that each line of the JSON log has, beside its `message`.
-pub(super) fn json_line(level: &str, mut fields: Value) -> String {
-    fields["timestamp"] = humantime::format_rfc3339_micros(SystemTime::now()).to_string().into();
+pub(crate) fn json_line(level: &str, mut fields: Value) -> String {
+    let time = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+    if LogFormat::current() == LogFormat::Etcd {
+        let message = fields.as_object_mut().and_then(|it| it.remove("message"));
+        fields["level"] = level.to_lowercase().into();
+        fields["ts"] = time.into();
+        fields["msg"] = message.into();
+        return super::escaped_json(fields);
+    }
+    fields["timestamp"] = time.into();
     fields["level"] = level.into();
     fields["target"] = "althing".into();
     super::escaped_json(fields)

@@ -13,7 +13,7 @@ use std::io::{ErrorKind, IsTerminal as _, Write as _};
 use clap::ValueEnum;
 
 pub(crate) use self::fields::{print_item, print_list};
-pub(crate) use self::log_format::LogFormat;
+pub(crate) use self::log_format::{LogFormat, json_line};
 pub(crate) use self::progress::{Progress, progress_bar};
 pub(crate) use self::redaction::{redact, redact_argument_and_env_secrets, redact_login};
 pub(crate) use self::report::{note_store, report_store, uses_colour};
@@ -83,7 +83,7 @@ pub(crate) fn eprint_line(text: impl std::fmt::Display) {
     let text = text.to_string();
     let (level, message) =
         text.strip_prefix("warning: ").map_or(("INFO", &*text), |it| ("WARN", it));
-    eprint_raw(log_format::json_line(level, serde_json::json!({ "message": message })));
+    eprint_raw(json_line(level, serde_json::json!({ "message": message })));
 }
 
 /// A closed stream must not stop the command.

@@ -5,11 +5,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use althing_node::Settings;
+use althing_node::data_folder::{has_store, locate, nested};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
 use super::handover::{holds_etcd_data, reject_outdated_import};
+use super::replacement::ready_folder;
 use crate::failure::{Failure, Kind};
 use crate::output::shell_quote;
 use crate::output::warn;
@@ -17,6 +19,19 @@ use crate::output::warn;
 /// Fails if the data folder holds data of etcd that was not imported.
 pub(crate) fn reject_unimported_data(settings: &Settings) -> Result<(), Failure> {
     let data = &settings.data;
+    if ready_folder(data).exists() {
+        let message = format!("a restore in {} was interrupted", data.display());
+        return Err(
+            Failure::new(Kind::Other, message).hint("start `althing etcd`, which finishes it")
+        );
+    }
+    if has_store(data) && has_store(&nested(data)) {
+        return Err(Failure::new(
+            Kind::Removed,
+            format!("{} holds the data of two nodes", data.display()),
+        )
+        .hint("move either `member` or the files beside it out of the folder"));
+    }
     if !holds_etcd_data(data) {
         return Ok(());
     }
@@ -64,7 +79,7 @@ pub(super) const RIGHTS_HINT: &str =
 
 /// Returns the folder, its nearest parent that exists, or one of its files.
 pub(super) fn first_unwritable(data: &Path) -> Option<(PathBuf, Errno)> {
-    let data = Path::new(".").join(data);
+    let data = Path::new(".").join(locate(data));
     let rights = Access::READ_OK | Access::WRITE_OK;
     let existing = data.ancestors().find(|it| it.exists()).unwrap_or(&data).to_owned();
     let entries = data.read_dir().into_iter().flatten().flatten();

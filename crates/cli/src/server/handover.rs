@@ -1,18 +1,21 @@
 //! Records how far etcd's `member` folder had come when Althing's data was put beside it, and
 //! refuses to serve that data if etcd has gone on since, or `member` was replaced.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use althing_etcd_file::{Database, Error, Position};
+use althing_etcd_file::{Database, Error, Position, Restored};
 use althing_node::backup::{Backup, MissingChange};
+use althing_node::data_folder::{has_store, nested};
 use serde_json::{Value, json};
 
+use super::replacement::lock_file;
 use crate::failure::{Failure, Kind};
 use crate::output::{printable, warn};
 
-const FILE: &str = "etcd-position.json";
+pub(super) const FILE: &str = "etcd-position.json";
 /// The file that every import and restore of every version writes.
 const ORIGIN_FILE: &str = "origin";
 
@@ -20,6 +23,9 @@ const ORIGIN_FILE: &str = "origin";
 const CHOICE_HINT: &str = "stop all members. To continue with etcd's data, move every file beside \
                            `member` out of the folder on each, and import a new snapshot. To \
                            continue with Althing's, move `member` out of the folder";
+
+const NESTED_HINT: &str = "to continue with Althing's data, move member/snap and member/wal out of \
+                           the folder; to continue with etcd's, move member/althing out";
 
 /// The state of etcd's files in a folder that is about to get Althing's data.
 #[derive(Debug)]
@@ -44,7 +50,7 @@ impl Handover {
         if holds_etcd_data(data) && althing_node::has_data(data) {
             return Err(Failure::new(Kind::Other, "the data folder is not empty")
                 .cause(format!("{} holds an earlier import beside etcd's data", data.display()))
-                .hint(CHOICE_HINT));
+                .hint(if has_store(data) { CHOICE_HINT } else { NESTED_HINT }));
         }
         Ok(())
     }
@@ -132,13 +138,50 @@ impl Handover {
 
 /// Returns whether etcd has run on the folder.
 pub(crate) fn holds_etcd_data(data: &Path) -> bool {
-    ["member/snap/db", "member/wal"].iter().any(|path| data.join(path).exists())
+    let log = data.join("member/wal");
+    // An empty one beside Althing's files only keeps older versions from starting without them.
+    let is_guard = nested(data).exists() && log.read_dir().is_ok_and(|mut it| it.next().is_none());
+    data.join("member/snap/db").exists() || log.exists() && !is_guard
+}
+
+/// Returns the restore by `etcdutl` that has arrived since a node last ran on the folder.
+pub(crate) fn new_restore(data: &Path) -> Result<Option<Restored>, Failure> {
+    let Some((_, file)) = snapshot_of_restore(data) else { return Ok(None) };
+    let Some(restored) = Restored::read(data).map_err(|error| unreadable(data, &error))? else {
+        return Ok(None);
+    };
+    let Ok(started) = lock_file(data).metadata() else {
+        return Ok((!althing_node::has_data(data)).then_some(restored));
+    };
+    let changed = |it: &Metadata| (it.ctime(), it.ctime_nsec());
+    let written = |it: &Metadata| (it.mtime(), it.mtime_nsec());
+    // A move changes the status time, and so does a new owner of the whole volume.
+    let was_moved_in = changed(&started) == written(&started)
+        && data.join("member").metadata().is_ok_and(|it| changed(&it) > written(&started));
+    let is_newer = was_moved_in || file.metadata().is_ok_and(|it| written(&it) > written(&started));
+    Ok((is_newer || !althing_node::has_data(data)).then_some(restored))
+}
+
+/// Returns whether the node was imported from this very `member`. A copy has new times.
+pub(crate) fn is_imported_from(data: &Path, backup: &Backup) -> bool {
+    let is_same_log = |it: Position| Position::of(data).is_ok_and(|now| now == it);
+    recorded_position(data).is_ok_and(|it| it.is_none_or(is_same_log))
+        && has_store(data)
+        && backup.is_origin_of(data)
 }
 
 /// Fails if etcd has changed its data in a folder that also holds Althing's.
 pub(super) fn reject_outdated_import(data: &Path) -> Result<(), Failure> {
     let folder = data.display();
     let failed = |error: io::Error| unreadable(data, &error.into());
+    if !has_store(data) {
+        return Err(Failure::new(
+            Kind::Removed,
+            format!("{folder} has data of etcd that was not imported"),
+        )
+        .cause("this node would serve its own data, and ignore etcd's")
+        .hint(NESTED_HINT));
+    }
     let recorded = recorded_position(data).map_err(failed)?;
     if has_unknown_member(data, recorded).map_err(failed)? {
         let message = format!("{folder} has a `member` folder of etcd that was not imported");

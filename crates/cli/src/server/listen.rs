@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io::{self, ErrorKind};
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
 use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
@@ -17,15 +17,15 @@ use crate::failure::{Failure, Kind};
 #[derive(Debug, Default)]
 pub(crate) struct ListenAddresses {
     pub(crate) client: Vec<ListenAddress>,
-    pub(crate) peer: Vec<Address>,
+    pub(crate) peer: Vec<ListenAddress>,
     pub(crate) metrics: Vec<ListenAddress>,
 }
 
-/// An address for clients or metrics.
+/// An address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ListenAddress {
     pub(crate) place: Place,
-    /// Whether it has no TLS, even if the node has a certificate for clients.
+    /// Whether it has no TLS, even if the node has a certificate.
     pub(crate) is_plain: bool,
 }
 
@@ -69,24 +69,62 @@ impl Drop for SocketFile {
     }
 }
 
+/// Binds each place once. With `adds_ipv6`, `0.0.0.0` stands for the addresses of both families.
 pub(super) fn bind_sockets(
     addresses: &[ListenAddress],
     flag: &str,
+    adds_ipv6: bool,
 ) -> Result<(Vec<Socket>, Vec<SocketFile>), Failure> {
     let mut sockets = Vec::new();
     let mut files = Vec::new();
-    for ListenAddress { place, is_plain } in addresses {
+    let with_security = |socket: Socket, own: &ListenAddress| {
+        let has_both = addresses.iter().any(|it| it.place == own.place && it != own);
+        match own.is_plain {
+            _ if has_both => socket.with_optional_tls(),
+            true => socket.without_tls(),
+            false => socket,
+        }
+    };
+    let mut wildcards = Vec::new();
+    for (index, own @ ListenAddress { place, .. }) in addresses.iter().enumerate() {
+        if addresses[..index].iter().any(|it| it.place == *place && it != own) {
+            continue;
+        }
         let socket: Socket = match place {
-            Place::Tcp(address) => bind(address, flag)?.into(),
+            Place::Tcp(address) => {
+                let socket = bind(address, flag)?;
+                let wildcard = socket
+                    .local_addr()
+                    .ok()
+                    .filter(|it| adds_ipv6 && it.ip() == Ipv4Addr::UNSPECIFIED);
+                wildcards.extend(wildcard.map(|it| (it.port(), own)));
+                socket.into()
+            }
             Place::Unix(path) => {
                 let socket = bind_unix(path).map_err(|error| socket_failure(path, &error))?;
                 files.push(SocketFile(path.clone()));
                 socket.into()
             }
         };
-        sockets.push(if *is_plain { socket.without_tls() } else { socket });
+        sockets.push(with_security(socket, own));
+    }
+    for (port, own) in wildcards {
+        match bind_ipv6(port) {
+            Ok(socket) => sockets.push(with_security(socket.into(), own)),
+            Err(error) => tracing::info!("port {port} serves only IPv4: {error}"),
+        }
     }
     Ok((sockets, files))
+}
+
+fn bind_ipv6(port: u16) -> io::Result<TcpListener> {
+    let socket = socket2::Socket::new(socket2::Domain::IPV6, socket2::Type::STREAM, None)?;
+    socket.set_only_v6(true)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&std::net::SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)).into())?;
+    // The node sets its own backlog.
+    socket.listen(1)?;
+    Ok(socket.into())
 }
 
 /// Replaces the socket of a killed process, but neither that of a running one nor another file.

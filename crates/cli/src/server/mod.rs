@@ -4,12 +4,15 @@ mod data_folder;
 mod failure;
 mod handover;
 mod listen;
+mod quota;
+mod replacement;
 mod systemd;
 
+use std::path::Path;
 use std::time::Duration;
 
 use althing_node::client::{Limits, TokenSettings};
-use althing_node::{MemberAddress, Node, NodeError, Sockets, recommended_client_threads};
+use althing_node::{MemberAddress, Node, NodeError, Options, Startup, recommended_client_threads};
 use althing_os::process::raise_file_limit;
 use althing_process::signals::Signals;
 use tokio::time::timeout;
@@ -18,9 +21,10 @@ pub(crate) use self::data_folder::{
     check_rights, reject_unimported_data, warn_about_foreign_owner,
 };
 pub(crate) use self::failure::node_failure;
-pub(crate) use self::handover::{Handover, holds_etcd_data};
+pub(crate) use self::handover::{Handover, holds_etcd_data, is_imported_from, new_restore};
 use self::listen::bind_sockets;
 pub(crate) use self::listen::{ListenAddress, ListenAddresses, Place, bind_all};
+pub(crate) use self::replacement::{create_private_folder, finish_replacement, replace_data};
 use self::systemd::Readiness;
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
@@ -29,22 +33,41 @@ use crate::settings::Settings;
 /// Time to stay up after a storage failure. It exceeds the usual metrics scrape interval.
 const LAST_SCRAPE_WAIT: Duration = Duration::from_secs(75);
 
+/// Everything that is needed to run a node.
+#[derive(Debug)]
+pub(crate) struct Launch {
+    pub(crate) node: althing_node::Settings,
+    pub(crate) options: Options,
+    pub(crate) addresses: ListenAddresses,
+    pub(crate) is_quota_default: bool,
+}
+
 /// Runs the node until a shutdown signal or a fatal error.
-pub(crate) async fn serve(
-    mut settings: althing_node::Settings,
-    addresses: &ListenAddresses,
-) -> Result<Outcome, Failure> {
+pub(crate) async fn serve(launch: Launch) -> Result<Outcome, Failure> {
+    let Launch { node: mut settings, options, addresses, is_quota_default } = launch;
     let mut stop = Signals::listen()?;
-    let (client, _client_files) = bind_sockets(&addresses.client, "--listen-client")?;
-    let sockets = Sockets { client, peer: bind_all(&addresses.peer, "--listen-peer")? };
-    let (metrics, _metrics_files) = bind_sockets(&addresses.metrics, "--listen-metrics")?;
+    let bind = |addresses, flag| bind_sockets(addresses, flag, options.follows_etcd);
+    let (client, _client_files) = bind(&addresses.client, "--listen-client")?;
+    let (peer, _) = bind(&addresses.peer, "--listen-peer")?;
+    let (metrics, _metrics_files) = bind(&addresses.metrics, "--listen-metrics")?;
+    let quota_mark = quota::fit(&mut settings, is_quota_default);
     let name = settings.name.clone();
     let data = settings.data.clone();
     settings.limits.connections =
         raise_file_limit_and_cap_connections(settings.limits.connections, 1);
     let readiness = Readiness::new(althing_node::has_data(&data));
+    let startup = Startup::new(settings, options).map_err(|error| node_failure(&data, &error))?;
+    let is_monitored = !metrics.is_empty();
+    if is_monitored {
+        // The listener runs until the process exits, so metrics stay available during shutdown.
+        let served = startup.serve_monitoring(metrics);
+        tokio::spawn(async move {
+            let ended = served.await;
+            ended.unwrap_or_else(|error| tracing::error!("the metrics listener failed: {error}"));
+        });
+    }
     // Recovery can be slow, so a shutdown signal must be able to interrupt it.
-    let starting = tokio::task::spawn_blocking(|| Node::start_on(settings, sockets));
+    let starting = tokio::task::spawn_blocking(|| startup.start(client, peer));
     let started = tokio::select! {
         started = starting => started.unwrap_or(Err(NodeError::Panicked)),
         // The node is not serving yet, so it needs no graceful shutdown.
@@ -53,7 +76,9 @@ pub(crate) async fn serve(
             return Ok(Outcome::Done);
         }
     };
-    let mut node = started.map_err(|error| node_failure(&data, &error))?;
+    let node = started.map_err(|error| node_failure(&data, &error))?;
+    // Without the mark, the next start warns.
+    let _ = quota_mark.map(std::fs::File::create);
     let mut places: Vec<_> = addresses.client.iter().map(|it| it.place.to_string()).collect();
     if let Place::Tcp(_) = addresses.client[0].place {
         // The system chooses the port if it is zero.
@@ -62,22 +87,22 @@ pub(crate) async fn serve(
     let places = places.join(" and ");
     tracing::info!("{name} is serving clients at {places}, data in {}", data.display());
     readiness.notify_when_serving(node.handle().clone());
-    let is_monitored = !metrics.is_empty();
-    if is_monitored {
-        // The listener runs until the process exits, so metrics stay available during shutdown.
-        let served = node.serve_monitoring(metrics);
-        tokio::spawn(async move {
-            let ended = served.await;
-            ended.unwrap_or_else(|error| tracing::error!("the metrics listener failed: {error}"));
-        });
-    }
+    run_until_stopped(node, stop, &data, is_monitored).await
+}
+
+async fn run_until_stopped(
+    mut node: Node,
+    mut stop: Signals,
+    data: &Path,
+    is_monitored: bool,
+) -> Result<Outcome, Failure> {
     tokio::select! {
         ended = node.ended() => {
             if is_monitored && matches!(ended, Err(NodeError::StorageFailed(_))) {
                 // Stay up for one scrape, so that monitoring sees the failure before a restart.
                 let _ = timeout(LAST_SCRAPE_WAIT, stop.received()).await;
             }
-            ended.map_err(|error| node_failure(&data, &error))?;
+            ended.map_err(|error| node_failure(data, &error))?;
         }
         _ = stop.received() => tracing::info!("shutting down"),
     }

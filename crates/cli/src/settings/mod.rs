@@ -98,6 +98,7 @@ pub(crate) struct Settings {
     pub(crate) lease_drift: Option<u32>,
     /// The store size in bytes above which writes are rejected.
     pub(crate) quota: u64,
+    pub(crate) is_quota_default: bool,
     /// The size limit of a write, in bytes.
     pub(crate) max_request_bytes: usize,
     /// The limit of comparisons, and of operations per branch, in a transaction.
@@ -167,6 +168,7 @@ impl Settings {
             heartbeat_interval: layers.parse("heartbeat-interval", duration::parse_etcd_timer)?,
             lease_drift: layers.parse("read-lease", read_lease::parse)?,
             quota: layers.parse("quota", size::parse)?,
+            is_quota_default: layers.origin("quota") == Source::Default,
             max_request_bytes: layers
                 .parse("max-request-bytes", |it| size::write_limit(size::parse(it)?))?,
             max_txn_ops: layers.parse("max-txn-ops", parse_count)?.try_into().unwrap_or(usize::MAX),

@@ -15,7 +15,7 @@ pub(crate) enum AuthTokenSetting {
     Simple { ttl: Duration },
     /// JWTs signed by `method` with the key in the file `key`. They expire `ttl` after being
     /// issued.
-    Jwt { method: String, key: PathBuf, ttl: Duration },
+    Jwt { method: String, key: PathBuf, is_public: bool, ttl: Duration },
 }
 
 /// The default token lifetime, the same as etcd's.
@@ -27,6 +27,7 @@ pub(crate) fn parse(text: &str) -> Result<AuthTokenSetting, String> {
     let kind = &*input::normalize(parts.next().unwrap_or_default());
     let mut method = None;
     let mut key = None;
+    let mut public_key = None;
     let mut ttl = TTL_DEFAULT;
     for part in parts {
         let (name, text) = input::split_pair(part).unwrap_or((part, ""));
@@ -39,15 +40,20 @@ pub(crate) fn parse(text: &str) -> Result<AuthTokenSetting, String> {
                 method = Some(text.to_uppercase().replace("EDDSA", "EdDSA"))
             }
             "priv-key" if kind == "jwt" => key = Some(PathBuf::from(text)),
+            "pub-key" => public_key = Some(PathBuf::from(text)),
             _ => return Err(format!("`{name}` is not an option of {kind} tokens")),
         }
     }
     if ttl < Duration::from_secs(1) {
         return Err("ttl must be at least 1s".to_owned());
     }
-    match (kind, method, key) {
+    // The public key derives from a private one.
+    let is_public = key.is_none();
+    match (kind, method, key.or(public_key)) {
         ("simple", ..) => Ok(AuthTokenSetting::Simple { ttl }),
-        ("jwt", Some(method), Some(key)) => Ok(AuthTokenSetting::Jwt { method, key, ttl }),
+        ("jwt", Some(method), Some(key)) => {
+            Ok(AuthTokenSetting::Jwt { method, key, is_public, ttl })
+        }
         ("jwt", ..) => Err("expected jwt,sign-method=METHOD,priv-key=FILE[,ttl=TIME]".to_owned()),
         _ => Err("expected simple[,ttl=TIME], or jwt and its options".to_owned()),
     }
@@ -58,10 +64,11 @@ impl AuthTokenSetting {
     pub(super) fn show(&self) -> String {
         match self {
             Self::Simple { ttl } => format!("simple,ttl={}", duration::show(*ttl)),
-            Self::Jwt { method, key, ttl } => {
+            Self::Jwt { method, key, is_public, ttl } => {
                 let key = key.display();
                 let ttl = duration::show(*ttl);
-                format!("jwt,sign-method={method},priv-key={key},ttl={ttl}")
+                let kind = if *is_public { "pub" } else { "priv" };
+                format!("jwt,sign-method={method},{kind}-key={key},ttl={ttl}")
             }
         }
     }
@@ -73,8 +80,9 @@ impl AuthTokenSetting {
     pub(crate) fn load_settings(&self) -> Result<TokenSettings, Failure> {
         Ok(match self {
             Self::Simple { ttl } => TokenSettings::Simple { time: *ttl },
-            Self::Jwt { method, key, ttl } => {
-                let key = JwtKey::read(method, key).map_err(|error| {
+            Self::Jwt { method, key, is_public, ttl } => {
+                let read = if *is_public { JwtKey::read_public } else { JwtKey::read };
+                let key = read(method, key).map_err(|error| {
                     Failure::new(Kind::Usage, "cannot load the key of --auth-token")
                         .cause(error)
                         .hint("HS256 takes a secret, and the other methods a private key in PEM")

@@ -124,7 +124,8 @@ fn debians_unit_starts_althing() {
             members.contains("host1, http://localhost:2380, http://localhost:2379"),
             "{members}"
         );
-        run(sandbox.command("ls"), "/var/lib/etcd/default/identity").expect("the data is there");
+        run(sandbox.command("ls"), "/var/lib/etcd/default/member/althing/identity")
+            .expect("the data is there");
     }
 }
 

@@ -432,7 +432,7 @@ fn a_second_switch_serves_etcds_later_writes_or_stops() {
 
 #[test]
 #[ignore = "needs etcd, etcd-3.5, etcd-3.7, etcdctl"]
-fn a_node_does_not_start_beside_a_restored_member_folder() {
+fn a_restored_member_folder_is_adopted_or_stops_the_start() {
     for tools in Tools::of_each_version() {
         let mut native = Cluster::start(1, &[]);
         let file = native.servers[0].data.with_extension("db").display().to_string();
@@ -450,12 +450,26 @@ fn a_node_does_not_start_beside_a_restored_member_folder() {
         restore_member(&in_place.servers[0].data);
         succeeds(&mut import(&file, &in_place, 0));
         in_place.start_all();
-        for cluster in [&mut native, &mut import_and_start(&file, 1), &mut in_place] {
+        // The last cannot be told from a copy of its own folder.
+        for (cluster, adopts) in
+            [(&mut native, true), (&mut import_and_start(&file, 1), true), (&mut in_place, false)]
+        {
+            tools.script(&cluster.endpoints(), &["put key 2"]);
             cluster.servers[0].kill();
             let server = &cluster.servers[0];
             restore_member(&server.data);
             let command = althing_as_etcd(server, &cluster.servers);
-            refuses_to_start(server, command, 11, "was not imported");
+            assert_eq!(server.run_until_exit().status.code(), Some(11));
+            if !adopts {
+                refuses_to_start(server, command, 11, "was not imported");
+                continue;
+            }
+            cluster.servers[0].start_with(command);
+            cluster.servers[0].wait_until_ready();
+            assert_eq!(
+                prints(&cluster.endpoints(), &["get", "key", "-o", "raw"]).trim(),
+                "1"
+            );
         }
     }
 }

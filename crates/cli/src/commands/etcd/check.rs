@@ -1,8 +1,6 @@
 //! `althing etcd --check`: names what would stop a node, while etcd still has its folder and ports.
 
-use althing_node::Settings;
-
-use super::convert::{self, Purpose};
+use super::convert::{self, Purpose, Server};
 use super::values::Values;
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
@@ -13,13 +11,13 @@ use crate::server::{Handover, check_rights};
 pub(super) fn run(values: &Values) -> Result<Outcome, Failure> {
     let (server, mut problems) = convert::server_with_problems(values, Purpose::Check);
     server.warnings.iter().for_each(|warning| warn(warning));
-    problems.extend(check_rights(&server.node.data).err());
-    if !althing_node::has_data(&server.node.data) {
-        problems.extend(Handover::require_log(&server.node.data).err());
+    problems.extend(check_rights(&server.launch.node.data).err());
+    if !althing_node::has_data(&server.launch.node.data) {
+        problems.extend(Handover::require_log(&server.launch.node.data).err());
     }
-    let addresses = server.addresses.client.iter().chain(&server.addresses.metrics);
+    let addresses = server.launch.addresses.client.iter().chain(&server.launch.addresses.metrics);
     problems.extend(addresses.filter_map(|address| address.check_rights().err()));
-    problems.extend(certificate_problems(&server.node));
+    problems.extend(certificate_problems(&server));
     problems.iter().for_each(|problem| problem.report(Format::Table));
     match problems.len() {
         0 => {
@@ -31,8 +29,15 @@ pub(super) fn run(values: &Values) -> Result<Outcome, Failure> {
     }
 }
 
-fn certificate_problems(node: &Settings) -> impl Iterator<Item = Failure> {
-    althing_node::tls_problems(node).into_iter().map(|problem| {
+fn certificate_problems(server: &Server) -> impl Iterator<Item = Failure> {
+    let mut node = server.launch.node.clone();
+    node.client_tls.take_if(|it| server.generated.contains(it));
+    node.peer_tls.take_if(|it| {
+        server.generated.contains(it) || server.launch.addresses.peer.iter().all(|it| it.is_plain)
+    });
+    let unverified = node.peer_tls.take_if(|it| it.authorities.is_none());
+    let unreadable = unverified.and_then(|it| it.check().err()).map(|it| it.to_string());
+    althing_node::tls_problems(&node).into_iter().chain(unreadable).map(|problem| {
         Failure::new(Kind::Other, "cannot use a TLS certificate, key or CA")
             .cause(problem)
             .hint("correct the file or its rights; `althing certificate` creates valid ones")

@@ -1,6 +1,7 @@
 //! Decides whether a node bootstraps, joins or restarts. As in etcd, the data folder overrides the
 //! `--initial-*` flags.
 
+use althing_node::data_folder::has_store;
 use althing_node::{MemberAddress, Settings};
 
 use super::url::Url;
@@ -31,7 +32,8 @@ pub(super) fn configure(
     }
     if load_from_data_folder(node)? {
         reject_unimported_data(node)?;
-        node.expects_peers = lists_peers(values);
+        // A recovery leaves a node alone on purpose, and within `member`.
+        node.expects_peers = lists_peers(values) && has_store(&node.data);
         return adopt_name(node, name, advertised.is_some());
     }
     // etcd replaces its default if the name is another one, even if the default is written out.
@@ -52,11 +54,11 @@ pub(super) fn configure(
     if advertised.is_none() {
         node.advertise_peer = own.peer.clone();
     }
-    if let Some((_, url)) = listed.iter().find(|(_, url)| url.is_tls != node.peer_tls.is_some()) {
+    if let Some((_, url)) = listed.iter().find(|(_, url)| url.is_tls && node.peer_tls.is_none()) {
         // A single member dials no peer.
         if node.members.len() > 1 {
             return Err(Failure::usage(format!("{url} and --listen-peer-urls differ in scheme"))
-                .cause("all members or none must use TLS between peers"));
+                .hint("pass --peer-cert-file and --peer-key-file to reach that member"));
         }
     }
     if values.parse("initial-cluster-state", parse_is_existing)?.unwrap_or(false) {
@@ -72,8 +74,16 @@ pub(super) fn configure(
     Ok(())
 }
 
+/// Returns the URLs of `--initial-cluster`, unless its entry for this node shows it to be outdated.
+pub(super) fn listed_urls(values: &Values, listened: &[Url]) -> Vec<String> {
+    let listed = values.parse("initial-cluster", parse_members).ok().flatten().unwrap_or_default();
+    let own = listed.iter().find(|it| it.0 == super::convert::name(values));
+    let is_current = own.is_some_and(|own| listened.iter().any(|it| it.is_tls == own.1.is_tls));
+    listed.iter().filter(|_| is_current).map(|it| it.1.to_string()).collect()
+}
+
 /// As in etcd, a list that is not used need not be valid.
-fn lists_peers(values: &Values) -> bool {
+pub(super) fn lists_peers(values: &Values) -> bool {
     let listed = values.parse("initial-cluster", parse_members).ok().flatten();
     listed.is_some_and(|all| all.iter().any(|it| it.0 != all[0].0))
 }

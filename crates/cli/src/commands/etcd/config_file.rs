@@ -19,8 +19,7 @@ const TLS_KEYS: [(&str, [&str; 2]); 10] = [
     ("client-cert-auth", ["client-cert-auth", "peer-client-cert-auth"]),
     ("trusted-ca-file", ["trusted-ca-file", "peer-trusted-ca-file"]),
     ("auto-tls", ["auto-tls", "peer-auto-tls"]),
-    // Clients have no flag for common names. The one for host names is refused in the same way.
-    ("allowed-cn", ["client-cert-allowed-hostname", "peer-cert-allowed-cn"]),
+    ("allowed-cn", ["client-cert-allowed-cn", "peer-cert-allowed-cn"]),
     ("allowed-hostname", ["client-cert-allowed-hostname", "peer-cert-allowed-hostname"]),
     ("skip-client-san-verification", ["peer-skip-client-san-verification"; 2]),
 ];
@@ -35,7 +34,12 @@ const NUMBERS: [&str; 6] = [
     "max-txn-ops",
 ];
 /// The flags whose value in the file may be a number of nanoseconds.
-const DURATIONS: [&str; 2] = ["corrupt-check-time", "watch-progress-notify-interval"];
+const DURATIONS: [&str; 4] = [
+    "warning-apply-duration",
+    "warning-unary-request-duration",
+    "corrupt-check-time",
+    "watch-progress-notify-interval",
+];
 
 /// Adds the settings in the file to `values`. As in etcd, keys match in any letter case, and an
 /// unknown key is not an error, unless it is among TLS settings.

@@ -4,22 +4,21 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use althing_node::client::TokenSettings;
-use althing_node::{Retention, Settings, TlsFiles, TlsPolicy};
+use althing_node::{Options, Retention, Settings, TlsFiles};
 
-use super::cluster::{self, PEER_URL_DEFAULT};
-use super::url::{ClientUrl, Url};
 use super::values::Values;
+use super::{cluster, log, network, tls};
 use crate::failure::Failure;
 use crate::input;
-use crate::server::{ListenAddresses, holds_etcd_data};
+use crate::server::{Launch, ListenAddresses, holds_etcd_data, new_restore};
 use crate::settings::{AuthTokenSetting, size, tokens};
 
-/// Everything that is needed to run a node.
+/// The converted settings.
 #[derive(Debug)]
 pub(super) struct Server {
-    pub(super) node: Settings,
-    pub(super) addresses: ListenAddresses,
-    pub(super) log_level: &'static str,
+    pub(super) launch: Launch,
+    /// The certificates that the start creates.
+    pub(super) generated: Vec<TlsFiles>,
     /// Lines for the log.
     pub(super) warnings: Vec<String>,
 }
@@ -33,21 +32,21 @@ pub(super) enum Purpose {
 }
 
 /// Validates and converts the settings. Reads the data folder, but does not change it.
-pub(super) fn server(values: &Values) -> Result<Server, Failure> {
-    let (server, problems) = server_with_problems(values, Purpose::Serve);
+pub(super) fn server(values: &Values, purpose: Purpose) -> Result<Server, Failure> {
+    let (server, problems) = server_with_problems(values, purpose);
     problems.into_iter().next().map_or(Ok(server), Err)
 }
 
 /// Like [`server`], but goes on after a problem. A node must not run if there is any.
 pub(super) fn server_with_problems(values: &Values, purpose: Purpose) -> (Server, Vec<Failure>) {
-    let name = values.text("name").unwrap_or("default");
-    let data = values.text("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
-    let mut node = Settings::new(name, data, Vec::new());
+    let mut node = Settings::new(name(values), data_folder(values), Vec::new());
     node.client_threads = althing_node::recommended_client_threads();
     let mut warnings = Vec::new();
     let mut problems = Vec::new();
     let has_data = althing_node::has_data(&node.data);
-    let awaits_import = purpose == Purpose::Check && !has_data && holds_etcd_data(&node.data);
+    let awaits_import = purpose == Purpose::Check
+        && holds_etcd_data(&node.data)
+        && (!has_data || matches!(new_restore(&node.data), Ok(Some(_))));
     let ignored = values.check(has_data || awaits_import, &mut problems);
     if !ignored.is_empty() {
         warnings.push(format!("these settings have no effect: {}", ignored.join(", ")));
@@ -56,29 +55,58 @@ pub(super) fn server_with_problems(values: &Values, purpose: Purpose) -> (Server
         let why = "--enable-v2 has no effect: clients of the v2 API get 404, and lose their keys";
         warnings.push(why.to_owned());
     }
-    let mut addresses = ListenAddresses::default();
-    let mut log_level = "info";
+    let is_quota_default =
+        matches!(values.parse("quota-backend-bytes", parse_integer), Ok(None | Some(0)));
+    let launch = Launch {
+        node,
+        options: options(values),
+        addresses: ListenAddresses::default(),
+        is_quota_default,
+    };
+    let mut server = Server { launch, generated: Vec::new(), warnings };
+    for step in [network::configure, tls::configure_clients, tls::configure_peers] {
+        problems.extend(step(values, &mut server).err());
+    }
+    let node = &mut server.launch.node;
     let parse_origins = |text: &str| text.parse().map_err(|error| format!("{error}"));
     let steps = [
-        configure_consensus(values, &mut node),
-        configure_network(values, &mut node, &mut warnings).map(|it| addresses = it),
-        configure_store(values, &mut node),
-        configure_limits(values, &mut node),
-        tls_policy(values).map(|it| node.tls_policy = it),
+        configure_consensus(values, node),
+        configure_store(values, node),
+        configure_limits(values, node),
+        tls::policy(values).map(|it| node.tls_policy = it),
         token_settings(values).map(|it| node.tokens = it),
         values.parse("cors", parse_origins).map(|it| node.allowed_origins = it.unwrap_or_default()),
-        cluster::configure(values, &mut node, awaits_import).and_then(|()| {
+        cluster::configure(values, node, awaits_import).and_then(|()| {
             let inconsistent = |error| Failure::usage("the settings are inconsistent").cause(error);
             node.validate().map_err(inconsistent)
         }),
-        values.parse("log-level", parse_log_level).map(|it| log_level = it.unwrap_or(log_level)),
+        log::level(values).map(drop),
     ];
     problems.extend(steps.into_iter().filter_map(Result::err));
-    if node.name != name {
-        warnings.push(format!("the member keeps the name `{}` from its data folder", node.name));
+    if node.name != name(values) {
+        server
+            .warnings
+            .push(format!("the member keeps the name `{}` from its data folder", node.name));
     }
-    let log_level = if values.is_true("debug") { "debug" } else { log_level };
-    (Server { node, addresses, log_level, warnings }, problems)
+    (server, problems)
+}
+
+pub(super) fn name(values: &Values) -> &str {
+    values.text("name").unwrap_or("default")
+}
+
+pub(super) fn data_folder(values: &Values) -> PathBuf {
+    values.text("data-dir").map_or_else(|| format!("{}.etcd", name(values)), str::to_owned).into()
+}
+
+fn options(values: &Values) -> Options {
+    // A threshold of a warning is no reason to refuse a start.
+    let time = |flag| humantime::parse_duration(values.text(flag)?).ok().filter(|it| !it.is_zero());
+    let mut options = Options::default();
+    options.follows_etcd = true;
+    options.slow_apply = time("warning-apply-duration").unwrap_or(options.slow_apply);
+    options.slow_request = time("warning-unary-request-duration").unwrap_or(options.slow_request);
+    options
 }
 
 fn configure_consensus(values: &Values, node: &mut Settings) -> Result<(), Failure> {
@@ -88,105 +116,6 @@ fn configure_consensus(values: &Values, node: &mut Settings) -> Result<(), Failu
         node.consensus = protocol.parse().map_err(invalid)?;
     }
     Ok(())
-}
-
-/// Sets the TLS files and the advertised client URLs. As in etcd, the scheme of a URL decides
-/// whether it uses TLS.
-fn configure_network(
-    values: &Values,
-    node: &mut Settings,
-    warnings: &mut Vec<String>,
-) -> Result<ListenAddresses, Failure> {
-    let urls = |key, default| {
-        let default = || ClientUrl::parse_list(default).unwrap_or_default();
-        values.parse(key, ClientUrl::parse_list).map(|urls| urls.unwrap_or_else(default))
-    };
-    let mut clients = urls("listen-client-urls", "http://localhost:2379")?;
-    let advertised = values.parse("advertise-client-urls", ClientUrl::parse_list)?;
-    node.advertise_client =
-        advertised.as_ref().unwrap_or(&clients).iter().map(ClientUrl::to_string).collect();
-    clients.extend(urls("listen-client-http-urls", "")?);
-    let peers = values.parse("listen-peer-urls", Url::parse_list)?;
-    let peers = peers.or_else(|| Url::parse_list(PEER_URL_DEFAULT).ok()).unwrap_or_default();
-    let addresses = ListenAddresses {
-        client: distinct(clients.iter().map(ClientUrl::listen_address)),
-        peer: distinct(peers.iter().map(Url::listen_address)),
-        metrics: distinct(urls("listen-metrics-urls", "")?.iter().map(ClientUrl::listen_address)),
-    };
-    let is_peer_tls = peers[0].is_tls;
-    if peers.iter().any(|url| url.is_tls != is_peer_tls) {
-        return Err(Failure::usage("--listen-peer-urls mixes http and https")
-            .cause("all members or none must use TLS between peers"));
-    }
-    if addresses.client.iter().chain(&addresses.metrics).any(|address| !address.is_plain) {
-        let files = ["cert-file", "key-file", "trusted-ca-file", "client-crl-file"];
-        node.client_tls = Some(tls_files(values, files, values.is_true("client-cert-auth"))?);
-    }
-    if is_peer_tls {
-        let files = ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-crl-file"];
-        node.peer_tls = Some(tls_files(values, files, true)?);
-    }
-    let clients = clients.iter().filter_map(|url| match url {
-        ClientUrl::Tcp(url) => Some(url),
-        ClientUrl::Unix { .. } => None,
-    });
-    let exposed = clients.chain(&peers).filter(|it| !it.is_tls && !it.address.is_loopback());
-    warnings.extend(exposed.map(|url| format!("other machines can reach {url} without TLS")));
-    Ok(addresses)
-}
-
-fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
-    let mut kept = Vec::new();
-    for item in items {
-        if !kept.contains(&item) {
-            kept.push(item);
-        }
-    }
-    kept
-}
-
-fn tls_files(
-    values: &Values,
-    [certificate, key, authorities, revoked]: [&str; 4],
-    needs_authorities: bool,
-) -> Result<TlsFiles, Failure> {
-    let optional = |flag: &str| values.text(flag).map(PathBuf::from);
-    let required = |flag: &str| {
-        optional(flag).ok_or_else(|| {
-            Failure::usage(format!("--{flag} is missing for an https URL"))
-                .cause("Althing neither generates certificates at startup nor trusts system CAs")
-                .hint("`althing certificate` creates the files")
-        })
-    };
-    Ok(TlsFiles {
-        certificate: required(certificate)?,
-        key: required(key)?,
-        authorities: match needs_authorities || optional(revoked).is_some() {
-            true => Some(required(authorities)?),
-            false => optional(authorities),
-        },
-        revoked: optional(revoked),
-    })
-}
-
-fn tls_policy(values: &Values) -> Result<TlsPolicy, Failure> {
-    let is_tls13 = |text: &str| match text {
-        "TLS1.2" => Ok(false),
-        "TLS1.3" => Ok(true),
-        _ => Err("expected TLS1.2 or TLS1.3".to_owned()),
-    };
-    // Go has older names for the ChaCha20 suites, without the hash.
-    let iana_name = |name: &str| match name.ends_with("POLY1305") {
-        true => format!("{name}_SHA256"),
-        false => name.to_owned(),
-    };
-    let suites = input::split_list(values.text("cipher-suites").unwrap_or_default());
-    Ok(TlsPolicy {
-        disables_tls12: values.parse("tls-min-version", is_tls13)? == Some(true),
-        disables_tls13: values.parse("tls-max-version", is_tls13)? == Some(false),
-        tls12_cipher_suites: suites.map(iana_name).collect(),
-        ignores_common_names: !values.is_true("client-cert-auth"),
-    })
 }
 
 fn configure_store(values: &Values, node: &mut Settings) -> Result<(), Failure> {
@@ -240,14 +169,9 @@ fn configure_limits(values: &Values, node: &mut Settings) -> Result<(), Failure>
 }
 
 fn token_settings(values: &Values) -> Result<TokenSettings, Failure> {
-    let parse = |text: &str| {
-        // The public key derives from the private one.
-        let parts = input::split_list(text).filter(|part| !part.starts_with("pub-key="));
-        tokens::parse(&parts.collect::<Vec<_>>().join(","))
-    };
     let seconds = values.parse("auth-token-ttl", parse_integer)?.filter(|seconds| *seconds > 0);
     let ttl = Duration::from_secs(seconds.map_or(300, i64::unsigned_abs).min(u32::MAX.into()));
-    match values.parse("auth-token", parse)? {
+    match values.parse("auth-token", tokens::parse)? {
         Some(jwt @ AuthTokenSetting::Jwt { .. }) => jwt.load_settings(),
         _ => AuthTokenSetting::Simple { ttl }.load_settings(),
     }
@@ -279,14 +203,4 @@ fn parse_interval(text: &str) -> Result<Option<Duration>, String> {
 
 fn parse_integer(text: &str) -> Result<i64, String> {
     input::normalize(text).parse().map_err(|_| "expected an integer without a unit".to_owned())
-}
-
-fn parse_log_level(text: &str) -> Result<&'static str, String> {
-    match &*input::normalize(text) {
-        "debug" => Ok("debug"),
-        "info" => Ok("info"),
-        "warn" => Ok("warn"),
-        "error" | "dpanic" | "panic" | "fatal" => Ok("error"),
-        _ => Err("expected debug, info, warn, error, panic or fatal".to_owned()),
-    }
 }

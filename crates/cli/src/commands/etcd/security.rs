@@ -3,13 +3,14 @@
 use super::table;
 use crate::settings::resembles;
 
-const FLAGS: [&str; 18] = [
+const FLAGS: [&str; 19] = [
     "cert-file",
     "key-file",
     "trusted-ca-file",
     "client-cert-auth",
     "client-crl-file",
     "client-cert-allowed-hostname",
+    "client-cert-allowed-cn",
     "peer-cert-file",
     "peer-key-file",
     "peer-trusted-ca-file",

@@ -49,10 +49,10 @@ pub(super) const TABLE: &[Row] = &[
     mapped("data-dir", "Data folder. Default: `NAME.etcd`"),
     mapped(
         "listen-client-urls listen-client-http-urls",
-        "Each URL serves both gRPC and HTTP. `http`, `https`, `unix` and `unixs` can be mixed. \
-         Default: `http://localhost:2379`",
+        "Each URL serves both gRPC and HTTP. `http`, `https`, `unix` and `unixs` can be mixed, \
+         also on one port. `0.0.0.0` includes IPv6. Default: `http://localhost:2379`",
     ),
-    mapped("listen-peer-urls", "All `http`, or all `https`. Default: `http://localhost:2380`"),
+    mapped("listen-peer-urls", "`http` or `https`. Default: `http://localhost:2380`"),
     mapped("listen-metrics-urls", "Metrics and health checks. TLS uses the files for clients"),
     mapped("advertise-client-urls", "Default: the URLs of --listen-client-urls"),
     mapped(
@@ -62,10 +62,12 @@ pub(super) const TABLE: &[Row] = &[
     mapped("initial-cluster", "Each member's first URL is used. Default: only this member"),
     mapped("initial-cluster-state", "`new`, or `existing` to join after `etcdctl member add`"),
     mapped("initial-cluster-token", "Default: `etcd-cluster`"),
+    mapped("force-new-cluster?", "Starts a cluster of only this member, from its whole log"),
     mapped("heartbeat-interval election-timeout", "Milliseconds. Defaults: 100 and 1000"),
     mapped(
         "quota-backend-bytes",
-        "Limits the store, which is held in memory. 0 is 2 GiB, and a negative number is no limit",
+        "Limits the store, which is held in memory. 0 is the default: 2 GiB, and for a new \
+         cluster at most a quarter of the container's memory. A negative number is no limit",
     ),
     mapped("max-request-bytes", "At most 15728640, which is 15 MiB. Default: 1572864"),
     mapped("max-txn-ops", "Default: 128"),
@@ -80,18 +82,34 @@ pub(super) const TABLE: &[Row] = &[
     mapped("client-cert-auth?", "A certificate's common name is the user. Needs --trusted-ca-file"),
     mapped(
         "peer-cert-file peer-key-file peer-trusted-ca-file peer-crl-file peer-client-cert-auth?",
-        "`https` peer URLs need a certificate, a key and a CA. Peers always verify each other's \
-         certificates, which must allow both server and client authentication",
+        "With a CA, peers always verify each other's certificates, which must allow both server \
+         and client authentication. Without one, they verify nothing",
+    ),
+    mapped(
+        "auto-tls? peer-auto-tls? self-signed-cert-validity",
+        "Self-signed certificates in `fixtures` of the data folder, which authenticate nobody. \
+         Default validity: 1 year",
+    ),
+    mapped(
+        "peer-cert-allowed-cn peer-cert-allowed-hostname client-cert-allowed-cn \
+         client-cert-allowed-hostname",
+        "Only a certificate with one of these names is admitted. Needs a CA",
     ),
     mapped("tls-min-version tls-max-version", "`TLS1.2` or `TLS1.3`"),
     mapped("cipher-suites", "Restricts TLS 1.2. Only ECDHE suites with GCM or ChaCha20 exist here"),
     mapped(
         "auth-token auth-token-ttl",
-        "`simple`, or `jwt` with any method except ES384, ES512, HS384 and HS512",
+        "`simple`, or `jwt` with any method except ES384, ES512, HS384 and HS512. With `pub-key` \
+         alone, the node verifies tokens and issues none",
     ),
     mapped("cors", "Browser origins that may call the API. Default: none, unlike etcd's `*`"),
     mapped("enable-v2?", "Only a warning. There is no v2 API, so its clients get 404"),
     mapped("log-level debug?", "`ALTHING_LOG` takes precedence"),
+    mapped("log-format logger", "`json` or `zap` selects JSON with etcd's fields. Default: text"),
+    mapped(
+        "+warning-apply-duration +warning-unary-request-duration",
+        "At most one warning a second for each. Defaults: `100ms` and `300ms`",
+    ),
     ignored(
         "wal-dir",
         "The log is in the data folder. An import needs etcd's at `member/wal`, so link it",
@@ -132,18 +150,13 @@ pub(super) const TABLE: &[Row] = &[
         "The JSON gateway is always on, and needs no certificate of its own",
     ),
     ignored(
-        "auto-tls? peer-auto-tls? self-signed-cert-validity",
-        "No certificate is generated. An `https` URL without certificate files is refused",
-    ),
-    ignored(
         "+peer-skip-client-san-verification?",
         "Only the member that dials compares the other's certificate with its address",
     ),
     ignored("bcrypt-cost", "New passwords are hashed with Argon2"),
     ignored(
-        "logger log-outputs log-format log-package-levels enable-log-rotation? \
-         log-rotation-config-json +warning-apply-duration +warning-unary-request-duration",
-        "The log is text on standard error",
+        "log-outputs log-package-levels enable-log-rotation? log-rotation-config-json",
+        "The log goes to standard error",
     ),
     ignored("metrics enable-pprof?", "There is one set of metrics, and no Go profiler"),
     ignored(
@@ -170,18 +183,8 @@ pub(super) const TABLE: &[Row] = &[
         Harmless::WithData,
         "There is no discovery; list the members in --initial-cluster",
     ),
-    refused(
-        "force-new-cluster?",
-        Harmless::Value("false"),
-        "A data folder keeps its members; `althing snapshot restore` creates a new cluster",
-    ),
     refused("experimental-enable-v2v3", Harmless::Nothing, "There is no v2 API"),
     refused("proxy", Harmless::Value("off"), "There is no v2 proxy"),
-    refused(
-        "client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname",
-        Harmless::Nothing,
-        "Every certificate of the CA would be accepted; use a CA that signs only the allowed ones",
-    ),
     refused(
         "peer-client-cert-file peer-client-key-file",
         Harmless::Nothing,

@@ -6,11 +6,12 @@ use althing_node::Retention;
 
 use super::convert::{self, Server};
 use super::*;
+use crate::server::Launch;
 
 fn server(flags: &str, environment: &[(&str, &str)]) -> Result<Server, Failure> {
     let environment = environment.iter().map(|(name, value)| (name.into(), value.into()));
     match Values::read(flags.split_whitespace().map(Into::into).collect(), environment)? {
-        Request::Serve(values) => convert::server(&values),
+        Request::Serve(values) => convert::server(&values, Purpose::Serve),
         other => panic!("{other:?}"),
     }
 }
@@ -21,15 +22,16 @@ fn flags_have_gos_syntax_and_etcds_units() {
                  --enable-v2=F --auto-compaction-retention 8 --quota-backend-bytes 0 \
                  --experimental-watch-progress-notify-interval=1m30s --discovery-password secret";
     let environment = [("ETCD_NAME", "b"), ("ETCD_LOG_LEVEL", "warn"), ("ETCD_DATA_DIR", "")];
-    let Server { node, log_level, warnings, .. } = server(flags, &environment).expect("valid");
-    assert_eq!((&*node.name, &*node.data, log_level), ("a", Path::new("a.etcd"), "warn"));
+    let Server { launch: Launch { node, .. }, warnings, .. } =
+        server(flags, &environment).expect("valid");
+    assert_eq!((&*node.name, &*node.data), ("a", Path::new("a.etcd")));
     assert_eq!((node.heartbeat_interval.as_millis(), node.election_timeout.as_millis()), (20, 300));
     assert_eq!(node.retention, Retention::Time(Duration::from_secs(8 * 3600)));
     assert_eq!((node.quota_bytes, node.limits.watch_progress_interval.as_secs()), (2 << 30, 90));
     let ignored = "--discovery-password, --pre-vote, ETCD_NAME";
     assert_eq!(warnings, [format!("these settings have no effect: {ignored}")]);
 
-    let retention = |flags| server(flags, &[]).expect(flags).node.retention;
+    let retention = |flags| server(flags, &[]).expect(flags).launch.node.retention;
     assert_eq!(retention(""), Retention::All);
     let revisions = "--auto-compaction-mode=revision --auto-compaction-retention=8";
     assert_eq!(retention(revisions), Retention::Revisions(8));
@@ -46,7 +48,7 @@ fn a_config_file_overrides_everything_else() {
                 trusted-ca-file: ca\n  client-cert-auth: yes\npeer-transport-security:\n";
     std::fs::write(&file, yaml).expect("the file is writable");
     let environment = [("ETCD_CONFIG_FILE", file.path().to_str().expect("UTF-8"))];
-    let Server { node, addresses, warnings, .. } =
+    let Server { launch: Launch { node, addresses, .. }, warnings, .. } =
         server("--name a --data-dir d --force-new-cluster", &environment).expect("valid");
     assert_eq!((&*node.members[0].name, &*node.data), ("f", Path::new("f.etcd")));
     assert_eq!(node.limits.watch_progress_interval, Duration::from_secs(5));
@@ -59,7 +61,10 @@ fn a_config_file_overrides_everything_else() {
     for (yaml, expected) in [
         ("name: [", "line"),
         ("ETCD_NAME=a", "`key: value`"),
-        ("peer-transport-security: {allowed-cn: [a]}", "peer-transport-security.allowed-cn"),
+        (
+            "peer-transport-security: {client-key-file: a}",
+            "peer-transport-security.client-key-file",
+        ),
     ] {
         std::fs::write(&file, yaml).expect("the file is writable");
         let failure = format!("{:?}", server("", &environment).expect_err(yaml));
@@ -77,7 +82,7 @@ fn server_from_file(yaml: &str, flags: &str) -> Result<Server, Failure> {
 fn numbers_in_a_config_file_are_those_of_yaml_1_1() {
     for (text, bytes) in [("8.589934592e+09", 8 << 30), ("1_000", 1000), ("010", 8), ("0x10", 16)] {
         let server = server_from_file(&format!("quota-backend-bytes: {text}"), "").expect(text);
-        assert_eq!(server.node.quota_bytes, bytes);
+        assert_eq!(server.launch.node.quota_bytes, bytes);
     }
     server_from_file("quota-backend-bytes: 1.5", "").expect_err("it has a fraction");
 }
@@ -92,7 +97,8 @@ fn the_settings_of_etcds_sample_file_are_accepted() {
                 cipher-suites: [\n  TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,\n]\n\
                 peer-transport-security:\n  cert-file:\n  auto-tls: false\n  allowed-cn:\n\
                 max-request-bytes: 1.048576e+07\nmax-txn-ops: 10_000\n";
-    let Server { node, warnings, .. } = server_from_file(yaml, "").expect("valid");
+    let Server { launch: Launch { node, .. }, warnings, .. } =
+        server_from_file(yaml, "").expect("valid");
     assert!(warnings.iter().any(|it| it.contains("v2 API")), "{warnings:?}");
     assert_eq!((node.limits.write_bytes, node.limits.txn_operations), (10 << 20, 10_000));
 }
@@ -159,7 +165,10 @@ fn a_stray_security_variable_names_the_setting_of_its_topic() {
         server(&format!("--{flag}=true"), &environment).expect(variable);
     }
     let others = [("etcd_name", "a"), ("ETCDCTL_CACERT", "ca"), ("ETCD_CACHE_SIZE", "1")];
-    assert_eq!(server("", &others).expect("none is a security setting").node.name, "default");
+    assert_eq!(
+        server("", &others).expect("none is a security setting").launch.node.name,
+        "default"
+    );
 }
 
 #[test]
@@ -171,7 +180,7 @@ fn settings_that_cannot_be_honoured_are_refused() {
         ("--client-cert-auth true", "--FLAG=true"),
         ("--pre-vote=maybe", "true or false"),
         ("grpc-proxy start", "no `etcd grpc-proxy`"),
-        ("--force-new-cluster", "cannot honour --force-new-cluster"),
+        ("--peer-cert-allowed-cn=a --peer-cert-allowed-hostname=a", "exclude each other"),
         ("--max-request-bytes=33554432", "at most 15728640"),
         ("--max-txn-ops=0", "at least 1"),
         ("--listen-metrics-urls=https://a:1", "--cert-file is missing"),
@@ -179,7 +188,10 @@ fn settings_that_cannot_be_honoured_are_refused() {
         ("--heartbeat-interval=100ms", "without a unit"),
         ("--heartbeat-interval=500", "five heartbeat intervals"),
         ("--listen-peer-urls=unix://a:1", "Unix sockets"),
-        ("--listen-peer-urls=https://a:1 --peer-auto-tls", "--peer-cert-file is missing"),
+        (
+            "--listen-peer-urls=https://a:1 --peer-auto-tls --peer-cert-allowed-cn=a",
+            "ca-file is missing",
+        ),
         (tls, "--trusted-ca-file is missing"),
         ("--initial-cluster=default=https://a:1,b=https://b:1", "differ in scheme"),
         ("--initial-cluster=a=http://a:1", "not in --initial-cluster"),

@@ -1,0 +1,147 @@
+//! etcd's recovery procedures: a restored `member`, a removed one, and `--force-new-cluster`.
+
+use std::path::Path;
+use std::time::Duration;
+
+use althing_etcd_file::Restored;
+use althing_node::backup::{Backup, restore};
+use althing_node::data_folder::{has_store, nested};
+use althing_node::{MemberAddress, Settings, Startup};
+
+use super::cluster;
+use super::convert::{self, Purpose};
+use super::url::Url;
+use super::values::Values;
+use crate::failure::{Failure, Kind};
+use crate::server::{self, Launch};
+
+/// Bounds the question whether the cluster waits for a replacement.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Makes the data folder hold what the operator has asked for.
+pub(super) fn prepare(values: &Values) -> Result<(), Failure> {
+    let data = convert::data_folder(values);
+    server::finish_replacement(&data)?;
+    let restored = server::new_restore(&data)?;
+    let is_forced = values.is_true("force-new-cluster");
+    if restored.is_none() && !is_forced {
+        return Ok(());
+    }
+    // A mistake in the flags must not change the folder.
+    let mut node = convert::server(values, Purpose::Check)?.launch.node;
+    let name = convert::name(values).to_owned();
+    let stored = node.members.iter().find(|it| it.name == node.name);
+    let stored = stored.filter(|_| values.text("initial-advertise-peer-urls").is_none());
+    let peer = stored.map_or(&node.advertise_peer, |it| &it.peer).clone();
+    node = Settings {
+        members: vec![MemberAddress { name: name.clone(), peer }],
+        name,
+        join: Vec::new(),
+        write_quorum: None,
+        ..node
+    };
+    if let Some(restored) = restored {
+        adopt(values, node.clone(), &restored)?;
+    }
+    if is_forced { force_new_cluster(node) } else { Ok(()) }
+}
+
+/// Puts a node into `member`, unless its files lie beside that.
+pub(super) fn nest(node: &mut Settings) {
+    if !has_store(&node.data) {
+        // The node reports a folder that it cannot create.
+        let _ = server::create_private_folder(&nested(&node.data))
+            .and_then(|()| server::create_private_folder(&node.data.join("member/wal")));
+        node.data = nested(&node.data);
+    }
+}
+
+/// Removing `member` does not wipe a node whose files lie beside it. If the cluster has dropped
+/// such a node and waits for a new one here, this sets the files aside and returns `true`.
+pub(super) async fn make_room_for_replacement(values: &Values) -> Result<bool, Failure> {
+    let data = convert::data_folder(values);
+    if data.join("member").exists() || !has_store(&data) {
+        return Ok(false);
+    }
+    let Launch { node, options, addresses, .. } = convert::server(values, Purpose::Serve)?.launch;
+    let name = convert::name(values).to_owned();
+    let mut new = Settings {
+        name,
+        data: nested(&data),
+        members: Vec::new(),
+        join: Vec::new(),
+        write_quorum: None,
+        ..node
+    };
+    let joins = cluster::configure(values, &mut new, false).is_ok();
+    let Some(startup) = Startup::new(new, options).ok().filter(|_| joins) else { return Ok(false) };
+    let question = startup.is_awaited(addresses.peer.iter().all(|it| it.is_plain));
+    if tokio::time::timeout(QUESTION_TIMEOUT, question).await != Ok(true) {
+        return Ok(false);
+    }
+    tracing::warn!("`member` is gone, and the cluster waits for a new member at this address");
+    server::replace_data(&data, |_| Ok(())).map(|()| true)
+}
+
+/// `node` is alone, and has the name of the flags.
+fn adopt(values: &Values, mut node: Settings, restored: &Restored) -> Result<(), Failure> {
+    let backup = Backup::read(&node.data).map_err(|error| unreadable(&node.data, error))?;
+    if server::is_imported_from(&node.data, &backup) {
+        return Ok(());
+    }
+    let expects_peers = restored.members.len() > 1 || cluster::lists_peers(values);
+    if restored.name != node.name && expects_peers && !values.is_true("force-new-cluster") {
+        return Err(Failure::usage(format!(
+            "the folder was restored for `{}`, not `{}`",
+            restored.name, node.name
+        ))
+        .cause("members that are restored alike would be separate clusters, or vote as one")
+        .hint(
+            "restore on each member with its --name and with --initial-cluster, or start only \
+                 this one with --force-new-cluster",
+        ));
+    }
+    if restored.name == node.name {
+        let member = |(name, url): &(String, String)| {
+            let url = Url::parse(url).map_err(|error| unreadable(&node.data, error))?;
+            Ok(MemberAddress { name: name.clone(), peer: url.address.to_string() })
+        };
+        node.members = restored.members.iter().map(member).collect::<Result<_, Failure>>()?;
+    }
+    node.cluster_token = format!("{:x}", restored.cluster);
+    tracing::warn!(revision = backup.keyspace.revision(), "adopting the restored `member` folder");
+    install(node, backup)
+}
+
+fn force_new_cluster(node: Settings) -> Result<(), Failure> {
+    let data = &node.data;
+    let backup = if althing_node::has_data(data) {
+        server::reject_unimported_data(&node)?;
+        let backup = Backup::of_stopped_node(data).map_err(|error| unreadable(data, error))?;
+        Some(backup).filter(|it| it.members != 1 || has_store(data))
+    } else if server::holds_etcd_data(data) {
+        Some(Backup::read(data).map_err(|error| unreadable(data, error))?)
+    } else {
+        None
+    };
+    tracing::warn!(
+        "--force-new-cluster drops all other members at each start; remove it before you add any"
+    );
+    backup.map_or(Ok(()), |backup| install(node, backup))
+}
+
+fn install(node: Settings, backup: Backup) -> Result<(), Failure> {
+    server::replace_data(&node.data.clone(), |data| {
+        restore(&Settings { data, ..node }, backup, 0).map(drop).map_err(|error| {
+            Failure::new(Kind::Other, "cannot write the data of the new cluster")
+                .cause(error)
+                .hint("the earlier data is unchanged; free disk space, and start again")
+        })
+    })
+}
+
+fn unreadable(data: &Path, error: impl std::fmt::Display) -> Failure {
+    Failure::new(Kind::Other, format!("cannot start a new cluster from {}", data.display()))
+        .cause(error)
+        .hint("use the folder of another member, or restore a snapshot with etcdutl")
+}

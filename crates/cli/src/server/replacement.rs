@@ -1,0 +1,115 @@
+//! Replaces the data of a stopped node, and keeps the old data.
+//!
+//! The new files are written to `member/althing.new`, and a rename to `member/althing.ready`
+//! decides the replacement. If the later moves are interrupted, the next start finishes them.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use althing_node::data_folder::{self, locate, nested};
+
+use super::{handover, quota};
+use crate::failure::{Failure, Kind};
+
+const LOCK_FILE: &str = "lock";
+/// Names the folder for the old data, so that a resumed replacement does not scatter it.
+const TARGET_FILE: &str = "replaced";
+
+/// Calls `write` with an empty folder, which then takes the place of all data in `data`.
+pub(crate) fn replace_data(
+    data: &Path,
+    write: impl FnOnce(PathBuf) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let failed = |error| failure(data, &error);
+    let _lock = lock(data).map_err(failed)?;
+    let new = nested(data).with_extension("new");
+    if new.exists() {
+        fs::remove_dir_all(&new).map_err(failed)?;
+    }
+    create_private_folder(&new).map_err(failed)?;
+    write(new.clone())?;
+    decide(data, &new).map_err(failed)?;
+    finish_replacement(data)
+}
+
+/// Does nothing unless a replacement is decided.
+pub(crate) fn finish_replacement(data: &Path) -> Result<(), Failure> {
+    if !ready_folder(data).exists() {
+        return Ok(());
+    }
+    let aside = swap(data).map_err(|error| failure(data, &error))?;
+    tracing::warn!(
+        "the earlier data is kept in {}; delete it when you no longer need it",
+        aside.display()
+    );
+    Ok(())
+}
+
+pub(crate) fn create_private_folder(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+pub(super) fn ready_folder(data: &Path) -> PathBuf {
+    nested(data).with_extension("ready")
+}
+
+/// A node writes this file each time that it opens its folder.
+pub(super) fn lock_file(data: &Path) -> PathBuf {
+    locate(data).join(LOCK_FILE)
+}
+
+fn lock(data: &Path) -> io::Result<Option<File>> {
+    let Ok(file) = File::open(lock_file(data)) else { return Ok(None) };
+    file.try_lock().map_err(|_| io::Error::other("a node runs on this folder"))?;
+    Ok(Some(file))
+}
+
+fn decide(data: &Path, new: &Path) -> io::Result<()> {
+    let time = humantime::format_rfc3339_millis(SystemTime::now()).to_string().replace(':', "");
+    fs::write(new.join(TARGET_FILE), time)?;
+    sync(&new.join(TARGET_FILE))?;
+    sync(new)?;
+    fs::rename(new, ready_folder(data))?;
+    sync(&data.join("member"))
+}
+
+/// Returns the place of the old data, which is a data folder itself.
+fn swap(data: &Path) -> io::Result<PathBuf> {
+    let ready = ready_folder(data);
+    let aside = data.join("member/set-aside").join(fs::read_to_string(ready.join(TARGET_FILE))?);
+    let restored = aside.join("etcd/member");
+    create_private_folder(&aside)?;
+    if nested(data).exists() {
+        fs::rename(nested(data), &aside)?;
+    }
+    let records = [handover::FILE, quota::FILE, LOCK_FILE].map(str::to_owned);
+    for name in data_folder::files(data).iter().chain(&records).filter(|it| data.join(it).exists())
+    {
+        fs::rename(data.join(name), aside.join(name))?;
+    }
+    if handover::holds_etcd_data(data) {
+        create_private_folder(&restored)?;
+        for name in ["wal", "snap"].into_iter().filter(|it| data.join("member").join(it).exists()) {
+            fs::rename(data.join("member").join(name), restored.join(name))?;
+        }
+    }
+    for folder in aside.ancestors().take_while(|it| it.starts_with(data)) {
+        sync(folder)?;
+    }
+    fs::rename(ready, nested(data))?;
+    sync(&data.join("member"))?;
+    Ok(aside)
+}
+
+fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+fn failure(data: &Path, error: &io::Error) -> Failure {
+    Failure::new(Kind::Other, format!("cannot replace the data in {}", data.display()))
+        .cause(error)
+        .hint("nothing is lost; check the free space and the owner of `member`, and start again")
+}
