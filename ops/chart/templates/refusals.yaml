@@ -1,0 +1,31 @@
+{{- if ne (empty .Values.restore.claim) (empty .Values.restore.file) }}
+  {{- fail "set both restore.claim and restore.file, or neither" }}
+{{- end }}
+{{- if and .Values.tls.requireClientCertificates (not .Values.tls.serverSecret) }}
+  {{- fail "tls.requireClientCertificates needs tls.serverSecret" }}
+{{- end }}
+
+{{- $replicas := int .Values.replicas }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+{{- if .Values.shrinkTo }}
+  {{- if ne (int .Values.shrinkTo) $replicas }}
+    {{- fail "shrinkTo differs from replicas; set it to 0" }}
+  {{- end }}
+{{- else if lt $replicas (dig "spec" "replicas" 0 $running | int) }}
+  {{- fail (print
+    "a stopped member still counts for the quorum. Run `etcdctl member remove` for "
+    .Release.Name "-" $replicas " and above, upgrade with shrinkTo=" $replicas
+    ", and then delete their claims") }}
+{{- end }}
+
+{{- $origin := lookup "v1" "ConfigMap" .Release.Namespace (print .Release.Name "-origin") }}
+{{- if $origin.immutable }}
+  {{- if ne $origin.data.fixed (include "althing.fixed" .) }}
+    {{- fail (print
+      "this cluster has " $origin.data.fixed
+      ". To change that, restore a backup into a new release") }}
+  {{- end }}
+  {{- if and .Values.restore.file (ne .Values.restore.file $origin.data.restored) }}
+    {{- fail "this cluster exists, and a restore replaces no data. Restore into a new release" }}
+  {{- end }}
+{{- end }}
