@@ -45,6 +45,8 @@ pub const EVERYDAY: &[Need] = &[
     new("prometheus", "prometheus", Debian("trixie", &["prometheus"])),
     new("jetcd", "jetcd-core.jar", Maven(&["io.etcd:jetcd-core:0.8.7"])).on(&["java"]),
     new("kafka", "kafka_2.13.jar", Maven(&KAFKA_ARTIFACTS)).on(&["java", "openssl-headers"]),
+    new("compose", "docker-compose", Conda(&["docker-compose=5.5"])),
+    new("helm", "helm", Conda(&["kubernetes-helm=4.2"])),
     new("kubernetes", "kube-apiserver", Conda(&KUBERNETES_PACKAGES)),
     new("mysql", "mysqld", Conda(&["mysql-server=9.6"])),
     new("rabbitmq", "rabbitmq-server", Conda(&["rabbitmq-server=4.2"])),
