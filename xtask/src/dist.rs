@@ -78,6 +78,7 @@ fn stage_files(root: &Path, program: &Path, tree: &Path) -> Result<()> {
         (ops.join("work-alerts.yml"), "usr/share/althing/work-alerts.yml"),
         (ops.join("work-grafana.json"), "usr/share/althing/work-grafana.json"),
         (ops.join("grafana.json"), "usr/share/althing/grafana.json"),
+        (ops.join("compose.yaml"), "usr/share/althing/compose.yaml"),
         (root.join("README.md"), "usr/share/doc/althing/README.md"),
         (root.join("README.zh-CN.md"), "usr/share/doc/althing/README.zh-CN.md"),
         (root.join("CHANGELOG.md"), "usr/share/doc/althing/CHANGELOG.md"),
@@ -91,6 +92,9 @@ fn stage_files(root: &Path, program: &Path, tree: &Path) -> Result<()> {
     let mut docs = Command::new("cp");
     docs.arg("-R").arg(root.join("docs")).arg(tree.join("usr/share/doc/althing"));
     ensure!(succeeds(&mut docs)?, "cannot copy the manual");
+    let mut chart = Command::new("cp");
+    chart.arg("-R").arg(ops.join("chart")).arg(tree.join("usr/share/althing"));
+    ensure!(succeeds(&mut chart)?, "cannot copy the chart");
     let manual = tree.join("usr/share/man/man1");
     fs::create_dir_all(&manual)?;
     ensure!(
