@@ -1,0 +1,131 @@
+"""etcd's procedures for the day of a disaster."""
+
+import re
+from pathlib import Path
+
+from stage import IS_ALTHING, PATIENCE_SECONDS, Member, planned, sh, started, until
+
+
+def a_restore_replaces_member() -> None:
+    members = started(planned(3))
+    members[0].ctl("put key saved")
+    members[0].ctl("snapshot save backup.db")
+    for flags in ["", "--bump-revision 1000 --mark-compacted"]:
+        members[0].ctl("put key later")
+        for it in members:
+            it.kill()
+            sh(f"rm -r {it.name}/member")
+            sh(f"etcdutl snapshot restore backup.db --data-dir {it.name} {it.identity} {flags}")
+        assert [it.value() for it in started(members)] == ["saved"] * 3
+    members[0].ctl("put key new")
+    members[1].stop()
+    assert started(members[1:2])[0].value() == "new"
+    assert members[1].status()["header"]["revision"] > 1000
+
+
+def a_copy_of_member_and_a_nameless_restore_start() -> None:
+    (one,) = started(planned(1))
+    one.ctl("put key saved")
+    one.ctl("snapshot save backup.db")
+    one.stop()
+    sh("cp -r n1/member copy")
+    for restore in ["mv copy n1/member", "etcdutl snapshot restore backup.db --data-dir n1"]:
+        started([one])[0].ctl("put key later")
+        one.stop()
+        sh(f"rm -r n1/member; {restore}")
+        assert started([one])[0].value() == "saved"
+        one.stop()
+
+
+def a_member_without_member_rejoins() -> None:
+    first, _, third = started(planned(3))
+    first.ctl("put key kept")
+    # Older versions keep their files beside `member`.
+    for wipe in ["", "mv n3/member/althing/* n3;"][: 1 + IS_ALTHING]:
+        first.ctl(f"member remove {third.id()}")
+        third.logs("the member has been permanently removed from the cluster")
+        third.process.wait(PATIENCE_SECONDS)
+        sh(f"{wipe} rm -r n3/member")
+        added = first.ctl(f"member add n3 --peer-urls {third.peer}")
+        assert re.match(r"Member +\w+ added to cluster", added), added
+        assert started([third], "--initial-cluster-state=existing")[0].value() == "kept"
+
+
+def a_survivor_tells_its_state_and_forces_a_new_cluster() -> None:
+    first, second, third = started(planned(3))
+    first.ctl("put key kept")
+    revision = first.status()["header"]["revision"]
+    first.stop()
+    second.kill()
+    third.kill()
+    first.start()
+    until("it is live", lambda: first.probe("/livez") == "200")
+    assert first.probe("/readyz") != "200"
+    # etcd serves no client before it has had a leader.
+    assert not IS_ALTHING or first.status()["header"]["revision"] == revision
+    first.kill()
+    started([first], "--force-new-cluster")
+    assert len(first.ctl("member list").splitlines()) == 1
+    if IS_ALTHING:
+        (kept,) = re.findall("kept in (.*?);", first.log())
+        sh(f"$SERVER snapshot save old.db --data {kept}")
+        second.start()
+        second.logs('"error":"cluster ID mismatch"')
+        second.kill()
+    first.stop()
+    started([first])
+    sh("rm -r n2/member")
+    first.ctl(f"member add n2 --peer-urls {second.peer}")
+    second.cluster = [first, second]
+    assert started([second], "--initial-cluster-state=existing")[0].value() == "kept"
+
+
+def a_survivor_asks_for_a_login() -> None:
+    first, second = started(planned(2))
+    for words in ["user add root:pw", "user grant-role root root", "auth enable"]:
+        first.ctl(words)
+    first.stop()
+    second.kill()
+    first.start()
+    until("it refuses", lambda: "user name is empty" in first.attempt("endpoint hashkv").stderr)
+    assert "user name is empty" in first.attempt("endpoint status").stderr
+    first.kill()
+    sh("rm n1/member/althing/committed")
+    first.start()
+    first.logs("serving clients")
+    assert first.attempt("endpoint hashkv").returncode != 0
+
+
+def members_that_are_restored_alike_do_not_start() -> None:
+    one = stopped_with_backup()
+    sh("rm -r n1; etcdutl snapshot restore backup.db --data-dir n1")
+    one.cluster = planned(3)
+    one.start()
+    assert one.process.wait(PATIENCE_SECONDS) == 2
+    assert started([one], "--force-new-cluster")[0].value() == "saved"
+
+
+def an_interrupted_restore_is_finished() -> None:
+    one = stopped_with_backup()
+    sh("mv n1/member/althing/* n1; rm -r n1/member; cp backup.db n1")
+    started([one])[0].ctl("put key later")
+    one.stop()
+    sh("etcdutl snapshot restore backup.db --data-dir new; mv new/member n1")
+    # A mount point cannot be moved.
+    sh("mount --bind n1/identity n1/identity")
+    one.start()
+    assert one.process.wait(PATIENCE_SECONDS) == 1
+    sh("umount n1/identity")
+    assert started([one])[0].value() == "saved"
+    one.stop()
+    assert sorted(it.name for it in Path("n1").iterdir()) == ["backup.db", "member"]
+    (kept,) = Path("n1/member/set-aside").iterdir()
+    assert started([one], f"--data-dir={kept}")[0].value() == "later"
+
+
+def stopped_with_backup() -> Member:
+    (one,) = started(planned(1))
+    one.ctl("put key saved")
+    one.ctl("snapshot save backup.db")
+    one.stop()
+    return one
