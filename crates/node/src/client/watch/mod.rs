@@ -6,6 +6,7 @@
 
 mod encoding;
 mod grpc;
+mod reminders;
 mod shared_batch;
 mod watcher;
 
@@ -16,10 +17,10 @@ use std::sync::Arc;
 
 use althing_etcd_api::etcdserverpb as pb;
 use althing_keyspace::{AccessRequest, Principal, Rejection};
+use futures_util::stream::select_all;
 use pb::watch_request::RequestUnion;
 use prost::Message as _;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, interval_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
@@ -27,6 +28,7 @@ use tonic::{Code, Status};
 pub(super) use self::encoding::OffThreadEncodingHint;
 use self::grpc::WatchMessage;
 pub(super) use self::grpc::serve as serve_grpc;
+use self::reminders::{Reminder, reminders};
 pub(super) use self::shared_batch::RecentBatches;
 use self::watcher::{EventBatch, Events, WatchOptions, Watcher};
 use super::blocking::run_blocking;
@@ -124,15 +126,12 @@ impl WatchStreamState {
         requests: impl Stream<Item = Result<pb::WatchRequest, Status>>,
         responses: &mpsc::Sender<Result<WatchMessage, Status>>,
     ) -> Result<(), Status> {
-        let handle = self.api.handle.clone();
         let mailbox = Arc::clone(&self.mailbox);
-        let mut requests = pin!(requests);
-        let mut stopping = pin!(handle.stopping());
+        // `select_all` polls a stream only after it has woken, so an event costs no visit to these.
+        let requests = pin!(requests);
+        let mut requests = select_all([requests]);
+        let mut reminders = reminders(self.api.clone(), responses.clone());
         let mut has_more_requests = true;
-        let period = self.api.limits.watch_progress_interval;
-        let mut progress = interval_at(Instant::now() + period, period);
-        let period = self.api.limits.leader_check_interval;
-        let mut witness_check = interval_at(Instant::now() + period, period);
         loop {
             if self.queued.is_empty() {
                 self.queue_next_responses().await?;
@@ -150,8 +149,6 @@ impl WatchStreamState {
             let can_read = has_more_requests && self.queued.len() < QUEUED_RESPONSES_MAX;
             tokio::select! {
                 () = tokio::task::yield_now(), if has_more_history => {}
-                () = responses.closed() => return Ok(()),
-                () = &mut stopping => return Err(Status::unavailable("etcdserver: server stopped")),
                 permit = responses.reserve(), if !self.queued.is_empty() => {
                     let Ok(permit) = permit else { return Ok(()) };
                     permit.send(Ok(self.queued.pop_front().expect("the queue is not empty")));
@@ -163,8 +160,14 @@ impl WatchStreamState {
                     }
                 }
                 () = mailbox.filled() => self.drain_mailbox(),
-                _ = progress.tick() => self.notify_progress(),
-                _ = witness_check.tick() => handle.reject_if_witness()?,
+                Some(reminder) = reminders.next() => match reminder {
+                    Reminder::Closed => return Ok(()),
+                    Reminder::Stopping => {
+                        return Err(Status::unavailable("etcdserver: server stopped"));
+                    }
+                    Reminder::Progress => self.notify_progress(),
+                    Reminder::WitnessCheck => self.api.handle.reject_if_witness()?,
+                },
             }
         }
     }
