@@ -14,11 +14,11 @@ use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::metrics;
 use crate::process::cpu_seconds_of;
 use crate::security::{Certificates, enable_authentication};
 use crate::system::System;
 use crate::unary::UnaryClient;
+use crate::{distance, metrics};
 
 /// Maximum time for a started cluster to accept writes.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -53,6 +53,9 @@ impl Cluster {
             .tempdir_in(parent)
             .with_context(|| format!("cannot create a folder in {}", parent.display()))?;
         let members = Member::numbered(size, folder.path());
+        if let Some(round_trip) = system.distance {
+            members.iter().try_for_each(|it| distance::delay_port(it.peer, round_trip))?;
+        }
         let nodes = members.iter().map(|member| member.node(system.command(member, &members)));
         let nodes = nodes.collect();
         let certificates = system.certificates.clone();

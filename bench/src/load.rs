@@ -28,6 +28,8 @@ const SAMPLE_BYTES_MAX: usize = 32 << 20;
 pub(crate) enum Operation {
     /// Writes a new key.
     Put,
+    /// Like [`Self::Put`], through the generated stub on a channel of tonic.
+    StockPut,
     /// Reads one key linearizably.
     Read,
 }
@@ -35,11 +37,14 @@ pub(crate) enum Operation {
 impl Operation {
     const fn method(self) -> &'static str {
         match self {
-            Self::Put => "/etcdserverpb.KV/Put",
+            Self::Put | Self::StockPut => "/etcdserverpb.KV/Put",
             Self::Read => "/etcdserverpb.KV/Range",
         }
     }
 }
+
+/// Two connections to one node, of which the operation uses one.
+type Stubs = (UnaryClient, KvClient<Channel>);
 
 /// Parameters of one run.
 #[derive(Clone, Debug)]
@@ -75,6 +80,8 @@ pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
     let connections = load.connections.min(load.clients) as usize;
     let channel = cluster.connect(1).await?.remove(0);
     let stubs = cluster.connect_unary(connections, load.operation.method()).await?;
+    let stock = cluster.connect(connections).await?.into_iter().map(KvClient::new);
+    let stubs = Vec::from_iter(stubs.into_iter().zip(stock));
     if load.operation == Operation::Read {
         let key = load.prefix.clone().into();
         let value = load.value.clone();
@@ -101,7 +108,7 @@ pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
         stats.add(client.context("a client panicked")??);
     }
 
-    if load.operation == Operation::Put {
+    if load.operation != Operation::Read {
         verify_writes(&channel, &load.prefix, &load.value, stats.acknowledged).await?;
     }
     let requests = stats.latencies_us.len() as u64;
@@ -153,7 +160,7 @@ async fn sleep_unless_failed(
 }
 
 async fn run_client(
-    mut stub: UnaryClient,
+    mut stub: Stubs,
     number: u32,
     load: Load,
     phase: Rc<Cell<Phase>>,
@@ -177,12 +184,15 @@ async fn run_client(
     Ok(stats)
 }
 
-async fn send(stub: &mut UnaryClient, load: &Load, client: u32, number: u64) -> Result<()> {
+async fn send((stub, stock): &mut Stubs, load: &Load, client: u32, number: u64) -> Result<()> {
     match load.operation {
-        Operation::Put => {
+        Operation::Put | Operation::StockPut => {
             let key = format!("{}{client:05}/{number:010}", load.prefix).into();
             let put = PutRequest { key, value: load.value.clone(), ..PutRequest::default() };
-            stub.call::<PutResponse>(put).await.context("a put failed")?;
+            match load.operation {
+                Operation::StockPut => stock.put(put).await.context("a put failed")?.into_inner(),
+                _ => stub.call::<PutResponse>(put).await.context("a put failed")?,
+            };
         }
         Operation::Read => {
             let read = RangeRequest { key: load.prefix.clone().into(), ..RangeRequest::default() };

@@ -20,6 +20,7 @@ mod cluster;
 mod compare;
 #[cfg(feature = "console")]
 mod console;
+mod distance;
 mod figures;
 #[cfg(feature = "jobs")]
 mod jobs;

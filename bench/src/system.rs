@@ -3,12 +3,14 @@
 use std::path::PathBuf;
 use std::process::Command;
 use std::rc::Rc;
+use std::time::Duration;
 
 use althing_testbed::Member;
 use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum;
 
 use crate::Servers;
+use crate::distance::HIDDEN_HOST;
 use crate::security::Certificates;
 
 /// A system under test.
@@ -37,6 +39,8 @@ pub(crate) struct System {
     arguments: Vec<String>,
     /// `None` without TLS and authentication.
     pub(crate) certificates: Option<Rc<Certificates>>,
+    /// The time that is added to each round trip between two nodes.
+    pub(crate) distance: Option<Duration>,
 }
 
 /// The storage quota. It is larger than any run writes.
@@ -64,7 +68,14 @@ impl System {
         let text = String::from_utf8_lossy(&output.stdout);
         let first = text.lines().next().unwrap_or_default();
         let version = first.rsplit(' ').next().unwrap_or_default().to_owned();
-        Ok(Self { name, program, version, arguments: Vec::new(), certificates: None })
+        Ok(Self {
+            name,
+            program,
+            version,
+            arguments: Vec::new(),
+            certificates: None,
+            distance: None,
+        })
     }
 
     /// Returns the system with one more flag for each node.
@@ -72,6 +83,10 @@ impl System {
         let mut system = self.clone();
         system.arguments.extend([flag.to_owned(), value.to_string()]);
         system
+    }
+
+    pub(crate) fn at_distance(&self, round_trip: Duration) -> Self {
+        Self { distance: Some(round_trip), ..self.clone() }
     }
 
     /// Returns the system with TLS and authentication.
@@ -120,8 +135,22 @@ impl System {
             }
         };
         command.args(&self.arguments);
-        command
+        if self.distance.is_some() { behind_proxy(&command) } else { command }
     }
+}
+
+fn behind_proxy(command: &Command) -> Command {
+    let mut hidden = Command::new(command.get_program());
+    let mut is_peer_address = false;
+    for word in command.get_args().map(|it| it.to_string_lossy()) {
+        hidden.arg(if is_peer_address {
+            word.replace("127.0.0.1", HIDDEN_HOST)
+        } else {
+            word.to_string()
+        });
+        is_peer_address = word.starts_with("--listen-peer");
+    }
+    hidden
 }
 
 fn next_to_executable(program: &str) -> Result<PathBuf> {

@@ -1,5 +1,6 @@
 //! The whole comparison of the server with etcd, and its report page.
 
+mod bare;
 mod page;
 mod plot;
 mod probe;
@@ -51,7 +52,11 @@ pub(crate) struct Options {
 enum Part {
     /// Small puts and linearizable reads
     Rates,
-    /// The same with TLS and authentication
+    /// Puts through a stock client, and one client's beside bare syncs
+    Clients,
+    /// Puts with a round trip of 2 ms between the nodes
+    Distance,
+    /// Puts and reads with TLS and authentication
     Secure,
     /// Puts of 100 KB and 1 MB
     Values,
@@ -121,6 +126,8 @@ impl Part {
         let keys = run.options.keys;
         match self {
             Self::Rates => rates::small_requests(run).await,
+            Self::Clients => rates::clients(run).await,
+            Self::Distance => rates::at_distance(run).await,
             Self::Secure => rates::secure_requests(run).await,
             Self::Values => rates::large_values(run).await,
             Self::Watchers => watchers::measure(run).await,

@@ -1,10 +1,12 @@
 //! Closed-loop rates: small puts, reads and large values.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use bytes::Bytes;
 
-use super::Run;
 use super::results::number;
+use super::{Run, bare};
 use crate::cluster::Cluster;
 use crate::load::{self, Load, Operation};
 
@@ -18,6 +20,33 @@ pub(super) const CONNECTIONS: u32 = 12;
 pub(super) async fn small_requests(run: Run<'_>) -> Result<()> {
     let cluster = Cluster::start(run.system, 3, &run.setup.parent).await?;
     puts_and_reads(run, cluster, &[1, 64, 256, 1024]).await
+}
+
+pub(super) async fn clients(mut run: Run<'_>) -> Result<()> {
+    let cluster = Cluster::start(run.system, 3, &run.setup.parent).await?;
+    let bare = bare::rate(&run.setup.parent, run.duration())?;
+    let one =
+        load::run(&cluster, &new_load(&run, Operation::Put, 1, VALUE_BYTES)).await?.per_second;
+    run.recorder.record("lean, 1 client", &[(RATE, one), ("time, in bare puts", bare / one)]);
+    for (case, operation) in
+        [("lean, 256 clients", Operation::Put), ("stock, 256 clients", Operation::StockPut)]
+    {
+        let figures = load::run(&cluster, &new_load(&run, operation, 256, VALUE_BYTES)).await?;
+        let cpu = ("CPU µs/request", figures.cpu_per_1000 * 1000.0);
+        let own = ("client's CPU µs/request", figures.load_cpu_per_1000 * 1000.0);
+        run.recorder.record(case, &[(RATE, figures.per_second), cpu, own]);
+    }
+    Ok(())
+}
+
+pub(super) async fn at_distance(mut run: Run<'_>) -> Result<()> {
+    let system = run.system.at_distance(Duration::from_millis(2));
+    let cluster = Cluster::start(&system, 3, &run.setup.parent).await?;
+    for clients in [1, 256] {
+        let load = new_load(&run, Operation::Put, clients, VALUE_BYTES);
+        measure(&mut run, &cluster, "put", &load).await?;
+    }
+    Ok(())
 }
 
 pub(super) async fn secure_requests(run: Run<'_>) -> Result<()> {

@@ -112,8 +112,12 @@ impl Store<'_> {
     }
 
     async fn measure_backup(&mut self) -> Result<()> {
-        let impact = self.probe.during(&self.cluster, operations::back_up(&self.cluster)).await?;
-        self.record("backup", impact, &[]);
+        // A backup is so short that one stall of the disk can decide its percentile.
+        for _ in 0..self.run.options.rounds {
+            let impact =
+                self.probe.during(&self.cluster, operations::back_up(&self.cluster)).await?;
+            self.record("backup", impact, &[]);
+        }
         Ok(())
     }
 
