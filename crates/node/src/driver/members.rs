@@ -275,6 +275,9 @@ impl<R: Replica> Driver<R> {
     /// Schedules the shutdown of this node after its removal. The delay lets pending messages go
     /// out, such as a former leader's handover to its successor.
     pub(super) fn schedule_stop_after_removal(&mut self, now: Time, reported_by: Option<NodeId>) {
+        if reported_by.is_some() {
+            let _ = self.shared.removed.set(());
+        }
         if self.stop_at.is_some() {
             return;
         }

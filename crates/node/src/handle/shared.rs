@@ -14,7 +14,7 @@ use althing_consensus::ProposalId;
 use althing_core::{Ballot, ClusterId, Configuration, Index, NodeId};
 use althing_keyspace::{Alarm, AlarmKind, Keyspace};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
-use tokio::sync::watch;
+use tokio::sync::{SetOnce, watch};
 
 use super::status::{MemberStatus, PublishedStatus, Status};
 use crate::compacted_hash::CompactedHash;
@@ -63,6 +63,8 @@ pub struct NodeState {
     pub(crate) compacted_hash: CompactedHash,
     /// The counters, gauges and histograms of this node.
     pub metrics: Metrics,
+    /// Set when a peer reports that this node's removal is committed.
+    pub(crate) removed: SetOnce<()>,
     pub(crate) storage_failed: OnceLock<String>,
     pub(crate) published: PublishedStatus,
     pub(crate) watches: Arc<Watches>,
@@ -130,6 +132,7 @@ impl Shared {
             space_alarm: SpaceAlarm::new(),
             compacted_hash: CompactedHash::default(),
             metrics: Metrics::default(),
+            removed: SetOnce::new(),
             storage_failed: OnceLock::new(),
             published: PublishedStatus::default(),
             watches,

@@ -90,7 +90,11 @@ impl Handle {
     /// # Errors
     /// See [`ChangeOrTransferError`].
     pub async fn remove_member(&self, node: NodeId) -> Result<(), ChangeOrTransferError> {
-        self.change_members(MemberChange::Remove { node }).await
+        tokio::select! {
+            outcome = self.change_members(MemberChange::Remove { node }) => outcome,
+            // A follower need not receive the commit of its own removal.
+            () = self.removed.wait(), if node == self.node => Ok(()),
+        }
     }
 
     /// Promotes a learner to voter, if it has caught up.
