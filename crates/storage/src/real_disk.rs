@@ -238,6 +238,10 @@ fn reserve(file: &File, length: u64) -> io::Result<()> {
     Ok(())
 }
 
+pub(crate) fn has_content(file: &Path, content: &[u8]) -> bool {
+    std::fs::read(file).is_ok_and(|it| it == content)
+}
+
 fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }

@@ -16,6 +16,14 @@ impl Store {
         atomic_file::read_number(disk, FILE)
     }
 
+    /// Returns whether `folder` has this backup id. It neither locks nor changes the folder.
+    #[cfg(feature = "real-disk")]
+    pub fn is_restored_from(folder: &std::path::Path, backup: u64) -> bool {
+        let mut bytes = Vec::new();
+        althing_core::codec::Writer(&mut bytes).u64(backup);
+        crate::real_disk::has_content(&folder.join(FILE), &atomic_file::with_checksum(bytes))
+    }
+
     /// Returns the error for a folder that was restored from a backup, but has lost its id.
     pub fn restored_from_is_missing() -> OpenError {
         OpenError::Damaged { file: FILE.to_owned(), offset: 0, why: "the file is missing" }

@@ -62,10 +62,9 @@ pub fn restore(
 impl Backup {
     /// Returns whether the stopped node in `folder` was restored or imported from this state.
     pub fn is_origin_of(&self, folder: &Path) -> bool {
-        let origin = RealDisk::open(locate(folder)).and_then(|disk| Store::restored_from(&disk));
         let mut keyspace = self.keyspace.clone();
         keyspace.reset_for_new_cluster(0).is_ok()
-            && origin.is_ok_and(|it| it == Some(keyspace.hash()))
+            && Store::is_restored_from(&locate(folder), keyspace.hash())
     }
 }
 
