@@ -42,7 +42,9 @@ def a_member_without_member_rejoins() -> None:
     first.ctl("put key kept")
     # Older versions keep their files beside `member`.
     for wipe in ["", "mv n3/member/althing/* n3;"][: 1 + IS_ALTHING]:
-        first.ctl(f"member remove {third.id()}")
+        if IS_ALTHING:
+            third.attempt(f"move-leader {first.id()}")
+        (third if IS_ALTHING else first).ctl(f"member remove {third.id()}")
         third.logs("the member has been permanently removed from the cluster")
         third.process.wait(PATIENCE_SECONDS)
         sh(f"{wipe} rm -r n3/member")
@@ -72,6 +74,7 @@ def a_survivor_tells_its_state_and_forces_a_new_cluster() -> None:
         second.start()
         second.logs('"error":"cluster ID mismatch"')
         second.kill()
+        sh("mv n2/member/althing/* n2")
     first.stop()
     started([first])
     sh("rm -r n2/member")
@@ -111,6 +114,10 @@ def an_interrupted_restore_is_finished() -> None:
     started([one])[0].ctl("put key later")
     one.stop()
     sh("etcdutl snapshot restore backup.db --data-dir new; mv new/member n1")
+    Path("n1/member/althing.new").touch()
+    one.start()
+    assert one.process.wait(PATIENCE_SECONDS) == 1
+    sh("rm n1/member/althing.new")
     # A mount point cannot be moved.
     sh("mount --bind n1/identity n1/identity")
     one.start()

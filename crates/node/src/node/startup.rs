@@ -2,10 +2,11 @@
 
 use std::io;
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
-use althing_storage::RealDisk;
+use althing_storage::{RealDisk, Store};
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -105,10 +106,12 @@ impl Startup {
     }
 
     /// Returns whether the cluster that this node would join has added a member at its address,
-    /// and waits for its first start.
-    pub async fn is_awaited(&self, listens_without_tls: bool) -> bool {
+    /// and waits for its first start, in place of the stopped member in the folder `earlier`.
+    pub async fn is_awaited(&self, earlier: &Path, listens_without_tls: bool) -> bool {
+        let Ok(disk) = RealDisk::open(earlier) else { return false };
+        let earlier = Store::identity(&disk).ok().flatten().map(|it| it.node);
         let transport = self.transport(listens_without_tls);
-        joiner(&self.settings, &transport).is_awaited().await
+        joiner(&self.settings, &transport).is_awaited(earlier).await
     }
 
     fn recover(

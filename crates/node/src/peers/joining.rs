@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use althing_core::NodeId;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::sleep;
 
 use super::handshake::{JoinRequest, JoinResponse, OtherProtocol};
@@ -72,11 +73,10 @@ impl Joiner<'_> {
         }
     }
 
-    /// Asks each member once whether it would accept this node.
-    pub(crate) async fn is_awaited(&self) -> bool {
-        let responses =
-            futures_util::future::join_all(self.members.iter().map(|it| self.ask(it))).await;
-        responses.iter().any(|it| matches!(it, Ok(JoinResponse::Member { .. })))
+    /// Asks each member once whether it would accept this node as another member than `earlier`.
+    pub(crate) async fn is_awaited(&self, earlier: Option<NodeId>) -> bool {
+        let responses = FuturesUnordered::from_iter(self.members.iter().map(|it| self.ask(it)));
+        responses.any(async |it| matches!(it, Ok(JoinResponse::Member { node, .. }) if Some(node) != earlier)).await
     }
 
     async fn ask(&self, member: &str) -> Result<JoinResponse, String> {

@@ -23,16 +23,14 @@ mod values;
 mod yaml;
 
 use std::ffi::OsString;
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::Command;
 
 use althing_node::client::ETCD_VERSION;
 use clap::Args;
 
 use self::convert::Purpose;
 use self::values::{Request, Values};
-use crate::failure::{Failure, Kind};
+use crate::failure::Failure;
 use crate::logging::with_logging;
 use crate::outcome::Outcome;
 use crate::output::{print, printable};
@@ -74,30 +72,14 @@ pub(crate) async fn run(flags: Vec<OsString>) -> Result<Outcome, Failure> {
 
 async fn serve(values: &Values) -> Result<Outcome, Failure> {
     recovery::prepare(values)?;
+    recovery::make_room_for_replacement(values).await?;
     let mut server = convert::server(values, Purpose::Serve)?;
     for warning in &server.warnings {
         tracing::warn!("{}", printable(warning.as_bytes()));
     }
     auto_tls::generate(values, &server)?;
     recovery::nest(&mut server.launch.node);
-    match server::serve(server.launch).await {
-        Err(failure)
-            if failure.kind == Kind::Removed
-                && recovery::make_room_for_replacement(values).await? =>
-        {
-            Err(start_again())
-        }
-        outcome => outcome.map_err(with_etcd_flag_names),
-    }
-}
-
-/// Replaces this process, which frees its ports and keeps its ID for the supervisor.
-fn start_again() -> Failure {
-    let mut words = std::env::args_os();
-    let name = words.next().unwrap_or_default();
-    let (Ok(error) | Err(error)) =
-        std::env::current_exe().map(|it| Command::new(it).arg0(name).args(words).exec());
-    Failure::new(Kind::Other, "cannot start as the new member").cause(error).hint("start it again")
+    server::serve(server.launch).await.map_err(with_etcd_flag_names)
 }
 
 /// Returns etcd's four lines. Installers read the version from the first.

@@ -15,8 +15,8 @@ use super::values::Values;
 use crate::failure::{Failure, Kind};
 use crate::server::{self, Launch};
 
-/// Bounds the question whether the cluster waits for a replacement.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Bounds the question whether the cluster waits for a replacement, with its look-ups.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Makes the data folder hold what the operator has asked for.
 pub(super) fn prepare(values: &Values) -> Result<(), Failure> {
@@ -56,12 +56,13 @@ pub(super) fn nest(node: &mut Settings) {
     }
 }
 
-/// Removing `member` does not wipe a node whose files lie beside it. If the cluster has dropped
-/// such a node and waits for a new one here, this sets the files aside and returns `true`.
-pub(super) async fn make_room_for_replacement(values: &Values) -> Result<bool, Failure> {
+/// Removing `member` does not wipe a node whose files lie beside it. This sets them aside if the
+/// cluster waits for a new member here. Otherwise several such nodes would revive their old cluster.
+pub(super) async fn make_room_for_replacement(values: &Values) -> Result<(), Failure> {
     let data = convert::data_folder(values);
-    if data.join("member").exists() || !has_store(&data) {
-        return Ok(false);
+    let joins = values.text("initial-cluster-state") == Some("existing");
+    if !joins || data.join("member").exists() || !has_store(&data) {
+        return Ok(());
     }
     let Launch { node, options, addresses, .. } = convert::server(values, Purpose::Serve)?.launch;
     let name = convert::name(values).to_owned();
@@ -73,14 +74,14 @@ pub(super) async fn make_room_for_replacement(values: &Values) -> Result<bool, F
         write_quorum: None,
         ..node
     };
-    let joins = cluster::configure(values, &mut new, false).is_ok();
-    let Some(startup) = Startup::new(new, options).ok().filter(|_| joins) else { return Ok(false) };
-    let question = startup.is_awaited(addresses.peer.iter().all(|it| it.is_plain));
+    let is_valid = cluster::configure(values, &mut new, false).is_ok();
+    let Some(startup) = Startup::new(new, options).ok().filter(|_| is_valid) else { return Ok(()) };
+    let question = startup.is_awaited(&data, addresses.peer.iter().all(|it| it.is_plain));
     if tokio::time::timeout(QUESTION_TIMEOUT, question).await != Ok(true) {
-        return Ok(false);
+        return Ok(());
     }
     tracing::warn!("`member` is gone, and the cluster waits for a new member at this address");
-    server::replace_data(&data, |_| Ok(())).map(|()| true)
+    server::replace_data(&data, |_| Ok(()))
 }
 
 /// `node` is alone, and has the name of the flags.
