@@ -53,11 +53,15 @@ pub(super) fn nest(node: &mut Settings) {
         let _ = server::create_private_folder(&nested(&node.data))
             .and_then(|()| server::create_private_folder(&node.data.join("member/wal")));
         node.data = nested(&node.data);
+    } else if server::holds_etcd_data(&node.data) {
+        tracing::warn!(
+            "`member` holds etcd's data from before the switch, so a copy of it is no backup"
+        );
     }
 }
 
 /// Removing `member` does not wipe a node whose files lie beside it. This sets them aside if the
-/// cluster waits for a new member here. Otherwise several such nodes would revive their old cluster.
+/// cluster waits for a new member here. Otherwise such nodes could revive their old cluster.
 pub(super) async fn make_room_for_replacement(values: &Values) -> Result<(), Failure> {
     let data = convert::data_folder(values);
     let joins = values.text("initial-cluster-state") == Some("existing");
