@@ -1,5 +1,5 @@
-//! Fits the quota to the memory limit of a container. Beyond it, the kernel would kill a node before
-//! its store is full, and again at each start.
+//! Fits the quota to the memory limit of a container. Beyond it, the kernel would kill a node
+//! before its store is full, and again at each start.
 
 use std::path::PathBuf;
 

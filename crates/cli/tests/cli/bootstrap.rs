@@ -153,6 +153,8 @@ fn an_empty_member_waits_until_its_peers_know_whether_it_is_new() {
         server.kill();
     }
     lose_data(&cluster.servers[2]);
+    // With its commit mark, the other node would know the answer alone.
+    std::fs::remove_file(cluster.servers[1].data.join("committed")).expect("it exists");
     // With this member's vote, the other node could lead although it may lack entries that the
     // third one has.
     cluster.servers[1].start();

@@ -464,10 +464,11 @@ fn a_restored_member_folder_is_adopted_or_stops_the_start() {
                 refuses_to_start(server, command, 11, "was not imported");
                 continue;
             }
-            cluster.servers[0].start_with(command);
-            cluster.servers[0].wait_until_ready();
+            let mut node = server.node(command);
+            node.start();
+            server.wait_until_ready();
             assert_eq!(
-                prints(&cluster.endpoints(), &["get", "key", "-o", "raw"]).trim(),
+                support::prints(&cluster.endpoints(), &["kv", "get", "key", "-o", "raw"]).trim(),
                 "1"
             );
         }

@@ -5,7 +5,7 @@ import os
 import sys
 from pathlib import Path
 
-from stage import set_hosts, sh
+from members import set_hosts, sh
 
 assert os.getpid() == 1, "the scenarios change the network and /etc"
 set_hosts()

@@ -2,7 +2,7 @@
 
 import socket
 
-from stage import (
+from members import (
     IS_ALTHING,
     Member,
     certificate,

@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from stage import IS_ALTHING, PATIENCE_SECONDS, Member, planned, sh, started, until
+from members import IS_ALTHING, PATIENCE_SECONDS, Member, planned, sh, started, until
 
 
 def a_restore_replaces_member() -> None:

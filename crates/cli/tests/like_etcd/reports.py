@@ -4,7 +4,7 @@ import json
 import re
 from pathlib import Path
 
-from stage import attempt, planned, sh, started, until
+from members import attempt, planned, sh, started, until
 
 
 def the_log_is_json_and_warns_of_slow_requests() -> None:

@@ -68,8 +68,7 @@ impl Server {
         let (shutdown, told) = oneshot::channel::<()>();
         let handle = Handle::new(Arc::clone(&shared), requests);
         let (_, life) = watch::channel(crate::life::Life::Serving(handle));
-        let port =
-            super::Port { tls: None, life, limits: limits.clone(), is_for_monitoring: false };
+        let port = Port { tls: None, life, limits: limits.clone(), is_for_monitoring: false };
         let build = move |handle| Services::new(handle, &limits, &TokenSettings::default());
         let serving = tokio::spawn(serve(listener, port, build, async {
             // Dropping the sender also stops the server.

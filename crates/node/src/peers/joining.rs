@@ -76,7 +76,12 @@ impl Joiner<'_> {
     /// Asks each member once whether it would accept this node as another member than `earlier`.
     pub(crate) async fn is_awaited(&self, earlier: Option<NodeId>) -> bool {
         let responses = FuturesUnordered::from_iter(self.members.iter().map(|it| self.ask(it)));
-        responses.any(async |it| matches!(it, Ok(JoinResponse::Member { node, .. }) if Some(node) != earlier)).await
+        responses
+            .any(async |response| match response {
+                Ok(JoinResponse::Member { node, .. }) => Some(node) != earlier,
+                _ => false,
+            })
+            .await
     }
 
     async fn ask(&self, member: &str) -> Result<JoinResponse, String> {

@@ -250,12 +250,10 @@ fn errors_describe_the_invalid_file() {
     assert_eq!(open(&right), "nothing");
 
     let without = TlsFiles { authorities: None, ..right.clone() };
-    let settings = crate::Settings {
-        peer_tls: Some(without.clone()),
-        ..crate::Settings::new("a", "a", Vec::new())
-    };
-    let opened = super::Tls::open(&settings, &crate::Options::default());
-    assert!(matches!(opened, Err(super::TlsError::NoAuthorities)));
+    let settings =
+        Settings { peer_tls: Some(without.clone()), ..Settings::new("a", "a", Vec::new()) };
+    let opened = Tls::open(&settings, &Options::default());
+    assert!(matches!(opened, Err(TlsError::NoAuthorities)));
     assert!(ReloadingTls::<ClientTls>::open(without).is_ok(), "client TLS needs no CA");
 
     let nowhere = TlsFiles { key: folder.path().join("nowhere"), ..right.clone() };

@@ -35,8 +35,8 @@ pub(super) fn configure_peers(values: &Values, server: &mut Server) -> Result<()
     if server.launch.addresses.peer.iter().any(|it| !it.is_plain) {
         let files = PEER.files(values, server)?;
         if files.authorities.is_none() {
-            let why = "peer TLS without --peer-trusted-ca-file authenticates nobody: whoever reaches \
-                       the peer port can read and change the store";
+            let why = "peer TLS without --peer-trusted-ca-file authenticates nobody: whoever \
+                       reaches the peer port can read and change the store";
             server.warnings.push(why.to_owned());
         }
         server.launch.node.peer_tls = Some(files);
