@@ -18,11 +18,12 @@ it is started under the name `etcd`, for example through a symbolic link.
 - A node with data takes its name and cluster from the data folder, and ignores `--initial-cluster`,
   `--initial-cluster-state` and `--initial-cluster-token`. It does not start if it was imported or
   restored as a cluster of one and still is one, but `--initial-cluster` lists several members.
-- A data folder of etcd must be imported first. The error shows the command.
+- A data folder of etcd must be imported first. The error shows the command. One from
+  `etcdutl snapshot restore` [starts as it is](../../guides/server/recovery.md).
 - Althing and etcd cannot be members of the same cluster.
-- As in etcd, an `http` URL can listen on any address. `0.0.0.0` covers only IPv4; `[::]` also
-  covers IPv6. Unix sockets for peers, `etcd gateway` and `etcd grpc-proxy` are not supported.
-- `ALTHING_CONSENSUS`, `ALTHING_LOG` and the `OTEL_` variables apply as for
+- As in etcd, an `http` URL can listen on any address.
+  Unix sockets for peers, `etcd gateway` and `etcd grpc-proxy` are not supported.
+- `ALTHING_CONSENSUS`, `ALTHING_LOG`, `ALTHING_LOG_FORMAT` and the `OTEL_` variables apply as for
   [`althing serve`](configuration.md).
 ";
 

@@ -125,7 +125,8 @@ pub(super) const TABLE: &[Row] = &[
         "There is no bbolt database",
     ),
     ignored("unsafe-no-fsync?", "Writes are always synced"),
-    ignored("pre-vote? strict-reconfig-check?", "Always on"),
+    ignored("pre-vote?", "Always on"),
+    ignored("strict-reconfig-check?", "A change that would cost the quorum is always refused"),
     ignored(
         "initial-election-tick-advance? raft-read-timeout raft-write-timeout +max-learners \
          +downgrade-check-time experimental-set-member-localaddr? feature-gates",

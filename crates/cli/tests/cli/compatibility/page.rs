@@ -35,6 +35,22 @@ every user. These calls are outside the comparison:
 
 [Metrics](metrics.md) lists which of etcd's metrics exist.
 
+## Operation
+
+`crates/cli/tests/like_etcd` takes the same steps on `althing etcd` and on etcd 3.7. These
+differences remain:
+
+| Althing | Reason |
+|---|---|
+| An added member is a learner until it has caught up. | It cannot cost the quorum. |
+| `member add` works while a member is down. | The same. |
+| NOSPACE also clears by itself when there is room. | Earlier versions do that. |
+| A wiped member cannot found a cluster beside its peers with a new token. | It looks like a loss. |
+| A restore for another name does not start beside peers. | It would split the cluster. |
+| A restore or `--force-new-cluster` gives new IDs. | Old members must stay out. |
+| A snapshot has the storage version 3.6.0. | etcd 3.6 refuses a later one. |
+| The log is text unless you ask for JSON. | Earlier versions do that. |
+
 ## Transports
 
 - gRPC requests may be compressed with gzip. Responses are not compressed.
