@@ -147,7 +147,7 @@ pub fn write_backup(
     snapshot: &Snapshot,
     target: &mut dyn Write,
 ) -> io::Result<u64> {
-    let writer = BackupWriter::new(format, snapshot);
+    let writer = BackupWriter::new(format, snapshot, &mut || {});
     let checksum = writer.write_body(target)?;
     target.write_all(&checksum)?;
     Ok(writer.file_size())
@@ -160,13 +160,17 @@ pub(crate) enum BackupWriter<'a> {
 }
 
 impl<'a> BackupWriter<'a> {
-    /// Reads the whole state once to compute the size.
-    pub(crate) fn new(format: BackupFormat, snapshot: &'a Snapshot) -> Self {
+    /// Reads the whole state once to compute the size. Calls `pause` between small steps.
+    pub(crate) fn new(
+        format: BackupFormat,
+        snapshot: &'a Snapshot,
+        pause: &mut dyn FnMut(),
+    ) -> Self {
         match format {
             BackupFormat::Althing => {
-                Self::Althing { snapshot, state_size: native::state_size(snapshot) }
+                Self::Althing { snapshot, state_size: native::state_size(snapshot, pause) }
             }
-            BackupFormat::Etcd => Self::Etcd(Export::new(snapshot)),
+            BackupFormat::Etcd => Self::Etcd(Export::with_pauses(snapshot, pause)),
         }
     }
 

@@ -32,11 +32,12 @@ fn padding(state_size: u64) -> Vec<u8> {
     vec![0; (state_size.next_multiple_of(HEADER_SIZE) - state_size) as usize]
 }
 
-/// Returns the serialized size of a snapshot in bytes.
-pub(super) fn state_size(snapshot: &Snapshot) -> u64 {
+/// Returns the serialized size of a snapshot in bytes. Calls `pause` after each block.
+pub(super) fn state_size(snapshot: &Snapshot, pause: &mut dyn FnMut()) -> u64 {
     let mut size = 0;
     let counted = snapshot.clone().write(&mut |block| {
         size += block.len() as u64;
+        pause();
         Ok::<_, std::convert::Infallible>(())
     });
     let Ok(()) = counted;

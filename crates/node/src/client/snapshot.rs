@@ -18,11 +18,14 @@ use super::credentials::Credentials;
 use super::{Api, ETCD_CLUSTER_VERSION};
 use crate::backup::{BackupFormat, BackupWriter};
 use crate::metrics::Method;
+use crate::pace::pauses_while_active;
 
 /// Size of a backup message in bytes, except for the last two. Requests wait while one is sent.
 const BLOB_SIZE: usize = 64 << 10;
 /// Maximum number of messages buffered for a slow client.
 const BUFFERED_MESSAGES_MAX: usize = 4;
+/// Ratio of pause to work during a backup. A short pause is enough to hand the core to a request.
+const PAUSE_FACTOR: f32 = 0.1;
 /// Maximum time that the client may read nothing. The download keeps an old state in memory.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -85,10 +88,16 @@ impl Api {
         })?;
         let messages = messages.clone();
         let runtime = Runtime::current();
+        let handle = self.handle.clone();
+        // A follower without clients is in use too, because commits wait for it.
+        let activity =
+            move || handle.metrics.client_received_bytes.get() + handle.revision().unsigned_abs();
         let sending = tokio::task::spawn_blocking(move || {
-            let mut sender = BackupSender { messages, runtime, blob: Vec::new(), left: 0 };
+            let pause = Box::new(pauses_while_active(PAUSE_FACTOR, activity.clone()));
+            let mut sender = BackupSender { messages, runtime, blob: Vec::new(), left: 0, pause };
             // Sending only fails if the client is gone, so there is no receiver for the error.
-            let _ = sender.send(format, &snapshot);
+            let _ =
+                sender.send(format, &snapshot, &mut pauses_while_active(PAUSE_FACTOR, activity));
         });
         let sent = sending.await;
         drop(permit);
@@ -102,15 +111,21 @@ struct BackupSender {
     /// The bytes of the next message.
     blob: Vec<u8>,
     left: u64,
+    pause: Box<dyn FnMut()>,
 }
 
 impl BackupSender {
-    fn send(&mut self, format: BackupFormat, snapshot: &Snapshot) -> io::Result<()> {
+    fn send(
+        &mut self,
+        format: BackupFormat,
+        snapshot: &Snapshot,
+        pause_sizing: &mut dyn FnMut(),
+    ) -> io::Result<()> {
         let users = users_without_etcd_password(snapshot.auth());
         if format == BackupFormat::Etcd && !users.is_empty() {
             tracing::warn!(?users, "etcd cannot verify these users' passwords in this snapshot");
         }
-        let writer = BackupWriter::new(format, snapshot);
+        let writer = BackupWriter::new(format, snapshot, pause_sizing);
         self.left = writer.file_size();
         let checksum = writer.write_body(self)?;
         // As in etcd, the checksum is a message of its own.
@@ -122,6 +137,7 @@ impl BackupSender {
 
 impl Write for BackupSender {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        (self.pause)();
         // A page with a large value must not exceed the client's message limit.
         let count = bytes.len().min(BLOB_SIZE - self.blob.len());
         self.blob.extend_from_slice(&bytes[..count]);
