@@ -6,7 +6,7 @@ use althing_consensus::paxos::MultiPaxos;
 use althing_consensus::raft::Raft;
 use althing_consensus::replication;
 use althing_consensus::{Message, RecoveredState, Replica};
-use althing_core::{Ballot, NodeId, Time};
+use althing_core::{Ballot, Index, NodeId, Time};
 
 use crate::profile::Profile;
 use crate::{Bug, Options};
@@ -26,6 +26,12 @@ pub trait Protocol {
         seed: u64,
         now: Time,
     ) -> Self::Replica;
+
+    /// Tells a started replica how far its log was durable and committed before the crash. The
+    /// default ignores that, like a node that has lost its commit mark.
+    fn resume(&self, replica: Self::Replica, _committed: Index) -> Self::Replica {
+        replica
+    }
 
     /// Returns the leader guarantee that the checker verifies.
     fn guarantee(&self) -> LeaderGuarantee;

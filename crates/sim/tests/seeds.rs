@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use althing_consensus::RecoveredState;
 use althing_consensus::raft::Raft;
-use althing_core::{NodeId, Random, Time};
+use althing_consensus::replication::{self, Machine};
+use althing_core::{Index, NodeId, Random, Time};
 use althing_sim::{
-    Consensus, Fault, FaultSet, Invariant, LeaderGuarantee, Mark, Options, Protocol, RaftProtocol,
-    Schedule, Settings, Summary, TraceLevel, run, run_bytes, run_with,
+    Consensus, Fault, FaultSet, Invariant, LeaderGuarantee, Mark, Options, PaxosProtocol, Protocol,
+    RaftProtocol, Schedule, Settings, Summary, TraceLevel, run, run_bytes, run_with,
 };
 
 /// Returns the seeds to run. A soak test runs ten times as many.
@@ -280,6 +281,56 @@ fn later_regression_seeds_pass() {
         let faults = FaultSet::ALL.without(Fault::OldCopy).without(Fault::MixedVersions);
         let outcome = run(seed, &Options { consensus, faults, ..Options::default() });
         assert!(outcome.is_clean(), "{what}:\n{outcome}");
+    }
+}
+
+/// Starts each replica from its commit mark, which is too high by `excess`.
+struct Marked<P> {
+    protocol: P,
+    excess: u64,
+}
+
+impl<R: replication::Protocol, P: Protocol<Replica = Machine<R>>> Protocol for Marked<P> {
+    type Replica = Machine<R>;
+
+    fn guarantee(&self) -> LeaderGuarantee {
+        self.protocol.guarantee()
+    }
+
+    fn start(
+        &self,
+        node: NodeId,
+        restart: RecoveredState,
+        uses_lease_reads: bool,
+        seed: u64,
+        now: Time,
+    ) -> Machine<R> {
+        self.protocol.start(node, restart, uses_lease_reads, seed, now)
+    }
+
+    fn resume(&self, replica: Machine<R>, committed: Index) -> Machine<R> {
+        replica.committed_through(Index(committed.0 + self.excess))
+    }
+}
+
+#[test]
+fn a_replay_up_to_the_commit_mark_is_safe_and_one_beyond_it_is_not() {
+    for consensus in [Consensus::Raft, Consensus::Paxos] {
+        let options = Options { consensus, ..Options::default() };
+        let run = |seed, excess| match consensus {
+            Consensus::Raft => run_with(seed, &options, |settings, options| Marked {
+                protocol: RaftProtocol::new(settings, options),
+                excess,
+            }),
+            Consensus::Paxos => run_with(seed, &options, |settings, options| Marked {
+                protocol: PaxosProtocol::new(settings, options),
+                excess,
+            }),
+        };
+        for outcome in seeds().step_by(10).map(|seed| run(seed, 0)) {
+            assert!(outcome.is_clean(), "{outcome}");
+        }
+        assert!(seeds().any(|seed| !run(seed, 1).is_clean()));
     }
 }
 

@@ -89,6 +89,8 @@ pub(crate) struct Host {
     pub(crate) incarnation: u64,
     pub(crate) clock: Clock,
     pub(crate) disk: SimDisk,
+    /// The newest commit mark that the node can have written.
+    pub(crate) committed: Index,
 }
 
 /// An error that stops a server.
@@ -120,7 +122,7 @@ impl<R: Replica> Server<R> {
         host: Host,
         startup: Startup,
     ) -> Self {
-        let Host { node, incarnation, clock, disk } = host;
+        let Host { node, incarnation, clock, disk, committed } = host;
         let Startup { opened, keyspace, restart, uses_lease_reads, is_corrupted } = startup;
         let id = shared.ids[node];
         let RecoveredState { promise, begin, entries, .. } = &restart;
@@ -145,6 +147,7 @@ impl<R: Replica> Server<R> {
             shared.queue.push(over, Event::LeasePromiseExpired { node, incarnation });
         }
         let replica = protocol.start(id, restart, uses_lease_reads, seed, now);
+        let replica = protocol.resume(replica, committed);
         let turns = SnapshotTurns::new(id, incarnation as u32, &replica.status().configuration);
         Self {
             node,

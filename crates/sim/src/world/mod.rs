@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use althing_consensus::Replica;
-use althing_core::{Configuration, NodeId, Quorum, Random, Time};
+use althing_core::{Configuration, Index, NodeId, Quorum, Random, Time};
 
 use crate::client::Client;
 use crate::clock::Clock;
@@ -469,7 +469,10 @@ impl<P: Protocol> World<P> {
             return;
         };
         target.disk.complete_io(Lane::Log);
-        let host = Host { node, incarnation, clock: target.clock, disk: target.disk.clone() };
+        let last = target.crashed.as_ref().filter(|_| !target.is_old_copy).map(|it| it.status());
+        let committed = last.map_or(Index::ZERO, |it| it.commit.min(it.durable));
+        let disk = target.disk.clone();
+        let host = Host { node, incarnation, clock: target.clock, disk, committed };
         let server = Server::start(&mut self.shared, &self.protocol, host, *startup);
         target.state = State::Up(Box::new(server));
         self.step_server(node, Some(incarnation), Server::on_tick);
