@@ -2,9 +2,11 @@
 
 import json
 import re
+import time
+from base64 import urlsafe_b64encode
 from pathlib import Path
 
-from members import attempt, planned, sh, started, until
+from members import IS_ALTHING, attempt, planned, sh, started, until
 
 
 def the_log_is_json_and_warns_of_slow_requests() -> None:
@@ -21,6 +23,24 @@ def the_log_is_json_and_warns_of_slow_requests() -> None:
     one.start("--log-level=warn")
     one.ctl("put key a")
     assert "ready to serve" not in one.log()
+
+
+def a_slow_sync_is_logged() -> None:
+    (one,) = started(planned(1))
+    delay = "-e trace=fdatasync -e inject=fdatasync:delay_exit=1200000"
+    sh(f"strace -f {delay} -p {one.process.pid} > strace.log 2>&1 &")
+    until("it warns", lambda: one.ctl("put key a") and "slow fdatasync" in one.log())
+
+
+def grpc_health_needs_no_leader() -> None:
+    first, second = started(planned(2))
+    second.kill()
+    metrics = f"curl -s {first.ip}:2381/metrics"
+    until("it has no leader", lambda: "\netcd_server_has_leader 0" in sh(metrics))
+    call = "curl -s --http2-prior-knowledge -H content-type:application/grpc --data-binary @-"
+    response = sh(f"head -c 5 /dev/zero | {call} {first.ip}:2379/grpc.health.v1.Health/Check")
+    serving = "\x08\x01"
+    assert response.endswith(serving), response
 
 
 def operations_are_counted() -> None:
@@ -70,6 +90,24 @@ def a_public_key_verifies_tokens_and_issues_none() -> None:
     read = f"curl -sf {one.ip}:2379/v3/auth/user/list -d {{}} -H Authorization:"
     assert "root" in sh(read + token)
     assert attempt(f"{read}{token[:-8]}AAAAAAAA").returncode != 0
+    status = sh(f"curl -sf {one.ip}:2379/v3/auth/status -d {{}}")
+    revision = int(json.loads(status)["authRevision"])
+    foreign = f"--auth-jwt-token={signed_token(revision)}"
+    assert one.attempt(f"{foreign} put key a").returncode == 0
+    # A token from the future would outlast the next password.
+    assert not IS_ALTHING or attempt(read + signed_token(revision + 9)).returncode != 0
+    Path("password").write_text("other\n")
+    one.ctl(f"{foreign} user passwd root --interactive=false < password")
+    put = f"""curl -s {one.ip}:2379/v3/kv/put -d '{{"key": "YQ=="}}' -H Authorization:"""
+    assert re.search("invalid auth token|is old", sh(put + signed_token(revision)))
+
+
+def signed_token(revision: int) -> str:
+    claims = {"username": "root", "revision": revision, "exp": int(time.time()) + 3600}
+    parts = [urlsafe_b64encode(json.dumps(it).encode()) for it in [{"alg": "RS256"}, claims]]
+    text = b".".join(parts).decode().replace("=", "")
+    signature = sh(f"printf {text} | openssl dgst -sha256 -sign private | basenc --base64url -w0")
+    return f"{text}.{signature.rstrip('=')}"
 
 
 def the_quota_of_a_new_cluster_follows_the_memory_limit() -> None:

@@ -96,11 +96,21 @@ impl AuthorizedHandle {
         let known = self.inner.shared.tokens.find_and_extend(&digest);
         let (None, Some(jwt)) = (&known, &self.jwt) else { return known };
         let claim = jwt.verify(token, unix_seconds())?;
+        let since = self.password_revision_at(&claim.username, claim.revision)?;
         // Cache the result, because verifying a signature is slower than a lookup.
         let name = Arc::from(claim.username);
         let end = Instant::now() + claim.remaining;
-        self.inner.shared.tokens.cache_jwt(digest, Arc::clone(&name), claim.revision, end);
-        Some(Principal::User { name, since: claim.revision })
+        self.inner.shared.tokens.cache_jwt(digest, Arc::clone(&name), since, end);
+        Some(Principal::User { name, since })
+    }
+
+    /// Another issuer signs the current auth revision, and not that of the password. Returns `None`
+    /// if this node has not reached it. If the password is newer, the result does not match it.
+    fn password_revision_at(&self, name: &str, revision: u64) -> Option<u64> {
+        let keyspace = self.inner.shared.keyspace();
+        let auth = keyspace.auth();
+        let current = auth.user(name).map_or(revision, |it| it.password_revision());
+        (revision <= auth.revision()).then_some(current.min(revision))
     }
 
     /// Checks a permission. Before denying it, catches up with the cluster and checks again.

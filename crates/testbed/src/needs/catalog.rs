@@ -37,6 +37,7 @@ pub const EVERYDAY: &[Need] = &[
     new("redis", "redis-server", System(&["redis-server"])),
     new("slurm", "slurmctld", System(&["slurmctld", "slurmd", "slurm-client", "munge"])),
     new("sshd", "sshd", System(&["openssh-server", "procps"])).on(&["ip", "root"]),
+    new("strace", "strace", System(&["strace"])),
     new("systemd", "systemd-analyze", System(&["systemd"])),
     new("valgrind", "valgrind", System(&["valgrind"])),
     new("zookeeper", "zookeeper.jar", System(&["zookeeper"])).on(&["java"]),
