@@ -59,6 +59,10 @@ pub(crate) fn reject_unimported_data(settings: &Settings) -> Result<(), Failure>
              import FILE {options}`. --initial-cluster must list all members"
         ),
     };
+    let hint = match data.join("member/wal").exists() {
+        true => hint,
+        false => format!("member/wal is missing; repeat an interrupted restore, or else {hint}"),
+    };
     Err(Failure::new(Kind::Other, format!("{} holds etcd's data", data.display()))
         .cause("it has not been imported, so this node would start with an empty store")
         .hint(hint))

@@ -3,7 +3,7 @@
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Write as _};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use althing_etcd_file::{Database, Error, Position, Restored};
@@ -144,6 +144,16 @@ pub(crate) fn holds_etcd_data(data: &Path) -> bool {
     data.join("member/snap/db").exists() || log.exists() && !is_guard
 }
 
+/// Makes `member` whole if `etcdutl` has restored its log into another folder.
+pub(crate) fn link_log_of_restore(data: &Path, log: &Path) -> Result<(), Failure> {
+    let place = data.join("member/wal");
+    if snapshot_of_restore(data).is_none() || place.exists() || !log.exists() {
+        return Ok(());
+    }
+    let linked = log.canonicalize().and_then(|log| symlink(log, place));
+    linked.map_err(|error| unreadable(data, &error.into()))
+}
+
 /// Returns the restore by `etcdutl` that has arrived since a node last ran on the folder.
 pub(crate) fn new_restore(data: &Path) -> Result<Option<Restored>, Failure> {
     let Some((_, file)) = snapshot_of_restore(data) else { return Ok(None) };
@@ -254,8 +264,8 @@ fn unreadable(data: &Path, error: &Error) -> Failure {
     let hint = match error {
         Error::InUse => "stop etcd",
         Error::NoLog => {
-            "if etcd has --wal-dir, make member/wal a symbolic link to that folder; if etcd's data \
-             is not needed, move `member` out of the folder"
+            "if etcd has --wal-dir, make member/wal a symbolic link to that folder; if a restore \
+             was interrupted or etcd's data is not needed, move `member` out of the folder"
         }
         _ => "check the permissions; if etcd's data is not needed, move `member` out of the folder",
     };

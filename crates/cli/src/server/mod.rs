@@ -21,10 +21,14 @@ pub(crate) use self::data_folder::{
     check_rights, reject_unimported_data, warn_about_foreign_owner,
 };
 pub(crate) use self::failure::node_failure;
-pub(crate) use self::handover::{Handover, holds_etcd_data, is_imported_from, new_restore};
+pub(crate) use self::handover::{
+    Handover, holds_etcd_data, is_imported_from, link_log_of_restore, new_restore,
+};
 use self::listen::bind_sockets;
 pub(crate) use self::listen::{ListenAddress, ListenAddresses, Place, bind_all};
-pub(crate) use self::replacement::{create_private_folder, finish_replacement, replace_data};
+pub(crate) use self::replacement::{
+    create_private_folder, finish_replacement, move_into_member, replace_data,
+};
 use self::systemd::Readiness;
 use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;

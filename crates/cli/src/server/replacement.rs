@@ -30,9 +30,23 @@ pub(crate) fn replace_data(
         fs::remove_dir_all(&new).map_err(failed)?;
     }
     create_private_folder(&new).map_err(failed)?;
-    write(new.clone())?;
+    // The rest of a failed attempt would keep a full disk full.
+    write(new.clone()).inspect_err(|_| drop(fs::remove_dir_all(&new)))?;
     decide(data, &new).map_err(failed)?;
     finish_replacement(data)
+}
+
+/// Replaces the files beside `member` with copies within it.
+pub(crate) fn move_into_member(data: &Path) -> Result<(), Failure> {
+    replace_data(data, |new| {
+        let mut names = data_folder::files(data);
+        names.extend(data.join(quota::FILE).exists().then(|| quota::FILE.to_owned()));
+        let copy = |name| {
+            fs::copy(data.join(name), new.join(name))?;
+            sync(&new.join(name))
+        };
+        names.iter().try_for_each(copy).map_err(|error| failure(data, &error))
+    })
 }
 
 /// Does nothing unless a replacement is decided.

@@ -12,7 +12,7 @@ const BOTH: Servers = &[ALTHING[0], || program("etcd-3.7")];
 macro_rules! scenarios {
     ($($module:ident $name:ident $servers:ident;)*) => {$(
         #[test]
-        #[ignore = "needs curl, etcd-3.7, ip, ipv6, namespaces, openssl"]
+        #[ignore = "needs curl, etcd-3.7, ip, ipv6, namespaces, openssl, strace"]
         fn $name() {
             run(concat!(stringify!($module), ".", stringify!($name)), $servers);
         }
@@ -27,6 +27,11 @@ scenarios! {
     recovery a_survivor_asks_for_a_login ALTHING;
     recovery members_that_are_restored_alike_do_not_start ALTHING;
     recovery an_interrupted_restore_is_finished ALTHING;
+    recovery a_restore_with_a_log_folder_starts BOTH;
+    recovery a_forced_member_takes_its_new_name BOTH;
+    recovery a_switched_cluster_moves_into_member ALTHING;
+    recovery a_refused_move_leaves_the_node_whole ALTHING;
+    network peers_meet_again_after_their_names_are_gone ALTHING;
     network peers_meet_while_each_look_up_is_slow BOTH;
     network a_dead_address_and_a_missing_name_stop_nobody ALTHING;
     network a_member_that_was_added_by_name_joins_with_its_address BOTH;
@@ -37,6 +42,8 @@ scenarios! {
     network only_peers_with_an_allowed_name_join BOTH;
     network only_clients_with_an_allowed_name_connect BOTH;
     reports the_log_is_json_and_warns_of_slow_requests BOTH;
+    reports a_slow_sync_is_logged BOTH;
+    reports grpc_health_needs_no_leader BOTH;
     reports operations_are_counted BOTH;
     reports a_hash_outlasts_its_compaction_and_a_snapshot_has_a_version BOTH;
     reports a_full_store_can_be_disarmed BOTH;

@@ -71,7 +71,7 @@ class Member:
         own = f"--name={self.name} --initial-advertise-peer-urls={self.peer}"
         return f"{own} --initial-cluster={listed}"
 
-    def start(self, flags: str = "") -> None:
+    def start(self, flags: str = "", server: str = SERVER) -> None:
         flags = (
             f"{self.identity} --data-dir={self.name} --log-format=json "
             f"--listen-peer-urls={self.scheme}://{self.ip}:2380 "
@@ -81,7 +81,7 @@ class Member:
         )
         with Path(f"{self.name}.log").open("w") as log:
             words = ["etcd", *shlex.split(flags)]
-            self.process = subprocess.Popen(words, executable=SERVER, stderr=log)
+            self.process = subprocess.Popen(words, executable=server, stderr=log)
 
     def stop(self) -> None:
         self.process.terminate()

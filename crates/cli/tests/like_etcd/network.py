@@ -48,6 +48,14 @@ def a_dead_address_and_a_missing_name_stop_nobody() -> None:
     second.logs("established TCP streaming connection with remote peer")
 
 
+def peers_meet_again_after_their_names_are_gone() -> None:
+    first, second = started(named(2))
+    set_hosts()
+    second.kill()
+    started([second])[0].ctl("put key a")
+    assert first.value() == "a"
+
+
 def a_member_that_was_added_by_name_joins_with_its_address() -> None:
     first, second = named(2)
     first.cluster = [first]

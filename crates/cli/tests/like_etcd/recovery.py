@@ -130,6 +130,66 @@ def an_interrupted_restore_is_finished() -> None:
     assert started([one], f"--data-dir={kept}")[0].value() == "later"
 
 
+def a_restore_with_a_log_folder_starts() -> None:
+    one = stopped_with_backup()
+    for _ in range(2):
+        sh("rm -rf n1 log; etcdutl snapshot restore backup.db --data-dir n1 --wal-dir log")
+        for value in ["saved", "later"]:
+            assert started([one], "--wal-dir=log")[0].value() == value
+            one.ctl("put key later")
+            one.stop()
+
+
+def a_forced_member_takes_its_new_name() -> None:
+    one = stopped_with_backup()
+    one.name = "other"
+    started([one], "--force-new-cluster --data-dir=n1")
+    assert ", other," in one.ctl("member list")
+    assert one.value() == "saved"
+
+
+def a_switched_cluster_moves_into_member() -> None:
+    members = planned(3)
+    for it in members:
+        it.start(server="etcd")
+    members[0].ctl("put key etcd")
+    members[0].ctl("snapshot save backup.db")
+    listed = ",".join(f"{it.name}={it.ip}:2380" for it in members)
+    for it in members:
+        it.stop()
+        sh(f"$SERVER import backup.db --data {it.name} --name {it.name} --initial-cluster {listed}")
+    started(members)[0].logs("--move-into-member")
+    before = members[0].ctl("member list")
+    for it in members:
+        it.ctl(f"put key {it.name}")
+        it.kill()
+        assert started([it], "--move-into-member")[0].value() == it.name
+        assert sh(f"ls {it.name}") == "member"
+        sh(f"etcdutl snapshot status {it.name}/member/set-aside/*/etcd/member/snap/db")
+    assert members[0].ctl("member list") == before
+    copy = "mv {0} old-{0}; mkdir {0}; cp -r old-{0}/member {0}"
+    for script, value in [(copy, "n3"), ("rm -r {0}/member", "")]:
+        for it in members:
+            it.kill()
+            sh(script.format(it.name))
+        assert started(members, "--move-into-member")[0].value() == value
+
+
+def a_refused_move_leaves_the_node_whole() -> None:
+    one = stopped_with_backup()
+    sh("mount -t tmpfs none n1; $SERVER import backup.db --data n1 --name n1")
+    one.cluster = planned(3)
+    one.start("--move-into-member")
+    assert one.process.wait(PATIENCE_SECONDS) == 2
+    one.cluster = [one]
+    sh("mount -o remount,size=$(($(du -sk n1 | cut -f1) + 8))k n1")
+    one.start("--move-into-member")
+    assert one.process.wait(PATIENCE_SECONDS) == 1
+    assert sh("ls n1/member") == ""
+    sh("mount -o remount,size=1g n1")
+    assert started([one])[0].value() == "saved"
+
+
 def stopped_with_backup() -> Member:
     (one,) = started(planned(1))
     one.ctl("put key saved")

@@ -55,6 +55,9 @@ pub(super) fn server_with_problems(values: &Values, purpose: Purpose) -> (Server
         let why = "--enable-v2 has no effect: clients of the v2 API get 404, and lose their keys";
         warnings.push(why.to_owned());
     }
+    if values.text("wal-dir").is_some() {
+        warnings.push("--wal-dir only serves a restore: the log is in the data folder".to_owned());
+    }
     let is_quota_default =
         matches!(values.parse("quota-backend-bytes", parse_integer), Ok(None | Some(0)));
     let launch = Launch {

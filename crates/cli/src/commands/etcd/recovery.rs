@@ -22,6 +22,9 @@ const QUESTION_TIMEOUT: Duration = Duration::from_secs(25);
 pub(super) fn prepare(values: &Values) -> Result<(), Failure> {
     let data = convert::data_folder(values);
     server::finish_replacement(&data)?;
+    if let Some(log) = values.text("wal-dir") {
+        server::link_log_of_restore(&data, Path::new(log))?;
+    }
     let restored = server::new_restore(&data)?;
     let is_forced = values.is_true("force-new-cluster");
     if restored.is_none() && !is_forced {
@@ -30,6 +33,7 @@ pub(super) fn prepare(values: &Values) -> Result<(), Failure> {
     // A mistake in the flags must not change the folder.
     let mut node = convert::server(values, Purpose::Check)?.launch.node;
     let name = convert::name(values).to_owned();
+    let is_renamed = node.name != name && values.text("name").is_some();
     let stored = node.members.iter().find(|it| it.name == node.name);
     let stored = stored.filter(|_| values.text("initial-advertise-peer-urls").is_none());
     let peer = stored.map_or(&node.advertise_peer, |it| &it.peer).clone();
@@ -43,7 +47,23 @@ pub(super) fn prepare(values: &Values) -> Result<(), Failure> {
     if let Some(restored) = restored {
         adopt(values, node.clone(), &restored)?;
     }
-    if is_forced { force_new_cluster(node) } else { Ok(()) }
+    if is_forced { force_new_cluster(node, is_renamed) } else { Ok(()) }
+}
+
+/// Only the operator can decide this, because until then the node outlasts a removal of `member`.
+pub(super) fn move_into_member(values: &Values) -> Result<(), Failure> {
+    let data = convert::data_folder(values);
+    if !values.moves_into_member || !has_store(&data) {
+        return Ok(());
+    }
+    let node = convert::server(values, Purpose::Serve)?.launch.node;
+    let is_alone = || Backup::of_stopped_node(&data).is_ok_and(|it| it.members <= 1);
+    // Within `member`, a node that was imported alone by mistake would look like a recovery.
+    if node.expects_peers && node.members.len() == 1 && is_alone() {
+        return Err(Failure::usage("the node is alone, and --initial-cluster lists other members")
+            .hint("start it without --move-into-member, or list only this member"));
+    }
+    server::move_into_member(&data)
 }
 
 /// Puts a node into `member`, unless its files lie beside that.
@@ -53,9 +73,10 @@ pub(super) fn nest(node: &mut Settings) {
         let _ = server::create_private_folder(&nested(&node.data))
             .and_then(|()| server::create_private_folder(&node.data.join("member/wal")));
         node.data = nested(&node.data);
-    } else if server::holds_etcd_data(&node.data) {
+    } else {
         tracing::warn!(
-            "`member` holds etcd's data from before the switch, so a copy of it is no backup"
+            "the node's files lie beside `member`, so scripts that copy or remove it miss them; \
+             start once with --move-into-member when the switch or upgrade is final"
         );
     }
 }
@@ -118,12 +139,12 @@ fn adopt(values: &Values, mut node: Settings, restored: &Restored) -> Result<(),
     install(node, backup)
 }
 
-fn force_new_cluster(node: Settings) -> Result<(), Failure> {
+fn force_new_cluster(node: Settings, is_renamed: bool) -> Result<(), Failure> {
     let data = &node.data;
     let backup = if althing_node::has_data(data) {
         server::reject_unimported_data(&node)?;
         let backup = Backup::of_stopped_node(data).map_err(|error| unreadable(data, error))?;
-        Some(backup).filter(|it| it.members != 1 || has_store(data))
+        Some(backup).filter(|it| it.members != 1 || is_renamed || has_store(data))
     } else if server::holds_etcd_data(data) {
         Some(Backup::read(data).map_err(|error| unreadable(data, error))?)
     } else {

@@ -100,7 +100,8 @@ pub(super) const TABLE: &[Row] = &[
     mapped(
         "auth-token auth-token-ttl",
         "`simple`, or `jwt` with any method except ES384, ES512, HS384 and HS512. With `pub-key` \
-         alone, the node verifies tokens and issues none",
+         alone, the node verifies tokens and issues none. Their `revision` is that of `auth \
+         status`",
     ),
     mapped("cors", "Browser origins that may call the API. Default: none, unlike etcd's `*`"),
     mapped("enable-v2?", "Only a warning. There is no v2 API, so its clients get 404"),
@@ -110,9 +111,10 @@ pub(super) const TABLE: &[Row] = &[
         "+warning-apply-duration +warning-unary-request-duration",
         "At most one warning a second for each. Defaults: `100ms` and `300ms`",
     ),
-    ignored(
+    mapped(
         "wal-dir",
-        "The log is in the data folder. An import needs etcd's at `member/wal`, so link it",
+        "Only a restore is read from it. The log is in the data folder. An import needs etcd's \
+         at `member/wal`, so link it",
     ),
     ignored(
         "snapshot-count max-snapshots max-wals +snapshot-catchup-entries",
@@ -207,7 +209,9 @@ pub(super) fn find(name: &str) -> Option<Flag> {
 pub(super) fn help() -> String {
     let mut text = "Runs one Althing node with etcd's flags, ETCD_* variables or config file.\n\n\
                     Usage: althing etcd [FLAGS]\n       althing etcd --version\n       \
-                    althing etcd --check [FLAGS]   names what would stop it, while etcd runs\n"
+                    althing etcd --check [FLAGS]   names what would stop it, while etcd runs\n       \
+                    althing etcd --move-into-member [FLAGS]\n           \
+                    first moves an imported or older node into `member`, for etcd's scripts\n"
         .to_owned();
     for heading in HEADINGS {
         text += &format!("\n{heading}:\n");

@@ -27,6 +27,8 @@ pub(super) struct Values {
     unused: Vec<Unused>,
     /// Whether `--check` was given, which is no flag of etcd.
     pub(super) is_check: bool,
+    /// Whether `--move-into-member` was given, which is none either.
+    pub(super) moves_into_member: bool,
     /// The value of `ALTHING_CONSENSUS`, for which etcd has no setting.
     pub(super) consensus: String,
 }
@@ -100,6 +102,10 @@ impl Values {
                 ("version", Ok(false)) => continue,
                 ("check", Ok(is_check)) => {
                     values.is_check = is_check;
+                    continue;
+                }
+                ("move-into-member", Ok(moves)) => {
+                    values.moves_into_member = moves;
                     continue;
                 }
                 _ => {}

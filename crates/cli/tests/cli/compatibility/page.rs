@@ -49,6 +49,9 @@ differences remain:
 | A restore for another name does not start beside peers. | It would split the cluster. |
 | A restore or `--force-new-cluster` gives new IDs. | Old members must stay out. |
 | A snapshot has the storage version 3.6.0. | etcd 3.6 refuses a later one. |
+| Members can change in a cluster's first seconds. | Earlier versions allow that. |
+| Members and lease IDs are listed without the right. | The same. |
+| There is no `member/snap/db` for `etcdutl defrag` or a copy. | The store is in memory. |
 | The log is text unless you ask for JSON. | Earlier versions do that. |
 
 ## Transports
