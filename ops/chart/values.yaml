@@ -16,7 +16,7 @@ compaction: { mode: periodic, retention: 1h }
 # More variables for the server, such as ETCD_ELECTION_TIMEOUT.
 env: {}
 
-# Fixed at the installation. An empty class is the default class.
+# For new claims; docs/guides/server/containers.md shows a change. An empty class is the default.
 storage: { size: 8Gi, class: "" }
 # Fixed at the installation.
 clusterDomain: cluster.local
@@ -34,7 +34,8 @@ tls:
 rootPasswordSecret: ""
 
 backup:
-  # An existing PersistentVolumeClaim. Without it, there are no backups.
+  # An existing PersistentVolumeClaim. Without it, there are no backups. It needs room for
+  # `keep` + 1 copies of the store.
   claim: ""
   schedule: "17 * * * *"
   # The number of files to keep.

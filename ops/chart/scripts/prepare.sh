@@ -5,10 +5,28 @@ set -euo pipefail
 trap 'exit 143' TERM
 draft=$ETCD_DATA_DIR.draft
 peer=$ETCD_INITIAL_ADVERTISE_PEER_URLS
+recorded='"immutable": *true'
 
 call_origin() {
     curl --silent --show-error --fail --max-time 30 --cacert /mnt/account/ca.crt \
         --header @- "$@" "$ORIGIN_URL" <<<"Authorization: Bearer $(</mnt/account/token)"
+}
+
+record() {
+    call_origin --request PATCH --header 'Content-Type: application/merge-patch+json' \
+        --data "{\"immutable\": true, \"data\": {$1}}"
+}
+
+# Writes a deleted record again. A member must start even if the Kubernetes API is down.
+confirm_origin() {
+    origin=$(call_origin --max-time 5) || return 0
+    if ! [[ $origin =~ $recorded ]]; then
+        record '"restored": "", "foundRunning": "true"' >/dev/null || true
+    fi
+    if [[ $RESTORE_FILE ]] && ! [[ $origin =~ \"restored\":\ *\""$RESTORE_FILE"\" ]]; then
+        echo "This cluster exists, and a restore replaces no data. Restore into a new release."
+        exit 1
+    fi
 }
 
 # The draft listens only on loopback, so no client sees it without its password.
@@ -54,15 +72,13 @@ no_member_runs() {
 }
 
 create_once() {
-    local recorded='"immutable": *true'
     origin=$(call_origin)
     if ! [[ $origin =~ $recorded ]] && no_member_runs; then
         write_draft
-        origin=$(call_origin --request PATCH --header 'Content-Type: application/merge-patch+json' \
-            --data "{\"immutable\": true, \"data\": {\"restored\": \"$RESTORE_FILE\"}}")
+        origin=$(record "\"restored\": \"$RESTORE_FILE\"")
     fi
     # The draft is complete before it is recorded, so a crash between the steps is harmless.
-    if [[ $origin =~ $recorded && -d $draft ]]; then
+    if [[ $origin =~ $recorded && $origin != *foundRunning* && -d $draft ]]; then
         mv --no-target-directory "$draft" "$ETCD_DATA_DIR"
         sync "${ETCD_DATA_DIR%/*}"
         echo "Created the cluster."
@@ -81,11 +97,12 @@ join() {
 }
 
 if [[ -e $ETCD_DATA_DIR/member/althing/identity ]]; then
+    confirm_origin
     echo "This volume has data, so nothing is created or restored."
     exit
 fi
 
-if [[ -e $ETCD_DATA_DIR/member/snap ]]; then
+if [[ -d $ETCD_DATA_DIR/member/snap ]]; then
     echo "This volume has data of etcd. Restore its backup into a release with another name."
     exit 1
 fi
@@ -94,8 +111,14 @@ while true; do
     if [[ $ETCD_NAME == *-0 ]]; then
         create_once
     fi
-    if join; then
+    if join 2>/tmp/refusal; then
+        confirm_origin
         exit
+    fi
+    cat /tmp/refusal
+    if grep --quiet 'authentication failed' /tmp/refusal; then
+        echo "rootPasswordSecret does not have the password of root. Change one to match the other."
+        exit 1
     fi
     echo "Waiting for a quorum to join. If most volumes are lost, restore a backup."
     sleep 1

@@ -4,6 +4,16 @@
 {{- if and .Values.tls.requireClientCertificates (not .Values.tls.serverSecret) }}
   {{- fail "tls.requireClientCertificates needs tls.serverSecret" }}
 {{- end }}
+{{- with .Values.compaction }}
+  {{- if and (eq .mode "revision") (not (regexMatch "^[0-9]+$" .retention)) }}
+    {{- fail "compaction.mode=revision needs a count as compaction.retention" }}
+  {{- end }}
+{{- end }}
+{{- range $name, $_ := .Values.env }}
+  {{- if regexMatch "^ETCD_(NAME|DATA_DIR|CONFIG_FILE|FORCE_NEW|INITIAL_|QUOTA_)" $name }}
+    {{- fail (print "the chart controls " $name "; see quotaBytes, replicas and restore") }}
+  {{- end }}
+{{- end }}
 
 {{- $replicas := int .Values.replicas }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}

@@ -5,6 +5,7 @@ import itertools
 import json
 import re
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from http.client import HTTPException
@@ -51,6 +52,13 @@ def with_defaults() -> None:
     refuses(release, "replaces no data", restore={"claim": "backups", "file": "a.db"})
     refuses(release, "rootPasswordSecret off", rootPasswordSecret="root")
     refuses(release, "schema", replica=5)
+    refuses(release, "needs a count", compaction={"mode": "revision"})
+    refuses(release, "quotaBytes", env={"ETCD_QUOTA_BACKEND_BYTES": "1"})
+
+    print("larger volumes")
+    api("apis/apps/v1/namespaces/shop/statefulsets/db", method="DELETE")
+    release.upgrade(storage={"size": "16Gi"})
+    assert "16Gi" in json.dumps(release.spec["volumeClaimTemplates"])
 
     print("a new installation on the old volumes, of which the first is lost")
     release.stop(0, 1, 2)
@@ -71,6 +79,19 @@ def with_defaults() -> None:
     release.lose(0)
     release.settle()
     assert "kept" in read_key(release.pods[0])
+    assert api(f"{CORE}/configmaps/db-origin").get("immutable")
+
+    print("a restore onto old volumes without the record")
+    release.stop(0, 1, 2)
+    api(f"{CORE}/configmaps/db-origin", method="DELETE")
+    release.upgrade(restore={"claim": "backups", "file": "a.db"})
+    release.start(1)
+    release.pods[1].await_log("replaces no data")
+    release.stop(1)
+    release.upgrade(restore={"claim": "", "file": ""})
+    release.lose(0)
+    release.start(0)
+    release.pods[0].await_log(WAITING)
 
 
 def read_key(pod: Pod) -> str:
@@ -95,6 +116,16 @@ def with_all_options() -> None:
     print("backups")
     files = [back_up() for _ in range(3)]
     assert sorted(volume("backups").glob("*/*")) == [volume("backups") / it for it in files[1:]]
+
+    print("a wrong password, with which a lower `keep` still makes room")
+    create("secrets", "wrong", stringData={"password": "wrong"})
+    release.upgrade(rootPasswordSecret="wrong", backup={"claim": "backups", "keep": 1})
+    with suppress(CommandError):
+        backup_job()()
+    assert list(volume("backups").glob("*/*.db")) == [volume("backups") / files[-1]]
+    release.lose(2)
+    release.start(2)
+    release.pods[2].await_log("does not have the password")
     restore(release, writer, files[-1])
 
 
@@ -179,10 +210,13 @@ def quota(release: Release) -> float:
 
 
 def back_up() -> str:
+    return eventually("a backup succeeds", backup_job()).split()[-1]
+
+
+def backup_job() -> Callable[[], str]:
     job = api("apis/batch/v1/namespaces/shop/cronjobs/db-backup")["spec"]["jobTemplate"]
     pod = Pod("backup", job["spec"]["template"])
-    said = eventually("a backup succeeds", lambda: pod.execute(pod.main, pod.main.command))
-    return said.split()[-1]
+    return partial(pod.execute, pod.main, pod.main.command)
 
 
 class Writer:
