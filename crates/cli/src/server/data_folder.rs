@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use rustix::process::geteuid;
 
 use super::handover::{holds_etcd_data, reject_outdated_import};
-use super::replacement::ready_folder;
+use super::replacement::reject_unfinished_replacement;
 use crate::failure::{Failure, Kind};
 use crate::output::shell_quote;
 use crate::output::warn;
@@ -19,12 +19,7 @@ use crate::output::warn;
 /// Fails if the data folder holds data of etcd that was not imported.
 pub(crate) fn reject_unimported_data(settings: &Settings) -> Result<(), Failure> {
     let data = &settings.data;
-    if ready_folder(data).exists() {
-        let message = format!("a restore in {} was interrupted", data.display());
-        return Err(
-            Failure::new(Kind::Other, message).hint("start `althing etcd`, which finishes it")
-        );
-    }
+    reject_unfinished_replacement(data)?;
     if has_store(data) && has_store(&nested(data)) {
         return Err(Failure::new(
             Kind::Removed,
@@ -61,7 +56,10 @@ pub(crate) fn reject_unimported_data(settings: &Settings) -> Result<(), Failure>
     };
     let hint = match data.join("member/wal").exists() {
         true => hint,
-        false => format!("member/wal is missing; repeat an interrupted restore, or else {hint}"),
+        false => format!(
+            "member/wal is missing; after a restore, pass its --wal-dir or repeat it. Otherwise, \
+             {hint}"
+        ),
     };
     Err(Failure::new(Kind::Other, format!("{} holds etcd's data", data.display()))
         .cause("it has not been imported, so this node would start with an empty store")

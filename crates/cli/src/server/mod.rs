@@ -27,7 +27,8 @@ pub(crate) use self::handover::{
 use self::listen::bind_sockets;
 pub(crate) use self::listen::{ListenAddress, ListenAddresses, Place, bind_all};
 pub(crate) use self::replacement::{
-    create_private_folder, finish_replacement, move_into_member, replace_data,
+    create_private_folder, finish_replacement, move_into_member, reject_unfinished_replacement,
+    replace_data,
 };
 use self::systemd::Readiness;
 use crate::failure::{Failure, Kind};

@@ -9,7 +9,8 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use althing_node::data_folder::{self, locate, nested};
+use althing_etcd_file::Position;
+use althing_node::data_folder::{self, has_store, locate, nested};
 
 use super::{handover, quota};
 use crate::failure::{Failure, Kind};
@@ -17,6 +18,8 @@ use crate::failure::{Failure, Kind};
 const LOCK_FILE: &str = "lock";
 /// Names the folder for the old data, so that a resumed replacement does not scatter it.
 const TARGET_FILE: &str = "replaced";
+/// Tells whether etcd has run between the decision and a resumed replacement.
+const LOG_END_FILE: &str = "replaced-log";
 
 /// Calls `write` with an empty folder, which then takes the place of all data in `data`.
 pub(crate) fn replace_data(
@@ -54,19 +57,36 @@ pub(crate) fn finish_replacement(data: &Path) -> Result<(), Failure> {
     if !ready_folder(data).exists() {
         return Ok(());
     }
+    let decided = fs::read_to_string(ready_folder(data).join(LOG_END_FILE)).ok();
+    if end_of_etcds_log(data).zip(decided).is_some_and(|(now, then)| now != then) {
+        let message = format!("etcd has run on {} after an interrupted start", data.display());
+        return Err(Failure::new(Kind::Removed, message)
+            .cause("this node would serve data that lacks etcd's writes")
+            .hint(
+                "to continue with Althing's data, move member/snap and member/wal out of the \
+                 folder; to continue with etcd's, keep only those two",
+            ));
+    }
     let aside = swap(data).map_err(|error| failure(data, &error))?;
-    tracing::warn!(
-        "the earlier data is kept in {}; delete it when you no longer need it",
-        aside.display()
-    );
+    let what = if has_store(&aside) { "the earlier data" } else { "the source of the conversion" };
+    tracing::warn!("{what} is kept in {}; delete it when you no longer need it", aside.display());
     Ok(())
+}
+
+/// Fails if a replacement is decided and not finished.
+pub(crate) fn reject_unfinished_replacement(data: &Path) -> Result<(), Failure> {
+    if !ready_folder(data).exists() {
+        return Ok(());
+    }
+    let message = format!("a restore or a move in {} was interrupted", data.display());
+    Err(Failure::new(Kind::Other, message).hint("start `althing etcd`, which finishes it"))
 }
 
 pub(crate) fn create_private_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-pub(super) fn ready_folder(data: &Path) -> PathBuf {
+fn ready_folder(data: &Path) -> PathBuf {
     nested(data).with_extension("ready")
 }
 
@@ -83,11 +103,19 @@ fn lock(data: &Path) -> io::Result<Option<File>> {
 
 fn decide(data: &Path, new: &Path) -> io::Result<()> {
     let time = humantime::format_rfc3339_millis(SystemTime::now()).to_string().replace(':', "");
-    fs::write(new.join(TARGET_FILE), time)?;
-    sync(&new.join(TARGET_FILE))?;
+    let log_end = end_of_etcds_log(data).unwrap_or_default();
+    for (name, text) in [(TARGET_FILE, time), (LOG_END_FILE, log_end)] {
+        fs::write(new.join(name), text)?;
+        sync(&new.join(name))?;
+    }
     sync(new)?;
     fs::rename(new, ready_folder(data))?;
     sync(&data.join("member"))
+}
+
+fn end_of_etcds_log(data: &Path) -> Option<String> {
+    data.join("member/wal").read_dir().ok()?.next()?.ok()?;
+    Position::of(data).ok().map(|it| format!("{} {}", it.index, it.checksum))
 }
 
 /// Returns the place of the old data, which is a data folder itself.

@@ -30,6 +30,7 @@ scenarios! {
     recovery a_restore_with_a_log_folder_starts BOTH;
     recovery a_forced_member_takes_its_new_name BOTH;
     recovery a_switched_cluster_moves_into_member ALTHING;
+    recovery an_interrupted_move_hides_no_later_write_of_etcd ALTHING;
     recovery a_refused_move_leaves_the_node_whole ALTHING;
     network peers_meet_again_after_their_names_are_gone ALTHING;
     network peers_meet_while_each_look_up_is_slow BOTH;

@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from members import IS_ALTHING, PATIENCE_SECONDS, Member, planned, sh, started, until
+from members import IS_ALTHING, PATIENCE_SECONDS, Member, attempt, planned, sh, started, until
 
 
 def a_restore_replaces_member() -> None:
@@ -17,6 +17,7 @@ def a_restore_replaces_member() -> None:
             sh(f"rm -r {it.name}/member")
             sh(f"etcdutl snapshot restore backup.db --data-dir {it.name} {it.identity} {flags}")
         assert [it.value() for it in started(members)] == ["saved"] * 3
+    assert "earlier data" not in members[0].log()
     members[0].ctl("put key new")
     members[1].stop()
     assert started(members[1:2])[0].value() == "new"
@@ -167,12 +168,35 @@ def a_switched_cluster_moves_into_member() -> None:
         assert sh(f"ls {it.name}") == "member"
         sh(f"etcdutl snapshot status {it.name}/member/set-aside/*/etcd/member/snap/db")
     assert members[0].ctl("member list") == before
+    members[0].kill()
+    for flags in ["", "--wal-dir=log"]:
+        members[0].start(flags, server="etcd")
+        assert members[0].process.wait(PATIENCE_SECONDS) != 0
     copy = "mv {0} old-{0}; mkdir {0}; cp -r old-{0}/member {0}"
     for script, value in [(copy, "n3"), ("rm -r {0}/member", "")]:
         for it in members:
             it.kill()
             sh(script.format(it.name))
         assert started(members, "--move-into-member")[0].value() == value
+
+
+def an_interrupted_move_hides_no_later_write_of_etcd() -> None:
+    (one,) = planned(1)
+    one.start(server="etcd")
+    one.ctl("put key imported")
+    one.stop()
+    sh("$SERVER import n1 --data n1 --name n1; mount --bind n1/identity n1/identity")
+    one.start("--move-into-member")
+    assert one.process.wait(PATIENCE_SECONDS) == 1
+    sh("umount n1/identity")
+    assert "was interrupted" in attempt("$SERVER snapshot save a.db --data n1").stderr
+    one.start(server="etcd")
+    one.ctl("put key later")
+    one.stop()
+    one.start()
+    assert one.process.wait(PATIENCE_SECONDS) == 11
+    sh("mv n1/member/snap n1/member/wal .")
+    assert started([one])[0].value() == "imported"
 
 
 def a_refused_move_leaves_the_node_whole() -> None:

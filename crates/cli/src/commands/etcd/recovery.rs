@@ -70,8 +70,7 @@ pub(super) fn move_into_member(values: &Values) -> Result<(), Failure> {
 pub(super) fn nest(node: &mut Settings) {
     if !has_store(&node.data) {
         // The node reports a folder that it cannot create.
-        let _ = server::create_private_folder(&nested(&node.data))
-            .and_then(|()| server::create_private_folder(&node.data.join("member/wal")));
+        let _ = create_member(&node.data);
         node.data = nested(&node.data);
     } else {
         tracing::warn!(
@@ -79,6 +78,14 @@ pub(super) fn nest(node: &mut Settings) {
              start once with --move-into-member when the switch or upgrade is final"
         );
     }
+}
+
+/// Other programs would start empty here. `wal` stops older versions, and `snap` stops etcd.
+fn create_member(data: &Path) -> std::io::Result<()> {
+    server::create_private_folder(&nested(data))?;
+    server::create_private_folder(&data.join("member/wal"))?;
+    let note = "This file keeps etcd from starting without the data in the folder `althing`.\n";
+    std::fs::write(data.join("member/snap"), note)
 }
 
 /// Removing `member` does not wipe a node whose files lie beside it. This sets them aside if the

@@ -90,6 +90,7 @@ fn save_offline(
     format: BackupFormat,
     target: &PartialFile,
 ) -> Result<BackupSummary, Failure> {
+    crate::server::reject_unfinished_replacement(folder)?;
     let mut file = target.create()?;
     let summary = backup_offline(folder, format, &mut file).map_err(|error| {
         Failure::new(Kind::Other, format!("cannot read the data folder {}", folder.display()))
