@@ -209,9 +209,10 @@ pub(super) fn find(name: &str) -> Option<Flag> {
 pub(super) fn help() -> String {
     let mut text = "Runs one Althing node with etcd's flags, ETCD_* variables or config file.\n\n\
                     Usage: althing etcd [FLAGS]\n       althing etcd --version\n       \
-                    althing etcd --check [FLAGS]   names what would stop it, while etcd runs\n       \
+                    althing etcd --check [FLAGS]   names what would stop it, while etcd \
+                    runs\n       \
                     althing etcd --move-into-member [FLAGS]\n           \
-                    first moves an imported or older node into `member`, for etcd's scripts\n"
+                    first moves an imported or older node into `member`\n"
         .to_owned();
     for heading in HEADINGS {
         text += &format!("\n{heading}:\n");
