@@ -93,11 +93,10 @@ impl Api {
         let activity =
             move || handle.metrics.client_received_bytes.get() + handle.revision().unsigned_abs();
         let sending = tokio::task::spawn_blocking(move || {
-            let pause = Box::new(pauses_while_active(PAUSE_FACTOR, activity.clone()));
+            let pause = Box::new(pauses_while_active(PAUSE_FACTOR, activity));
             let mut sender = BackupSender { messages, runtime, blob: Vec::new(), left: 0, pause };
             // Sending only fails if the client is gone, so there is no receiver for the error.
-            let _ =
-                sender.send(format, &snapshot, &mut pauses_while_active(PAUSE_FACTOR, activity));
+            let _ = sender.send(format, &snapshot);
         });
         let sent = sending.await;
         drop(permit);
@@ -115,17 +114,12 @@ struct BackupSender {
 }
 
 impl BackupSender {
-    fn send(
-        &mut self,
-        format: BackupFormat,
-        snapshot: &Snapshot,
-        pause_sizing: &mut dyn FnMut(),
-    ) -> io::Result<()> {
+    fn send(&mut self, format: BackupFormat, snapshot: &Snapshot) -> io::Result<()> {
         let users = users_without_etcd_password(snapshot.auth());
         if format == BackupFormat::Etcd && !users.is_empty() {
             tracing::warn!(?users, "etcd cannot verify these users' passwords in this snapshot");
         }
-        let writer = BackupWriter::new(format, snapshot, pause_sizing);
+        let writer = BackupWriter::new(format, snapshot, &mut self.pause);
         self.left = writer.file_size();
         let checksum = writer.write_body(self)?;
         // As in etcd, the checksum is a message of its own.
