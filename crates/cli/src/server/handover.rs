@@ -263,6 +263,7 @@ fn recorded_position(data: &Path) -> io::Result<Option<Position>> {
 fn unreadable(data: &Path, error: &Error) -> Failure {
     let hint = match error {
         Error::InUse => "stop etcd",
+        _ if has_store(&nested(data)) => NESTED_HINT,
         Error::NoLog => {
             "if etcd has --wal-dir, make member/wal a symbolic link to that folder; if a restore \
              was interrupted or etcd's data is not needed, move `member` out of the folder"

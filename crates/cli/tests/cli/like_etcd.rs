@@ -31,6 +31,7 @@ scenarios! {
     recovery a_forced_member_takes_its_new_name BOTH;
     recovery a_switched_cluster_moves_into_member ALTHING;
     recovery an_interrupted_move_hides_no_later_write_of_etcd ALTHING;
+    recovery no_hint_removes_the_nodes_own_data ALTHING;
     recovery a_refused_move_leaves_the_node_whole ALTHING;
     network peers_meet_again_after_their_names_are_gone ALTHING;
     network peers_meet_while_each_look_up_is_slow BOTH;

@@ -199,6 +199,15 @@ def an_interrupted_move_hides_no_later_write_of_etcd() -> None:
     assert started([one])[0].value() == "imported"
 
 
+def no_hint_removes_the_nodes_own_data() -> None:
+    one = stopped_with_backup()
+    sh("etcdutl snapshot restore backup.db --data-dir new; rm -r n1/member/snap n1/member/wal")
+    sh("mv new/member/snap n1/member; mkdir log; ln -s gone n1/member/wal")
+    one.start("--wal-dir=log")
+    assert one.process.wait(PATIENCE_SECONDS) == 1
+    assert "move member/snap and member/wal out" in one.log()
+
+
 def a_refused_move_leaves_the_node_whole() -> None:
     one = stopped_with_backup()
     sh("mount -t tmpfs none n1; $SERVER import backup.db --data n1 --name n1")
