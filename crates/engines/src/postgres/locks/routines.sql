@@ -299,9 +299,12 @@ BEGIN
     ON CONFLICT (key) DO UPDATE
        SET value = says, revision = new_revision, ends = new_end;
   END IF;
-  DELETE FROM {prefix}_entries WHERE key IN (
-    SELECT key FROM {prefix}_entries WHERE ends <= clock_timestamp()
-     ORDER BY ends LIMIT 10 FOR UPDATE SKIP LOCKED);
+  -- The index cannot compare with clock_timestamp(), so each write would visit all keys with a TTL.
+  IF (SELECT min(ends) FROM {prefix}_entries) <= statement_timestamp() THEN
+    DELETE FROM {prefix}_entries WHERE key IN (
+      SELECT key FROM {prefix}_entries WHERE ends <= statement_timestamp()
+       ORDER BY ends LIMIT 10 FOR UPDATE SKIP LOCKED);
+  END IF;
   PERFORM pg_notify('{prefix}', '0 key/' || of_key);
   RETURN NEXT new_revision;
 END $$;
