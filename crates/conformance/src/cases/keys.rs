@@ -1,5 +1,6 @@
 //! Cases for the key-value store.
 
+use althing::engine::Written;
 use althing::{Change, ErrorKind, Page, Write};
 use futures_util::future::join_all;
 use tokio::time::timeout;
@@ -128,6 +129,32 @@ pub(super) async fn keys_are_listed_in_pages(context: CaseContext) {
     assert_eq!(from(context.name("A")).await.expect("a response"), expected[..1]);
     assert_eq!(from(context.name("b")).await.expect("a response"), []);
     assert_eq!(from("\0".to_owned()).await.expect_err("it is no name").kind(), ErrorKind::Input);
+}
+
+pub(super) async fn each_write_of_a_batch_has_its_own_condition(context: CaseContext) {
+    let althing = context.connect().await;
+    let keys = ["d", "c", "b", "a"].map(|it| context.name(it));
+    let old = althing.kv().put(&keys[1], "old").await.expect("the write succeeds");
+    let deleted = althing.kv().put(&keys[2], "old").await.expect("the write succeeds");
+    let writes = [
+        Write::put(&keys[0], [0, 255]).if_absent(),
+        Write::put(&keys[1], "new").if_absent(),
+        Write::delete(&keys[2]).if_revision(deleted),
+        Write::put(&keys[3], ""),
+    ];
+    let written = althing.engine().write_each(&writes).await;
+    let written = Vec::from_iter(written.into_iter().map(|it| it.expect("a response")));
+    let [Written::Done(first), Written::Refused, Written::Done(_), Written::Done(last)] =
+        written[..]
+    else {
+        panic!("{written:?}");
+    };
+    let found = althing.engine().read_each(&keys).await.into_iter();
+    let found = found.map(|it| it.expect("a response").map(|it| (it.value, it.revision)));
+    assert_eq!(
+        Vec::from_iter(found),
+        [Some((vec![0, 255], first)), Some((b"old".to_vec(), old)), None, Some((vec![], last))]
+    );
 }
 
 pub(super) async fn locks_are_not_listed_as_keys(context: CaseContext) {

@@ -97,6 +97,7 @@ pub(crate) const CASES: &[Case] = cases! {
         revisions_grow_across_a_deletion
         keys_are_listed_by_prefix
         keys_are_listed_in_pages
+        each_write_of_a_batch_has_its_own_condition
         locks_are_not_listed_as_keys
         a_key_with_a_ttl_expires
         a_watch_reports_the_latest_state;

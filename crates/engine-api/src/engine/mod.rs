@@ -41,6 +41,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
 use crate::queue::MessageQueues;
+use crate::support::batch::concurrently;
 use crate::{Error, ErrorKind};
 
 // A trait has no alias that can be deprecated, so its former name is only hidden.
@@ -269,6 +270,17 @@ pub trait Entries: Send + Sync {
 
     /// Writes or deletes an entry, if its condition holds.
     async fn write(&self, write: &Write) -> Result<Written, Error>;
+
+    /// Reads several keys, in any order. The default sends one request for each.
+    async fn read_each(&self, keys: &[String]) -> Vec<Result<Option<Entry>, Error>> {
+        concurrently(keys.iter().map(|key| self.read(key)).collect()).await
+    }
+
+    /// Applies several writes, in any order and each under its own condition. The default sends
+    /// one request for each.
+    async fn write_each(&self, writes: &[Write]) -> Vec<Result<Written, Error>> {
+        concurrently(writes.iter().map(|write| self.write(write)).collect()).await
+    }
 
     /// Waits until the entries under `prefix` differ from `known`. May return spuriously, like
     /// [`WaitQueues::wait_removed`].

@@ -1,5 +1,6 @@
 //! What Althing's own engines and brokers share. It is no part of the contract.
 
+pub mod batch;
 pub mod consuming;
 pub mod cursor;
 pub mod hash;

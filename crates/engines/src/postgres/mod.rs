@@ -15,6 +15,7 @@
 //! The engine uses separate connections and depends on no session settings.
 
 mod advisory;
+mod batches;
 mod checks;
 mod client_certificate;
 mod config;
@@ -46,7 +47,9 @@ use tokio_postgres::Client;
 use super::sql::migrations::Series;
 use super::sql::outbox::{CHANNEL, Statements};
 use super::sql::primary::Purpose;
-use super::sql::{Database, Pool, Request, Row, Server, Subscription, Topic, Value, take_prefix};
+use super::sql::{
+    Batches, Database, Pool, Request, Row, Server, Subscription, Topic, Value, take_prefix,
+};
 use advisory::Advisory;
 use listener::Listener;
 use notifier::Notifier;
@@ -171,6 +174,10 @@ impl Server for StoredFunctions {
             self.releases.push(claim.to_string());
         }
         Ok(rows)
+    }
+
+    fn batches(&self) -> Option<&dyn Batches> {
+        Some(&*self.schema)
     }
 
     async fn obstruction(&self) -> Result<Option<Obstruction>, Error> {

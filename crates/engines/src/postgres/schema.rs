@@ -113,6 +113,21 @@ impl Schema {
                   ORDER BY key LIMIT $3",
                 tables()
             )),
+            // The limit makes each key one lookup, whatever size the planner assumes.
+            "reads" => Some(format!(
+                "SELECT place - 1, revision, value
+                   FROM unnest($1) WITH ORDINALITY wanted (name, place), LATERAL (
+                     SELECT revision, value FROM {}_entries
+                      WHERE key = name AND (ends IS NULL OR ends > clock_timestamp()) LIMIT 1) it",
+                tables()
+            )),
+            "writes" => Some(format!(
+                "{FREQUENT}SELECT place - 1, revision
+                   FROM unnest($1, $2, $3, $4) WITH ORDINALITY it (key, expected, says, ttl, place),
+                        {}_write(key, expected, says, nullif(ttl, 0)) revision
+                  WHERE (SELECT set_config('search_path', $5, true)) IS NOT NULL",
+                tables()
+            )),
             _ => None,
         }
     }

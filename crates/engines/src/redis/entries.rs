@@ -2,6 +2,7 @@
 
 use althing_engine_api::Error;
 use althing_engine_api::engine::{Condition, Entries, Entry, ListedKey, Page, Write, Written};
+use althing_engine_api::support::batch::split;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
@@ -28,17 +29,24 @@ impl Entries for Redis {
     }
 
     async fn write(&self, write: &Write) -> Result<Written, Error> {
-        let expected = match write.condition {
-            Condition::Any => "any".to_owned(),
-            Condition::Absent => "0".to_owned(),
-            Condition::Revision(revision) => revision.to_string(),
+        let arguments = (write_arguments(write), write.value.as_deref());
+        self.server.run_script("write", arguments).await.map(to_written)
+    }
+
+    async fn read_each(&self, keys: &[String]) -> Vec<Result<Option<Entry>, Error>> {
+        let found = self.server.run_script::<Vec<Option<(Vec<u8>, u64)>>>("reads", keys).await;
+        let entry = |(found, key): (Option<_>, &String)| {
+            found.map(|(value, revision)| Entry { key: key.clone(), value, revision })
         };
-        let length_us = write.ttl.map_or(0, |ttl| microseconds(ttl).max(1));
-        let arguments = (&*write.key, expected, length_us, write.value.as_deref());
-        Ok(match self.server.run_script("write", arguments).await? {
-            0 => Written::Refused,
-            revision => Written::Done(revision),
-        })
+        split(found.map(|it| it.into_iter().zip(keys).map(entry).collect()), keys.len())
+    }
+
+    async fn write_each(&self, writes: &[Write]) -> Vec<Result<Written, Error>> {
+        let arguments = Vec::from_iter(writes.iter().map(|it| {
+            (write_arguments(it), it.value.is_some(), it.value.as_deref().unwrap_or_default())
+        }));
+        let revisions = self.server.run_script::<Vec<u64>>("writes", arguments).await;
+        split(revisions.map(|it| it.into_iter().map(to_written).collect()), writes.len())
     }
 
     fn wait_changed<'a>(
@@ -67,4 +75,18 @@ type RawEntry = (String, Vec<u8>, u64, i64);
 
 fn to_entry((key, value, revision, _): RawEntry) -> Entry {
     Entry { key, value, revision }
+}
+
+/// Returns the key, the condition, and the TTL in microseconds or 0.
+fn write_arguments(write: &Write) -> (&str, String, u64) {
+    let expected = match write.condition {
+        Condition::Any => "any".to_owned(),
+        Condition::Absent => "0".to_owned(),
+        Condition::Revision(revision) => revision.to_string(),
+    };
+    (&write.key, expected, write.ttl.map_or(0, |ttl| microseconds(ttl).max(1)))
+}
+
+const fn to_written(revision: u64) -> Written {
+    if revision == 0 { Written::Refused } else { Written::Done(revision) }
 }

@@ -216,6 +216,16 @@ function operations.read(key)
   return { entry(key) or nil }
 end
 
+-- Takes any number of keys. Returns the value and the revision of each, or nil.
+function operations.reads()
+  local entries = {}
+  for at = 2, #ARGV do
+    local found = call('HMGET', root .. 'entry:' .. ARGV[at], 'value', 'revision')
+    entries[at - 1] = found[1] and found
+  end
+  return entries
+end
+
 function operations.list(prefix)
   local entries = {}
   -- Keys are UTF-8, so none contains the byte 255.
@@ -245,7 +255,10 @@ function operations.write(key, expected, length, value)
     return 0
   end
   -- Althing's small records stop jobs, drain workers and run schedules.
-  if not value or key:find('^althing/') and (#value <= 1024 or call('EXISTS', name) == 1) then
+  -- A saga that has begun goes on.
+  local is_begun = expected ~= '0' and key:find('^althing%-transactions/')
+  if not value or is_begun
+    or key:find('^althing/') and (#value <= 1024 or call('EXISTS', name) == 1) then
     allow_writes_when_full()
   end
   local revision = next_number()
@@ -261,6 +274,16 @@ function operations.write(key, expected, length, value)
   end
   tell('entries', key)
   return revision
+end
+
+-- Takes five arguments for each write. The fourth tells whether the fifth is a value.
+function operations.writes()
+  local revisions = {}
+  for at = 2, #ARGV, 5 do
+    local value = ARGV[at + 3] == '1' and ARGV[at + 4]
+    revisions[#revisions + 1] = operations.write(ARGV[at], ARGV[at + 1], ARGV[at + 2], value)
+  end
+  return revisions
 end
 
 -- Remove expired leases and entries before every operation.

@@ -42,6 +42,7 @@ use althing_engine_api::engine::{
     Obstruction, Page, QueuePosition, Resource, Token, WaitQueues, Write, Written,
 };
 use althing_engine_api::queue::MessageQueues;
+use althing_engine_api::support::batch::{concurrently, split};
 use althing_engine_api::{Error, ErrorKind};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -72,6 +73,11 @@ pub(super) trait Server: fmt::Debug + Send + Sync + 'static {
     /// Calls a routine, in one round trip and one transaction.
     async fn call(&self, request: Request) -> Result<Vec<Row>, Error>;
 
+    /// Returns its requests for several keys, if it has any.
+    fn batches(&self) -> Option<&dyn Batches> {
+        None
+    }
+
     /// See [`Engine::obstruction`].
     async fn obstruction(&self) -> Result<Option<Obstruction>, Error> {
         Ok(None)
@@ -82,6 +88,14 @@ pub(super) trait Server: fmt::Debug + Send + Sync + 'static {
 
     /// Subscribes to changes of `topic` from now on.
     fn listen(&self, topic: Topic) -> Self::ChangeWaiter;
+}
+
+/// Reads or writes several keys in one round trip. The results have the order of the arguments.
+#[async_trait]
+pub(super) trait Batches: Sync {
+    async fn read(&self, keys: &[String]) -> Result<Vec<Option<Entry>>, Error>;
+
+    async fn write(&self, writes: &[Write]) -> Result<Vec<Written>, Error>;
 }
 
 /// The change that a waiter waits for.
@@ -386,6 +400,20 @@ impl<S: Server> Entries for Database<S> {
         match &self.0.call(Request::Write(write.clone())).await?[..] {
             [] => Ok(Written::Refused),
             [revision, ..] => Ok(Written::Done(revision.token(0)?.number())),
+        }
+    }
+
+    async fn read_each(&self, keys: &[String]) -> Vec<Result<Option<Entry>, Error>> {
+        match self.0.batches() {
+            Some(batches) => split(batches.read(keys).await, keys.len()),
+            None => concurrently(keys.iter().map(|key| self.read(key)).collect()).await,
+        }
+    }
+
+    async fn write_each(&self, writes: &[Write]) -> Vec<Result<Written, Error>> {
+        match self.0.batches() {
+            Some(batches) => split(batches.write(writes).await, writes.len()),
+            None => concurrently(writes.iter().map(|write| self.write(write)).collect()).await,
         }
     }
 

@@ -44,7 +44,7 @@ impl Lane {
         match routine {
             "queue_renew" => Self::MessageRenewal,
             "renew" | "claims" => Self::SessionRenewal,
-            "line" | "lines" | "counts" | "keys" | "list" => Self::Ordinary(Effect::Look),
+            "line" | "lines" | "counts" | "keys" | "list" | "reads" => Self::Ordinary(Effect::Look),
             "queue_names" | "queue_counts" | "queue_list" | "queue_peek" | "queue_control"
             | "queue_unfinished" | "queue_find" | "queue_retries" => Self::Messages(Effect::Look),
             _ if routine.starts_with("queue_") => Self::Messages(Effect::Change),

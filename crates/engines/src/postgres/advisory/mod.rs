@@ -432,6 +432,14 @@ impl Entries for Advisory {
         self.rows.write(write).await
     }
 
+    async fn read_each(&self, keys: &[String]) -> Vec<Result<Option<Entry>, Error>> {
+        self.rows.read_each(keys).await
+    }
+
+    async fn write_each(&self, writes: &[Write]) -> Vec<Result<Written, Error>> {
+        self.rows.write_each(writes).await
+    }
+
     fn wait_changed<'a>(
         &'a self,
         prefix: &'a str,
