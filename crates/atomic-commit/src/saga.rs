@@ -136,7 +136,9 @@ impl Saga {
     /// Records a response. Returns whether the state changed, in which case the response must be
     /// persisted.
     pub fn record_response(&mut self, call: Call, response: Response) -> bool {
-        let before = self.clone();
+        let (Call::Do(step) | Call::Undo(step)) = call;
+        let progress = |it: &Self| (it.is_forward, it.steps.get(step).copied());
+        let before = progress(self);
         match (call, response) {
             (Call::Do(step), _) if self.steps[step] != StepState::Pending => {}
             // After rollback has started, a late success changes nothing: the step is compensated
@@ -151,7 +153,7 @@ impl Saga {
             }
             (Call::Undo(_), _) => {}
         }
-        *self != before
+        progress(self) != before
     }
 
     /// Starts rollback unless the saga has completed. Returns whether it is rolling back.
@@ -192,8 +194,9 @@ impl Saga {
     fn is_ready_to_undo(&self, step: usize) -> bool {
         let is_pending_dependent =
             |later: usize| self.plan.0[later].contains(&step) && self.needs_compensation(later);
-        let has_dependents = (0..self.steps.len()).any(is_pending_dependent);
-        let has_dependents = has_dependents && !planted(Bug::CompensatesForwards);
-        !self.is_forward && self.needs_compensation(step) && !has_dependents
+        let has_dependents = || {
+            (step..self.steps.len()).any(is_pending_dependent) && !planted(Bug::CompensatesForwards)
+        };
+        !self.is_forward && self.needs_compensation(step) && !has_dependents()
     }
 }
