@@ -84,44 +84,18 @@ pub(crate) fn record_service_call(outcome: &'static str, time: Duration) {
     tracing::trace!(outcome, ?time, "called");
 }
 
-/// Increments the named gauge, and decrements it when dropped.
+/// Records the unfinished sagas and their failing calls. Only the leader counts them, so that the
+/// sum over all coordinators is right. The others pass `None`.
 #[cfg(feature = "services")]
-#[derive(Debug)]
-pub(crate) struct GaugeGuard(&'static str);
-
-#[cfg(feature = "services")]
-impl GaugeGuard {
-    /// Gauge: 1 while this coordinator is the leader.
-    pub(crate) const IS_LEADER: &str = "althing_service_coordinator_leads";
-    /// Gauge: unfinished service transactions that this coordinator runs.
-    pub(crate) const RUNNING_TRANSACTIONS: &str = "althing_service_transactions";
-    /// Gauge: service calls that have been failing for more than a second.
-    pub(crate) const FAILING_CALLS: &str = "althing_service_calls_failing";
-
-    pub(crate) fn new(gauge: &'static str) -> Self {
-        Self::adjust(gauge, 1.0);
-        Self(gauge)
+pub(crate) fn record_sagas(counts: Option<(usize, usize)>) {
+    let (unfinished, failing) = counts.unwrap_or_default();
+    #[cfg(feature = "metrics")]
+    {
+        metrics::gauge!("althing_service_coordinator_leads").set(u8::from(counts.is_some()));
+        metrics::gauge!("althing_service_transactions").set(unfinished as f64);
+        metrics::gauge!("althing_service_calls_failing").set(failing as f64);
     }
-
-    /// Registers all gauges, so that a standby coordinator exports them too.
-    pub(crate) fn register_all() {
-        for gauge in [Self::IS_LEADER, Self::RUNNING_TRANSACTIONS, Self::FAILING_CALLS] {
-            Self::adjust(gauge, 0.0);
-        }
-    }
-
-    fn adjust(gauge: &'static str, by: f64) {
-        #[cfg(feature = "metrics")]
-        metrics::gauge!(gauge).increment(by);
-        tracing::trace!(gauge, by, "counted");
-    }
-}
-
-#[cfg(feature = "services")]
-impl Drop for GaugeGuard {
-    fn drop(&mut self) {
-        Self::adjust(self.0, -1.0);
-    }
+    tracing::trace!(unfinished, failing, "counted");
 }
 
 /// Records a recovery sweep in `althing_transactions_resolved_total`,

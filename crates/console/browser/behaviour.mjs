@@ -284,6 +284,22 @@ test("a saga says if its undoing is what fails", async () => {
   assert.doesNotMatch(await page.innerText("main"), /Retrying|Cancel and undo/);
 });
 
+test("a stuck call is retried, redirected and settled", async () => {
+  await page.click("button:text('Retry now')");
+  await see(page, "main", "Asked for another attempt");
+  await page.click("a:text('Correct the address')");
+  const moved = `127.0.0.1:${site.service.address().port}/down/new`;
+  await page.fill("[name=to]", `http://app:hunter2@${moved}`);
+  await page.click("form.question button");
+  await see(page, "td", `http://${moved}`);
+  await page.click("a:text('Settle by hand')");
+  await page.fill("[name=reason]", "paid back in cash");
+  await page.click("form.question button");
+  await see(page, "main", "settled undo:0: paid back in cash");
+  assert.doesNotMatch(await page.content(), /hunter2/);
+  assert.match(await site.run("txn", "list"), /stuck\tundone/);
+});
+
 test("every page keeps markup as text, hides secrets, and has valid commands", async () => {
   const quoted = `'${MARKUP.replace("'", "''")}'`;
   await site.sql(

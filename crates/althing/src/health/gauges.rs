@@ -60,7 +60,7 @@ metrics! {
     SharePeers "althing_share_peers" "The peers of a share.";
     OutboxRows "althing_outbox_rows" "The rows of the outbox by state.";
     OldestRow "althing_outbox_oldest_seconds" "The age of the oldest pending row.";
-    Sagas "althing_sagas" "The sagas and TCC transactions by state.";
+    Sagas "althing_sagas" "The unfinished sagas and TCC transactions.";
     Prepared "althing_prepared_transactions" "The prepared transactions of a database.";
     NodeUp "althing_cluster_node_up" "Whether a node responds.";
     NodeLeads "althing_cluster_node_leads" "Whether a node is the leader.";

@@ -6,6 +6,7 @@ use super::{Age, Finding, Health, Metric, Part, Problem, Report, all, failures};
 use crate::jobs::is_job_queue;
 use crate::queue::engine::BATCH_BYTES_MAX;
 use crate::queue::{AttemptRecord, Control, Counts, Feature, GroupName, Peeked, Stage};
+use crate::services::TURNS_QUEUE;
 use crate::work::roster::{self, Entry};
 use crate::{Error, ErrorKind, Queue};
 
@@ -32,7 +33,7 @@ pub(super) struct Group<'a> {
 }
 
 impl Health {
-    /// Lists the groups of all queues, without those of jobs.
+    /// Lists the groups of all queues, without those of jobs and of running sagas.
     ///
     /// # Errors
     /// The engine fails the request, or cannot list its queues while the scope names none.
@@ -51,7 +52,7 @@ impl Health {
             .list_queues()
             .await?
             .into_iter()
-            .filter(|it| !is_job_queue(it.queue()))
+            .filter(|it| !is_job_queue(it.queue()) && it.queue() != TURNS_QUEUE)
             .collect())
     }
 }

@@ -19,16 +19,15 @@ pub(super) async fn check(health: &Health) -> Result<Report, Error> {
     let mut report = Report::default();
     let coordinator = health.coordinator().await?;
     let last = health.memory.sagas.lock().clone();
-    let census = Arc::new(Census::take(coordinator, "", last.as_deref(), summarize).await?);
+    let census = Arc::new(Census::take(coordinator, None, last.as_deref(), summarize).await?);
     *health.memory.sagas.lock() = Some(census.clone());
-    let mut open = Vec::from_iter(census.all.iter().map(|(id, it)| (id, &*it.1)));
+    let mut open = Vec::from_iter(census.all().map(|(id, it)| (id, &**it)));
     open.retain(|it| !matches!(it.1.state, "done" | "undone"));
     open.sort_by_key(|it| it.1.began);
     report.measure(Metric::Sagas, &[("state", "running")], open.len());
-    report.measure(Metric::Sagas, &[("state", "ended")], census.all.len() - open.len());
     report.is_provisional = census.has_unread;
     if census.has_unread || census.has_unlisted {
-        report.findings.push(Finding::incomplete(Part::Sagas, census.all.len()));
+        report.findings.push(Finding::incomplete(Part::Sagas, census.all().count()));
     }
     let thresholds = &health.scope.thresholds;
     let is_younger =

@@ -17,7 +17,6 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 const SERVER_ERROR_GRACE: Duration = Duration::from_secs(30);
 
 /// Repeats an idempotent request, without limit, until it succeeds or fails for good.
-#[cfg(any(feature = "jobs", feature = "schedules"))]
 pub(crate) async fn persist<T, F>(mut request: impl FnMut() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
@@ -34,7 +33,6 @@ where
 }
 
 /// Like [`persist`], and also waits for room in a full store. That suits a service, but no command.
-#[cfg(any(feature = "jobs", feature = "schedules"))]
 pub(crate) async fn persist_while_full<T, F>(mut request: impl FnMut() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,

@@ -86,10 +86,14 @@ impl Rules {
 
     /// Returns the back-off after this attempt.
     pub(super) fn delay_after(self, attempt: u32) -> Duration {
-        let (first, longest) = self.backoff;
-        let doubled = first.saturating_mul(1 << attempt.saturating_sub(1).min(31));
-        doubled.min(longest).min(Message::DELAY_MAX).mul_f64(rand::random_range(0.75..=1.0))
+        delay_after(self.backoff, attempt)
     }
+}
+
+/// Returns the pause after this attempt, which doubles from the first to the longest.
+pub(crate) fn delay_after((first, longest): (Duration, Duration), attempt: u32) -> Duration {
+    let doubled = first.saturating_mul(1 << attempt.saturating_sub(1).min(31));
+    doubled.min(longest).min(Message::DELAY_MAX).mul_f64(rand::random_range(0.75..=1.0))
 }
 
 /// An attempt that has failed.

@@ -1,59 +1,59 @@
-//! Keeps request bodies as JSON text, because `serde_json::Value` rounds numbers to 64 bits.
+//! Keeps bodies and results as JSON text, because `serde_json::Value` rounds numbers to 64 bits.
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
-use serde_json::{Result, Value, from_str};
+use serde_json::{Value, from_str};
+
+use crate::{Error, ErrorKind};
 
 /// A JSON object with unparsed values.
-type Object<'a> = BTreeMap<String, &'a RawValue>;
+pub(super) type Object<'a> = BTreeMap<String, &'a RawValue>;
 
-/// Returns the `body` field of a step or a reservation.
-pub(super) fn branch_body(json: &str) -> Result<String> {
-    let branch: Object<'_> = from_str(json)?;
-    Ok(branch.get("body").map_or("null", |body| body.get()).to_owned())
+/// Returns compact JSON with sorted keys and unchanged numbers.
+pub(super) fn normalize(json: &str) -> Result<Box<RawValue>, Error> {
+    let value: &RawValue = from_str(json).map_err(invalid_json)?;
+    // Readers limit the depth of a whole status, in which a body is on the fourth level.
+    from_str::<Value>(&format!("[[[{value}]]]")).map_err(invalid_json)?;
+    canonical(value).map_err(invalid_json)
 }
 
-/// Returns the bodies of all branches in the array `field` of an object.
-pub(super) fn branch_bodies(json: &str, field: &str) -> Result<Vec<String>> {
-    let document: Object<'_> = from_str(json)?;
-    let branches: Vec<&RawValue> = from_str(document.get(field).map_or("[]", |it| it.get()))?;
-    branches.into_iter().map(|branch| branch_body(branch.get())).collect()
+/// Returns the fields of an object. `null` has none.
+pub(super) fn fields(json: &RawValue) -> Option<Object<'_>> {
+    from_str::<Option<Object<'_>>>(json.get()).ok().map(Option::unwrap_or_default)
 }
 
-/// Serializes `document` with these bodies in the branches of its array `field`.
-pub(super) fn serialize_with_bodies(
-    document: &impl Serialize,
-    field: &str,
-    bodies: &[String],
-) -> Result<String> {
-    let rounded = serde_json::to_string(document)?;
-    let mut document: Object<'_> = from_str(&rounded)?;
-    let mut branches: Vec<Object<'_>> = from_str(document[field].get())?;
-    for (branch, body) in branches.iter_mut().zip(bodies) {
-        branch.insert("body".to_owned(), from_str(body)?);
+pub(super) fn rounded(json: &RawValue) -> Value {
+    from_str(json.get()).unwrap_or_default()
+}
+
+pub(super) fn text_of(value: &Value) -> Box<RawValue> {
+    to_raw_value(value).expect("a value has a form in JSON")
+}
+
+/// Converts a JSON error. Omits any string that the parser quotes, because it can be a URL with a
+/// password.
+pub(super) fn invalid_json(error: serde_json::Error) -> Error {
+    let mut cause = error.to_string();
+    if let (Some(first), Some(last)) = (cause.find(" \""), cause.rfind('"')) {
+        cause.replace_range(first..=last, "");
     }
-    let branches = to_raw_value(&branches)?;
-    document.insert(field.to_owned(), &branches);
-    serde_json::to_string(&document)
+    Error::new(ErrorKind::Input, format!("invalid JSON: {cause}"))
 }
 
-/// Returns compact JSON with sorted keys and unchanged numbers. The text must have been parsed as a
-/// [`Value`] before, which limits the depth of this recursion.
-pub(super) fn canonical(json: &str) -> Result<String> {
-    let nested = |value: &RawValue| RawValue::from_string(canonical(value.get())?);
+fn canonical(value: &RawValue) -> serde_json::Result<Box<RawValue>> {
+    let json = value.get();
     match json.as_bytes().first() {
         Some(b'{') => {
             let fields = from_str::<Object<'_>>(json)?.into_iter();
-            let fields = fields.map(|(key, value)| Ok((key, nested(value)?)));
-            serde_json::to_string(&fields.collect::<Result<BTreeMap<_, _>>>()?)
+            let fields = fields.map(|(key, value)| Ok((key, canonical(value)?)));
+            to_raw_value(&fields.collect::<serde_json::Result<BTreeMap<_, _>>>()?)
         }
         Some(b'[') => {
-            let items = from_str::<Vec<&RawValue>>(json)?.into_iter().map(nested);
-            serde_json::to_string(&items.collect::<Result<Vec<_>>>()?)
+            let items = from_str::<Vec<&RawValue>>(json)?.into_iter().map(canonical);
+            to_raw_value(&items.collect::<serde_json::Result<Vec<_>>>()?)
         }
-        Some(b'"') => Ok(from_str::<Value>(json)?.to_string()),
-        _ => Ok(json.to_owned()),
+        Some(b'"') => to_raw_value(&from_str::<String>(json)?),
+        _ => Ok(value.to_owned()),
     }
 }

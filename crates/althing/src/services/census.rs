@@ -1,24 +1,26 @@
-//! Follows all transactions, and reads only those that have changed.
+//! Follows many transactions, and reads only those that have changed.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::error::Error as _;
 use std::sync::Arc;
 
-use futures_util::{StreamExt as _, stream};
+use futures_util::future::join_all;
 
+use super::record::is_damage;
+use super::store::{ARCHIVE, OPEN};
 use super::{Coordinator, Status};
 use crate::{Error, Page};
 
-/// The number of IDs that are listed. Finished transactions stay for a week.
+/// The number of IDs that are listed. The unfinished ones come first.
 const LISTED_MAX: usize = 20_000;
-/// The number of new or changed transactions that one census takes in, and how many at a time.
-const READ_MAX: (usize, usize) = (500, 8);
+/// The number of new or changed transactions that one census takes in.
+const READ_MAX: usize = 500;
 
 /// A summary of each transaction.
 #[non_exhaustive]
 pub struct Census<T> {
-    /// By ID, with its revision.
-    pub all: BTreeMap<String, (u64, Arc<T>)>,
+    /// By ID, with its revision. A forgotten transaction has no summary.
+    known: BTreeMap<String, (u64, Option<Arc<T>>)>,
     /// Whether the next census reads further ones.
     pub has_unread: bool,
     /// Whether there are too many to list.
@@ -26,45 +28,52 @@ pub struct Census<T> {
 }
 
 impl<T> Census<T> {
+    /// Takes in those whose ID has the `prefix`. Without one, it leaves the archive out.
+    ///
     /// `summarize` gets the error of a record that cannot be decoded, which must hide no other.
     pub async fn take(
         coordinator: &Coordinator,
-        prefix: &str,
+        prefix: Option<&str>,
         last: Option<&Self>,
         summarize: fn(&str, Result<Status, Error>) -> T,
     ) -> Result<Self, Error> {
-        let mut all = BTreeMap::new();
-        let mut changed = Vec::new();
-        let mut page = Some(Page::new(prefix, Page::LIMIT_MAX));
-        while let Some(current) = page.take_if(|_| all.len() + changed.len() < LISTED_MAX) {
-            let found = coordinator.list_ids(&current).await?;
-            page = found.get(Page::LIMIT_MAX - 1).map(|it| current.after(&it.0));
-            for (id, revision) in found {
-                match last.and_then(|it| it.all.get(&id)).filter(|it| it.0 == revision) {
-                    Some(known) => _ = all.insert(id, known.clone()),
-                    None => changed.push((id, revision)),
+        let mut listed = BTreeMap::new();
+        let mut has_unlisted = false;
+        for root in [OPEN].into_iter().chain(prefix.and(Some(ARCHIVE))) {
+            let mut page = Some(Page::new(prefix.unwrap_or_default(), Page::LIMIT_MAX));
+            while let Some(current) = page.take_if(|_| listed.len() < LISTED_MAX) {
+                let found;
+                (found, page) = coordinator.names_under(&[root], current).await?;
+                for (id, revision) in found {
+                    listed.entry(id).or_insert((root == OPEN, revision));
                 }
             }
+            has_unlisted |= page.is_some();
         }
-        // What has changed last is most likely unfinished.
-        changed.sort_by_key(|it| std::cmp::Reverse(it.1));
-        let has_unread = changed.len() > READ_MAX.0;
-        let read = |(id, revision): (String, u64)| async move {
-            (coordinator.status(&id).await, id, revision)
-        };
-        let mut reads = stream::iter(changed).take(READ_MAX.0).map(read).buffered(READ_MAX.1);
-        while let Some((status, id, revision)) = reads.next().await {
+        let mut known = BTreeMap::new();
+        let mut changed = Vec::new();
+        for (id, (is_open, revision)) in listed {
+            match last.and_then(|it| it.known.get(&id)).filter(|it| it.0 == revision) {
+                Some(same) => _ = known.insert(id, same.clone()),
+                None => changed.push((id, is_open, revision)),
+            }
+        }
+        changed.sort_by_key(|it| Reverse((it.1, it.2)));
+        let has_unread = changed.len() > READ_MAX;
+        changed.truncate(READ_MAX);
+        let found = join_all(changed.iter().map(|it| coordinator.status(&it.0))).await;
+        for ((id, _, revision), status) in changed.into_iter().zip(found) {
             let summary = match status.transpose() {
-                Some(Err(error))
-                    if !error.source().is_some_and(|it| it.is::<serde_json::Error>()) =>
-                {
-                    return Err(error);
-                }
-                Some(status) => summarize(&id, status),
-                None => continue,
+                Some(Err(error)) if !is_damage(&error) => return Err(error),
+                status => status.map(|it| Arc::new(summarize(&id, it))),
             };
-            all.insert(id, (revision, Arc::new(summary)));
+            known.insert(id, (revision, summary));
         }
-        Ok(Self { all, has_unread, has_unlisted: page.is_some() })
+        Ok(Self { known, has_unread, has_unlisted })
+    }
+
+    /// Returns the summaries by ID.
+    pub fn all(&self) -> impl Iterator<Item = (&String, &Arc<T>)> {
+        self.known.iter().filter_map(|(id, it)| Some((id, it.1.as_ref()?)))
     }
 }

@@ -36,6 +36,16 @@ pub fn describe(body: &[u8]) -> Option<(String, String)> {
 }
 
 pub(super) fn encode<T: Task>(task: &T) -> Result<String, Error> {
+    fields(task).map(|fields| call(T::NAME, &fields))
+}
+
+/// Returns the body of the task `name`, whose arguments are the JSON object `fields`.
+pub(crate) fn call(name: &str, fields: &str) -> String {
+    let name = serde_json::Value::from(name);
+    format!(r#"{{"task":{name},"args":[],"kwargs":{fields}}}"#)
+}
+
+pub(crate) fn fields<T: Task>(task: &T) -> Result<String, Error> {
     let invalid = |fault| Error::new(ErrorKind::Input, format!("the task `{}` {fault}", T::NAME));
     let json = serde_json::to_string(task)
         .map_err(|error| invalid("has no form in JSON").with_source(error))?;
@@ -43,12 +53,11 @@ pub(super) fn encode<T: Task>(task: &T) -> Result<String, Error> {
         task.serialize(RequireFinite)
             .map_err(|error| invalid("has no form in JSON").with_source(error))?;
     }
-    let fields = if json == "null" && size_of::<T>() == 0 { "{}" } else { &json };
+    let fields = if json == "null" && size_of::<T>() == 0 { "{}".to_owned() } else { json };
     if !fields.starts_with('{') {
         return Err(invalid("has no named fields").with_hint("put the value in a struct's field"));
     }
-    let name = serde_json::Value::from(T::NAME);
-    Ok(format!(r#"{{"task":{name},"args":[],"kwargs":{fields}}}"#))
+    Ok(fields)
 }
 
 pub(super) fn decode<T: Task>(body: &[u8]) -> serde_json::Result<T> {

@@ -31,11 +31,12 @@
 //! ```
 
 mod finite;
-mod format;
+pub(crate) mod format;
 mod handlers;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod outbox;
 mod registry;
+pub(crate) mod step;
 
 use std::time::Duration;
 

@@ -12,6 +12,7 @@ use althing_engines::outbox::store_header;
 
 use super::{Sending, Tasks};
 use crate::outbox::{self, Executor, Outbox};
+use crate::queue::Message;
 use crate::{Error, ErrorKind};
 
 /// The intervals at which a worker looks for an outbox that does not exist yet.
@@ -40,6 +41,16 @@ impl Tasks {
             result = work => result,
             never = Box::pin(self.relay()) => match never {},
         }
+    }
+
+    pub(crate) async fn send_within<E: Executor>(
+        &self,
+        transaction: E,
+        mut message: Message,
+    ) -> Result<(), Error> {
+        let store = self.althing.url.as_deref().and_then(store_header);
+        message.headers.extend(store.map(|name| (name, String::new())));
+        outbox::send(transaction, &self.name, message).await
     }
 
     async fn relay(&self) -> Infallible {
@@ -71,9 +82,6 @@ impl Sending {
     /// # Errors
     /// See [`outbox::send`].
     pub async fn within<E: Executor>(self, transaction: E) -> Result<(), Error> {
-        let mut message = self.message?;
-        let store = self.tasks.althing.url.as_deref().and_then(store_header);
-        message.headers.extend(store.map(|name| (name, String::new())));
-        outbox::send(transaction, &self.tasks.name, message).await
+        self.tasks.send_within(transaction, self.message?).await
     }
 }

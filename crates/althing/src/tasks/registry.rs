@@ -7,6 +7,7 @@ use std::time::Duration;
 use althing_engine_api::sync::Mutex;
 
 use super::format::Call;
+use super::step;
 use crate::queue::operating::nearest;
 use crate::queue::{Consumer, ConsumerBuilder, Delivery, KnownTasks, Policy};
 use crate::work::{Attempt, Consuming, Failure};
@@ -89,7 +90,13 @@ impl<T: Clone + Send + Sync + 'static> Registry<T> {
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
         let admit = move |it: &mut Delivery| by_queue[it.source().queue()].admit(it);
-        consuming.run_admitted(admit, handler).await
+        let client = consuming.consumer.client.clone();
+        let handler = Arc::new(handler);
+        let run = move |task, attempt| {
+            let handler = handler.clone();
+            step::run(&client, attempt, move |attempt| handler(task, attempt))
+        };
+        consuming.run_admitted(admit, run).await
     }
 
     fn admit(&self, delivery: &mut Delivery) -> Result<T, Failure> {

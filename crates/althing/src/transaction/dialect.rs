@@ -247,14 +247,20 @@ impl Dialect {
         };
         let row = format!("INTO {TABLE} (id, written) VALUES ('{id}', {written})");
         match self {
-            Self::Postgres | Self::Sqlite => {
-                format!("INSERT {row} ON CONFLICT DO NOTHING RETURNING id")
-            }
-            Self::MySql => format!("INSERT IGNORE {row}; SELECT ROW_COUNT()"),
+            Self::Postgres | Self::Sqlite => format!("INSERT {row} ON CONFLICT DO NOTHING"),
+            Self::MySql => format!("INSERT IGNORE {row}"),
         }
     }
 
-    /// Returns whether the result of `insert_barrier_sql` shows a new row.
+    /// Makes the result of `insert_barrier_sql` show whether its row is new.
+    pub(super) fn counting_barrier_sql(self, insert: &str) -> String {
+        match self {
+            Self::Postgres | Self::Sqlite => format!("{insert} RETURNING id"),
+            Self::MySql => format!("{insert}; SELECT ROW_COUNT()"),
+        }
+    }
+
+    /// Returns whether the result of `counting_barrier_sql` shows a new row.
     pub(super) fn was_barrier_inserted(self, rows: &[Vec<String>]) -> bool {
         let first = rows.first().and_then(|row| row.first());
         first.is_some_and(|first| self != Self::MySql || first == "1")

@@ -3,10 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use althing_engine_api::sync::Mutex;
+use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
+
 use super::Interrupt;
-use crate::Token;
 use crate::queue::hold::Hold;
 use crate::queue::{Delivery, GroupName, Message};
+use crate::{Error, ErrorKind, Token};
 
 /// One attempt at a message.
 ///
@@ -16,11 +20,13 @@ pub struct Attempt {
     source: GroupName,
     message: Message,
     number: u32,
-    is_last: bool,
+    pub(crate) is_last: bool,
     token: Token,
     time_limit: Option<Duration>,
     interrupt: Interrupt,
     hold: Option<Arc<Hold>>,
+    /// Only a step of a saga has a place for it.
+    pub(crate) result: Option<Arc<Mutex<Option<Box<RawValue>>>>>,
 }
 
 impl Attempt {
@@ -35,6 +41,7 @@ impl Attempt {
             time_limit: delivery.time_limit(),
             interrupt,
             hold: delivery.hold.clone(),
+            result: None,
         }
     }
 
@@ -77,6 +84,20 @@ impl Attempt {
     /// Returns the time limit that is in force.
     pub const fn time_limit(&self) -> Option<Duration> {
         self.time_limit
+    }
+
+    /// Sets the result of a saga's step, for later steps and the caller. Other tasks have none.
+    ///
+    /// # Errors
+    /// The value has no form in JSON.
+    pub fn set_result(&self, value: &(impl Serialize + ?Sized)) -> Result<(), Error> {
+        let json = to_raw_value(value).map_err(|error| {
+            Error::new(ErrorKind::Input, "the result has no form in JSON").with_source(error)
+        })?;
+        if let Some(result) = &self.result {
+            *result.lock() = Some(json);
+        }
+        Ok(())
     }
 
     /// Returns the notice by which the worker ends this attempt early.

@@ -28,7 +28,7 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 #[must_use = "call `run` to start it"]
 pub struct Consuming {
     worker: Worker,
-    consumer: Consumer,
+    pub(crate) consumer: Consumer,
     pace: Pace,
     confirms: bool,
 }

@@ -9,13 +9,13 @@ use std::time::Duration;
 /// Every error converts into a retry that keeps the error's causes, so `?` works in a handler.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    pub(super) next: Next,
+    pub(crate) next: Next,
     pub(super) reason: String,
     pub(super) detail: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Next {
+pub(crate) enum Next {
     /// `None` is the back-off.
     Retry(Option<Duration>),
     Reject,
@@ -34,7 +34,8 @@ impl Failure {
         Self::new(Next::Retry(Some(delay)), &reason)
     }
 
-    /// The message is dead now, because another attempt cannot succeed.
+    /// The message is dead now, because another attempt cannot succeed. A step of a saga is
+    /// refused instead.
     pub fn reject(reason: impl fmt::Display) -> Self {
         Self::new(Next::Reject, &reason)
     }

@@ -44,6 +44,7 @@ pub use attempt::Attempt;
 pub use consuming::Consuming;
 pub(crate) use consuming::run_borrowed;
 pub use failure::Failure;
+pub(crate) use failure::Next;
 pub use interrupt::{Ending, Interrupt};
 pub(crate) use run::drained_error;
 #[cfg(any(feature = "jobs", feature = "schedules"))]

@@ -1,6 +1,7 @@
 //! The page that says what an action covers, before it happens.
 
 use althing::Error;
+use althing::services::Operation;
 use maud::{Markup, html};
 
 use super::Verb;
@@ -25,11 +26,21 @@ struct Question {
     ids: Vec<String>,
     /// The reason that they share.
     reason: Option<String>,
+    /// What the viewer fills in.
+    inputs: Option<Markup>,
 }
 
 impl Question {
     const fn new(question: String, consequence: String, command: Command, expected: u64) -> Self {
-        Self { question, consequence, command, expected, ids: Vec::new(), reason: None }
+        Self {
+            question,
+            consequence,
+            command,
+            expected,
+            ids: Vec::new(),
+            reason: None,
+            inputs: None,
+        }
     }
 }
 
@@ -39,6 +50,9 @@ pub(crate) async fn confirmation(view: &View) -> Option<Content> {
         match action.verb.section() {
             _ if matches!(action.verb, Verb::RetrySome | Verb::RetryAll | Verb::RunEarly) => {
                 about_retries(view, &action).await
+            }
+            _ if matches!(action.verb, Verb::RedirectSaga | Verb::SettleSaga) => {
+                about_call(view, &action)
             }
             Section::SCHEDULES => Ok(about_schedule(view, &action)),
             Section::QUEUES => about_queue(view, &action).await,
@@ -54,8 +68,8 @@ pub(crate) async fn confirmation(view: &View) -> Option<Content> {
 fn form(view: &View, action: &Action, question: &Question) -> Markup {
     let verb = action.verb;
     let expected = question.expected.to_string();
-    let is_harmless =
-        !verb.needs_name() && !matches!(verb, Verb::Cancel | Verb::CancelJob | Verb::CancelSaga);
+    let is_harmless = !verb.needs_name()
+        && !matches!(verb, Verb::Cancel | Verb::CancelJob | Verb::CancelSaga | Verb::SettleSaga);
     html! {
         form.card.question method="post" action=(view.link("act", &[])) {
             (hidden(&[
@@ -77,6 +91,7 @@ fn form(view: &View, action: &Action, question: &Question) -> Markup {
                     @for id in &question.ids { div { code { (quoted(id)) } } }
                 }
             }
+            @if let Some(inputs) = &question.inputs { (inputs) }
             @if verb.needs_name() {
                 label {
                     span {
@@ -179,6 +194,7 @@ async fn about_retries(view: &View, action: &Action) -> Result<Question, Error> 
         expected: 0,
         ids,
         reason,
+        inputs: None,
     })
 }
 
@@ -236,6 +252,48 @@ async fn about_job(view: &View, action: &Action) -> Result<Question, Error> {
         Command::on_engine(view, command).argument(action.name()),
         expected,
     ))
+}
+
+fn about_call(view: &View, action: &Action) -> Result<Question, Error> {
+    let (operation, step) = action.call()?;
+    let call = format!("{operation}:{step}");
+    let command =
+        |words| Command::on_engine(view, words).option("--call", &call).argument(action.name());
+    let input = |name: &str, label: String| {
+        html! {
+            label {
+                span { (label) } input name=(name) required[name != "result"] autocomplete="off";
+            }
+        }
+    };
+    let is_redirect = action.verb == Verb::RedirectSaga;
+    let inputs = html! {
+        (hidden(&["operation", "step"].map(|it| (it, action.fields.get(it)))))
+        @if is_redirect {
+            (input("to", t!(view, "New address", "新地址")))
+        } @else {
+            (input("reason", t!(view, "What was done instead", "已采取的替代措施")))
+            @if operation == Operation::Do {
+                (input("result", t!(view, "Its result as JSON, if any", "JSON 格式的结果（可选）")))
+            }
+        }
+    };
+    let question = if is_redirect {
+        Question::new(
+            t!(view, "Correct the address of {call}?", "更正 {call} 的地址？"),
+            t!(view, "The new address gets the step's headers.", "新地址会收到该步骤的请求头。"),
+            command("txn redirect").option("--to", "ADDRESS"),
+            0,
+        )
+    } else {
+        Question::new(
+            t!(view, "Mark {call} as done by hand?", "将 {call} 标记为已人工完成？"),
+            t!(view, "The transaction goes on without this call.", "事务将跳过此调用继续执行。"),
+            command("txn settle").option("--reason", "TEXT"),
+            0,
+        )
+    };
+    Ok(Question { inputs: Some(inputs), ..question })
 }
 
 async fn about_other(view: &View, action: &Action) -> Result<Question, Error> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use althing::jobs::{Job, Status};
 use althing::kv::Write;
+use althing::services::{Operation, Repair};
 use althing::{Error, ErrorKind, Queue};
 use serde_json::Value;
 use tokio::time::timeout;
@@ -175,10 +176,29 @@ impl Action {
 
     async fn on_saga(&self, servers: &Servers) -> Result<u64, Error> {
         let coordinator = in_time(servers.health.coordinator()).await?;
-        match self.verb {
-            Verb::CancelSaga => coordinator.cancel(self.name()).await.map(|()| 1),
-            _ => require(coordinator.forget(self.name()).await?.then_some(1), "transaction"),
-        }
+        let field = |name| self.fields.get(name).trim();
+        let repair = match self.verb {
+            Verb::RetrySaga => Repair::retry(),
+            Verb::RedirectSaga => {
+                self.call().map(|it| Repair::redirect(it.0, it.1, field("to")))?
+            }
+            Verb::SettleSaga => {
+                let (operation, step) = self.call()?;
+                let result = Some(field("result")).filter(|it| !it.is_empty());
+                Repair::settle(operation, step, field("reason"), result)
+            }
+            Verb::CancelSaga => return coordinator.cancel(self.name()).await.map(|()| 1),
+            _ => {
+                return require(coordinator.forget(self.name()).await?.then_some(1), "transaction");
+            }
+        };
+        coordinator.repair(self.name(), &repair).await.map(|()| 1)
+    }
+
+    /// Returns the call of a saga that the viewer has seen.
+    pub(super) fn call(&self) -> Result<(Operation, usize), Error> {
+        let step = require(self.fields.get("step").parse().ok(), "step")?;
+        Ok((self.fields.get("operation").parse()?, step))
     }
 
     async fn on_key(&self, servers: &Servers) -> Result<u64, Error> {

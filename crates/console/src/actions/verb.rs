@@ -25,6 +25,9 @@ pub(crate) enum Verb {
     CancelJob,
     DeleteJob,
     RetryOutbox,
+    RetrySaga,
+    RedirectSaga,
+    SettleSaga,
     CancelSaga,
     ForgetSaga,
     SaveKey,
@@ -32,7 +35,7 @@ pub(crate) enum Verb {
 }
 
 /// Each verb with its word in forms and in the log, its section, and its labels.
-const VERBS: [(Verb, &str, Section, &str, &str); 20] = [
+const VERBS: [(Verb, &str, Section, &str, &str); 23] = [
     (Verb::Replay, "replay", Section::QUEUES, "Replay", "重放"),
     (Verb::ReplaySome, "replay-some", Section::QUEUES, "Replay these", "重放这些"),
     (Verb::ReplayAll, "replay-all", Section::QUEUES, "Replay all", "全部重放"),
@@ -49,6 +52,9 @@ const VERBS: [(Verb, &str, Section, &str, &str); 20] = [
     (Verb::CancelJob, "cancel-job", Section::JOBS, "Cancel the job", "取消作业"),
     (Verb::DeleteJob, "delete-job", Section::JOBS, "Delete the job", "删除作业"),
     (Verb::RetryOutbox, "retry-outbox", Section::OUTBOX, "Retry", "重试"),
+    (Verb::RetrySaga, "retry-saga", Section::SAGAS, "Retry now", "立即重试"),
+    (Verb::RedirectSaga, "redirect-saga", Section::SAGAS, "Correct the address", "更正地址"),
+    (Verb::SettleSaga, "settle-saga", Section::SAGAS, "Settle by hand", "人工了结"),
     (Verb::CancelSaga, "cancel-saga", Section::SAGAS, "Cancel and undo", "取消并撤销"),
     (Verb::ForgetSaga, "forget-saga", Section::SAGAS, "Forget", "删除记录"),
     (Verb::SaveKey, "save-key", Section::KEYS, "Save", "保存"),
@@ -74,7 +80,15 @@ impl Verb {
 
     /// Returns whether one click performs it.
     pub(super) const fn is_immediate(self) -> bool {
-        matches!(self, Self::Replay | Self::RetryNow | Self::Pause | Self::Resume | Self::SaveKey)
+        matches!(
+            self,
+            Self::Replay
+                | Self::RetryNow
+                | Self::Pause
+                | Self::Resume
+                | Self::RetrySaga
+                | Self::SaveKey
+        )
     }
 
     /// Returns whether it deletes for good, so that the viewer must type the name.
@@ -104,6 +118,9 @@ impl Verb {
             Self::RetryOutbox => {
                 t!(view, "Offered {rows} to the relays", "已将 {rows}重新交给中继")
             }
+            Self::RetrySaga => t!(view, "Asked for another attempt", "已请求再次尝试"),
+            Self::RedirectSaga => t!(view, "Corrected the address", "已更正地址"),
+            Self::SettleSaga => t!(view, "Settled the call", "已了结该调用"),
             Self::CancelSaga => t!(view, "Cancelled the transaction", "已取消事务"),
             Self::ForgetSaga => t!(view, "Deleted the record", "已删除记录"),
             Self::SaveKey => t!(view, "Saved the key", "已保存键"),

@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use althing::queue::engine::BATCH_BYTES_MAX;
 use althing::queue::{Cause, GroupName, Peeked, Stage};
+use althing::services::shown_body;
 use althing::{Error, Queue, tasks};
 
 use crate::fields::Fields;
@@ -180,7 +181,7 @@ impl Selection {
         let is_sought = || {
             let texts = [&message.id, &message.key, &error_of(peeked)];
             texts.into_iter().flatten().any(|it| contains(it, &self.sought))
-                || contains(&String::from_utf8_lossy(&message.body), &self.sought)
+                || contains(&String::from_utf8_lossy(shown_body(message)), &self.sought)
         };
         [Tab::Delayed, Tab::of(self.tab.stage(), peeked)].contains(&self.tab)
             && (self.sought.is_empty() || is_sought())
@@ -190,8 +191,9 @@ impl Selection {
 impl Item {
     pub(super) fn new(stage: Stage, peeked: &Peeked) -> Self {
         let message = &peeked.message;
-        let (task, arguments) = tasks::describe(&message.body).unzip();
-        let mut arguments = line(arguments.as_ref().map_or(&message.body[..], String::as_bytes));
+        let body = shown_body(message);
+        let (task, arguments) = tasks::describe(body).unzip();
+        let mut arguments = line(arguments.as_ref().map_or(body, String::as_bytes));
         if let Some((end, _)) = arguments.char_indices().nth(ARGUMENT_CHARS_MAX) {
             arguments.replace_range(end.., "…");
         }

@@ -2,6 +2,7 @@
 
 use althing::Error;
 use althing::queue::{Feature, Found, GroupName, Peeked, Stage};
+use althing::services::shown_body;
 use maud::{Markup, html};
 
 use super::listing::{Item, Tab, error_of};
@@ -96,7 +97,7 @@ fn stored(
             (Body::new(error.as_bytes()).show(view))
         }
         h2 { (t!(view, "Body", "消息体")) " " span.soft { (size(message.body.len())) } }
-        (Body::new(&message.body).show(view))
+        (Body::new(shown_body(message)).show(view))
         (table(view, columns, message.headers.iter().map(header)))
         (messages::buttons(view, name, tab, id, can_cancel))
         (Command::on_queue(view, verb, name).option("--id", id).footer(view))

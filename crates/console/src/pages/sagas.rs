@@ -43,7 +43,7 @@ impl Saga {
             id: status.id.clone(),
             kind: if matches!(transaction.work, Workflow::Saga { .. }) { "Saga" } else { "TCC" },
             state: status.state,
-            began: SystemTime::UNIX_EPOCH + Duration::from_secs(transaction.began.min(1 << 40)),
+            began: time(transaction.began),
             branches: (
                 states.iter().filter(|it| it.0 != "open").count() as u64,
                 states.len() as u64,
@@ -77,6 +77,10 @@ impl Saga {
     }
 }
 
+pub(super) fn time(unix_seconds: u64) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs(unix_seconds.min(1 << 40))
+}
+
 /// Names the operation too, because a step and its undoing can fail alike.
 pub(super) fn describe(call: &FailingCall) -> String {
     line(format!("{:?}: {}", call.operation, call.error))
@@ -101,8 +105,9 @@ async fn load(
 ) -> Result<Sagas, Error> {
     let coordinator = servers.health.coordinator().await?;
     let census =
-        Census::take(coordinator, &prefix, last.as_ref().map(|it| &it.census), summarize).await?;
-    let mut all = Vec::from_iter(census.all.values().map(|it| it.1.clone()));
+        Census::take(coordinator, Some(&prefix), last.as_ref().map(|it| &it.census), summarize)
+            .await?;
+    let mut all = Vec::from_iter(census.all().map(|it| it.1.clone()));
     let rank = |it: &Saga| (it.is_finished(), it.failure.is_none(), std::cmp::Reverse(it.began));
     all.sort_by(|one, other| (rank(one), &one.id).cmp(&(rank(other), &other.id)));
     let is_needed = all.first().is_some_and(|it| !it.is_finished());

@@ -58,7 +58,10 @@ fn text(view: &View, part: Part, Checked { report, figure }: &Checked) -> String
             t!(view, "{queues}, {charted} unfinished", "{queues}，{charted} 条未完成")
         }
         Part::Jobs => running_and_ended(view, report, Metric::Jobs),
-        Part::Sagas => running_and_ended(view, report, Metric::Sagas),
+        Part::Sagas => {
+            let running = number(total(Metric::Sagas));
+            t!(view, "{running} running", "{running} 个运行中")
+        }
         Part::Schedules => view.count(count(Metric::ScheduleProcesses), "schedule", "个定时任务"),
         Part::Shares => {
             let shares = view.count(count(Metric::SharePeers), "share", "项分发");
