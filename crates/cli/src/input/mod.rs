@@ -52,6 +52,11 @@ pub(crate) fn split_pair(text: &str) -> Option<(&str, &str)> {
     text.split_once('=').map(|(name, value)| (trim(name), trim(value)))
 }
 
+pub(crate) fn parse_header(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once(['=', ':']).ok_or("expected NAME=VALUE")?;
+    Ok((name.trim().to_owned(), value.trim().to_owned()))
+}
+
 /// Whether a whole line is a comment or a Markdown fence.
 pub(crate) fn is_comment(line: &str) -> bool {
     ["#", "//", "```"].iter().any(|start| trim(line).starts_with(start))

@@ -325,20 +325,23 @@ async fn sagas_and_reservations_work_over_grpc() {
         undo: service.clone(),
         after: Some(protocol::Steps { places: after.to_vec() }),
         body: r#"{"order": 17}"#.to_owned(),
+        settings: Some(protocol::Settings { timeout_seconds: Some(90.0), ..Default::default() }),
     };
     let saga = protocol::SubmitRequest {
         id: "order".to_owned(),
         steps: vec![step(&[]), step(&[]), step(&[0, 1])],
-        timeout_seconds: None,
+        ..Default::default()
     };
     client.submit(saga).await.expect("the saga is accepted");
+    let wait = protocol::WaitRequest { id: "order".to_owned(), seconds: TEST_TIMEOUT.as_secs() };
+    assert_eq!(client.wait(wait).await.expect("it exists").into_inner().state, "done");
     let trip = protocol::BeginRequest { id: "trip".to_owned(), timeout_seconds: Some(1000) };
     client.begin(trip).await.expect("the branch begins");
     let reservation = protocol::ReserveRequest {
         id: "trip".to_owned(),
         confirm: service.clone(),
         cancel: service.clone(),
-        body: String::new(),
+        ..Default::default()
     };
     let reserved =
         client.reserve(reservation).await.expect("the reservation is accepted").into_inner();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use althing::ErrorKind;
 use althing::jobs::is_job_queue;
 use althing::queue::{Counts, Feature, GroupName};
+use althing::services::TURNS_QUEUE;
 use clap::Args;
 use serde_json::{Map, Value, json};
 
@@ -61,7 +62,7 @@ pub(super) async fn run(
         althing.queue(queue).group(group.unwrap_or(GroupName::DEFAULT)).check_exists().await?;
     }
     if queue.is_none() && global.format() == Format::Table {
-        names.retain(|name| !is_job_queue(name.queue()));
+        names.retain(|name| !is_job_queue(name.queue()) && name.queue() != TURNS_QUEUE);
     }
     let mut rows = Vec::new();
     let is_only = queue.is_some() && names.len() == 1;

@@ -51,7 +51,7 @@ pub(crate) struct SendArguments {
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     expires: Option<Duration>,
     /// Add a header; can be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_header)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = input::parse_header)]
     header: Vec<(String, String)>,
 }
 
@@ -157,9 +157,4 @@ fn read_body(bytes_max: usize) -> Result<Vec<u8>, Failure> {
         _ => Err(Failure::usage(format!("the message exceeds the limit of {bytes_max} bytes"))
             .hint("use --lines to send each line, or send a path instead of the content")),
     }
-}
-
-fn parse_header(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text.split_once(['=', ':']).ok_or("expected NAME=VALUE")?;
-    Ok((name.trim().to_owned(), value.trim().to_owned()))
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use althing::services::Coordinator;
+use althing::services::{Coordinator, Plan, TRACE_HEADERS};
 use althing::{Error, ErrorKind};
-use axum::extract::{DefaultBodyLimit, Path, Request, State};
-use axum::http::{Method, StatusCode, header};
+use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
+use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -14,9 +14,10 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use super::grpc;
 use super::hosts::AllowedHosts;
+use super::listing::{ListArguments, list_json};
 use super::openapi::DESCRIPTION;
-use super::{grpc, list_json};
 use crate::output::redact;
 
 /// Maximum size of a request body, in bytes.
@@ -33,6 +34,15 @@ struct BeginBody {
     id: String,
     steps: Option<Box<RawValue>>,
     timeout_seconds: Option<u64>,
+    /// It is parsed later, because an error here would quote the secrets.
+    headers: Option<Box<RawValue>>,
+    wait_seconds: Option<u64>,
+}
+
+/// The query of `GET /v1/transactions/{id}`.
+#[derive(Debug, Deserialize)]
+struct ShowQuery {
+    wait_seconds: Option<u64>,
 }
 
 /// Returns the router for the HTTP and gRPC APIs.
@@ -124,39 +134,72 @@ fn not_found(id: &str) -> ApiError {
 
 async fn begin(
     State(coordinator): State<Coordinator>,
+    request: HeaderMap,
     Json(body): Json<Box<RawValue>>,
-) -> Result<(StatusCode, Json<Value>), ApiError> {
+) -> Result<(StatusCode, Response), ApiError> {
     let invalid = |message: &str| ApiError(StatusCode::BAD_REQUEST, redact(message));
     // serde would also fill the fields from an array.
     if !body.get().starts_with('{') {
         return Err(invalid("the body must be a JSON object"));
     }
-    let BeginBody { kind, id, steps, timeout_seconds } =
+    let BeginBody { kind, id, steps, timeout_seconds, headers, wait_seconds } =
         serde_json::from_str(body.get()).map_err(|error| invalid(&error.to_string()))?;
     let timeout = timeout_seconds.map(Duration::from_secs);
     match (&*kind, steps) {
         ("saga", Some(steps)) => {
-            coordinator.submit_json(&id, &format!(r#"{{"steps":{steps}}}"#), timeout).await?;
+            let headers = headers.as_deref().map_or("{}", RawValue::get);
+            let plan = plan(steps.get(), headers, timeout, &request)?;
+            if let Some(limit) = wait_seconds.map(Duration::from_secs) {
+                let status = coordinator.start_and_wait(&id, plan, limit).await?;
+                return Ok((StatusCode::CREATED, json_response(status.outcome_to_json())));
+            }
+            coordinator.start(&id, plan).await?;
+        }
+        ("tcc", None) if headers.is_some() || wait_seconds.is_some() => {
+            return Err(invalid("only a saga takes `headers` and `wait_seconds` here"));
         }
         ("tcc", None) => coordinator.begin(&id, timeout.unwrap_or(TCC_TIMEOUT_DEFAULT)).await?,
         _ => return Err(invalid("`kind` must be `saga` with `steps`, or `tcc` without them")),
     }
-    Ok((StatusCode::CREATED, Json(json!({ "id": id }))))
+    Ok((StatusCode::CREATED, Json(json!({ "id": id })).into_response()))
+}
+
+/// Builds a plan from its parts in JSON. It continues the trace of the `request`.
+pub(super) fn plan(
+    steps: &str,
+    headers: &str,
+    timeout: Option<Duration>,
+    request: &HeaderMap,
+) -> Result<Plan, Error> {
+    let mut plan = Plan::from_json(&format!(r#"{{"steps":{steps},"headers":{headers}}}"#))?;
+    for name in TRACE_HEADERS {
+        if let Some(value) = request.get(name).and_then(|it| it.to_str().ok()) {
+            plan = plan.header(name, value.replace('\t', " "));
+        }
+    }
+    Ok(timeout.into_iter().fold(plan, Plan::undo_after))
 }
 
 fn json_response(text: String) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], text).into_response()
 }
 
-async fn list(State(coordinator): State<Coordinator>) -> Result<Response, ApiError> {
-    Ok(json_response(list_json(&coordinator.list().await?)))
+async fn list(
+    State(coordinator): State<Coordinator>,
+    Query(query): Query<ListArguments>,
+) -> Result<Response, ApiError> {
+    Ok(json_response(list_json(&query.find(&coordinator).await?)))
 }
 
 async fn show(
     State(coordinator): State<Coordinator>,
     Path(id): Path<String>,
+    Query(ShowQuery { wait_seconds }): Query<ShowQuery>,
 ) -> Result<Response, ApiError> {
-    let found = coordinator.status(&id).await?;
+    let found = match wait_seconds {
+        Some(seconds) => coordinator.wait(&id, Duration::from_secs(seconds)).await?,
+        None => coordinator.status(&id).await?,
+    };
     Ok(json_response(found.ok_or_else(|| not_found(&id))?.to_json()))
 }
 

@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use althing::services::{Coordinator, Status as TransactionStatus};
 use althing::{Error, ErrorKind};
-use serde_json::json;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 use tonic::{Request, Response, Status};
 
 use self::protocol::transactions_server::{Transactions, TransactionsServer};
 use self::protocol::{
-    BeginRequest, ListResponse, Name, ReserveRequest, ReserveResponse, SubmitRequest, Transaction,
+    BeginRequest, ListResponse, Name, ReserveRequest, ReserveResponse, Settings, SubmitRequest,
+    Transaction, WaitRequest,
 };
-use super::api::{BODY_BYTES_MAX, TCC_TIMEOUT_DEFAULT};
+use super::api::{BODY_BYTES_MAX, TCC_TIMEOUT_DEFAULT, plan};
+use super::listing::ListArguments;
 
 #[allow(warnings, reason = "generated code")]
 mod protocol {
@@ -52,13 +54,25 @@ fn parse_body(text: &str) -> Result<&RawValue, Status> {
     serde_json::from_str(text).map_err(wrong)
 }
 
-/// Converts a step to JSON. It is built as text, which keeps numbers exact.
 fn step_json(step: protocol::Step) -> Result<String, Status> {
-    let action = json!(step.r#do);
-    let undo = json!(step.undo);
-    let body = parse_body(&step.body)?;
-    let after = json!(step.after.map(|steps| steps.places));
-    Ok(format!(r#"{{"do":{action},"undo":{undo},"after":{after},"body":{body}}}"#))
+    let undo = Some(step.undo).filter(|it| !it.is_empty());
+    let fields = json!({ "do": step.r#do, "undo": undo, "after": step.after.map(|it| it.places) });
+    branch_json(fields, step.settings, &step.body)
+}
+
+/// Completes the JSON of a step or a reservation. The body stays text, which keeps numbers exact.
+fn branch_json(
+    mut fields: Value,
+    settings: Option<Settings>,
+    body: &str,
+) -> Result<String, Status> {
+    let settings = settings.unwrap_or_default();
+    fields["headers"] = json!(settings.headers);
+    fields["timeout_seconds"] = json!(settings.timeout_seconds);
+    fields["backoff_seconds"] = json!(Some(settings.backoff_seconds).filter(|it| !it.is_empty()));
+    fields["attempts"] = json!(settings.attempts);
+    fields["inputs"] = json!(settings.inputs);
+    Ok(format!(r#"{{"body":{},{}"#, parse_body(body)?, &fields.to_string()[1..]))
 }
 
 fn transaction_to_proto(found: &TransactionStatus) -> Transaction {
@@ -70,11 +84,13 @@ fn transaction_to_proto(found: &TransactionStatus) -> Transaction {
 #[tonic::async_trait]
 impl Transactions for Service {
     async fn submit(&self, request: Request<SubmitRequest>) -> ApiResult<()> {
-        let SubmitRequest { id, steps, timeout_seconds } = request.into_inner();
+        let (metadata, _, request) = request.into_parts();
+        let SubmitRequest { id, steps, timeout_seconds, headers } = request;
         let steps = steps.into_iter().map(step_json).collect::<Result<Vec<_>, _>>()?;
-        let saga = format!(r#"{{"steps":[{}]}}"#, steps.join(","));
+        let steps = format!("[{}]", steps.join(","));
         let timeout = timeout_seconds.map(Duration::from_secs);
-        self.0.submit_json(&id, &saga, timeout).await.map_err(to_status)?;
+        let plan = plan(&steps, &json!(headers).to_string(), timeout, &metadata.into_headers());
+        self.0.start(&id, plan.map_err(to_status)?).await.map_err(to_status)?;
         Ok(Response::new(()))
     }
 
@@ -86,11 +102,9 @@ impl Transactions for Service {
     }
 
     async fn reserve(&self, request: Request<ReserveRequest>) -> ApiResult<ReserveResponse> {
-        let ReserveRequest { id, confirm, cancel, body: text } = request.into_inner();
-        let confirm = json!(confirm);
-        let cancel = json!(cancel);
-        let body = parse_body(&text)?;
-        let reservation = format!(r#"{{"confirm":{confirm},"cancel":{cancel},"body":{body}}}"#);
+        let ReserveRequest { id, confirm, cancel, body, settings } = request.into_inner();
+        let reservation =
+            branch_json(json!({ "confirm": confirm, "cancel": cancel }), settings, &body)?;
         let branch = self.0.reserve_json(&id, &reservation).await.map_err(to_status)?;
         Ok(Response::new(ReserveResponse { branch: branch as u64 }))
     }
@@ -111,8 +125,14 @@ impl Transactions for Service {
         Ok(Response::new(transaction_to_proto(&found.ok_or_else(|| not_found(&id))?)))
     }
 
+    async fn wait(&self, request: Request<WaitRequest>) -> ApiResult<Transaction> {
+        let WaitRequest { id, seconds } = request.into_inner();
+        let found = self.0.wait(&id, Duration::from_secs(seconds)).await.map_err(to_status)?;
+        Ok(Response::new(transaction_to_proto(&found.ok_or_else(|| not_found(&id))?)))
+    }
+
     async fn list(&self, _: Request<()>) -> ApiResult<ListResponse> {
-        let found = self.0.list().await.map_err(to_status)?;
+        let found = ListArguments::default().find(&self.0).await.map_err(to_status)?;
         Ok(Response::new(ListResponse {
             transactions: found.iter().map(transaction_to_proto).collect(),
         }))

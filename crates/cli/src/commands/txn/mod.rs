@@ -4,37 +4,43 @@
 mod api;
 mod grpc;
 mod hosts;
+mod listing;
 mod openapi;
 mod orphans;
+mod repair;
 mod serve;
 mod show;
 mod simulate;
+mod submit;
 
-use std::io::IsTerminal as _;
-use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use althing::services::{Coordinator, Saga, Status};
+use althing::services::Coordinator;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use crate::duration;
 use crate::failure::{Failure, Kind};
 use crate::global::GlobalArguments;
 use crate::outcome::Outcome;
-use crate::output::{Format, confirm, print_json, redact};
-use crate::{duration, input};
+use crate::output::{Format, confirm, print_json};
+use listing::ListArguments;
 use orphans::{OrphansArguments, ResolveArguments, SweepArguments};
+use repair::{RedirectArguments, RetryArguments, SettleArguments};
 use serve::ServeArguments;
 use simulate::SimulateArguments;
+use submit::SubmitArguments;
 
 /// Subcommands of `althing txn`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TxnCommand {
-    /// Run a coordinator for sagas and TCC transactions over HTTP services
+    /// Run a coordinator for sagas and TCC transactions
     Serve(ServeArguments),
     /// Submit a saga
     #[command(after_help = "\
 An `althing txn serve` on the same engine executes the saga. By default each step waits for the
-previous one.
+previous one. A step can also have `after`, `inputs`, `headers`, `timeout_seconds`, `attempts` and
+`backoff_seconds`. The address of a task is task:QUEUE/NAME.
 
 Example:
   althing txn submit order-17 --engine sqlite:txn.db <<'EOF'
@@ -48,7 +54,13 @@ Example:
     List(ListArguments),
     /// Show a transaction and the state of each step
     #[command(after_help = "Example:\n  althing txn show order-17 --engine sqlite:txn.db")]
-    Show(IdArguments),
+    Show(ShowArguments),
+    /// Retry the failing calls now
+    Retry(RetryArguments),
+    /// Correct the address of a call
+    Redirect(RedirectArguments),
+    /// Mark a call as done by hand
+    Settle(SettleArguments),
     /// Cancel and roll back an unfinished transaction
     #[command(after_help = "Example:\n  althing txn cancel order-17 --engine sqlite:txn.db")]
     Cancel(IdArguments),
@@ -66,25 +78,14 @@ Example:
     Simulate(SimulateArguments),
 }
 
-/// Arguments of `althing txn submit`.
+/// Arguments of `althing txn show`.
 #[derive(Args, Debug)]
-pub(crate) struct SubmitArguments {
-    /// Transaction ID; submitting the same saga again has no effect
+pub(crate) struct ShowArguments {
+    /// Transaction ID
     id: String,
-    /// JSON file with the saga; `-` reads standard input
-    #[arg(default_value = "-")]
-    file: PathBuf,
-    /// Roll back the saga if it has not finished within this time
+    /// Wait this long for the outcome; exit with 4 if it is undone, and with 10 if it still runs
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
-    undo_after: Option<std::time::Duration>,
-}
-
-/// Arguments of `althing txn list`.
-#[derive(Args, Debug)]
-pub(crate) struct ListArguments {
-    /// List only transactions in this state
-    #[arg(long, value_parser = input::one_of(&["open", "running", "done", "undone"]))]
-    state: Option<String>,
+    wait: Option<Duration>,
 }
 
 /// The arguments that select one transaction.
@@ -98,16 +99,20 @@ pub(crate) struct IdArguments {
 pub(crate) async fn run(global: &GlobalArguments, command: TxnCommand) -> Result<Outcome, Failure> {
     match command {
         TxnCommand::Serve(arguments) => serve::run(global, arguments).await,
-        TxnCommand::Submit(arguments) => submit(global, arguments).await,
-        TxnCommand::List(ListArguments { state }) => {
-            let mut found = coordinator(global).await?.list().await?;
-            found.retain(|status| state.as_ref().is_none_or(|state| state == status.state));
-            show::list(global.format(), &found)
+        TxnCommand::Submit(arguments) => submit::run(global, arguments).await,
+        TxnCommand::List(arguments) => {
+            show::list(global.format(), &arguments.find(&coordinator(global).await?).await?)
         }
-        TxnCommand::Show(IdArguments { id }) => {
+        TxnCommand::Show(ShowArguments { id, wait: Some(limit) }) => {
+            show::outcome(global.format(), &coordinator(global).await?, &id, limit).await
+        }
+        TxnCommand::Show(ShowArguments { id, wait: None }) => {
             let found = coordinator(global).await?.status(&id).await?;
             show::details(global.format(), &found.ok_or_else(|| not_found(&id))?)
         }
+        TxnCommand::Retry(arguments) => repair::retry(global, arguments).await,
+        TxnCommand::Redirect(arguments) => repair::redirect(global, arguments).await,
+        TxnCommand::Settle(arguments) => repair::settle(global, arguments).await,
         TxnCommand::Cancel(IdArguments { id }) => {
             global.store.name_at_exit();
             let coordinator = coordinator(global).await?;
@@ -141,52 +146,10 @@ fn not_found(id: &str) -> Failure {
     Failure::new(Kind::NotFound, format!("there is no transaction {id}"))
 }
 
-async fn submit(global: &GlobalArguments, arguments: SubmitArguments) -> Result<Outcome, Failure> {
-    let SubmitArguments { id, file, undo_after } = arguments;
-    let text = read_saga(&id, &file)?;
-    // A mistake in the file is reported before the engine is opened.
-    serde_json::from_str::<Saga>(&text).map_err(invalid_saga)?;
-    coordinator(global).await?.submit_json(&id, &text, undo_after).await?;
-    confirm(global.format(), &format!("submitted `{id}`"));
-    print_if_json(global, &json!({ "submitted": id }))
-}
-
-/// Reads a saga as strict JSON.
-fn read_saga(id: &str, file: &Path) -> Result<String, Failure> {
-    let is_stdin = file.as_os_str() == "-";
-    let absent = || {
-        Failure::usage("no saga on standard input")
-            .cause(format!("`{id}` is the ID of the saga, and no file follows it"))
-            .hint("althing txn submit ID FILE")
-    };
-    if is_stdin && std::io::stdin().is_terminal() && id.ends_with(".json") {
-        return Err(absent());
-    }
-    let text = input::read_file_or_stdin(file).map_err(|error| {
-        Failure::new(Kind::Other, format!("cannot read {}", file.display())).cause(error)
-    })?;
-    if is_stdin && text.trim().is_empty() {
-        return Err(absent());
-    }
-    input::to_strict_json(&text).map_err(invalid_saga)
-}
-
-fn invalid_saga(cause: impl std::fmt::Display) -> Failure {
-    Failure::usage("invalid saga")
-        .cause(redact(&cause.to_string()))
-        .hint("`althing txn submit --help` has an example")
-}
-
 /// Prints `what` if the format is JSON. The other formats print nothing on success.
 fn print_if_json(global: &GlobalArguments, what: &serde_json::Value) -> Result<Outcome, Failure> {
     if global.format() == Format::Json {
         print_json(what)?;
     }
     Ok(Outcome::Done)
-}
-
-/// A list of transactions as JSON. It is built as text, which keeps numbers exact.
-fn list_json(found: &[Status]) -> String {
-    let items: Vec<String> = found.iter().map(Status::to_json).collect();
-    format!(r#"{{"transactions":[{}]}}"#, items.join(","))
 }

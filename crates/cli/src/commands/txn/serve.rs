@@ -1,9 +1,11 @@
 //! `althing txn serve`: runs a coordinator for sagas and TCC transactions.
 
 use std::net::SocketAddr;
+use std::num::NonZero;
 use std::time::Duration;
 
 use althing::services::Coordinator;
+use althing::work::Worker;
 use althing_monitor::Monitor;
 use althing_process::signals::Signals;
 use clap::Args;
@@ -16,16 +18,17 @@ use crate::global::GlobalArguments;
 use crate::logging::with_logging;
 use crate::outcome::Outcome;
 use crate::output::remark;
-use crate::{input, monitoring};
+use crate::{duration, input, monitoring};
 
-/// Maximum time for resigning as the active coordinator at shutdown.
+/// Maximum time for the running calls at shutdown, and then for leaving the election.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+const SLOTS: NonZero<u32> = NonZero::new(Coordinator::SLOTS).expect("there are slots");
 
 /// Arguments of `althing txn serve`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-All state is stored on the engine, so several coordinators can share it. All accept requests, one
-calls the services, and another takes over if that one fails.
+All state is stored on the engine, so several coordinators can share the work. On an engine without
+queues, one calls the services, and another takes over if that one fails.
 
 GET /openapi.json describes the HTTP API. The same address serves the gRPC API defined in
 crates/cli/proto/transactions.proto, and /metrics, /livez and /readyz. /readyz succeeds while the
@@ -45,6 +48,12 @@ pub(crate) struct ServeArguments {
     listen: SocketAddr,
     #[command(flatten)]
     hosts: HostArguments,
+    /// Transactions whose calls run at the same time; one service gets a quarter
+    #[arg(short = 'j', long, value_name = "COUNT", default_value_t = SLOTS)]
+    slots: NonZero<u32>,
+    /// How long a finished transaction is kept, and its ID drops duplicates
+    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = duration::parse_age)]
+    retention: Duration,
 }
 
 /// Serves requests until a shutdown signal arrives.
@@ -56,7 +65,7 @@ pub(super) async fn run(
 }
 
 async fn serve(global: &GlobalArguments, arguments: ServeArguments) -> Result<Outcome, Failure> {
-    let ServeArguments { listen, hosts } = arguments;
+    let ServeArguments { listen, hosts, slots, retention } = arguments;
     let monitor = monitoring::install()?;
     let althing = global.connect_when_free().await?;
     let coordinator = Coordinator::new(&althing);
@@ -70,10 +79,16 @@ async fn serve(global: &GlobalArguments, arguments: ServeArguments) -> Result<Ou
     let mut signals = Signals::listen()?;
     let routes = api::routes(coordinator.clone(), hosts.into());
     let service = axum::serve(listener, routes.merge(probes(monitor, coordinator.clone())));
+    let worker = Worker::new(slots.get()).grace(SHUTDOWN_TIMEOUT);
+    let stop = async {
+        signals.received().await;
+        worker.stop();
+        tokio::time::timeout(2 * SHUTDOWN_TIMEOUT, signals.received()).await
+    };
     let served = tokio::select! {
-        () = coordinator.run() => Ok(()),
+        () = coordinator.run_on(worker.clone(), retention) => Ok(()),
         served = service => served,
-        _ = signals.received() => Ok(()),
+        _ = stop => Ok(()),
     };
     // Resigning lets a standby coordinator take over without waiting for the lease to expire.
     let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, althing.close()).await;

@@ -1,9 +1,12 @@
 //! The output of `althing txn list` and `althing txn show`.
 
-use althing::services::{FailingCall, Operation, Status, Workflow};
+use std::time::Duration;
 
-use super::list_json;
-use crate::failure::Failure;
+use althing::services::{Coordinator, FailingCall, Operation, Status, Workflow, without_secrets};
+
+use super::listing::list_json;
+use super::not_found;
+use crate::failure::{Failure, Kind};
 use crate::outcome::Outcome;
 use crate::output::{self, Format, print, print_escaped, print_json, print_line, redact};
 
@@ -43,10 +46,39 @@ pub(super) fn details(format: Format, status: &Status) -> Result<Outcome, Failur
     for (number, (state, url)) in status.transaction.work.branch_states().into_iter().enumerate() {
         print_escaped(&format!("{number}  {state:<8}{}", redact(url)))?;
     }
-    for FailingCall { operation, branch, error } in &status.transaction.trouble {
+    let transaction = &status.transaction;
+    let due = transaction.work.due_calls();
+    for FailingCall { operation, branch, error } in &transaction.trouble {
         print_escaped(&format!("{branch}  cannot be {}: {error}", past_participle(*operation)))?;
+        if let Some((.., address)) = due.iter().find(|it| it.1 == *branch) {
+            print_escaped(&format!("   {operation}:{branch} calls {}", without_secrets(address)))?;
+        }
+    }
+    if let Some(reason) = &transaction.reason {
+        print_escaped(&format!("reason: {reason}"))?;
+    }
+    for intervention in &transaction.interventions {
+        print_escaped(&format!("by hand: {}", intervention.note))?;
     }
     Ok(Outcome::Done)
+}
+
+/// Waits for the end of a transaction, and prints it. The exit code tells its outcome.
+pub(super) async fn outcome(
+    format: Format,
+    coordinator: &Coordinator,
+    id: &str,
+    limit: Duration,
+) -> Result<Outcome, Failure> {
+    let status = coordinator.wait(id, limit).await?.ok_or_else(|| not_found(id))?;
+    details(format, &status)?;
+    let hint = match status.state {
+        "done" => return Ok(Outcome::Done),
+        "undone" => return Ok(Outcome::CompareFailed),
+        _ if coordinator.is_running().await? => format!("it goes on; see `althing txn show {id}`"),
+        _ => "no coordinator runs; start `althing txn serve`".to_owned(),
+    };
+    Err(Failure::new(Kind::Busy, format!("transaction {id} has not finished")).hint(hint))
 }
 
 const fn past_participle(operation: Operation) -> &'static str {

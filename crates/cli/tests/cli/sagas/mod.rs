@@ -1,39 +1,108 @@
-//! The coordinator of sagas: reused names, exact bodies, and its HTTP API.
+//! The coordinator of sagas: its steps, its records on each engine, and its command and API.
 
+mod engines;
 mod reuse;
 mod serve;
+mod steps;
+mod upgrade;
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use althing::Althing;
+use althing::services::{Action, Coordinator, Plan, Status};
 use axum::Router;
+use axum::http::{HeaderMap, StatusCode, Uri};
 use tokio::net::TcpListener;
 
-use crate::support;
+use crate::support::TEST_TIMEOUT;
 
-/// A service that accepts every call and records its body.
+/// Records its calls. It accepts each, except at `/down`, `/hang` and `/refuse`.
 struct Service {
     url: String,
-    bodies: Arc<Mutex<Vec<String>>>,
+    calls: Arc<Mutex<Vec<Call>>>,
+}
+
+#[derive(Clone, Debug)]
+struct Call {
+    path: String,
+    headers: HeaderMap,
+    body: String,
 }
 
 impl Service {
     async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("http://{}/", listener.local_addr().expect("a local address"));
-        let bodies = Arc::<Mutex<Vec<String>>>::default();
-        let recorded = bodies.clone();
-        let record = async move |body: String| recorded.lock().expect("no panic").push(body);
+        let calls = Arc::<Mutex<Vec<Call>>>::default();
+        let recorded = calls.clone();
+        let record = async move |uri: Uri, headers, body| {
+            let call = Call { path: uri.path()[1..].to_owned(), headers, body };
+            recorded.lock().expect("no panic").push(call.clone());
+            respond(call).await
+        };
         tokio::spawn(axum::serve(listener, Router::new().fallback(record)).into_future());
-        Self { url, bodies }
+        Self { url, calls }
+    }
+
+    fn at(&self, path: &str) -> String {
+        format!("{}{path}", self.url)
+    }
+
+    fn step(&self, path: &str) -> Action {
+        Action::new(self.at(path)).undo(self.at("undo"))
+    }
+
+    fn calls(&self) -> Vec<Call> {
+        self.calls.lock().expect("no panic").clone()
+    }
+
+    fn calls_to(&self, path: &str) -> Vec<Call> {
+        self.calls().into_iter().filter(|it| it.path == path).collect()
     }
 
     /// Waits for a call with exactly this body.
     async fn receives(&self, body: &str) {
-        let began = Instant::now();
-        while !self.bodies.lock().expect("no panic").iter().any(|it| it == body) {
-            assert!(began.elapsed() < support::TEST_TIMEOUT, "no {body} in {:?}", self.bodies);
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        until(body, async || self.calls().iter().any(|it| it.body == body)).await;
     }
+}
+
+async fn respond(Call { path, headers, body }: Call) -> (StatusCode, String) {
+    let token = headers.get("authorization").and_then(|it| it.to_str().ok()).unwrap_or("anybody");
+    match path.split('/').next() {
+        Some("down") => (StatusCode::SERVICE_UNAVAILABLE, String::new()),
+        Some("refuse") => (StatusCode::CONFLICT, format!("no funds for {token}")),
+        Some("hang") => std::future::pending().await,
+        Some("echo") => (StatusCode::OK, body),
+        _ => (StatusCode::OK, String::new()),
+    }
+}
+
+async fn until(what: &str, is_so: impl AsyncFn() -> bool) {
+    let began = Instant::now();
+    while !is_so().await {
+        assert!(began.elapsed() < TEST_TIMEOUT, "waiting for: {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+fn running(althing: &Althing) -> Coordinator {
+    let coordinator = Coordinator::new(althing);
+    tokio::spawn(coordinator.clone().run());
+    coordinator
+}
+
+fn plan(steps: impl IntoIterator<Item = Action>) -> Plan {
+    steps.into_iter().fold(Plan::new(), Plan::step)
+}
+
+/// Waits for the end of a transaction, and checks its state.
+async fn ends(coordinator: &Coordinator, id: &str, state: &str) -> Status {
+    let status = coordinator.wait(id, TEST_TIMEOUT).await.expect("a response").expect(id);
+    assert_eq!(status.state, state, "{status:?}");
+    status
+}
+
+async fn keys(althing: &Althing, prefix: &str) -> usize {
+    althing.kv().list(prefix).await.expect("a response").len()
 }

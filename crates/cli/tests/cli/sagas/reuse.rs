@@ -10,7 +10,6 @@ use althing::engine::{
 };
 use althing::services::{Coordinator, Saga, Step};
 use althing::{Althing, Error, ErrorKind};
-use tokio::sync::Notify;
 
 use crate::sagas::Service;
 
@@ -20,8 +19,8 @@ async fn a_new_saga_does_not_inherit_an_answer() {
 }
 
 #[tokio::test]
-async fn a_new_saga_starts_while_the_old_task_ends() {
-    reuse_name(Fault::LateReadResponse).await;
+async fn a_new_saga_survives_the_late_move_of_the_old_one() {
+    reuse_name(Fault::LateMove).await;
 }
 
 async fn reuse_name(fault: Fault) {
@@ -34,23 +33,16 @@ async fn reuse_name(fault: Fault) {
     let inner = Althing::connect(&format!("mem:{fault:?}")).await.expect("it opens");
     let client = Coordinator::new(&inner);
     client.submit("pay", saga(1), None).await.expect("it is valid");
-    let engine = Faulty {
-        inner,
-        client,
-        fault,
-        next: saga(2),
-        is_replaced: Default::default(),
-        watched: Default::default(),
-    };
+    let engine = Faulty { inner, client, fault, next: saga(2), is_replaced: Default::default() };
     tokio::spawn(Coordinator::new(&Althing::with_engine(Arc::new(engine))).run());
     service.receives("2").await;
 }
 
-/// What happens to the first response that shows the saga as done.
+/// What happens to the write that ends the saga, or that moves it to the archive.
 #[derive(Debug, PartialEq)]
 enum Fault {
     LostWriteResponse,
-    LateReadResponse,
+    LateMove,
 }
 
 /// An engine that replaces the saga at the moment of the fault.
@@ -61,8 +53,6 @@ struct Faulty {
     fault: Fault,
     next: Saga,
     is_replaced: AtomicBool,
-    /// The coordinator has handled the event of the next saga.
-    watched: Notify,
 }
 
 impl Faulty {
@@ -79,14 +69,13 @@ impl Faulty {
 #[tonic::async_trait]
 impl Entries for Faulty {
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
-        let entry = self.inner.engine().read(key).await;
-        if self.replaces_at(Fault::LateReadResponse).await? {
-            self.watched.notified().await;
-        }
-        entry
+        self.inner.engine().read(key).await
     }
 
     async fn write(&self, write: &Write) -> Result<Written, Error> {
+        if write.key.contains("archive") {
+            self.replaces_at(Fault::LateMove).await?;
+        }
         let written = self.inner.engine().write(write).await;
         if self.replaces_at(Fault::LostWriteResponse).await? {
             return Err(Error::new(ErrorKind::Unknown, "the response is lost"));
@@ -95,9 +84,6 @@ impl Entries for Faulty {
     }
 
     async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
-        if known.iter().any(|entry| String::from_utf8_lossy(&entry.value).contains("\"body\":2")) {
-            self.watched.notify_one();
-        }
         self.inner.engine().altered(prefix, known).await
     }
 

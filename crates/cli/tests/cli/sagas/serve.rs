@@ -2,15 +2,15 @@
 
 use std::process::Command;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::sagas::Service;
-use crate::support::{Background, althing, feed, http};
+use crate::support::{Background, althing, feed, http, stderr, wait_until};
 
 /// A running coordinator.
 struct Server {
-    _process: Background,
+    process: Background,
     port: u16,
     folder: TempDir,
 }
@@ -24,11 +24,24 @@ impl Server {
         let line = process.wait_for_error("/v1/transactions");
         let port = line.trim_end_matches("/v1/transactions").rsplit(':').next();
         let port = port.and_then(|port| port.parse().ok()).expect("a port");
-        Self { _process: process, port, folder }
+        Self { process, port, folder }
     }
 
     fn post(&self, path: &str, body: &str) -> u16 {
         http(self.port, "POST", &format!("/v1/transactions{path}"), body).expect("a response").0
+    }
+
+    /// Runs `althing txn`, checks its exit code, and returns all that it prints.
+    fn run(&self, line: &str, code: i32) -> String {
+        let output = feed(&mut txn(&self.folder, &Vec::from_iter(line.split(' '))), b"");
+        let printed = format!("{}{}", String::from_utf8_lossy(&output.stdout), stderr(&output));
+        assert_eq!(output.status.code(), Some(code), "{line}: {printed}");
+        assert!(!printed.contains("hunter"), "{printed}");
+        printed
+    }
+
+    fn shows(&self, id: &str, part: &str) {
+        wait_until(part, || self.run(&format!("show {id}"), 0).contains(part));
     }
 
     fn submit(&self, id: &str, steps: &str) -> u16 {
@@ -113,8 +126,8 @@ async fn numbers_arrive_as_written() {
     let client = protocol::transactions_client::TransactionsClient::connect(address).await;
     let r#do = service.url.clone();
     let undo = service.url.clone();
-    let steps = vec![protocol::Step { r#do, undo, after: None, body: body("grpc") }];
-    let saga = protocol::SubmitRequest { id: "d".to_owned(), steps, timeout_seconds: None };
+    let steps = vec![protocol::Step { r#do, undo, body: body("grpc"), ..Default::default() }];
+    let saga = protocol::SubmitRequest { id: "d".to_owned(), steps, ..Default::default() };
     client.expect("the server listens").submit(saga).await.expect("it is valid");
 
     let (_, listed) = http(server.port, "GET", "/v1/transactions", "").expect("a response");
@@ -166,4 +179,68 @@ async fn bad_requests_get_the_documented_answer() {
             assert!(operation["responses"][expected.to_string()].is_object(), "{case}");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_caller_gets_the_outcome_and_its_trace_reaches_the_steps() {
+    let service = Service::start().await;
+    let server = Server::start(&[]);
+    let steps = json!([{ "do": service.at("echo"), "body": [1] }, { "do": service.at("refuse") }]);
+    let headers = json!({ "Authorization": "Bearer hunter2" });
+    let saga = json!({ "kind": "saga", "id": "a", "steps": steps, "headers": headers, "wait_seconds": 90 });
+    // Another test may have installed it.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let client = reqwest::Client::builder().no_proxy().build().expect("a client");
+    for trace in ["first", "repeated"] {
+        let request = client.post(format!("http://127.0.0.1:{}/v1/transactions", server.port));
+        let response = request.header("traceparent", trace).json(&saga).send().await;
+        let outcome: Value = response.expect("a response").json().await.expect("JSON");
+        let reason = "no funds for *** ***";
+        assert_eq!(
+            outcome,
+            json!({ "id": "a", "state": "undone", "reason": reason, "results": { "0": [1] } })
+        );
+    }
+    let [call] = &service.calls_to("echo")[..] else { panic!("it runs once") };
+    assert_eq!(call.headers["traceparent"], "first");
+    assert_eq!(call.headers["authorization"], "Bearer hunter2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_gets_a_stuck_saga_to_its_end() {
+    let service = Service::start().await;
+    let mut server = Server::start(&[]);
+    let step = |action, undo| {
+        json!({
+            "do": service.at(action), "undo": service.at(undo),
+            "backoff_seconds": [9000, 9000], "headers": { "authorization": "hunter1" },
+        })
+    };
+    let steps = format!("{},{}", step("down/old/a", "down/undo"), step("refuse", "down/refund"));
+    for id in ["a", "b"] {
+        assert_eq!(server.submit(id, &steps), 201);
+        server.shows(id, "0  cannot be done: HTTP status 503");
+    }
+    server.run("show a --wait 10ms -o json", 10);
+    assert!(server.run("retry --all -o json", 0).contains(r#""retried":2"#));
+    wait_until("both are retried", || service.calls_to("down/old/a").len() == 4);
+    server.run("retry a --header Authorization=hunter2", 0);
+
+    let url = &service.url;
+    server.run(&format!("redirect --all --from {url}down/ol --to {url}new"), 3);
+    server.run(&format!("redirect --all --from {url}down/old/ --to {url}new"), 0);
+    server.shows("a", "undo:1 calls");
+    assert!(server.run("settle a --call do:1 --reason late", 1).contains("undo:1 is due"));
+    server.run("settle a --call undo:1 --reason cash", 0);
+    server.run(&format!("redirect a --call undo:0 --to {url}undo"), 0);
+    assert!(server.run("show a --wait 90s", 4).contains("by hand: settled undo:1: cash"));
+    assert_eq!(service.calls_to("undo")[0].headers["authorization"], "hunter2");
+    assert_eq!(server.submit("a", &steps), 201, "its client knows only the old addresses");
+    assert_eq!(server.run("list --state running", 0), "b\trunning\n");
+    assert_eq!(server.run("list --limit 1", 0), "a\tundone\n");
+    assert_eq!(server.run("list --after a", 0), "b\trunning\n");
+
+    server.process.signal(rustix::process::Signal::TERM);
+    let (code, log) = server.process.ended();
+    assert!(code == Some(0) && log.contains("keeps failing") && !log.contains("hunter"), "{log}");
 }
