@@ -6,6 +6,8 @@
 mod file;
 #[cfg(feature = "etcd")]
 mod keyspace;
+#[cfg(feature = "etcd")]
+mod writer;
 
 use std::collections::BTreeMap;
 use std::fmt;
