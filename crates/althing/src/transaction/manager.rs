@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use althing_engine_api::sync::{Mutex, MutexGuard};
@@ -11,6 +10,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
+use super::active::ActiveTransactions;
 use super::connection::Connection;
 use super::database::{Database, Resolver};
 use super::handle::{Protocol, Transaction};
@@ -44,7 +44,8 @@ pub enum Outcome {
     Committed,
     /// The transaction has no effect in any database.
     Aborted,
-    /// The transaction is still in progress.
+    /// The transaction is still in progress, or another manager of the same SQL log has not
+    /// reported its end yet.
     Undecided,
 }
 
@@ -52,10 +53,7 @@ pub enum Outcome {
 pub(super) struct ManagerState {
     log: Box<dyn DecisionLog>,
     databases: BTreeMap<String, Arc<dyn Resolver>>,
-    run: u64,
-    next: AtomicU64,
-    /// Transactions in progress in this process, and whether each is already committed.
-    active: Mutex<BTreeMap<TransactionId, bool>>,
+    active: Arc<Mutex<ActiveTransactions>>,
     commit_permits: Arc<Semaphore>,
     /// Wakes the background sweep when a transaction leaves unresolved branches.
     sweep_needed: Notify,
@@ -72,6 +70,9 @@ impl Transactions {
     /// Returns a builder for a manager with this decision log:
     ///
     /// - `file:FOLDER`: a local folder, for one process.
+    /// - `postgres://USER@HOST/DB` or `mysql://USER@HOST/DB`: a table that running processes share.
+    ///   The URL option `log` names the log (default: `default`). If a process is silent for
+    ///   `lease_seconds` (default: 10), the others finish its transactions.
     /// - `etcd://HOST/NAME`: an Althing or etcd cluster, so that another process can take over.
     ///   Opening this log fences the process that had it open.
     pub fn with_log(log: impl Into<String>) -> TransactionsBuilder {
@@ -84,9 +85,7 @@ impl Transactions {
 
     /// Begins a transaction. Does not contact any database yet.
     pub fn begin(&self, protocol: Protocol) -> Transaction {
-        let number = self.shared.next.fetch_add(1, Ordering::Relaxed);
-        let id = TransactionId { log_id: self.shared.log.log_id(), run: self.shared.run, number };
-        self.shared.lock_active().insert(id, false);
+        let id = self.shared.lock_active().begin(self.shared.log.log_id());
         Transaction::new(protocol, ActiveTransactionGuard { id, shared: self.shared.clone() })
     }
 
@@ -103,14 +102,21 @@ impl Transactions {
             let message = format!("transaction {id} belongs to another decision log");
             return Err(Error::new(ErrorKind::Input, message));
         }
-        if let Some(is_committed) = self.shared.lock_active().get(&id) {
+        if let Some(is_committed) = self.shared.lock_active().by_id.get(&id) {
             return Ok(if *is_committed { Outcome::Committed } else { Outcome::Undecided });
         }
-        if self.shared.log.unfinished().await?.contains_key(&id) {
+        let unfinished = self.shared.log.unfinished().await?;
+        if unfinished.committed.contains_key(&id) {
             return Ok(Outcome::Committed);
         }
+        let is_active = unfinished.is_active_elsewhere(id);
         for (name, database) in &self.shared.databases {
-            let found = database.fence_and_check_any_committed(id).await.map_err(|error| {
+            // A fence would abort a transaction that another manager is still working on.
+            let found = match is_active {
+                true => database.has_any_marker(&id.possible_markers()).await,
+                false => database.fence_and_check_any_committed(id).await,
+            };
+            let found = found.map_err(|error| {
                 let message = format!("cannot query {name} for the outcome of {id}: {error}");
                 Error::new(ErrorKind::Unreachable, message).with_source(error)
             })?;
@@ -118,7 +124,7 @@ impl Transactions {
                 return Ok(Outcome::Committed);
             }
         }
-        Ok(Outcome::Aborted)
+        Ok(if is_active { Outcome::Undecided } else { Outcome::Aborted })
     }
 
     /// Removes a transaction with a [`Lost`](super::InDoubtReason::Lost) branch from the decision
@@ -151,7 +157,7 @@ impl Transactions {
     /// did. Use it for graceful shutdown.
     pub async fn wait_idle(&self, at_most: Duration) -> bool {
         let settled = async {
-            while !self.shared.lock_active().is_empty() {
+            while !self.shared.lock_active().by_id.is_empty() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
@@ -208,12 +214,11 @@ impl TransactionsBuilder {
                 return Err(Error::new(ErrorKind::Input, message));
             }
         }
+        let active = Arc::new(Mutex::new(ActiveTransactions::new()));
         let shared = Arc::new(ManagerState {
-            log: log::open(&self.log).await?,
+            log: log::open(&self.log, active.clone()).await?,
             databases,
-            run: rand::random(),
-            next: AtomicU64::new(1),
-            active: Mutex::default(),
+            active,
             commit_permits: Arc::new(Semaphore::new(Transactions::CONCURRENT_COMMITS_MAX)),
             sweep_needed: Notify::new(),
             report: Mutex::default(),
@@ -255,13 +260,13 @@ impl ManagerState {
         &self.databases
     }
 
-    pub(super) fn lock_active(&self) -> MutexGuard<'_, BTreeMap<TransactionId, bool>> {
+    pub(super) fn lock_active(&self) -> MutexGuard<'_, ActiveTransactions> {
         self.active.lock()
     }
 
     /// Marks an active transaction as committed, for [`Transactions::outcome`].
     pub(super) fn mark_committed(&self, id: TransactionId) {
-        if let Some(is_committed) = self.lock_active().get_mut(&id) {
+        if let Some(is_committed) = self.lock_active().by_id.get_mut(&id) {
             *is_committed = true;
         }
     }
@@ -332,6 +337,6 @@ impl ActiveTransactionGuard {
 
 impl Drop for ActiveTransactionGuard {
     fn drop(&mut self) {
-        self.shared.lock_active().remove(&self.id);
+        self.shared.lock_active().by_id.remove(&self.id);
     }
 }

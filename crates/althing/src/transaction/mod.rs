@@ -48,6 +48,7 @@
 //! prepared transactions disabled. With [`Protocol::TwoPhase`], every database syncs twice and the
 //! decision log once, but the failure of one database never blocks the others.
 
+mod active;
 mod barrier;
 mod branch;
 mod commit;

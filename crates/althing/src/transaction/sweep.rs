@@ -4,7 +4,8 @@
 //! Sweeps run repeatedly, alongside live transactions, because a delayed prepare can complete at
 //! any time. Safety depends on the order of reads: prepared branches, then active transactions,
 //! then the decision log. A transaction that is neither active nor committed by then can never
-//! commit, because only active transactions commit.
+//! commit, because only active transactions commit. The log tells which transactions may be active
+//! in other managers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -80,17 +81,19 @@ pub(super) async fn sweep(shared: &ManagerState) -> Result<SweepReport, Error> {
         Sweep { shared, unresponsive: Mutex::default(), report: SweepReport::default() };
     // The order of these reads matters: see the module documentation.
     let prepared = sweep.list_prepared().await;
-    let mut active: BTreeSet<TransactionId> = shared.lock_active().keys().copied().collect();
-    let mut committed = shared.log().unfinished().await?;
+    let mut active: BTreeSet<TransactionId> = shared.lock_active().by_id.keys().copied().collect();
+    let unfinished = shared.log().unfinished().await?;
     // A transaction can begin and be decided while the log is read.
-    active.extend(shared.lock_active().keys());
-    committed.retain(|id, _| !active.contains(id));
+    active.extend(shared.lock_active().by_id.keys());
+    let is_active = |id| active.contains(&id) || unfinished.is_active_elsewhere(id);
+    let mut committed = unfinished.committed.clone();
+    committed.retain(|id, _| !is_active(*id));
     let mut orphans = Vec::new();
     for (database, found) in prepared {
         match found.branch {
             Ok(branch) if branch.transaction.log_id == shared.log().log_id() => {
                 let id = branch.transaction;
-                if !active.contains(&id) && !committed.contains_key(&id) {
+                if !is_active(id) && !committed.contains_key(&id) {
                     orphans.push((database, branch, found.age));
                 }
             }

@@ -18,7 +18,9 @@ use althing_storage::{
 use async_trait::async_trait;
 use tokio::sync::oneshot;
 
-use super::{BranchDatabases, DecisionLog, await_flush, decode_decision, encode_decision};
+use super::{
+    BranchDatabases, DecisionLog, Unfinished, await_flush, decode_decision, encode_decision,
+};
 use crate::transaction::id::TransactionId;
 use crate::{Error, ErrorKind};
 
@@ -335,14 +337,14 @@ impl DecisionLog for FileLog {
         let _ = self.requests.as_ref().map(|requests| requests.try_send(Request::End(id)));
     }
 
-    async fn unfinished(&self) -> Result<BTreeMap<TransactionId, BranchDatabases>, Error> {
+    async fn unfinished(&self) -> Result<Unfinished, Error> {
         let (response, written) = oneshot::channel();
         let flushed = async {
             self.enqueue(Request::Flush(response)).await?;
             written.await.map_err(|_| log_failed_error())
         };
         await_flush(flushed).await?;
-        Ok(lock(&self.unfinished).clone())
+        Ok(Unfinished { committed: lock(&self.unfinished).clone(), ..Unfinished::default() })
     }
 }
 

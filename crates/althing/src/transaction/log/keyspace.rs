@@ -1,13 +1,12 @@
 //! A decision log in an Althing or etcd cluster.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use althing_engines::etcd::fenced_range::{FencedRange, WRITES_MAX};
 use async_trait::async_trait;
 
 use super::writer::{BatchWriter, EntryStore, Failure, parse_entry};
-use super::{BranchDatabases, DecisionLog};
+use super::{BranchDatabases, DecisionLog, Unfinished};
 use crate::EngineUrl;
 use crate::transaction::id::TransactionId;
 use crate::{Error, ErrorKind};
@@ -56,7 +55,7 @@ impl DecisionLog for KeyspaceLog {
         self.writer.end(id);
     }
 
-    async fn unfinished(&self) -> Result<BTreeMap<TransactionId, BranchDatabases>, Error> {
+    async fn unfinished(&self) -> Result<Unfinished, Error> {
         // The new coordinator deletes finished records, so a missing record proves nothing.
         let fenced = || {
             let error = Error::new(ErrorKind::Unreachable, taken_over_error().message());
@@ -64,7 +63,8 @@ impl DecisionLog for KeyspaceLog {
         };
         self.writer.flush().await?;
         let entries = self.fenced_range.read().await?.ok_or_else(fenced)?;
-        entries.iter().map(|(key, value)| parse_entry(key, value)).collect()
+        let committed = entries.iter().map(|(key, value)| parse_entry(key, value));
+        Ok(Unfinished { committed: committed.collect::<Result<_, _>>()?, ..Unfinished::default() })
     }
 }
 

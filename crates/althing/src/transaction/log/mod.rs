@@ -6,16 +6,21 @@
 mod file;
 #[cfg(feature = "etcd")]
 mod keyspace;
-#[cfg(feature = "etcd")]
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod sql;
+#[cfg(any(feature = "etcd", feature = "mysql", feature = "postgres"))]
 mod writer;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
+use althing_engine_api::sync::Mutex;
 use async_trait::async_trait;
 use tokio::time::timeout;
 
+use super::active::{ActiveTransactions, Progress};
 use super::id::TransactionId;
 use super::overdue::REQUEST_TIMEOUT;
 use crate::EngineUrl;
@@ -46,11 +51,34 @@ pub(super) trait DecisionLog: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// The log cannot be read, or another coordinator has taken over. No abort may be presumed
     /// then.
-    async fn unfinished(&self) -> Result<BTreeMap<TransactionId, BranchDatabases>, Error>;
+    async fn unfinished(&self) -> Result<Unfinished, Error>;
 }
 
-/// Opens the log at `file:FOLDER` or `etcd://HOST/NAME`.
-pub(super) async fn open(url: &str) -> Result<Box<dyn DecisionLog>, Error> {
+/// What a log holds at one moment.
+#[derive(Default)]
+pub(super) struct Unfinished {
+    pub(super) committed: BTreeMap<TransactionId, BranchDatabases>,
+    /// The runs of other managers that can still write to the log.
+    other_runs: BTreeMap<u64, Progress>,
+}
+
+impl Unfinished {
+    /// Returns whether another manager may still decide the transaction, so that no abort may be
+    /// presumed. The transaction must have begun before the log was read.
+    pub(super) fn is_active_elsewhere(&self, id: TransactionId) -> bool {
+        self.other_runs.get(&id.run).is_some_and(|progress| progress.may_be_active(id.number))
+    }
+}
+
+/// Opens the log at a URL, for the manager that has these transactions.
+#[cfg_attr(
+    not(any(feature = "mysql", feature = "postgres")),
+    allow(unused_variables, reason = "only a SQL log has several managers")
+)]
+pub(super) async fn open(
+    url: &str,
+    active: Arc<Mutex<ActiveTransactions>>,
+) -> Result<Box<dyn DecisionLog>, Error> {
     let url: EngineUrl = url.parse()?;
     match url.scheme() {
         "file" => {
@@ -59,9 +87,18 @@ pub(super) async fn open(url: &str) -> Result<Box<dyn DecisionLog>, Error> {
         }
         #[cfg(feature = "etcd")]
         "etcd" | "etcds" => Ok(Box::new(keyspace::KeyspaceLog::open(url).await?)),
+        #[cfg(feature = "postgres")]
+        "postgres" | "postgresql" => Ok(Box::new(
+            sql::SqlLog::open(url, althing_engines::postgres::connector, active).await?,
+        )),
+        #[cfg(feature = "mysql")]
+        "mysql" => {
+            Ok(Box::new(sql::SqlLog::open(url, althing_engines::mysql::connector, active).await?))
+        }
         other => {
             let message = format!("unsupported decision log scheme `{other}:`");
-            let hint = "use a URL such as `file:/var/lib/app/decisions` or `etcd://host/name`";
+            let hint = "use a URL such as `file:/var/lib/app/decisions`, `postgres://host/app`, \
+                        `mysql://host/app` or `etcd://host/name`, with the feature of that server";
             Err(Error::new(ErrorKind::Input, message).with_hint(hint))
         }
     }

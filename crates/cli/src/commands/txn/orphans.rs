@@ -73,13 +73,16 @@ pub(crate) struct ResolveArguments {
 /// Arguments of `althing txn sweep`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The application that owns the decision log does this automatically while it runs.
+The application that owns the decision log does this automatically while it runs. With a log in
+PostgreSQL or MySQL, this command skips the transactions of running processes. A process that has
+crashed counts as running until its lease ends, by default after 10 seconds.
 
 Example:
   althing txn sweep --log file:/var/lib/app/decisions --database bank=postgres://db1/bank \\
     --database shop=mysql://db2/shop")]
 pub(crate) struct SweepArguments {
-    /// Decision log: file:FOLDER, or etcd://HOST/NAME, which fences the log's current owner
+    /// Decision log: file:FOLDER; postgres://USER@HOST/DB or mysql://USER@HOST/DB, with ?log=NAME
+    /// if the application names it; or etcd://HOST/NAME, which fences the log's current owner
     #[arg(long, value_name = "URL")]
     log: String,
     #[command(flatten)]

@@ -1,0 +1,180 @@
+//! The table and the statements of a SQL log.
+//!
+//! | `kind` | `id` | `content` |
+//! |---|---|---|
+//! | `log` | `id` | the ID of the log |
+//! | `run` | the run of a manager | its [`Progress`] |
+//! | `commit` | a transaction | the databases of its branches |
+//!
+//! There is one table, so that the decisions cannot be dropped while the ID of the log stays. Each
+//! request is a whole transaction: it works through a pooler, and ends even if its sender pauses.
+
+use std::time::Duration;
+
+use crate::transaction::Dialect;
+use crate::transaction::active::Progress;
+
+const TABLE: &str = "althing_decisions";
+
+/// Builds the requests for one log. All values are numbers or validated names.
+#[derive(Debug)]
+pub(super) struct Statements {
+    pub(super) is_postgres: bool,
+    pub(super) name: String,
+    pub(super) lease: Duration,
+}
+
+impl Statements {
+    /// `version` makes each update a real write: MySQL skips one that changes nothing.
+    pub(super) fn create_table(&self) -> String {
+        let options = match self.is_postgres {
+            true => "",
+            false => " ENGINE=InnoDB CHARACTER SET ascii COLLATE ascii_bin",
+        };
+        format!(
+            "CREATE TABLE IF NOT EXISTS {TABLE} (log_name varchar(24), kind varchar(8), \
+             id varchar(64), content text NOT NULL, expires_ms bigint NOT NULL, \
+             version bigint NOT NULL DEFAULT 0, PRIMARY KEY (log_name, kind, id)){options}"
+        )
+    }
+
+    /// Gives the log this ID unless it has one, and selects its ID.
+    pub(super) fn identify(&self, log_id: u64) -> String {
+        let insert = self.insert("log", &format!("'id', '{log_id:016x}', 0"));
+        self.transaction(&format!("{insert}; SELECT content FROM {TABLE} WHERE {}", self.is_log()))
+    }
+
+    /// Adds a run and selects it, if the log still has this ID.
+    pub(super) fn start_run(&self, log_id: u64, run: u64) -> String {
+        let row = format!(
+            "'{run:016x}', '1', {} FROM {TABLE} AS own WHERE {} AND content = '{log_id:016x}'",
+            self.expiry(),
+            self.is_log()
+        );
+        let insert = self.insert("run", &row);
+        self.transaction(&format!("{}; {insert}; {}", self.touch_log(), self.find_run(run)))
+    }
+
+    /// Renews a run and selects it, unless it is fenced.
+    pub(super) fn renew(&self, run: u64, progress: &Progress) -> String {
+        let touch = self.touch_run(run, &format!("'{progress}'"));
+        self.transaction(&format!("{touch}; {}", self.find_run(run)))
+    }
+
+    /// Inserts decisions and selects their run, unless it is fenced.
+    pub(super) fn commit(&self, run: u64, entries: &[(String, String)]) -> String {
+        let row = |(key, value): &(String, String)| format!("SELECT '{key}' AS k, '{value}' AS v");
+        let batch = Vec::from_iter(entries.iter().map(row)).join(" UNION ALL ");
+        let is_run = self.is_run(run);
+        let rows = format!("k, v, 0 FROM ({batch}) AS batch, {TABLE} AS own WHERE {is_run}");
+        let lock = self.touch_run(run, "content");
+        let insert = self.insert("commit", &rows);
+        self.transaction(&format!("{lock}; {insert}; {}", self.find_run(run)))
+    }
+
+    /// Deletes decisions.
+    pub(super) fn end(&self, keys: &[String]) -> String {
+        let is_ended = self.is_row("commit", &keys.join("', '"));
+        self.transaction(&format!("DELETE FROM {TABLE} WHERE {is_ended}"))
+    }
+
+    /// Selects all rows of the log in one snapshot.
+    pub(super) fn read(&self) -> String {
+        self.transaction(&format!(
+            "{}; SELECT kind, id, content, CASE WHEN expires_ms < {} THEN 'expired' END \
+             FROM {TABLE} WHERE log_name = '{}' ORDER BY kind, id",
+            self.touch_log(),
+            self.now(),
+            self.name
+        ))
+    }
+
+    /// Deletes those of the runs that are still expired. Each has its own statement, because MySQL
+    /// may scan for a list, and then waits for other rows.
+    pub(super) fn fence(&self, runs: &[u64]) -> String {
+        let now = self.now();
+        let delete = |run: &u64| {
+            format!("DELETE FROM {TABLE} WHERE {} AND expires_ms < {now}", self.is_run(*run))
+        };
+        self.transaction(&Vec::from_iter(runs.iter().map(delete)).join("; "))
+    }
+
+    /// Wraps statements in a durable transaction that does not depend on the server's defaults.
+    /// Lock waits end before the client's timeout, so that blocked requests do not pile up.
+    pub(super) fn transaction(&self, statements: &str) -> String {
+        let begin = if self.is_postgres {
+            "BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE; SET LOCAL lock_timeout = '4s'; \
+             SELECT 1 WHERE CASE current_setting('synchronous_commit') \
+             WHEN 'off' THEN set_config('synchronous_commit', 'on', true) = '' END"
+        } else {
+            "SET SESSION innodb_lock_wait_timeout = 4, lock_wait_timeout = 4, \
+             sql_mode = 'STRICT_ALL_TABLES', completion_type = 'NO_CHAIN', sql_safe_updates = 0, \
+             sql_select_limit = 18446744073709551615, sql_big_selects = 1; \
+             SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; START TRANSACTION"
+        };
+        format!("{begin}; {statements}; COMMIT")
+    }
+
+    /// Inserts the rows that are missing. `rows` selects `id`, `content` and `expires_ms`.
+    fn insert(&self, kind: &str, rows: &str) -> String {
+        let keep = match self.is_postgres {
+            true => "ON CONFLICT DO NOTHING".to_owned(),
+            // `INSERT IGNORE` would hide other errors too.
+            false => format!("ON DUPLICATE KEY UPDATE {TABLE}.kind = '{kind}'"),
+        };
+        format!(
+            "INSERT INTO {TABLE} (log_name, kind, id, content, expires_ms) \
+             SELECT '{}', '{kind}', {rows} {keep}",
+            self.name
+        )
+    }
+
+    fn touch_log(&self) -> String {
+        format!("UPDATE {TABLE} SET version = version + 1 WHERE {}", self.is_log())
+    }
+
+    fn touch_run(&self, run: u64, content: &str) -> String {
+        format!(
+            "UPDATE {TABLE} SET version = version + 1, content = {content}, expires_ms = {} \
+             WHERE {}",
+            self.expiry(),
+            self.is_run(run)
+        )
+    }
+
+    fn find_run(&self, run: u64) -> String {
+        format!("SELECT id FROM {TABLE} WHERE {}", self.is_run(run))
+    }
+
+    fn is_log(&self) -> String {
+        self.is_row("log", "id")
+    }
+
+    fn is_run(&self, run: u64) -> String {
+        self.is_row("run", &format!("{run:016x}"))
+    }
+
+    fn is_row(&self, kind: &str, ids: &str) -> String {
+        format!("log_name = '{}' AND kind = '{kind}' AND id IN ('{ids}')", self.name)
+    }
+
+    fn expiry(&self) -> String {
+        format!("{} + {}", self.now(), self.lease.as_millis())
+    }
+
+    /// The server's time in milliseconds. The clocks of the managers need not agree.
+    const fn now(&self) -> &'static str {
+        match self.is_postgres {
+            true => "(1000 * extract(epoch FROM clock_timestamp()))::bigint",
+            false => "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000",
+        }
+    }
+}
+
+/// Selects a row if the server is not a primary.
+pub(super) fn find_read_only(dialect: Dialect) -> &'static str {
+    match dialect == Dialect::Postgres {
+        true => "SELECT 1 WHERE pg_is_in_recovery()",
+        false => "SELECT 1 FROM DUAL WHERE CONCAT(@@read_only) NOT IN ('0', 'OFF')",
+    }
+}
