@@ -5,7 +5,10 @@ use std::fmt::Write as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use althing::transaction::{Outcome, Transactions};
 use althing_conformance::bank::{Bank, CoordinatorProcess, Decider};
+
+use crate::sql_log::SqlLog;
 
 /// The processes to kill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +58,7 @@ pub(crate) async fn commits_are_atomic_at_every_crash_point(mut bank: Bank) {
     };
     for (stage, outcomes) in POINTS {
         for (victim, expected) in VICTIMS.into_iter().zip(outcomes) {
-            crash(&mut bank, Decider::Log, stage, victim, expected).await;
+            crash(&mut bank, &Recovery::File, Decider::Log, stage, victim, expected).await;
             let victim = match victim {
                 Coordinator => "the coordinator",
                 Postgres => "PostgreSQL",
@@ -73,20 +76,74 @@ pub(crate) async fn commits_are_atomic_at_every_crash_point(mut bank: Bank) {
 }
 
 pub(crate) async fn the_decision_of_a_last_agent_is_recovered(mut bank: Bank) {
-    for (decider, agent) in [(Decider::Postgres, Postgres), (Decider::MariaDb, MariaDb)] {
-        for victim in VICTIMS {
-            // Only the other database has prepared, and its branch survives a lost connection.
-            let is_other = matches!(victim, Postgres | MariaDb) && victim != agent;
-            let stage = "all others are prepared";
-            crash(&mut bank, decider, stage, victim, Some(is_other)).await;
-            crash(&mut bank, decider, "the last agent has decided", victim, COMMITTED).await;
+    for victim in VICTIMS {
+        crash_with_last_agents(&mut bank, &Recovery::File, victim).await;
+    }
+}
+
+pub(crate) async fn a_sql_log_recovers_a_coordinator_at_every_point(mut bank: Bank) {
+    for log in SqlLog::both("crashes") {
+        crash_with_sql_log(&mut bank, log, &[Coordinator]).await;
+    }
+}
+
+pub(crate) async fn a_log_in_postgres_survives_every_crash(mut bank: Bank) {
+    let [log, _] = SqlLog::both("crashes");
+    crash_with_sql_log(&mut bank, log, &VICTIMS).await;
+}
+
+pub(crate) async fn a_log_in_mysql_survives_every_crash(mut bank: Bank) {
+    let [_, log] = SqlLog::both("crashes");
+    crash_with_sql_log(&mut bank, log, &VICTIMS).await;
+}
+
+/// The log, and the manager that recovers from a crash.
+enum Recovery {
+    File,
+    /// A manager that starts after the crash.
+    Successor(SqlLog),
+    /// A second manager that runs all the time.
+    Survivor(SqlLog, Transactions),
+}
+
+/// The log is on one of the bank's servers, and is killed with it.
+async fn crash_with_sql_log(bank: &mut Bank, log: SqlLog, victims: &[Victim]) {
+    crash_at_every_point(bank, &Recovery::Successor(log), victims).await;
+    let survivor = bank.transactions(&log.url(bank)).await;
+    crash_at_every_point(bank, &Recovery::Survivor(log, survivor), victims).await;
+}
+
+async fn crash_at_every_point(bank: &mut Bank, recovery: &Recovery, victims: &[Victim]) {
+    for (index, victim) in VICTIMS.into_iter().enumerate().filter(|(_, it)| victims.contains(it)) {
+        for (stage, outcomes) in POINTS {
+            crash(bank, recovery, Decider::Log, stage, victim, outcomes[index]).await;
         }
+        crash_with_last_agents(bank, recovery, victim).await;
+    }
+}
+
+async fn crash_with_last_agents(bank: &mut Bank, recovery: &Recovery, victim: Victim) {
+    for (decider, agent) in [(Decider::Postgres, Postgres), (Decider::MariaDb, MariaDb)] {
+        // Only the other database has prepared, and its branch survives a lost connection.
+        let is_other = matches!(victim, Postgres | MariaDb) && victim != agent;
+        crash(bank, recovery, decider, "all others are prepared", victim, Some(is_other)).await;
+        crash(bank, recovery, decider, "the last agent has decided", victim, COMMITTED).await;
     }
 }
 
 /// Kills `victim` at this stage of a transaction, restarts it, and checks the outcome.
-async fn crash(bank: &mut Bank, decider: Decider, stage: &str, victim: Victim, expected: Expected) {
-    let log = bank.log("crashes");
+async fn crash(
+    bank: &mut Bank,
+    recovery: &Recovery,
+    decider: Decider,
+    stage: &str,
+    victim: Victim,
+    expected: Expected,
+) {
+    let log = match recovery {
+        Recovery::File => bank.log("crashes"),
+        Recovery::Successor(log) | Recovery::Survivor(log, _) => log.url(bank),
+    };
     let mut coordinator = CoordinatorProcess::start(bank, &log, decider, 1, Some(stage));
     let id = coordinator.wait_until_halted().await;
     let kills_coordinator = matches!(victim, Coordinator | All);
@@ -104,13 +161,21 @@ async fn crash(bank: &mut Bank, decider: Decider, stage: &str, victim: Victim, e
         coordinator.resume();
         println!("{stage}, {victim:?}: {}", coordinator.finish().await);
     }
-    let transactions = bank.transactions(&log).await;
+    if let Recovery::Successor(log) | Recovery::Survivor(log, _) = recovery {
+        log.expire_leases(bank).await;
+    }
+    let transactions = match recovery {
+        Recovery::Survivor(_, survivor) => survivor.clone(),
+        Recovery::File | Recovery::Successor(_) => bank.transactions(&log).await,
+    };
     bank.settle(&transactions).await;
     assert_eq!(bank.prepared().await, [""; 0], "{stage}, {victim:?}");
     bank.audit().await;
     let is_committed = bank.has_transfer(&id).await;
     println!("{stage}, {victim:?}: committed: {is_committed}");
     assert!(expected.is_none_or(|expected| expected == is_committed), "{stage}, {victim:?}");
+    let outcome = transactions.outcome(id.parse().expect("an ID")).await.expect("all respond");
+    assert_eq!(outcome, if is_committed { Outcome::Committed } else { Outcome::Aborted });
 }
 
 /// Simulates a torn write of the decision record, as in a power failure. No participant has

@@ -7,6 +7,9 @@ mod deciders;
 mod network;
 mod recovery;
 mod refusals;
+mod shared_log;
+mod sql_log;
+mod sql_log_faults;
 mod traps;
 
 use std::process::ExitCode;
@@ -68,6 +71,26 @@ const TESTS: &[(&str, Test)] = tests![
     Alone recovery::outcomes_are_known_without_autocommit,
     Together recovery::a_sweep_skips_a_transaction_that_began_during_it,
     Alone recovery::any_prepared_name_is_listed_and_resolved,
+    Alone crashes::a_sql_log_recovers_a_coordinator_at_every_point,
+    Alone shared_log::running_managers_leave_each_other_alone,
+    Alone shared_log::a_survivor_takes_over_when_the_lease_ends,
+    Alone shared_log::a_paused_manager_agrees_with_the_one_that_took_over,
+    Alone shared_log::a_decision_waits_for_a_fence_in_progress,
+    Alone sql_log_faults::a_lost_response_is_never_reported_as_an_abort,
+    Alone sql_log_faults::a_decision_survives_relaxed_server_defaults,
+    Alone sql_log_faults::a_dropped_log_presumes_no_abort,
+    Alone sql_log_faults::the_table_is_created_once_and_needs_few_privileges,
+];
+
+const SOAK_TESTS: &[(&str, Test)] = tests![
+    Alone crashes::a_log_in_postgres_survives_every_crash,
+    Alone crashes::a_log_in_mysql_survives_every_crash,
+    Alone shared_log::answers_are_right_while_managers_fence_each_other,
+    Alone sql_log_faults::a_blocked_or_read_only_log_aborts,
+];
+
+const POOLER_TESTS: &[(&str, Test)] = tests![
+    Alone shared_log::managers_share_a_log_through_a_pooler,
 ];
 
 fn main() -> ExitCode {
@@ -83,9 +106,9 @@ fn main() -> ExitCode {
 
 fn run_on(engine: &str, needs: &str, start: fn() -> Option<Deployment>) -> bool {
     let shared: Arc<OnceLock<Bank>> = Arc::default();
-    let trial = |(name, test): &'static (&str, Test)| {
+    let trial = |(name, test): &'static (&str, Test), more_needs| {
         let shared = shared.clone();
-        suite::trial(format!("{engine}::{name}"), &["postgres", needs], move || {
+        suite::trial(format!("{engine}::{name}"), &["postgres", needs, more_needs], move || {
             let runtime = Builder::new_multi_thread().enable_all().build().expect("a runtime");
             let open = || runtime.block_on(Bank::open_with(start)).expect("both are installed");
             match test {
@@ -94,6 +117,8 @@ fn run_on(engine: &str, needs: &str, start: fn() -> Option<Deployment>) -> bool 
             }
         })
     };
+    let groups = [(TESTS, ""), (SOAK_TESTS, "soak"), (POOLER_TESTS, "pgbouncer, soak")];
+    let trials = groups.iter().flat_map(|(tests, needs)| tests.iter().map(|it| trial(it, *needs)));
     // The tests mostly wait for a disk or a restarting server.
-    suite::run(4, TESTS.iter().map(trial).collect())
+    suite::run(4, trials.collect())
 }
