@@ -145,7 +145,10 @@ pub(crate) async fn a_blocked_or_read_only_log_aborts(bank: Bank) {
     let manager = bank.transactions(&guest_url(&bank, logs[1])).await;
     bank.in_mysql("SET GLOBAL read_only = 1").await;
     aborts(&manager).await;
-    let standby = servers::postgres_standby(&bank.postgres);
+    // A standby of the bank's server would need its `max_prepared_transactions`.
+    let primary = servers::postgres().expect("it is installed");
+    retry(async || Transactions::with_log(primary.url()).open().await).await;
+    let standby = servers::postgres_standby(&primary);
     for url in [standby.url(), bank.mysql.url()] {
         let is_refused = async || {
             let opened = Transactions::with_log(&url).open().await;
