@@ -24,6 +24,7 @@ mod pool;
 mod process;
 mod queue;
 mod ring;
+mod sagas;
 mod schedules;
 mod share;
 mod shared;
@@ -51,6 +52,7 @@ mod _althing {
         process::flush,
         queue::{Delivery, Queue},
         ring::Ring,
+        sagas::{cancel_saga, saga_message, start_saga, wait_for_saga},
         schedules::{pause_schedule, resume_schedule, trigger_schedule},
         share::{Peer, Share},
         stream::Stream,

@@ -1,7 +1,10 @@
-//! The statements of the outbox and the inbox, which Python runs on the application's connection.
+//! The statements of outbox, inbox and barrier, which Python runs on the application's connection.
+
+use std::collections::BTreeMap;
 
 use althing::outbox::{self, Dialect, Executor, Inbox, Parameter};
 use althing::queue::Message;
+use althing::transaction::{self, Barrier};
 use althing::{Error, ErrorKind};
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
@@ -52,6 +55,17 @@ impl Statements {
         self.record(Request::Accept(Inbox::new(queue).group(group), message))
     }
 
+    fn barrier_schema(&self) -> Vec<&'static str> {
+        Barrier::schema(self.barrier_dialect()).split("; ").collect()
+    }
+
+    /// See [`Barrier::inserts`].
+    fn barrier(&self, headers: BTreeMap<String, String>) -> PyResult<Vec<(String, bool)>> {
+        let barrier = Barrier::from_headers(|name| headers.get(name).map(String::as_str));
+        let barrier = barrier.map_err(|it| raise(Error::new(ErrorKind::Input, it.to_string())))?;
+        Ok(barrier.inserts(self.barrier_dialect()))
+    }
+
     /// Returns the statement that deletes one batch.
     fn forget(&self, queue: &str, group: &str, age: Seconds) -> PyResult<Statement> {
         self.record(Request::Forget(Inbox::new(queue).group(group), age))
@@ -59,6 +73,14 @@ impl Statements {
 }
 
 impl Statements {
+    const fn barrier_dialect(&self) -> transaction::Dialect {
+        match self.0 {
+            Dialect::Postgres => transaction::Dialect::Postgres,
+            Dialect::MySql => transaction::Dialect::MySql,
+            Dialect::Sqlite => transaction::Dialect::Sqlite,
+        }
+    }
+
     fn record(&self, request: Request<'_>) -> PyResult<Statement> {
         let recorded = match self.0 {
             Dialect::Postgres => request.record::<0>().now_or_never(),

@@ -10,8 +10,10 @@ use althing::tasks::Registry;
 use althing::work::{self, Ending, Failure, Slots};
 use althing::{Error, ErrorKind};
 use futures_util::FutureExt as _;
+use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use rustix::process::{Signal, getpid, kill_process};
+use serde_json::value::RawValue;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::call::Call;
@@ -191,6 +193,12 @@ impl Attempt {
     #[getter]
     fn is_open(&self) -> bool {
         self.result.get().is_ok_and(|result| lock(result).is_some())
+    }
+
+    fn set_result(&self, json: String) -> PyResult<()> {
+        let json =
+            RawValue::from_string(json).map_err(|it| PyValueError::new_err(it.to_string()))?;
+        self.attempt.set_result(&json).map_err(raise)
     }
 
     fn done(&self) -> PyResult<()> {

@@ -7,8 +7,8 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from importlib.metadata import files
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from support import TIMEOUT, eventually, free_port, line, running
 
 COMMAND = str(Path(sys.executable).with_name("althing"))
 IS_ROOT = os.geteuid() == 0
+Start = Callable[[], AbstractContextManager[subprocess.Popen[str]]]
 
 
 def folder_of(server: str) -> Path:
@@ -65,6 +66,13 @@ def redis(folder: Path, port: int | None = None) -> Iterator[str]:
 
 @contextmanager
 def postgres() -> Iterator[str]:
+    with postgres_data() as (start, url), start():
+        yield answering(url)
+
+
+@contextmanager
+def postgres_data() -> Iterator[tuple[Start, str]]:
+    """Yields a way to start a server, also after a crash, and its URL."""
     initdb = folder_of("postgres") / "initdb"
     # The server refuses to run as root.
     user, port = "postgres" if IS_ROOT else None, free_port()
@@ -74,8 +82,10 @@ def postgres() -> Iterator[str]:
         options = ["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8"]
         subprocess.run([initdb, *options, folder], check=True, user=user, cwd=folder)
         command = [str(initdb.with_name("postgres")), "-D", folder, "-k", folder, "-p", str(port)]
-        with running([*command, "-h", "127.0.0.1"], signal.SIGQUIT, user=user, cwd=folder):
-            yield answering(f"postgres://postgres@127.0.0.1:{port}/postgres")
+        yield (
+            lambda: running([*command, "-h", "127.0.0.1"], signal.SIGQUIT, user=user, cwd=folder),
+            f"postgres://postgres@127.0.0.1:{port}/postgres",
+        )
 
 
 @contextmanager

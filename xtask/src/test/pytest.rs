@@ -54,7 +54,7 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
     // One line for each test, with the whole reason of a skip.
     pytest.args(["--verbose", "-o", "console_output_style=classic"]).env("COLUMNS", "200");
     pytest.current_dir(build.root).env("PYTHONDONTWRITEBYTECODE", "1");
-    run_quietly(&mut build.cargo("build --example front_end --example shop"))?;
+    run_quietly(&mut build.cargo("build --example front_end --example shop --example stock"))?;
     pytest.env("ALTHING_EXAMPLES", target_dir(build.root).join("debug/examples"));
     // Only the pages of the manual that need Cargo get it. Their build stays for the next run.
     let rust_tools = Path::new(env!("CARGO")).parent().context("cargo is in no folder")?;

@@ -85,6 +85,21 @@ class Session:
             self.connection.close()
 
 
+class LazySession:
+    """The session of an object that a module creates before its engine is known."""
+
+    def __init__(self) -> None:
+        self._opened: tuple[object, Session] | None = None
+
+    def open(self, url: str | DatabaseUrl | None) -> Session:
+        # Tests change the variable.
+        engine = url or os.environ.get("ALTHING_ENGINE") or os.environ.get("ALTHING_ENDPOINTS")
+        opened = self._opened
+        if opened is None or opened[0] != engine:
+            opened = self._opened = engine, Session(url)
+        return opened[1]
+
+
 class _Unreferenced:
     """The guards that stay held although the program has no reference to them."""
 

@@ -39,7 +39,7 @@ _DRIVERS = {
 def execute(connection: Any, build: Build, *, needs_transaction: bool = True) -> int:
     """Runs a statement, and returns the number of rows that it has changed."""
     if _is_async(connection):
-        raise InvalidInput("this connection is for asyncio (use `althing.aio.outbox`)")
+        raise InvalidInput("this connection is for asyncio (use `althing.aio.outbox` or `…_async`)")
     if "sqlalchemy" in (libraries := _libraries(connection)):
         return _execute_with_sqlalchemy(connection, build, needs_transaction)
     if "django" in libraries and hasattr(connection, "vendor"):
@@ -120,7 +120,7 @@ def _check(commits_alone: object) -> None:
     if commits_alone:
         hint = "open a transaction first, such as `transaction.atomic()`"
         raise InvalidInput(
-            f"in autocommit mode, the message would commit without your changes ({hint})"
+            f"in autocommit mode, the row would commit without your changes ({hint})"
         )
 
 

@@ -37,6 +37,10 @@ class Retry(Exception):
         self.delay = time and max(time, timedelta())
 
 
+class Refused(Exception):
+    """Refuses a step with this reason, so that its saga is undone. Any other task is dead."""
+
+
 class Interrupted(BaseException):
     """Ends a task whose lease is lost, or whose worker stops. `except Exception` lets it pass."""
 
@@ -91,7 +95,7 @@ class Attempt(DeliveryBase):
         if self._choice or isinstance(error, Interrupted):
             return self._choice == "dead"
         retried = (Retry, TimeLimitExceeded, self._task._rules.retry_on)
-        return self.is_last or not isinstance(error, retried)
+        return self.is_last or isinstance(error, Refused) or not isinstance(error, retried)
 
     def done(self) -> None:
         """Completes the task."""

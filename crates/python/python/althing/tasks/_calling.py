@@ -10,12 +10,12 @@ from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, nullco
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Any
 
-from .. import _althing
+from .. import _althing, _codec
 from .._base import QueueBase, describe, printable
 from .._callables import finished
 from ..errors import Error, ServerError, Unknown, Unreachable
 from . import _hooks, _sequel
-from ._attempt import Attempt, Interrupted, Retry, log, running
+from ._attempt import Attempt, Interrupted, Refused, Retry, log, running
 
 if TYPE_CHECKING:
     from ._declaring import Task
@@ -79,6 +79,9 @@ class Invocation:
             log.info(
                 "`%s` %s has returned after %.3f s", attempt.task, attempt.id, seconds, extra=names
             )
+            self._keep_step_result()
+        elif isinstance(error, Refused):
+            log.info("`%s` %s has refused: %s", attempt.task, attempt.id, error, extra=names)
         elif not isinstance(error, Interrupted | Retry) or attempt.is_final(error):
             log.error(
                 "`%s` has failed in attempt %d",
@@ -91,6 +94,8 @@ class Invocation:
             return
         if error is None:
             native.done()
+        elif isinstance(error, Refused):
+            native.reject(printable(str(error)) or "refused", None)
         elif attempt.is_final(error):
             native.reject(describe(error), _traceback(error))
         else:
@@ -114,6 +119,16 @@ class Invocation:
             self.error = error
         if self._sequel:
             await asyncio.to_thread(self._pass_on)
+
+    def _keep_step_result(self) -> None:
+        attempt = self.attempt
+        is_step = attempt.message.headers.get("althing-operation") == "do"
+        if is_step and isinstance(attempt._attempt, _althing.Attempt):
+            try:
+                attempt._attempt.set_result(_codec.encode_untyped(attempt.result))
+            except Exception as error:
+                # The coordinator fails the step if another needs its result.
+                log.warning("the result of `%s` is no plain JSON: %s", attempt.task, error)
 
     def _pass_on(self) -> None:
         """It follows the hooks, because one can commit the task's work, or fail it."""

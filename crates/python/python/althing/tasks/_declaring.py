@@ -8,7 +8,7 @@ from functools import update_wrapper
 from typing import Any, Generic, ParamSpec, TypedDict, TypeVar, Unpack, overload
 
 from .. import _althing
-from .._base import Consuming, Session
+from .._base import Consuming, LazySession
 from .._callables import refuse_generator
 from .._keys import Keys
 from .._names import module_of
@@ -63,7 +63,8 @@ class Tasks:
         for name in self.queues:
             self._check(name, time_limit, backoff)
         self._by_name: dict[str, Task[..., Any]] = {}
-        self._opened: tuple[object, Session, dict[str, Queue]] | None = None
+        self._session = LazySession()
+        self._queues: dict[str, Queue] = {}
         declared[self] = None
 
     @overload
@@ -142,15 +143,11 @@ class Tasks:
 
     def _open(self, name: str) -> Queue:
         url = "mem:althing-eager" if self.eager else self._test_url or self._url
-        # Tests change the variable.
-        engine = url or os.environ.get("ALTHING_ENGINE") or os.environ.get("ALTHING_ENDPOINTS")
-        opened = self._opened
-        if opened is None or opened[0] != engine:
-            opened = self._opened = engine, Session(url), {}
-        _, session, queues = opened
-        if name not in queues:
-            queues[name] = Queue(session, name, "default", self._settings)
-        return queues[name]
+        session = self._session.open(url)
+        queue = self._queues.get(name)
+        if queue is None or queue._session is not session:
+            queue = self._queues[name] = Queue(session, name, "default", self._settings)
+        return queue
 
     def _run_eagerly(self, queue: str, messages: list[Message]) -> int:
         run_all(self, queue, messages)

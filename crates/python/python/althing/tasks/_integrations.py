@@ -6,7 +6,7 @@ from contextlib import suppress
 from importlib import import_module
 
 from . import _hooks
-from ._attempt import Attempt, log
+from ._attempt import Attempt, Refused, log
 from ._hooks import Outgoing
 
 
@@ -86,7 +86,7 @@ def _report_to_sentry(attempt: Attempt) -> Iterator[None]:
         try:
             yield
         except BaseException as error:
-            if attempt.is_final(error):
+            if attempt.is_final(error) and not isinstance(error, Refused):
                 sentry_sdk.capture_exception(error)
             raise
 

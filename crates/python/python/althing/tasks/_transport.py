@@ -2,12 +2,13 @@
 
 import asyncio
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from itertools import groupby
 from typing import TYPE_CHECKING, NamedTuple
 
+from .. import _althing
 from .._database import Build, execute, execute_async
 from ..aio import _loop
 from ..errors import Error
@@ -62,8 +63,13 @@ def with_headers(hooks: ExitStack, task: str, queue: str, messages: list[Message
 
 
 def _insertion(tasks: "Tasks", queue: str, message: Message) -> Build:
+    return insertion(lambda: tasks.queue._session.connection, queue, message)
+
+
+def insertion(engine: Callable[[], _althing.Connection], queue: str, message: Message) -> Build:
+    """Writes a message into the outbox, for the relays of this engine."""
     # A program that sends only in transactions need not name an engine.
     with suppress(Error):
-        if header := tasks.queue._session.connection.store_header():
+        if header := engine().store_header():
             message = replace(message, headers={**message.headers, header: ""})
     return lambda statements: statements.send(queue, message)

@@ -1,0 +1,140 @@
+"""Starts and awaits sagas."""
+
+import json
+import math
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from .. import _althing, _codec
+from .._base import LazySession
+from .._database import Build, execute, execute_async
+from .._url import DatabaseUrl
+from ..aio import _loop
+from ..records import Duration, Message
+from ..tasks._transport import insertion, with_headers
+from ._step import Step, seconds
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """The state of a saga. It is true only if the saga is done."""
+
+    id: str
+    state: Literal["open", "running", "done", "undone"]
+    reason: str | None
+    """Why it is undone, such as the text of a refusal."""
+    results: dict[int, Any]
+    """What the steps have returned, by their indexes."""
+
+    def __bool__(self) -> bool:
+        return self.state == "done"
+
+
+class Sagas:
+    """The sagas of one engine. It connects at the first call, so a module can create it.
+
+    Args:
+        url: The engine. The default is that of `althing.connect`.
+    """
+
+    def __init__(self, url: str | DatabaseUrl | None = None) -> None:
+        self._url = url
+        self._session = LazySession()
+
+    def start(
+        self,
+        id: str,
+        steps: Iterable[Step],
+        *,
+        headers: Mapping[str, str] | None = None,
+        undo_after: Duration | None = None,
+        transaction: object = None,
+    ) -> None:
+        """Stores a saga, which then runs to its end. Starting it again has no effect.
+
+        Args:
+            id: Up to 64 letters, digits, `_`, `.` and `-`. Other steps under it raise `Busy`.
+            steps: They run in order, unless they have `after`.
+            headers: Those of all HTTP calls.
+            undo_after: The time after which a saga that has not completed is undone.
+            transaction: A connection for `althing.outbox`. The saga starts only if its open
+                transaction commits.
+        """
+        with _plan(steps, headers, undo_after) as plan:
+            if transaction is None:
+                _althing.start_saga(self._connection(), id, plan).wait()
+            else:
+                execute(transaction, self._insertion(id, plan))
+
+    async def start_async(
+        self,
+        id: str,
+        steps: Iterable[Step],
+        *,
+        headers: Mapping[str, str] | None = None,
+        undo_after: Duration | None = None,
+        transaction: object = None,
+    ) -> None:
+        """Like `start`, for asyncio."""
+        with _plan(steps, headers, undo_after) as plan:
+            if transaction is None:
+                await _loop.wait(_althing.start_saga(self._connection(), id, plan))
+            else:
+                await execute_async(transaction, self._insertion(id, plan))
+
+    def wait(self, id: str, timeout: Duration | None = None) -> Outcome:
+        """Waits until the saga is done or undone. After a `TimeoutError`, the saga goes on."""
+        return _finished(id, _althing.wait_for_saga(self._connection(), id, timeout).wait())
+
+    async def wait_async(self, id: str, timeout: Duration | None = None) -> Outcome:  # noqa: ASYNC109
+        """Like `wait`, for asyncio."""
+        call = _althing.wait_for_saga(self._connection(), id, timeout)
+        return _finished(id, await _loop.wait(call))
+
+    def status(self, id: str) -> Outcome | None:
+        """Returns the current state, or `None` if the engine has no such saga."""
+        text = _althing.wait_for_saga(self._connection(), id, 0).wait()
+        return None if text is None else _outcome(text)
+
+    def cancel(self, id: str) -> None:
+        """Starts to undo the saga. Raises `Aborted` if it is done."""
+        _althing.cancel_saga(self._connection(), id).wait()
+
+    def _connection(self) -> _althing.Connection:
+        return self._session.open(self._url).connection
+
+    def _insertion(self, id: str, plan: str) -> Build:
+        return insertion(self._connection, *_althing.saga_message(id, plan))
+
+
+@contextmanager
+def _plan(
+    steps: Iterable[Step], headers: Mapping[str, str] | None, undo_after: Duration | None
+) -> Iterator[str]:
+    """Yields the JSON within the hooks of a send, which add the trace."""
+    own = {name.lower(): value for name, value in (headers or {}).items()}
+    with ExitStack() as hooks:
+        [carrier] = with_headers(hooks, "saga", "sagas", [Message(b"", headers=own)])
+        plan = {
+            "steps": [step._fields(index) for index, step in enumerate(steps)],
+            "headers": dict(carrier.headers),
+            "timeout_seconds": None if undo_after is None else math.ceil(seconds(undo_after)),
+        }
+        yield _codec.encode_untyped(plan)
+
+
+def _finished(id: str, text: str | None) -> Outcome:
+    if text is None:
+        raise TimeoutError(f"there is no saga `{id}` (its start can still be in an outbox)")
+    outcome = _outcome(text)
+    if outcome.state not in ("done", "undone"):
+        raise TimeoutError(f"the saga `{id}` has not finished (see `althing txn show {id}`)")
+    return outcome
+
+
+def _outcome(text: str) -> Outcome:
+    fields = json.loads(text)
+    results = {int(index): result for index, result in fields.pop("results").items()}
+    return Outcome(**fields, results=results)

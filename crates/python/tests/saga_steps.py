@@ -1,0 +1,24 @@
+"""The steps of `test_sagas.py`."""
+
+from althing.sagas import Refused
+from althing.tasks import Tasks, current
+
+tasks = Tasks("steps", attempts=1)
+failed: set[str] = set()
+
+
+@tasks.task
+def double(number: int) -> int:
+    """Its first attempt fails, which is no refusal."""
+    saga = current().message.headers["althing-transaction"]
+    if saga not in failed:
+        failed.add(saga)
+        raise OSError("a hiccup")
+    return 2 * number
+
+
+@tasks.task
+async def check(number: int, limit: int) -> str:
+    if number > limit:
+        raise Refused(f"{number} is too much")
+    return current().message.headers["traceparent"]
