@@ -39,6 +39,9 @@ struct GuidesSchedules;
 #[doc = include_str!("../../../docs/guides/share.md")]
 struct GuidesShare;
 
+#[doc = include_str!("../../../docs/guides/sagas.md")]
+struct GuidesSagas;
+
 #[doc = include_str!("../../../docs/guides/transactions.md")]
 struct GuidesTransactions;
 
