@@ -1,14 +1,23 @@
 """Network namespaces on one bridge, which stand for machines."""
 
+import ctypes
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 HUB = "10.77.0.254"
+CLONE_NEWNET = 0x40000000
 
 
 def ip(line: str) -> None:
     subprocess.run(["ip", *line.split()], check=True)
+
+
+def leave_the_network() -> None:
+    """Leaves this process and its later children only a loopback interface."""
+    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET):
+        raise OSError(ctypes.get_errno(), "cannot create a network namespace")
+    ip("link set lo up")
 
 
 @contextmanager

@@ -1,0 +1,3 @@
+module saga-load
+
+go 1.22
