@@ -487,8 +487,15 @@ impl<C: Connection> Resolver for DatabaseState<C> {
     }
 
     async fn delete_old_markers(&self, days: u32) -> Result<bool, StatementError> {
+        let mut listed = Vec::new();
+        if let Some(list) = C::DIALECT.list_old_markers_sql(days) {
+            listed = self.run(&list).await?.concat();
+            if listed.is_empty() {
+                return Ok(false);
+            }
+        }
         let count = self
-            .run(&C::DIALECT.allow_writes_sql(&C::DIALECT.delete_old_markers_sql(days)))
+            .run(&C::DIALECT.allow_writes_sql(&C::DIALECT.delete_old_markers_sql(days, &listed)))
             .await?
             .concat();
         Ok(count.first().is_some_and(|count| *count == DELETE_BATCH_SIZE.to_string()))

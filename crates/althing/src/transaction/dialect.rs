@@ -321,8 +321,21 @@ impl Dialect {
         }
     }
 
-    /// Deletes one batch of markers older than `days`, and selects their count.
-    pub(super) fn delete_old_markers_sql(self, days: u32) -> String {
+    /// Lists one batch of MySQL's markers older than `days`, in hexadecimal. A `DELETE` that
+    /// searched for them would wait for the marker of a prepared branch, and block new markers
+    /// meanwhile. Returns `None` for other dialects.
+    pub(super) fn list_old_markers_sql(self, days: u32) -> Option<String> {
+        (self == Self::MySql).then(|| {
+            format!(
+                "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT HEX(id) FROM {TABLE} \
+                 WHERE written < NOW() - INTERVAL {days} DAY LIMIT {DELETE_BATCH_SIZE}"
+            )
+        })
+    }
+
+    /// Deletes one batch of markers older than `days`, and selects their count. `listed` is the
+    /// result of `list_old_markers_sql`.
+    pub(super) fn delete_old_markers_sql(self, days: u32, listed: &[String]) -> String {
         match self {
             Self::Postgres => format!(
                 "WITH gone AS (DELETE FROM {TABLE} WHERE id IN (SELECT id FROM {TABLE} \
@@ -331,9 +344,11 @@ impl Dialect {
                  SELECT count(*) FROM gone"
             ),
             Self::MySql => format!(
-                "DELETE FROM {TABLE} WHERE written < NOW() - INTERVAL {days} DAY \
-                 LIMIT {DELETE_BATCH_SIZE}; \
-                 SELECT ROW_COUNT()"
+                "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; \
+                 DELETE {TABLE} FROM {TABLE} FORCE INDEX (PRIMARY) \
+                 WHERE id IN (_ascii X'{}') AND written < NOW() - INTERVAL {days} DAY; \
+                 SELECT ROW_COUNT()",
+                listed.join("', _ascii X'")
             ),
             Self::Sqlite => format!(
                 "DELETE FROM {TABLE} WHERE id IN (SELECT id FROM {TABLE} \

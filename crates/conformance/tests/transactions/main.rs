@@ -74,6 +74,7 @@ const TESTS: &[(&str, Test)] = tests![
     Alone crashes::a_sql_log_recovers_a_coordinator_at_every_point,
     Alone shared_log::running_managers_leave_each_other_alone,
     Alone shared_log::a_survivor_takes_over_when_the_lease_ends,
+    Alone shared_log::a_prepared_branch_of_another_manager_blocks_no_sweep,
     Alone shared_log::a_paused_manager_agrees_with_the_one_that_took_over,
     Alone shared_log::a_decision_waits_for_a_fence_in_progress,
     Alone sql_log_faults::a_lost_response_is_never_reported_as_an_abort,

@@ -65,6 +65,20 @@ pub(crate) async fn a_survivor_takes_over_when_the_lease_ends(bank: Bank) {
     }
 }
 
+/// That manager may be dead, and then only a later sweep can release the branch's locks.
+pub(crate) async fn a_prepared_branch_of_another_manager_blocks_no_sweep(bank: Bank) {
+    let url = SqlLog::both("markers")[0].url(&bank);
+    let stage = Some("all are prepared");
+    let mut paused = CoordinatorProcess::start(&bank, &url, Decider::Log, 1, stage);
+    paused.wait_until_halted().await;
+    // A server can choose another plan for a full batch than for the rest.
+    let old = Vec::from_iter((0..1002).map(|it| format!("('{it}''s', '2020-01-01')"))).join(", ");
+    bank.in_mysql(&format!("INSERT INTO althing_transactions (id, written) VALUES {old}")).await;
+    bank.transactions(&url).await.sweep().await.expect("a sweep");
+    assert_eq!(bank.in_mysql("SELECT id FROM althing_transactions").await, [""; 0]);
+    assert_eq!(bank.prepared().await.len(), 2);
+}
+
 /// Crash point C13.
 pub(crate) async fn a_paused_manager_agrees_with_the_one_that_took_over(bank: Bank) {
     for log in SqlLog::both("paused") {

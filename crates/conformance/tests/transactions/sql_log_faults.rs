@@ -85,8 +85,8 @@ pub(crate) async fn a_dropped_log_presumes_no_abort(bank: Bank) {
         };
         let is_foreign_to = async |url: &str| {
             let report = bank.transactions(url).await.sweep().await.expect("a sweep");
-            let reasons = Vec::from_iter(report.doubts.into_iter().map(|doubt| doubt.kind));
-            assert_eq!(reasons, [InDoubtReason::Foreign, InDoubtReason::Foreign]);
+            let reasons = Vec::from_iter(report.doubts.iter().map(|doubt| &doubt.kind));
+            assert_eq!(reasons, [&InDoubtReason::Foreign; 2], "{report:?}");
         };
         is_foreign_to(&log.server(&bank).url()).await;
         log.run(&bank, "DROP TABLE althing_decisions").await;
