@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from namespaces import leave_the_network
+
 from servers import Processes, free_port, start_postgres, start_redis, wait_until
 
 DTM = "github.com/dtm-labs/dtm@v1.19.0"

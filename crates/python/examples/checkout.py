@@ -43,7 +43,7 @@ def place(order: int, customer: int, item: int, count: int) -> None:
         Step(accept, decline, {"order": order}),
         Step("task:stock/take", "task:stock/put_back", {"item": item, "count": count}),
         Step(charge, refund, {"order": order, "customer": customer, "cents": count * PRICE}),
-        Step(ship, body={"order": order}, inputs={"payment": 2}),
+        Step(ship, body={"order": order}, inputs={"payment": 2}, pivot=True),
     ]
     insert = "INSERT INTO orders VALUES (%s, %s, %s, %s, 'placed') ON CONFLICT DO NOTHING"
     with database.begin() as db:
@@ -89,7 +89,7 @@ def refund(order: int, customer: int, cents: int) -> None:
 
 @tasks.task
 def ship(order: int, payment: int) -> None:
-    """Has no undo, because no step follows it."""
+    """Cannot be undone, so it decides the saga."""
     if order % 25 == 0:
         raise Refused("no carrier delivers there")
     with database.begin() as db:

@@ -52,7 +52,7 @@ mod _althing {
         process::flush,
         queue::{Delivery, Queue},
         ring::Ring,
-        sagas::{cancel_saga, saga_message, start_saga, wait_for_saga},
+        sagas::Sagas,
         schedules::{pause_schedule, resume_schedule, trigger_schedule},
         share::{Peer, Share},
         stream::Stream,

@@ -1,5 +1,7 @@
 """The steps of `test_sagas.py`."""
 
+from decimal import Decimal
+
 from althing.sagas import Refused
 from althing.tasks import Tasks, current
 
@@ -22,3 +24,8 @@ async def check(number: int, limit: int) -> str:
     if number > limit:
         raise Refused(f"{number} is too much")
     return current().message.headers["traceparent"]
+
+
+@tasks.task
+def add_fee(price: Decimal) -> Decimal:
+    return price + Decimal("12345678901234567.01")

@@ -44,7 +44,7 @@ class Shop(ExitStack):
     def kill(self, name: str) -> None:
         if self.processes[name].poll() is None:
             pid = self.processes[name].pid
-            for it in [pid, *Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]:
+            for it in [str(pid), *Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]:
                 with suppress(ProcessLookupError):
                     os.kill(int(it), signal.SIGKILL)
 

@@ -5,7 +5,9 @@ import os
 import re
 import sqlite3
 import sys
+import time
 from contextlib import ExitStack, closing, suppress
+from decimal import Decimal
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,7 +19,7 @@ import althing
 from althing import sagas
 from althing._database import execute
 from althing.sagas import Outcome, Sagas, Step
-from saga_steps import check, double
+from saga_steps import add_fee, check, double
 from servers import COMMAND
 from support import REPOSITORY, TESTS, TIMEOUT, running
 from test_outbox import PAIRS, Rollback, database_url, open_library
@@ -44,11 +46,24 @@ def test_sagas_start_directly_and_with_a_commit(
 ) -> None:
     url = database_url("sqlite", request, tmp_path)
     client = Sagas(url)
+    other = Sagas(url)
     with closing(sqlite3.connect(tmp_path / "app.db")) as database:
         client.start("dropped", steps(1), transaction=database)
         database.rollback()
         client.start("small", steps(2), headers={"Traceparent": TRACE}, transaction=database)
+        client.start(
+            "late",
+            [Step(double, body={"number": 1}, pivot=True)],
+            undo_after=1,
+            transaction=database,
+        )
+        client.start("unwanted", [Step("task:nobody/a")], transaction=database)
+        other.start("large", steps(1), transaction=database)
         database.commit()
+    time.sleep(1)
+    client.start("exact", [Step(add_fee, body={"price": Decimal("19.90")})])
+    with pytest.raises(althing.InvalidInput, match="unchanged"):
+        client.start("rounded", [Step(double, body={"number": Decimal("19.90")})])
     asyncio.run(client.start_async("large", steps(6)))
     client.start("cancelled", steps(1))
     client.cancel("cancelled")
@@ -63,8 +78,13 @@ def test_sagas_start_directly_and_with_a_commit(
         start([COMMAND, "txn", "serve", "--listen", "127.0.0.1:0"]),
         start([sys.executable, "-m", "althing.worker", "saga_steps", "--slots", "1"]),
     ):
+        client.cancel("unwanted")
+        assert client.wait("late", TIMEOUT).reason == "its deadline has passed"
+        assert client.wait("exact", TIMEOUT).results == {0: Decimal("12345678901234586.91")}
         assert client.wait("small", TIMEOUT) == Outcome("small", "done", None, {0: 4, 1: TRACE})
         refused = asyncio.run(client.wait_async("large", TIMEOUT))
+    with pytest.raises(althing.Busy):
+        other.wait("large")
     assert not refused
     assert refused.reason == "12 is too much"
     assert client.wait("cancelled").state == "undone"

@@ -79,7 +79,7 @@ impl Record {
         let is_queued = matches!(event, Event::Overdue { is_queued: true });
         let answer = match event {
             Event::Answered(Answer::Done(result)) => self.keep_result(call, result).map(|()| None),
-            Event::Answered(Answer::Refused(reason)) if operation == Operation::Do => {
+            Event::Answered(Answer::Refused(reason)) if self.is_refusable(call) => {
                 Ok(Some(shortened(&reason)))
             }
             Event::Answered(Answer::Refused(error) | Answer::Failed(error)) => Err(error),
@@ -126,7 +126,7 @@ impl Record {
             (Some(result), _) => _ = self.results.insert(number, result),
             (None, Some(user)) => {
                 return Err(format!(
-                    "step {user} needs the result, but there is no JSON of up to {room} bytes"
+                    "step {user} needs the result, which is missing, no JSON or over {room} bytes"
                 ));
             }
             (None, None) => {}
@@ -169,7 +169,7 @@ impl Record {
         self.set_attempts(Attempts { failures, is_sent: false, ..attempts.waiting(pause) });
         if is_last {
             let reason = format!("step {branch} has failed in attempt {failures}: {error}");
-            return self.answer(call, Some(reason));
+            return self.roll_back(reason);
         }
         let is_lasting = is_slow || failures >= REPORT_AFTER.0 || pause >= REPORT_AFTER.1;
         if let Some(reported) = self.trouble.iter_mut().find(|it| it.call() == call) {

@@ -44,6 +44,9 @@ pub(super) struct Branch {
     pub(super) attempts: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) backoff_seconds: Option<(f64, f64)>,
+    /// Whether it cannot be undone, and so decides the saga.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) pivot: bool,
 }
 
 impl Branch {

@@ -13,9 +13,15 @@ use super::post::Post;
 use super::record::{self, Record};
 use super::store::{OPEN, Store};
 use super::waiting::Waiters;
-use super::{Operation, Plan, Reservation, Saga, Status, check_id, unknown_id};
+use super::{
+    Operation, Plan, Reservation, Saga, SentStarts, Status, check_id, id_in_use, unknown_id,
+};
 use crate::tasks::step::new_turn;
-use crate::{Althing, Error, ErrorKind, Kind};
+use crate::{Althing, Error, ErrorKind, Kind, clock};
+
+/// How long cancelling waits for a saga that this client has sent through an outbox.
+const RELAY_WAIT: Duration = Duration::from_secs(10);
+const RELAY_POLL: Duration = Duration::from_millis(20);
 
 /// Accepts sagas and TCC transactions and reports their status. Services are called only while some
 /// process executes [`run`](Coordinator::run). Clones share their state.
@@ -45,6 +51,7 @@ pub(super) struct Shared {
     pub(super) store: Store,
     pub(super) post: Post,
     pub(super) waiters: Waiters,
+    pub(super) sent: SentStarts,
     pub(super) retry_now: Notify,
     /// Whether a coordinator runs that does not know the archive. It would run a saga from there
     /// again if its client repeats the submission.
@@ -54,7 +61,14 @@ pub(super) struct Shared {
 impl Coordinator {
     /// Creates a coordinator that stores its state in this engine.
     pub fn new(althing: &Althing) -> Self {
+        Self::with_sent(althing, SentStarts::default())
+    }
+
+    /// For a client that sends starts before it connects.
+    #[doc(hidden)]
+    pub fn with_sent(althing: &Althing, sent: SentStarts) -> Self {
         Self(Arc::new(Shared {
+            sent,
             althing: althing.clone(),
             store: Store::new(althing),
             post: Post::new(althing),
@@ -71,7 +85,7 @@ impl Coordinator {
     /// A different transaction has this ID ([`ErrorKind::Busy`]), the ID or the plan is invalid, or
     /// the engine is unreachable.
     pub async fn start(&self, id: &str, plan: Plan) -> Result<(), Error> {
-        self.create(id, plan.with_current_trace().into_record()?).await.map(drop)
+        self.start_run(id, plan).await.map(drop)
     }
 
     /// Writes a saga into the [outbox](crate::outbox), so that it starts only if `transaction`
@@ -87,7 +101,7 @@ impl Coordinator {
         plan: Plan,
     ) -> Result<(), Error> {
         let starts = self.0.althing.tasks(super::STARTS_QUEUE);
-        starts.send_within(transaction, plan.into_message(id)?).await
+        starts.send_within(transaction, self.0.sent.add(id, plan)?).await
     }
 
     /// [Starts](Self::start) a saga whose steps have the default settings.
@@ -148,12 +162,16 @@ impl Coordinator {
     /// As [`Coordinator::reserve`], and [`ErrorKind::Input`] for invalid JSON.
     pub async fn reserve_json(&self, id: &str, json: &str) -> Result<usize, Error> {
         let mut branch: Branch = serde_json::from_str(json).map_err(invalid_json)?;
-        let is_step =
-            branch.after.is_some() || branch.attempts.is_some() || !branch.inputs.is_empty();
+        let is_step = branch.pivot
+            || branch.after.is_some()
+            || branch.attempts.is_some()
+            || !branch.inputs.is_empty();
         if is_step || branch.addresses().map(|it| it.0).ne([Operation::Confirm, Operation::Cancel])
         {
             return Err(Error::new(ErrorKind::Input, "a reservation needs `confirm` and `cancel`")
-                .with_hint("only a step has `do`, `undo`, `after`, `inputs` and `attempts`"));
+                .with_hint(
+                    "only a step has `do`, `undo`, `after`, `inputs`, `attempts` or `pivot`",
+                ));
         }
         branch.normalize("the reservation")?;
         self.check_tasks(std::slice::from_ref(&branch)).await?;
@@ -172,10 +190,19 @@ impl Coordinator {
     /// Cancels all reservations, or undoes the steps of a saga.
     ///
     /// # Errors
-    /// The transaction is already confirmed or completed ([`ErrorKind::Aborted`]) or does not
-    /// exist, or the engine is unreachable.
+    /// The transaction is already confirmed, completed or at its pivot ([`ErrorKind::Aborted`]) or
+    /// does not exist, or the engine is unreachable.
     pub async fn cancel(&self, id: &str) -> Result<(), Error> {
-        self.update(id, |it| it.cancel("it was cancelled")).await?.ok_or_else(|| unknown_id(id))
+        let cancel = |it: &mut Record| self.0.sent.check(id, it).and_then(|()| it.cancel());
+        let start = clock::now();
+        while self.update(id, cancel).await?.is_none() {
+            self.0.sent.get(id).ok_or_else(|| unknown_id(id))?;
+            if clock::since(start) > RELAY_WAIT {
+                return Err(unknown_id(id).with_hint("its start can still be in the outbox"));
+            }
+            tokio::time::sleep(RELAY_POLL).await;
+        }
+        Ok(())
     }
 
     /// Returns the status of a transaction, or `None` if it does not exist.
@@ -216,6 +243,11 @@ impl Coordinator {
         self.0.retry_now.notify_one();
     }
 
+    pub(super) async fn start_run(&self, id: &str, plan: Plan) -> Result<String, Error> {
+        self.0.sent.remove(id);
+        self.create(id, plan.with_current_trace().into_record()?).await
+    }
+
     /// Returns the [`Record::run`] of the transaction that has the ID now.
     pub(super) async fn create(&self, id: &str, record: Record) -> Result<String, Error> {
         check_id(id)?;
@@ -226,8 +258,7 @@ impl Coordinator {
             if found.record.fingerprint() == record.fingerprint() {
                 return Ok(found.record.run);
             }
-            let message = format!("a different transaction with the ID {id} already exists");
-            return Err(Error::new(ErrorKind::Busy, message));
+            return Err(id_in_use(id));
         }
         self.0.post.wake(id, record.turn.as_deref()).await;
         Ok(record.run)

@@ -156,7 +156,11 @@ fn without_secrets(reason: String, url: &Url, headers: &Headers) -> String {
     let of_url = of_url.flat_map(|it| [it.into(), percent_decode_str(it).decode_utf8_lossy()]);
     let words = headers.0.values().flat_map(|it| it.split([' ', ';', '=', ','])).map(Into::into);
     let secrets = of_url.chain(words).filter(|it| it.len() >= SECRET_BYTES_MIN);
-    secrets.fold(reason, |reason, secret| reason.replace(&*secret, "***"))
+    let forms = secrets.flat_map(|secret| {
+        let in_json = secret.replace('\\', r"\\").replace('"', r#"\""#);
+        [in_json.replace('/', r"\/"), in_json, secret.into_owned()]
+    });
+    forms.fold(reason, |reason, secret| reason.replace(&secret, "***"))
 }
 
 /// Returns the innermost cause of an HTTP error, which is more specific than the error itself.

@@ -52,6 +52,7 @@ mod record;
 mod repair;
 mod request;
 mod serving;
+mod starts;
 mod state;
 mod status;
 mod store;
@@ -67,10 +68,10 @@ pub use census::Census;
 pub use coordinator::Coordinator;
 #[doc(hidden)]
 pub use headers::TRACE_HEADERS;
-#[doc(hidden)]
-pub use plan::shown_body;
 pub use plan::{Action, Plan};
 pub use repair::{Intervention, Repair};
+#[doc(hidden)]
+pub use starts::{SentStarts, shown_body};
 pub use state::{FailingCall, Operation, Reservation, Saga, Step, Transaction, Workflow};
 pub use status::Status;
 
@@ -103,4 +104,8 @@ fn check_id(id: &str) -> Result<(), Error> {
 
 fn unknown_id(id: &str) -> Error {
     Error::new(ErrorKind::Input, format!("there is no transaction {id}"))
+}
+
+fn id_in_use(id: &str) -> Error {
+    Error::new(ErrorKind::Busy, format!("a different transaction with the ID {id} already exists"))
 }

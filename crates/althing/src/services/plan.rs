@@ -10,16 +10,13 @@ use super::body::{self, invalid_json};
 use super::branch::Branch;
 use super::headers::Headers;
 use super::record::{Kind, Record};
-use super::{STARTS_QUEUE, Saga, Step, address, check_id, machines};
+use super::{STARTS_QUEUE, Saga, Step, address, machines};
 use crate::queue::{GroupName, Message, telemetry};
 use crate::tasks::{Task, format};
 use crate::{Error, ErrorKind};
 
 /// Maximum steps of a saga. Each answer replays the whole plan.
 const STEPS_MAX: usize = 1_000;
-
-/// Marks the message of a start, and has the saga's ID.
-const START_HEADER: &str = "althing-saga";
 
 /// The steps of a saga, with their settings. A mistake is reported when the saga starts.
 ///
@@ -36,7 +33,7 @@ const START_HEADER: &str = "althing-saga";
 #[derive(Clone, Debug, Default)]
 #[must_use = "pass it to `Coordinator::start`"]
 pub struct Plan {
-    definition: Definition,
+    pub(super) definition: Definition,
     mistake: Option<Error>,
 }
 
@@ -48,19 +45,11 @@ pub struct Action(Result<Branch, Error>);
 /// The JSON form of a plan.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with `steps`")]
-struct Definition {
+pub(super) struct Definition {
     steps: Vec<Branch>,
     #[serde(default)]
     headers: Headers,
     timeout_seconds: Option<u64>,
-}
-
-/// The body of a message of [`STARTS_QUEUE`].
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Start {
-    id: String,
-    saga: Definition,
 }
 
 impl Plan {
@@ -78,7 +67,7 @@ impl Plan {
         if definition.steps.is_empty() {
             return Err(invalid("the saga has no steps").with_hint("add at least one step"));
         }
-        Ok(Self { definition, mistake: None })
+        Ok(definition.into())
     }
 
     /// Adds a step. Steps are numbered from 0.
@@ -113,23 +102,6 @@ impl Plan {
         self.clone().into_record()?.encode_checked().map(drop)
     }
 
-    /// Returns the message that starts this saga when it reaches [`STARTS_QUEUE`].
-    ///
-    /// # Errors
-    /// The ID or the plan is invalid.
-    pub fn into_message(self, id: &str) -> Result<Message, Error> {
-        check_id(id)?;
-        self.validate()?;
-        let start = Start { id: id.to_owned(), saga: self.definition };
-        let body = serde_json::to_vec(&start).map_err(invalid_json)?;
-        Ok(Message::new(body).header(START_HEADER, id))
-    }
-
-    pub(super) fn from_message(message: &Message) -> Result<(String, Self), Error> {
-        let Start { id, saga } = serde_json::from_slice(&message.body).map_err(invalid_json)?;
-        Ok((id, Self { definition: saga, mistake: None }.with_trace_of(message)))
-    }
-
     pub(super) fn with_current_trace(self) -> Self {
         if !cfg!(feature = "opentelemetry") {
             return self;
@@ -159,12 +131,19 @@ impl Plan {
             }
         }
         check_inputs(&steps)?;
+        check_pivot(&steps)?;
         Ok(Record { steps, trace, ..Record::new(Kind::Saga, timeout_seconds) })
     }
 
-    fn with_trace_of(self, message: &Message) -> Self {
+    pub(super) fn with_trace_of(self, message: &Message) -> Self {
         let trace = Headers(message.headers.clone()).take_trace();
         trace.0.into_iter().fold(self, |plan, (name, value)| plan.header(&name, value))
+    }
+}
+
+impl From<Definition> for Plan {
+    fn from(definition: Definition) -> Self {
+        Self { definition, mistake: None }
     }
 }
 
@@ -199,6 +178,12 @@ impl Action {
     /// Sets the task that compensates for the step. It gets the same arguments.
     pub fn undo_task<T: Task>(self, queue: &str) -> Self {
         self.undo(address::of_task(queue, T::NAME))
+    }
+
+    /// Marks a step that cannot be undone. Once it may have started, only its own refusal undoes
+    /// the saga. The steps after it are retried until they succeed.
+    pub fn pivot(self) -> Self {
+        self.with(|it| it.pivot = true)
     }
 
     /// Sets the JSON body of both calls. The fields of an object are the arguments of a task.
@@ -252,20 +237,10 @@ impl Action {
     }
 }
 
-/// Returns what operators may see of a body. Of the start of a saga, that is only the ID.
-pub fn shown_body(message: &Message) -> &[u8] {
-    message.headers.get(START_HEADER).map_or(&message.body, String::as_bytes)
-}
-
 /// Fails unless each input is certain to exist when its step starts.
 fn check_inputs(steps: &[Branch]) -> Result<(), Error> {
     for (number, step) in steps.iter().enumerate().filter(|it| !it.1.inputs.is_empty()) {
-        let mut awaited = BTreeSet::from([number]);
-        for earlier in (0..=number).rev() {
-            if awaited.contains(&earlier) {
-                awaited.extend(machines::dependencies(earlier, &steps[earlier].after));
-            }
-        }
+        let awaited = awaited_by(steps, number);
         if let Some(source) = step.inputs.values().find(|it| !awaited.contains(it)) {
             let message = format!(
                 "step {number} takes the result of step {source}, but does not wait for it"
@@ -274,6 +249,32 @@ fn check_inputs(steps: &[Branch]) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Fails if anything but the pivot's own refusal could undo the saga once the pivot has started.
+fn check_pivot(steps: &[Branch]) -> Result<(), Error> {
+    let Some(pivot) = steps.iter().position(|it| it.pivot) else { return Ok(()) };
+    let fault = if awaited_by(steps, pivot).len() <= pivot {
+        "it must wait for all earlier steps"
+    } else if (pivot..steps.len()).any(|later| !awaited_by(steps, later).contains(&pivot)) {
+        "all later steps must wait for it"
+    } else if steps[pivot..].iter().any(|it| it.undo.is_some() || it.attempts.is_some()) {
+        "neither it nor a later step can have `undo` or `attempts`"
+    } else {
+        return Ok(());
+    };
+    Err(invalid(format!("step {pivot} is the pivot, so {fault}")))
+}
+
+/// Returns the step, and all that complete before it.
+fn awaited_by(steps: &[Branch], number: usize) -> BTreeSet<usize> {
+    let mut awaited = BTreeSet::from([number]);
+    for earlier in (0..=number).rev() {
+        if awaited.contains(&earlier) {
+            awaited.extend(machines::dependencies(earlier, &steps[earlier].after));
+        }
+    }
+    awaited
 }
 
 fn invalid(message: impl Into<String>) -> Error {

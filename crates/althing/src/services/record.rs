@@ -158,7 +158,16 @@ impl Record {
 
     /// Returns the deadline, if it can still cancel the transaction.
     pub(super) fn expiry(&self) -> Option<Duration> {
-        self.deadline.filter(|_| self.decision().is_none()).map(Duration::from_secs)
+        let deadline = Duration::from_secs(self.deadline?);
+        (self.decision().is_none() && self.reached_pivot().is_none()).then_some(deadline)
+    }
+
+    pub(super) fn is_late(&self) -> bool {
+        self.deadline.is_some_and(|it| it <= unix_time().as_secs())
+    }
+
+    pub(super) fn has_expired(&self) -> bool {
+        self.is_late() && self.expiry().is_some()
     }
 
     /// Registers a reservation and returns its branch number.
@@ -186,29 +195,51 @@ impl Record {
         Err(Error::new(ErrorKind::Aborted, conflict))
     }
 
-    pub(super) fn cancel(&mut self, reason: &str) -> Result<(), Error> {
-        match (self.kind, self.decision()) {
-            (_, Some(true)) => {
-                let message = "the transaction is already confirmed or completed";
-                return Err(Error::new(ErrorKind::Aborted, message));
+    pub(super) fn cancel(&mut self) -> Result<(), Error> {
+        let conflict = match (self.decision(), self.reached_pivot()) {
+            (Some(true), _) => "the transaction is already confirmed or completed".to_owned(),
+            (Some(false), _) => return Ok(()),
+            (None, Some(step)) => format!("the saga has reached its pivot, step {step}"),
+            (None, None) => {
+                self.roll_back("it was cancelled".to_owned());
+                return Ok(());
             }
-            (_, Some(false)) => return Ok(()),
-            (Kind::Saga, None) => self.is_cancelled = true,
-            (Kind::Tcc, None) => self.is_confirmed = Some(false),
+        };
+        Err(Error::new(ErrorKind::Aborted, conflict))
+    }
+
+    pub(super) fn expire(&mut self) {
+        self.roll_back("its deadline has passed".to_owned());
+    }
+
+    pub(super) fn roll_back(&mut self, reason: String) {
+        match self.kind {
+            Kind::Saga => self.is_cancelled = true,
+            Kind::Tcc => self.is_confirmed = Some(false),
         }
-        self.reason = Some(reason.to_owned());
+        self.reason = Some(reason);
         self.advance();
-        Ok(())
+    }
+
+    pub(super) fn is_refusable(&self, (operation, number): Call) -> bool {
+        operation == Operation::Do && !self.steps.iter().take(number).any(|it| it.pivot)
     }
 
     /// Records that a due call has succeeded, or why it is refused.
     pub(super) fn answer(&mut self, (operation, number): Call, refusal: Option<String>) {
+        // A late answer must not start the pivot.
+        let has_expired = self.has_expired();
         match self.kind {
             Kind::Saga => self.answers.push((operation, number, refusal.is_some())),
             Kind::Tcc => _ = self.settled.insert(number),
         }
         self.reason = self.reason.take().or(refusal);
-        self.advance();
+        if has_expired && self.decision().is_none() { self.expire() } else { self.advance() }
+    }
+
+    /// Returns the pivot, if it may have started. It waits for all earlier steps.
+    fn reached_pivot(&self) -> Option<usize> {
+        self.steps.iter().position(|it| it.pivot).filter(|pivot| self.answers.len() >= *pivot)
     }
 
     /// Passes over the steps without an undo, and drops what is no longer needed.

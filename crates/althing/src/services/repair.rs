@@ -1,11 +1,12 @@
 //! What an operator can do about a transaction that does not end.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use super::address::{Address, without_secrets};
+use super::address::{Address, is_task, without_secrets};
 use super::attempts::shortened;
 use super::headers::Headers;
 use super::machines::Call;
@@ -25,7 +26,8 @@ pub struct Repair(Change);
 #[derive(Clone)]
 enum Change {
     Retry,
-    Headers(Headers),
+    Headers(Option<String>, Headers),
+    Refuse(Call, String),
     Redirect(Call, String),
     Move { from: String, to: String },
     Settle { call: Call, reason: String, result: Option<String> },
@@ -47,10 +49,14 @@ impl Repair {
         Self(Change::Retry)
     }
 
-    /// Replaces headers of the due call, as after a token has expired. Other steps get a new value
-    /// if they have the same old one.
-    pub fn replace_headers(headers: impl IntoIterator<Item = (String, String)>) -> Self {
-        Self(Change::Headers(Headers(headers.into_iter().collect())))
+    /// Sets headers, as after a token has expired. They go to the steps whose addresses start with
+    /// `service`, by default the host of the due call.
+    pub fn set_headers(
+        service: Option<&str>,
+        headers: impl IntoIterator<Item = (String, String)>,
+    ) -> Self {
+        let service = service.map(|it| it.trim_end_matches('/').to_owned());
+        Self(Change::Headers(service, Headers(headers.into_iter().collect())))
     }
 
     /// Replaces the address of one call. The new address gets the step's headers.
@@ -71,6 +77,12 @@ impl Repair {
         Self(Change::Settle { call: (operation, branch), reason: shortened(reason), result })
     }
 
+    /// Counts a due `do` as refused, because a person knows that it has no effect. Unlike
+    /// cancelling, this also undoes a saga at its pivot.
+    pub fn refuse(operation: Operation, branch: usize, reason: &str) -> Self {
+        Self(Change::Refuse((operation, branch), shortened(reason)))
+    }
+
     /// Fails with [`ErrorKind::Aborted`] if the transaction has nothing to which it applies.
     fn apply(&self, record: &mut Record) -> Result<(), Error> {
         if record.is_finished() {
@@ -78,7 +90,10 @@ impl Repair {
         }
         let note = match &self.0 {
             Change::Retry => None,
-            Change::Headers(headers) => Some(replace_headers(record, headers.clone())?),
+            Change::Headers(service, headers) => {
+                Some(set_headers(record, service.as_deref(), headers.clone())?)
+            }
+            Change::Refuse(call, reason) => Some(refuse(record, *call, reason)?),
             Change::Redirect(call @ (operation, number), to) => {
                 redirect(record, *call, to.clone())?;
                 Some(format!("redirected {operation}:{number} to {}", without_secrets(to)))
@@ -142,21 +157,33 @@ impl fmt::Debug for Repair {
     }
 }
 
-fn replace_headers(record: &mut Record, mut headers: Headers) -> Result<String, Error> {
+fn set_headers(
+    record: &mut Record,
+    service: Option<&str>,
+    mut headers: Headers,
+) -> Result<String, Error> {
     headers.normalize()?;
-    let due = record.due();
-    let mut replaced = Vec::new();
-    for (name, new) in &headers.0 {
-        // Another service of the saga can have another token under this name.
-        let old = due.iter().find_map(|it| record.branches()[it.1].headers.0.get(name).cloned());
-        let Some(old) = old else {
-            return Err(inapplicable(format!("no due call has the header `{name}`")));
-        };
-        let values = record.branches_mut().iter_mut().filter_map(|it| it.headers.0.get_mut(name));
-        values.filter(|it| **it == old).for_each(|it| it.clone_from(new));
-        replaced.push(&**name);
+    let host = |address: &str| Address::parse(address).ok().map(|it| it.service());
+    let due = BTreeSet::from_iter(record.due().iter().map(|it| record.address(*it).and_then(host)));
+    // One service must not get the token of another.
+    if service.is_none() && due.len() > 1 {
+        return Err(inapplicable("calls to several services are due").with_hint("name the service"));
     }
-    Ok(format!("replaced the header {}", replaced.join(", ")))
+    let is_meant = |address: &str| match service {
+        Some(start) => rest_after(address, start).is_some(),
+        None => due.contains(&host(address)),
+    };
+    let mut count = 0;
+    for branch in record.branches_mut() {
+        if branch.addresses().any(|it| !is_task(it.1) && is_meant(it.1)) {
+            branch.headers.0.extend(headers.0.clone());
+            count += 1;
+        }
+    }
+    if count == 0 {
+        return Err(inapplicable("the transaction has no HTTP call to that service"));
+    }
+    Ok(format!("set the header {}", Vec::from_iter(headers.0.into_keys()).join(", ")))
 }
 
 fn move_service(record: &mut Record, from: &str, to: &str) -> Result<String, Error> {
@@ -204,20 +231,42 @@ fn settle(
     reason: &str,
     result: Option<&str>,
 ) -> Result<String, Error> {
-    if reason.is_empty() {
-        return Err(Error::new(ErrorKind::Input, "settling a call needs a reason"));
-    }
-    let due = record.due();
-    if !due.contains(&call) {
-        let hint = due.first().map(|(operation, number)| format!("{operation}:{number} is due"));
-        let error = inapplicable(format!("the call {operation}:{number} is not due"));
-        return Err(hint.into_iter().fold(error, Error::with_hint));
-    }
+    check_settling(record, call, reason)?;
     record.keep_result(call, result.map(body::normalize).transpose()?).map_err(|message| {
         Error::new(ErrorKind::Input, message).with_hint("give the result too")
     })?;
     record.answer(call, None);
     Ok(format!("settled {operation}:{number}: {reason}"))
+}
+
+fn refuse(
+    record: &mut Record,
+    call @ (operation, number): Call,
+    reason: &str,
+) -> Result<String, Error> {
+    check_settling(record, call, reason)?;
+    if !record.is_refusable(call) {
+        return Err(inapplicable("only a `do` up to the pivot can be refused"));
+    }
+    record.answer(call, Some(reason.to_owned()));
+    Ok(format!("refused {operation}:{number}: {reason}"))
+}
+
+fn check_settling(
+    record: &Record,
+    call @ (operation, number): Call,
+    reason: &str,
+) -> Result<(), Error> {
+    if reason.is_empty() {
+        return Err(Error::new(ErrorKind::Input, "settling a call needs a reason"));
+    }
+    let due = record.due();
+    if due.contains(&call) {
+        return Ok(());
+    }
+    let hint = due.first().map(|(operation, number)| format!("{operation}:{number} is due"));
+    let error = inapplicable(format!("the call {operation}:{number} is not due"));
+    Err(hint.into_iter().fold(error, Error::with_hint))
 }
 
 fn inapplicable(message: impl Into<String>) -> Error {

@@ -12,10 +12,10 @@ use super::post::Post;
 use super::record::Record;
 use super::store::OPEN;
 use super::sweep::{Sweep, report};
-use super::{Coordinator, Plan, Repair, STARTS_QUEUE, turn};
-use crate::queue::{ConsumerBuilder, Message};
+use super::{Coordinator, Repair, STARTS_QUEUE, turn};
+use crate::queue::ConsumerBuilder;
 use crate::tasks::step::TURNS_QUEUE;
-use crate::work::{Attempt, Failure, Worker};
+use crate::work::{Attempt, Worker};
 use crate::{Althing, Change, Error, ErrorKind, Kind, observe};
 
 /// How long the transactions of a crashed coordinator wait.
@@ -51,14 +51,6 @@ impl Coordinator {
             report(&mut last_error, Err(error), "the coordinator is not calling services");
             sleep(RETRY_PAUSE).await;
         }
-    }
-
-    async fn start_from(&self, message: &Message) -> Result<(), Failure> {
-        let (id, plan) = Plan::from_message(message).map_err(Failure::reject)?;
-        self.start(&id, plan).await.map_err(|error| match error.kind() {
-            ErrorKind::Input | ErrorKind::Busy => Failure::reject(error),
-            _ => Failure::retry_after(RETRY_PAUSE, error),
-        })
     }
 }
 

@@ -200,6 +200,14 @@ impl Workflow {
         }
     }
 
+    /// Returns the number of branches that have answered and have no due call, and that of all.
+    pub fn progress(&self) -> (usize, usize) {
+        let states = self.branch_states();
+        let due = BTreeSet::from_iter(self.machine().due().into_iter().map(|it| it.1));
+        let is_settled = |number: &usize| states[*number].0 != "open" && !due.contains(number);
+        ((0..states.len()).filter(is_settled).count(), states.len())
+    }
+
     /// Returns `Some(true)` if all branches are done, `Some(false)` if all are undone, and `None`
     /// while the transaction is unfinished.
     pub fn outcome(&self) -> Option<bool> {

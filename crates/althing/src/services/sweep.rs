@@ -19,6 +19,9 @@ use crate::tasks::step::new_turn;
 use crate::{Error, Page, clock, observe};
 
 const PASS_PAUSE: Duration = Duration::from_secs(1);
+const PASS_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// How much longer than a pass its pause is.
+const PAUSE_FACTOR: u32 = 50;
 /// It bounds the load, however many transactions are open.
 const PAGE_PAUSE: Duration = Duration::from_millis(500);
 /// The time after which an unchanged record is examined again.
@@ -52,11 +55,13 @@ impl Sweep<'_> {
         let mut known = HashMap::new();
         let mut last_error = None;
         loop {
+            let start = clock::now();
             let result = self.pass(&mut known).await;
             report(&mut last_error, result, "cannot examine the open transactions");
             let unfinished = known.values().filter(|it| !it.is_finished).count();
             observe::record_sagas(Some((unfinished, known.values().map(|it| it.failing).sum())));
-            sleep(PASS_PAUSE).await;
+            // ZooKeeper lists all keys for each page.
+            sleep((PAUSE_FACTOR * clock::since(start)).clamp(PASS_PAUSE, PASS_PAUSE_MAX)).await;
         }
     }
 

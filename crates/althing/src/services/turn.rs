@@ -139,8 +139,9 @@ impl<'a> Turn<'a> {
         for (seen, event) in events {
             is_changed |= record.apply(*seen, event.clone());
         }
-        if record.expiry().is_some_and(|it| it <= unix_time()) {
-            is_changed |= record.cancel("its deadline has passed").is_ok();
+        if record.has_expired() {
+            record.expire();
+            return true;
         }
         is_changed
     }

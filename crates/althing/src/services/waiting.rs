@@ -32,7 +32,7 @@ impl Coordinator {
         limit: Duration,
     ) -> Result<Status, Error> {
         let waiter = self.0.waiters.add(id);
-        let run = self.create(id, plan.with_current_trace().into_record()?).await?;
+        let run = self.start_run(id, plan).await?;
         self.follow(&waiter, limit, Some(run)).await?.ok_or_else(|| super::unknown_id(id))
     }
 
@@ -40,10 +40,17 @@ impl Coordinator {
     /// that does not exist yet, because its start can be in an outbox.
     ///
     /// # Errors
-    /// The ID is invalid, or the engine is unreachable at the end of the wait.
+    /// The ID is invalid, or the engine is unreachable at the end of the wait. The ID belongs to
+    /// other steps than this coordinator has sent through an outbox.
     pub async fn wait(&self, id: &str, limit: Duration) -> Result<Option<Status>, Error> {
         check_id(id)?;
         self.follow(&self.0.waiters.add(id), limit, None).await
+    }
+
+    async fn own_status(&self, id: &str) -> Result<Option<Status>, Error> {
+        let Some(stored) = self.0.store.load(id).await? else { return Ok(None) };
+        self.0.sent.check(id, &stored.record)?;
+        Ok(Some(Status::new(id, &stored.record)))
     }
 
     async fn follow(
@@ -66,7 +73,7 @@ impl Coordinator {
                 was_told.store(true, Ordering::Relaxed);
                 return Ok(Some(status.clone()));
             }
-            let found = self.status(waiter.id).await;
+            let found = self.own_status(waiter.id).await;
             let is_final = match &found {
                 Ok(status) => status.as_ref().is_some_and(Status::is_finished),
                 Err(error) => !error.is_transient(),

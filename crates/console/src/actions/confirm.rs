@@ -319,8 +319,8 @@ async fn about_other(view: &View, action: &Action) -> Result<Question, Error> {
         Verb::CancelSaga => {
             let consequence = t!(
                 view,
-                "The coordinator undoes the steps that it has started.",
-                "协调者会撤销已经开始的步骤。"
+                "The coordinator undoes each started step that has an undo.",
+                "协调者会撤销已经开始且带有撤销操作的步骤。"
             );
             Question::new(
                 t!(view, "Cancel this transaction?", "取消此事务？"),

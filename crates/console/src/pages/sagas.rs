@@ -38,16 +38,13 @@ pub(super) struct Saga {
 impl Saga {
     pub(super) fn new(status: &Status) -> Self {
         let transaction = &status.transaction;
-        let states = status.transaction.work.branch_states();
+        let (settled, all) = transaction.work.progress();
         Self {
             id: status.id.clone(),
             kind: if matches!(transaction.work, Workflow::Saga { .. }) { "Saga" } else { "TCC" },
             state: status.state,
             began: time(transaction.began),
-            branches: (
-                states.iter().filter(|it| it.0 != "open").count() as u64,
-                states.len() as u64,
-            ),
+            branches: (settled as u64, all as u64),
             failure: transaction.trouble.first().map(describe),
             is_decided: match &transaction.work {
                 Workflow::Saga { is_cancelled, answers, .. } => {

@@ -71,6 +71,7 @@ fn branch_json(
     fields["timeout_seconds"] = json!(settings.timeout_seconds);
     fields["backoff_seconds"] = json!(Some(settings.backoff_seconds).filter(|it| !it.is_empty()));
     fields["attempts"] = json!(settings.attempts);
+    fields["pivot"] = json!(settings.pivot);
     fields["inputs"] = json!(settings.inputs);
     Ok(format!(r#"{{"body":{},{}"#, parse_body(body)?, &fields.to_string()[1..]))
 }

@@ -39,8 +39,8 @@ pub(crate) enum TxnCommand {
     /// Submit a saga
     #[command(after_help = "\
 An `althing txn serve` on the same engine executes the saga. By default each step waits for the
-previous one. A step can also have `after`, `inputs`, `headers`, `timeout_seconds`, `attempts` and
-`backoff_seconds`. The address of a task is task:QUEUE/NAME.
+previous one. A step can also have `after`, `inputs`, `headers`, `timeout_seconds`, `attempts`,
+`backoff_seconds` and `pivot`. The address of a task is task:QUEUE/NAME.
 
 Example:
   althing txn submit order-17 --engine sqlite:txn.db <<'EOF'

@@ -32,9 +32,12 @@ Examples:
 pub(crate) struct RetryArguments {
     #[command(flatten)]
     selection: Selection,
-    /// First give a header of the failing call a new value; can be repeated
-    #[arg(long, value_name = "NAME=VALUE", conflicts_with = "all")]
+    /// First set this header, or the one in @FILE; can be repeated
+    #[arg(long, value_name = "NAME=VALUE")]
     header: Vec<String>,
+    /// The start of the addresses that get the header [default: the host of the due call]
+    #[arg(long, value_name = "ADDRESS", requires = "header")]
+    service: Option<String>,
 }
 
 /// Arguments of `althing txn redirect`.
@@ -79,17 +82,26 @@ pub(crate) struct SettleArguments {
     /// The step's result, if a later step needs it
     #[arg(long, value_name = "JSON")]
     result: Option<String>,
+    /// Count the call as refused instead, which undoes the saga
+    #[arg(long, conflicts_with = "result")]
+    refused: bool,
 }
 
 pub(super) async fn retry(
     global: &GlobalArguments,
-    RetryArguments { selection, header }: RetryArguments,
+    RetryArguments { selection, header, service }: RetryArguments,
 ) -> Result<Outcome, Failure> {
-    // The error of a value parser would quote the secret.
-    let headers: Result<Vec<_>, _> = header.iter().map(|it| input::parse_header(it)).collect();
-    let headers = headers.map_err(|cause| Failure::usage("invalid --header").cause(cause))?;
-    let repair =
-        if headers.is_empty() { Repair::retry() } else { Repair::replace_headers(headers) };
+    let repair = match &header[..] {
+        [] => Repair::retry(),
+        _ if selection.all && service.is_none() => {
+            return Err(Failure::usage("every service would get this header")
+                .hint("add --service, as in --service http://bank"));
+        }
+        given => {
+            let headers: Result<Vec<_>, _> = given.iter().map(|it| read_header(it)).collect();
+            Repair::set_headers(service.as_deref(), headers?)
+        }
+    };
     apply(global, selection.id, &repair, "retried").await
 }
 
@@ -106,9 +118,12 @@ pub(super) async fn redirect(
 
 pub(super) async fn settle(
     global: &GlobalArguments,
-    SettleArguments { id, call: (operation, step), reason, result }: SettleArguments,
+    SettleArguments { id, call: (operation, step), reason, result, refused }: SettleArguments,
 ) -> Result<Outcome, Failure> {
-    let repair = Repair::settle(operation, step, &reason, result.as_deref());
+    let repair = match refused {
+        true => Repair::refuse(operation, step, &reason),
+        false => Repair::settle(operation, step, &reason, result.as_deref()),
+    };
     apply(global, Some(id), &repair, "settled").await
 }
 
@@ -135,6 +150,17 @@ async fn apply(
     };
     confirm(global.format(), &format!("{done} {subject}"));
     print_if_json(global, &json!({ done: count }))
+}
+
+/// The error of a value parser would quote the secret.
+fn read_header(given: &str) -> Result<(String, String), Failure> {
+    let line = match given.strip_prefix('@') {
+        Some(file) => input::read_file_or_stdin(file.as_ref()).map_err(|error| {
+            Failure::new(Kind::Other, format!("cannot read {file}")).cause(error)
+        })?,
+        None => given.to_owned(),
+    };
+    input::parse_header(&line).map_err(|cause| Failure::usage("invalid --header").cause(cause))
 }
 
 fn parse_call(text: &str) -> Result<Call, &'static str> {

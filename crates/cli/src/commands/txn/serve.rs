@@ -76,6 +76,7 @@ async fn serve(global: &GlobalArguments, arguments: ServeArguments) -> Result<Ou
         Failure::new(Kind::Other, format!("cannot listen on {listen}")).cause(error)
     })?;
     remark(format_args!("serving transactions at http://{address}/v1/transactions"));
+    monitor.set_started();
     let mut signals = Signals::listen()?;
     let routes = api::routes(coordinator.clone(), hosts.into());
     let service = axum::serve(listener, routes.merge(probes(monitor, coordinator.clone())));
@@ -106,7 +107,8 @@ fn probes(monitor: &'static Monitor, coordinator: Coordinator) -> axum::Router {
             if !is_liveness {
                 let read = tokio::time::timeout(READY_TIMEOUT, coordinator.status("readyz")).await;
                 let fault = "the engine is unavailable: the transactions cannot be read";
-                vitals.obstacle = (!matches!(read, Ok(Ok(_)))).then(|| fault.to_owned());
+                let unreadable = (!matches!(read, Ok(Ok(_)))).then(|| fault.to_owned());
+                vitals.obstacle = unreadable.or(vitals.obstacle);
             }
             vitals
         }

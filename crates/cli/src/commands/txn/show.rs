@@ -24,7 +24,9 @@ pub(super) fn list(format: Format, found: &[Status]) -> Result<Outcome, Failure>
         Format::Table => {
             let mut table = output::table(&["name", "kind", "state", "settled", "last error"]);
             for status in found {
-                let (kind, done, all) = progress(&status.transaction.work);
+                let work = &status.transaction.work;
+                let kind = if matches!(work, Workflow::Saga { .. }) { "saga" } else { "tcc" };
+                let (done, all) = work.progress();
                 let settled = format!("{done}/{all}");
                 let trouble = status.transaction.trouble.first();
                 let trouble = trouble.map_or("", |trouble| trouble.error.as_str());
@@ -88,12 +90,4 @@ const fn past_participle(operation: Operation) -> &'static str {
         Operation::Confirm => "confirmed",
         Operation::Cancel => "cancelled",
     }
-}
-
-/// Returns the transaction's kind, its number of settled branches, and its total number of
-/// branches.
-fn progress(work: &Workflow) -> (&'static str, usize, usize) {
-    let kind = if matches!(work, Workflow::Saga { .. }) { "saga" } else { "tcc" };
-    let states = work.branch_states();
-    (kind, states.iter().filter(|(state, _)| *state != "open").count(), states.len())
 }

@@ -71,7 +71,7 @@ async fn respond(Call { path, headers, body }: Call) -> (StatusCode, String) {
     let token = headers.get("authorization").and_then(|it| it.to_str().ok()).unwrap_or("anybody");
     match path.split('/').next() {
         Some("down") => (StatusCode::SERVICE_UNAVAILABLE, String::new()),
-        Some("refuse") => (StatusCode::CONFLICT, format!("no funds for {token}")),
+        Some("refuse") => (StatusCode::CONFLICT, format!("no funds for {token:?}")),
         Some("hang") => std::future::pending().await,
         Some("echo") => (StatusCode::OK, body),
         _ => (StatusCode::OK, String::new()),

@@ -186,8 +186,10 @@ async fn a_caller_gets_the_outcome_and_its_trace_reaches_the_steps() {
     let service = Service::start().await;
     let server = Server::start(&[]);
     let steps = json!([{ "do": service.at("echo"), "body": [1] }, { "do": service.at("refuse") }]);
-    let headers = json!({ "Authorization": "Bearer hunter2" });
-    let saga = json!({ "kind": "saga", "id": "a", "steps": steps, "headers": headers, "wait_seconds": 90 });
+    let headers = json!({ "Authorization": r#"Bearer hunter"2"# });
+    let saga = json!({
+        "kind": "saga", "id": "a", "steps": steps, "headers": headers, "wait_seconds": 90,
+    });
     // Another test may have installed it.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client = reqwest::Client::builder().no_proxy().build().expect("a client");
@@ -195,7 +197,7 @@ async fn a_caller_gets_the_outcome_and_its_trace_reaches_the_steps() {
         let request = client.post(format!("http://127.0.0.1:{}/v1/transactions", server.port));
         let response = request.header("traceparent", trace).json(&saga).send().await;
         let outcome: Value = response.expect("a response").json().await.expect("JSON");
-        let reason = "no funds for *** ***";
+        let reason = r#"no funds for "*** ***""#;
         assert_eq!(
             outcome,
             json!({ "id": "a", "state": "undone", "reason": reason, "results": { "0": [1] } })
@@ -203,7 +205,7 @@ async fn a_caller_gets_the_outcome_and_its_trace_reaches_the_steps() {
     }
     let [call] = &service.calls_to("echo")[..] else { panic!("it runs once") };
     assert_eq!(call.headers["traceparent"], "first");
-    assert_eq!(call.headers["authorization"], "Bearer hunter2");
+    assert_eq!(call.headers["authorization"], r#"Bearer hunter"2"#);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -224,9 +226,11 @@ async fn an_operator_gets_a_stuck_saga_to_its_end() {
     server.run("show a --wait 10ms -o json", 10);
     assert!(server.run("retry --all -o json", 0).contains(r#""retried":2"#));
     wait_until("both are retried", || service.calls_to("down/old/a").len() == 4);
-    server.run("retry a --header Authorization=hunter2", 0);
-
     let url = &service.url;
+    server.run("retry a --header Authorization=hunter2", 0);
+    server.run("retry --all --header key=hunter3", 2);
+    server.run(&format!("retry --all --header key=hunter3 --service {url}refuse"), 0);
+
     server.run(&format!("redirect --all --from {url}down/ol --to {url}new"), 3);
     server.run(&format!("redirect --all --from {url}down/old/ --to {url}new"), 0);
     server.shows("a", "undo:1 calls");
@@ -235,6 +239,8 @@ async fn an_operator_gets_a_stuck_saga_to_its_end() {
     server.run(&format!("redirect a --call undo:0 --to {url}undo"), 0);
     assert!(server.run("show a --wait 90s", 4).contains("by hand: settled undo:1: cash"));
     assert_eq!(service.calls_to("undo")[0].headers["authorization"], "hunter2");
+    assert_eq!(service.calls_to("refuse")[0].headers["key"], "hunter3");
+    assert!(!service.calls_to("undo")[0].headers.contains_key("key"));
     assert_eq!(server.submit("a", &steps), 201, "its client knows only the old addresses");
     assert_eq!(server.run("list --state running", 0), "b\trunning\n");
     assert_eq!(server.run("list --limit 1", 0), "a\tundone\n");

@@ -132,6 +132,29 @@ async fn a_result_arrives_exactly_and_is_never_missing() {
     );
 }
 
+#[tokio::test]
+async fn only_its_own_refusal_undoes_a_saga_at_its_pivot() {
+    let service = Service::start().await;
+    let coordinator = running(&Althing::in_memory());
+    let step = |path| Action::new(service.at(path)).backoff(BRIEF, BRIEF);
+    let deadline = Duration::from_secs(1);
+    let past = plan([step("ship").pivot(), step("refuse")]).undo_after(deadline);
+    coordinator.start("past", past).await.expect("it is valid");
+    coordinator
+        .start("at", plan([service.step("take"), step("down").pivot()]))
+        .await
+        .expect("it is valid");
+    tokio::time::sleep(2 * deadline).await;
+    for (id, error) in [("past", "no funds"), ("at", "503")] {
+        fails_with(&coordinator, id, error).await;
+        assert!(coordinator.cancel(id).await.expect_err(id).message().contains("pivot"));
+    }
+    let refuse = Repair::refuse(Operation::Do, 1, "nothing was shipped");
+    coordinator.repair("past", &refuse).await.expect_err("the pivot is done");
+    coordinator.repair("at", &refuse).await.expect("the pivot is due");
+    ends(&coordinator, "at", "undone").await;
+}
+
 #[test]
 fn a_mistake_in_a_step_is_named_without_its_secrets() {
     let url = "http://a/";
@@ -147,6 +170,8 @@ fn a_mistake_in_a_step_is_named_without_its_secrets() {
         (json!({ "do": url, "headers": { "a": "hunter2\n" } }), "control character"),
         (json!({ "do": url, "headers": { "Althing-Branch": "1" } }), "itself"),
         (json!({ "do": url, "timeout_seconds": -1 }), "from 1 ms"),
+        (json!({ "do": url, "pivot": true, "after": [] }), "wait for all earlier"),
+        (json!({ "do": url, "pivot": true, "attempts": 1 }), "neither it nor"),
         (json!({ "do": url, "attempts": 0 }), "one attempt"),
         (json!({ "do": url, "after": [], "inputs": { "a": 0 } }), "does not wait"),
         (json!({ "do": url, "body": { "a": 1 }, "inputs": { "a": 0 } }), "both"),

@@ -1,13 +1,13 @@
 """Starts and awaits sagas."""
 
-import json
 import math
+import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from .. import _althing, _codec
+from .. import _althing, _exact_json
 from .._base import LazySession
 from .._database import Build, execute, execute_async
 from .._url import DatabaseUrl
@@ -42,6 +42,7 @@ class Sagas:
     def __init__(self, url: str | DatabaseUrl | None = None) -> None:
         self._url = url
         self._session = LazySession()
+        self._by_process: dict[int, _althing.Sagas] = {}
 
     def start(
         self,
@@ -64,7 +65,7 @@ class Sagas:
         """
         with _plan(steps, headers, undo_after) as plan:
             if transaction is None:
-                _althing.start_saga(self._connection(), id, plan).wait()
+                self._native.start(self._connection(), id, plan).wait()
             else:
                 execute(transaction, self._insertion(id, plan))
 
@@ -80,33 +81,37 @@ class Sagas:
         """Like `start`, for asyncio."""
         with _plan(steps, headers, undo_after) as plan:
             if transaction is None:
-                await _loop.wait(_althing.start_saga(self._connection(), id, plan))
+                await _loop.wait(self._native.start(self._connection(), id, plan))
             else:
                 await execute_async(transaction, self._insertion(id, plan))
 
     def wait(self, id: str, timeout: Duration | None = None) -> Outcome:
         """Waits until the saga is done or undone. After a `TimeoutError`, the saga goes on."""
-        return _finished(id, _althing.wait_for_saga(self._connection(), id, timeout).wait())
+        return _finished(id, self._native.wait(self._connection(), id, timeout).wait())
 
     async def wait_async(self, id: str, timeout: Duration | None = None) -> Outcome:  # noqa: ASYNC109
         """Like `wait`, for asyncio."""
-        call = _althing.wait_for_saga(self._connection(), id, timeout)
+        call = self._native.wait(self._connection(), id, timeout)
         return _finished(id, await _loop.wait(call))
 
     def status(self, id: str) -> Outcome | None:
         """Returns the current state, or `None` if the engine has no such saga."""
-        text = _althing.wait_for_saga(self._connection(), id, 0).wait()
+        text = self._native.wait(self._connection(), id, 0).wait()
         return None if text is None else _outcome(text)
 
     def cancel(self, id: str) -> None:
-        """Starts to undo the saga. Raises `Aborted` if it is done."""
-        _althing.cancel_saga(self._connection(), id).wait()
+        """Starts to undo the saga. Raises `Aborted` if it is done, or at its pivot."""
+        self._native.cancel(self._connection(), id).wait()
+
+    @property
+    def _native(self) -> _althing.Sagas:
+        return self._by_process.setdefault(os.getpid(), _althing.Sagas())
 
     def _connection(self) -> _althing.Connection:
         return self._session.open(self._url).connection
 
     def _insertion(self, id: str, plan: str) -> Build:
-        return insertion(self._connection, *_althing.saga_message(id, plan))
+        return insertion(self._connection, *self._native.message(id, plan))
 
 
 @contextmanager
@@ -122,7 +127,7 @@ def _plan(
             "headers": dict(carrier.headers),
             "timeout_seconds": None if undo_after is None else math.ceil(seconds(undo_after)),
         }
-        yield _codec.encode_untyped(plan)
+        yield _exact_json.encode(plan)
 
 
 def _finished(id: str, text: str | None) -> Outcome:
@@ -135,6 +140,6 @@ def _finished(id: str, text: str | None) -> Outcome:
 
 
 def _outcome(text: str) -> Outcome:
-    fields = json.loads(text)
+    fields = _exact_json.decode(text)
     results = {int(index): result for index, result in fields.pop("results").items()}
     return Outcome(**fields, results=results)

@@ -5,6 +5,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from datetime import timedelta
 from typing import Any
 
+from .. import _exact_json
 from ..errors import InvalidInput
 from ..records import Duration
 from ..tasks import Task
@@ -32,6 +33,8 @@ class Step:
     """The failed attempts at `do` after which the saga is undone. By default there is no limit."""
     backoff: tuple[Duration, Duration] | None = None
     """The pause before the second attempt, and the limit up to which it doubles."""
+    pivot: bool = False
+    """It cannot be undone. Once it may have started, only its own refusal undoes the saga."""
 
     def _fields(self, index: int) -> dict[str, object]:
         earlier = [name for name, step in self.inputs.items() if step != index]
@@ -43,6 +46,7 @@ class Step:
             "after": None if self.after is None else [*self.after],
             "headers": dict(self.headers),
             "timeout_seconds": None if self.timeout is None else seconds(self.timeout),
+            "pivot": self.pivot,
             "attempts": self.attempts,
             "backoff_seconds": self.backoff and [seconds(it) for it in self.backoff],
         }
@@ -52,13 +56,22 @@ class Step:
             return target
         if not isinstance(target, Task):
             raise InvalidInput(f"{target!r} is no task or URL (decorate it with `Tasks.task`)")
-        # An undo that cannot be called would otherwise show only at the first refusal.
         if isinstance(self.body, dict | None):
-            try:
-                target._signature.bind(**dict.fromkeys([*(self.body or {}), *inputs]))
-            except TypeError as error:
-                raise InvalidInput(f"the body does not fit `{target.name}`: {error}") from None
+            _check_arguments(target, self.body or {}, inputs)
         return f"task:{target._rules.queue or target._tasks.name}/{target.name}"
+
+
+def _check_arguments(task: Task[..., Any], body: dict[str, Any], inputs: list[str]) -> None:
+    """An undo that cannot be called would otherwise show only at the first refusal."""
+    try:
+        task._signature.bind(**dict.fromkeys([*body, *inputs]))
+    except TypeError as error:
+        raise InvalidInput(f"the body does not fit `{task.name}`: {error}") from None
+    arriving = _exact_json.arguments(_exact_json.encode({"kwargs": body}), task._signature)
+    for name, value in body.items():
+        if arriving[name] != value:
+            hint = "use the types of JSON, or `Decimal` with that annotation"
+            raise InvalidInput(f"`{name}` would not reach `{task.name}` unchanged ({hint})")
 
 
 def seconds(time: Duration) -> float:

@@ -7,7 +7,7 @@ from contextvars import ContextVar
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Literal
 
-from .. import _althing, _codec
+from .. import _althing, _codec, _exact_json
 from .._base import DeliveryBase, QueueBase, printable
 from ..errors import InvalidInput, TimeLimitExceeded
 from ..records import Duration
@@ -63,6 +63,10 @@ class Attempt(DeliveryBase):
         call = json.loads(self.body.decode())
         self._task = tasks[call["task"]]
         self._sequel = call.get("sequel")
+        self._operation = self.message.headers.get("althing-operation")
+        """Only a step of a saga has one."""
+        if self._operation:
+            call["kwargs"] = _exact_json.arguments(self.body, self._task._signature)
         self._decoded: dict[str, Any] | None = None if _codec.TYPES in call else call
         self.attempt = native.number
         self.token = native.token

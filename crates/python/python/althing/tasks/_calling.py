@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, nullco
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Any
 
-from .. import _althing, _codec
+from .. import _althing, _exact_json
 from .._base import QueueBase, describe, printable
 from .._callables import finished
 from ..errors import Error, ServerError, Unknown, Unreachable
@@ -122,10 +122,9 @@ class Invocation:
 
     def _keep_step_result(self) -> None:
         attempt = self.attempt
-        is_step = attempt.message.headers.get("althing-operation") == "do"
-        if is_step and isinstance(attempt._attempt, _althing.Attempt):
+        if attempt._operation == "do" and isinstance(attempt._attempt, _althing.Attempt):
             try:
-                attempt._attempt.set_result(_codec.encode_untyped(attempt.result))
+                attempt._attempt.set_result(_exact_json.encode(attempt.result))
             except Exception as error:
                 # The coordinator fails the step if another needs its result.
                 log.warning("the result of `%s` is no plain JSON: %s", attempt.task, error)
