@@ -1,4 +1,4 @@
-//! Joins concurrent requests into one, without a pause.
+//! Joins concurrent requests into one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,6 +25,7 @@ type Reply<O> = oneshot::Sender<Result<O, Error>>;
 pub(super) struct Batcher<I, O> {
     request: Arc<Request<I, O>>,
     state: Arc<Mutex<State<I, O>>>,
+    linger: Option<Duration>,
 }
 
 struct State<I, O> {
@@ -45,7 +46,13 @@ impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
         Self {
             request: Arc::new(move |items| Box::pin(request(context.clone(), items))),
             state: Arc::new(Mutex::new(State { waiting: VecDeque::new(), task: None })),
+            linger: None,
         }
+    }
+
+    /// Gathers items for this time before each request, for work that no client waits for.
+    pub(super) fn lingering(self, time: Duration) -> Self {
+        Self { linger: Some(time), ..self }
     }
 
     pub(super) async fn call(&self, item: I, bytes: usize) -> Result<O, Error> {
@@ -54,7 +61,8 @@ impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
             let mut state = self.state.lock();
             state.waiting.push_back((item, bytes, reply));
             if state.task.as_ref().is_none_or(AbortHandle::is_finished) {
-                let task = tokio::spawn(drain(self.request.clone(), self.state.clone()));
+                let task =
+                    tokio::spawn(drain(self.request.clone(), self.state.clone(), self.linger));
                 state.task = Some(task.abort_handle());
             }
         }
@@ -65,10 +73,17 @@ impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
     }
 }
 
-async fn drain<I, O>(request: Arc<Request<I, O>>, state: Arc<Mutex<State<I, O>>>) {
+async fn drain<I, O>(
+    request: Arc<Request<I, O>>,
+    state: Arc<Mutex<State<I, O>>>,
+    linger: Option<Duration>,
+) {
     loop {
-        // The tasks that are ready add their items first.
-        tokio::task::yield_now().await;
+        match linger.filter(|_| state.lock().waiting.len() < ITEMS_MAX / 2) {
+            Some(time) => tokio::time::sleep(time).await,
+            // The tasks that are ready add their items first.
+            None => tokio::task::yield_now().await,
+        }
         let (items, replies) = state.lock().next_batch();
         if items.is_empty() {
             return;

@@ -252,7 +252,8 @@ impl Coordinator {
     pub(super) async fn create(&self, id: &str, record: Record) -> Result<String, Error> {
         check_id(id)?;
         self.check_tasks(&record.steps).await?;
-        while !self.0.store.create(id, &record).await? {
+        let wake = || self.0.post.wake(id, record.turn.as_deref());
+        while !self.0.store.create(id, &record, wake()).await? {
             let Some(found) = self.0.store.load(id).await? else { continue };
             // A client that missed the response retries, so an identical request succeeds.
             if found.record.fingerprint() == record.fingerprint() {
@@ -260,7 +261,6 @@ impl Coordinator {
             }
             return Err(id_in_use(id));
         }
-        self.0.post.wake(id, record.turn.as_deref()).await;
         Ok(record.run)
     }
 

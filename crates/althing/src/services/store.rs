@@ -23,6 +23,7 @@ pub(super) const ARCHIVE: &str = "althing/saga-archive/";
 const ENDS: &str = "althing/saga-ends/";
 /// The number of such keys that one request lists.
 const ENDS_PAGE: usize = 20;
+const MOVE_LINGER: Duration = Duration::from_millis(20);
 
 pub(super) struct Store {
     pub(super) kv: Kv,
@@ -59,7 +60,7 @@ impl Store {
             reads: Batcher::new(engine, read_each),
             changes: Batcher::new(engine, write_each),
             creations: Batcher::new(engine, write_each),
-            moves: Batcher::new(engine, move_each),
+            moves: Batcher::new(engine, move_each).lingering(MOVE_LINGER),
         }
     }
 
@@ -85,14 +86,33 @@ impl Store {
         }
     }
 
-    /// Stores a new record. Returns `false` if the ID has one, which can be in the archive.
-    pub(super) async fn create(&self, id: &str, record: &Record) -> Result<bool, Error> {
+    /// Like [`Self::load`], in one round trip. Only a record that existed before this call can be
+    /// trusted not to be a repeated submission, such as one that a message names.
+    pub(super) async fn load_named(&self, id: &str) -> Result<Option<Stored>, Error> {
+        let (Some(open), None) = tokio::try_join!(self.read(OPEN, id), self.read(ARCHIVE, id))?
+        else {
+            return Box::pin(self.load(id)).await;
+        };
+        let record = Record::decode(id, &open.value)?;
+        let archive = Archive::Lacks(Condition::Absent);
+        Ok(Some(Stored { record, revision: Some(open.revision), archive }))
+    }
+
+    /// Stores a new record, and then runs `wake`. Returns `false` if the ID has a record, which can
+    /// be in the archive.
+    pub(super) async fn create(
+        &self,
+        id: &str,
+        record: &Record,
+        wake: impl Future<Output = ()>,
+    ) -> Result<bool, Error> {
         let value = record.encode_checked()?;
         let write = Write::put(format!("{OPEN}{id}"), &value).if_absent();
         let Written::Done(revision) = self.creations.call(write, value.len()).await? else {
             return Ok(false);
         };
-        if self.read(ARCHIVE, id).await?.is_none_or(|it| it.value.is_empty()) {
+        let (archived, ()) = tokio::join!(self.read(ARCHIVE, id), wake);
+        if archived?.is_none_or(|it| it.value.is_empty()) {
             return Ok(true);
         }
         self.delete(OPEN, id, revision).await.map(|()| false)

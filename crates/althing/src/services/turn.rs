@@ -76,7 +76,7 @@ struct Calls<'a> {
 impl<'a> Turn<'a> {
     /// Returns the time until this message is needed again.
     async fn run(self, reply: Option<&(Ticket, Answer)>) -> Result<Option<Duration>, Error> {
-        let mut found = self.shared.store.load(self.id).await?;
+        let mut found = self.shared.store.load_named(self.id).await?;
         if let Some((ticket, answer)) = reply {
             found = self.change(found, |record| self.accept(record, ticket, answer)).await?;
         }

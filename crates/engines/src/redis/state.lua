@@ -247,33 +247,44 @@ function operations.keys(prefix, first, limit)
   return listed
 end
 
+local has_written = false
+
 -- Returns the new revision, or 0 if the condition fails. The condition is `any` or a revision, with
--- 0 for an absent key.
+-- 0 for an absent key. After several writes, the caller stores `last`.
 function operations.write(key, expected, length, value)
   local name = root .. 'entry:' .. key
-  if expected ~= 'any' and expected ~= (call('HGET', name, 'revision') or '0') then
+  local found = call('HGET', name, 'revision')
+  if expected ~= 'any' and expected ~= (found or '0') then
     return 0
   end
-  -- Althing's small records stop jobs, drain workers and run schedules.
-  -- A saga that has begun goes on.
-  local is_begun = expected ~= '0' and key:find('^althing%-transactions/')
-  if not value or is_begun
-    or key:find('^althing/') and (#value <= 1024 or call('EXISTS', name) == 1) then
-    allow_writes_when_full()
+  if has_written then
+    last = last + 1
+  else
+    -- Only the first write of a script can be refused. Althing's small records stop jobs, drain
+    -- workers and run schedules, and a saga that has begun goes on.
+    if not value or found and key:find('^althing%-transactions/')
+      or key:find('^althing/') and (#value <= 1024 or found) then
+      allow_writes_when_full()
+    end
+    next_number()
+    has_written = true
   end
-  local revision = next_number()
-  call('ZREM', root .. 'ends', 'entry:' .. key)
+  if found then
+    call('ZREM', root .. 'ends', 'entry:' .. key)
+  end
   if not value then
     remove(key)
-    return revision
+    return last
   end
-  call('HSET', name, 'value', value, 'revision', text(revision))
-  call('ZADD', root .. 'entries', 0, key)
+  call('HSET', name, 'value', value, 'revision', text(last))
+  if not found then
+    call('ZADD', root .. 'entries', '0', key)
+  end
   if length ~= '0' then
     call('ZADD', root .. 'ends', text(now + length), 'entry:' .. key)
   end
   tell('entries', key)
-  return revision
+  return last
 end
 
 -- Takes five arguments for each write. The fourth tells whether the fifth is a value.
@@ -282,6 +293,9 @@ function operations.writes()
   for at = 2, #ARGV, 5 do
     local value = ARGV[at + 3] == '1' and ARGV[at + 4]
     revisions[#revisions + 1] = operations.write(ARGV[at], ARGV[at + 1], ARGV[at + 2], value)
+  end
+  if has_written then
+    call('SET', root .. 'last', text(last))
   end
   return revisions
 end
