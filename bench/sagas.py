@@ -7,6 +7,7 @@ servers run in a network namespace, which needs root.
 """
 
 import argparse
+import hashlib
 import json
 import os
 import socket
@@ -25,12 +26,24 @@ from servers import Processes, free_port, start_postgres, start_redis, wait_unti
 DTM = "github.com/dtm-labs/dtm@v1.19.0"
 STEPS = 3
 BODY = {"order": 17, "cents": 250}
+ARCHIVE = "althing/saga-archive/"
+POSTGRES_COPIES = """
+INSERT INTO althing_entries SELECT '{archive}' || left(md5(number::text), 16), value, revision
+  FROM (SELECT * FROM althing_entries WHERE key LIKE '{archive}%' LIMIT 1) saga,
+       generate_series(1, {count}) number"""
+REDIS_COPIES = """
+local saga = redis.call('KEYS', '*:entry:' .. ARGV[1] .. '*')[1]
+local root = saga:match('^(.-:)entry:')
+for number = 1, tonumber(ARGV[2]) do
+  local key = ARGV[1] .. redis.sha1hex(tostring(number)):sub(1, 16)
+  redis.call('COPY', saga, root .. 'entry:' .. key)
+  redis.call('ZADD', root .. 'entries', 0, key)
+end"""
 
 
 class Run(NamedTuple):
-    """The sagas that are done, their rate, and the median time of one."""
+    """The rate of the sagas, and the median time of one."""
 
-    sagas: int
     rate: float
     milliseconds: float
 
@@ -38,6 +51,7 @@ class Run(NamedTuple):
 class Coordinator(NamedTuple):
     """A running coordinator, and how to submit a saga to it."""
 
+    store: str
     port: int
     path: str
     saga: dict[str, object]
@@ -51,7 +65,7 @@ class Coordinator(NamedTuple):
         printed = subprocess.check_output(words, env=os.environ | {"GOMAXPROCS": "1"})
         sagas, calls, elapsed, median = map(float, printed.split())
         assert calls >= STEPS * sagas, "a step was not called"
-        return Run(int(sagas), sagas / elapsed, 1000 * median)
+        return Run(sagas / elapsed, 1000 * median)
 
 
 def main() -> None:
@@ -96,10 +110,9 @@ def compare_with_full(options: argparse.Namespace, engine: str) -> None:
     clients = max(options.clients)
     with Processes() as processes:
         full = start_althing(processes, engine, options.althing)
-        finished = 0
-        while finished < options.finished:
-            finished += full.load(clients, 10).sagas
-        runs: dict[str, list[Run]] = {f"beside {finished:,}": [], "on a new store": []}
+        full.load(clients, 1)
+        copy_finished(full.store, options.finished, options.althing)
+        runs: dict[str, list[Run]] = {f"beside {options.finished:,}": [], "on a new store": []}
         for _ in range(options.rounds):
             with Processes() as others:
                 empty = start_althing(others, engine, options.althing)
@@ -107,6 +120,20 @@ def compare_with_full(options: argparse.Namespace, engine: str) -> None:
                     side.load(clients, 1)
                     own.append(side.load(clients, options.seconds))
         report(f"{engine}, {clients} clients", runs)
+
+
+def copy_finished(url: str, count: int, program: Path) -> None:
+    """Copies a finished saga under random IDs, which is much faster than running them."""
+    if url.startswith("redis"):
+        words = ["redis-cli", "-e", "-u", url, "eval", REDIS_COPIES, "0", ARCHIVE, str(count)]
+    else:
+        copies = POSTGRES_COPIES.format(archive=ARCHIVE, count=count)
+        words = ["psql", url, "-c", copies, "-c", "VACUUM ANALYZE", "-c", "CHECKPOINT"]
+    subprocess.check_output(words)
+    last = hashlib.new("sha1" if url.startswith("redis") else "md5", b"%d" % count).hexdigest()
+    subprocess.check_output([program, "txn", "show", last[:16], "--wait", "1s", "--engine", url])
+    # The coordinator has lost its leases meanwhile, and Redis rewrites its file.
+    time.sleep(20)
 
 
 def report(case: str, runs: dict[str, list[Run]]) -> None:
@@ -135,7 +162,7 @@ def start_althing(processes: Processes, engine: str, program: Path) -> Coordinat
     processes.spawn(program, "txn", "serve", "--engine", url, "--listen", f"127.0.0.1:{port}")
     step = {"do": "{service}/do", "undo": "{service}/undo", "body": BODY}
     saga = {"id": "{id}", "kind": "saga", "steps": [step] * STEPS, "wait_seconds": 60}
-    return Coordinator(port, "/v1/transactions", saga, '"state":"done"')
+    return Coordinator(url, port, "/v1/transactions", saga, '"state":"done"')
 
 
 def start_dtm(
@@ -144,8 +171,9 @@ def start_dtm(
     store_port, url = start_store(processes, engine)
     store = {"Driver": engine, "Host": "127.0.0.1", "Port": store_port}
     if engine == "postgres":
-        # Its default of 500 connections is slower.
-        store |= {"User": "postgres", "Db": "postgres", "MaxOpenConns": 32, "MaxIdleConns": 32}
+        store |= {"User": "postgres", "Db": "postgres"}
+        # Its default of 500 connections suits a larger machine.
+        store |= {"MaxOpenConns": 32, "MaxIdleConns": 32}
         tables = source / "sqls/dtmsvr.storage.postgres.sql"
         subprocess.run(["psql", url, "-f", tables], check=True, capture_output=True)
     port = free_port()
@@ -156,7 +184,7 @@ def start_dtm(
     step = {"action": "{service}/do", "compensate": "{service}/undo"}
     saga = {"gid": "{id}", "trans_type": "saga", "protocol": "http", "wait_result": True}
     saga |= {"steps": [step] * STEPS, "payloads": [json.dumps(BODY)] * STEPS}
-    return Coordinator(port, "/api/dtmsvr/submit", saga, "SUCCESS")
+    return Coordinator(url, port, "/api/dtmsvr/submit", saga, "SUCCESS")
 
 
 def listens(port: int) -> bool:
