@@ -318,6 +318,7 @@ test("every page keeps markup as text, hides secrets, and has valid commands", a
   await assert.rejects(site.run("run", "odd", "--machine", MARKUP, "--", ...failing));
   await site.run("run", "idle", "--detach", "--", "true", ":::", "1");
   await site.submitSaga("odd", `${MARKUP}?token=hunter2`);
+  await site.run("queue", "send", "althing.saga-starts", "hunter2", "--header", "althing-saga=a");
   await go("edit");
   await page.fill("[name=name]", MARKUP);
   await page.fill("textarea", MARKUP);
