@@ -32,7 +32,7 @@ def report(url: str, name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     for variable, value in {"ALTHING_ENGINE": url, "QUEUE": name, "REPORT": str(file)}.items():
         monkeypatch.setenv(variable, value)
     monkeypatch.setattr(chores.tasks, "name", name)
-    monkeypatch.setattr(chores.tasks, "_opened", None)
+    monkeypatch.setattr(chores.tasks._session, "_opened", None)
     return lambda: file.read_text().splitlines()
 
 
