@@ -53,13 +53,17 @@ impl<T> Census<T> {
         let mut known = BTreeMap::new();
         let mut changed = Vec::new();
         for (id, (is_open, revision)) in listed {
-            match last.and_then(|it| it.known.get(&id)).filter(|it| it.0 == revision) {
-                Some(same) => _ = known.insert(id, same.clone()),
-                None => changed.push((id, is_open, revision)),
+            let earlier = last.and_then(|it| it.known.get(&id));
+            known.extend(earlier.map(|it| (id.clone(), it.clone())));
+            if earlier.is_none_or(|it| it.0 != revision) {
+                changed.push((id, is_open, revision));
             }
         }
         changed.sort_by_key(|it| Reverse((it.1, it.2)));
         let has_unread = changed.len() > READ_MAX;
+        // The stuck ones are among the oldest, which a stream of new ones must not crowd out.
+        let open = changed.partition_point(|it| it.1);
+        changed[..open].rotate_right(open.min(READ_MAX / 2));
         changed.truncate(READ_MAX);
         let found = join_all(changed.iter().map(|it| coordinator.status(&it.0))).await;
         for ((id, _, revision), status) in changed.into_iter().zip(found) {

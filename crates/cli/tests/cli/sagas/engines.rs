@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use althing::services::{Coordinator, Repair};
-use althing::services::{Operation, TURNS_QUEUE};
+use althing::outbox::Outbox;
+use althing::services::{Action, Census, Coordinator, Operation, Repair, TURNS_QUEUE};
 use althing::work::Worker;
 use althing::{Althing, ErrorKind, Page};
 use althing_conformance::{connect, servers};
 use futures_util::future::try_join_all;
+use tokio_postgres::NoTls;
 
 use super::{Service, ends, keys, plan, running, until};
 use crate::support::Cluster;
@@ -114,4 +115,37 @@ async fn coordinators_share_the_work_and_a_hanging_service_blocks_no_other() {
     client.start("other", plan([healthy.step("take")])).await.expect("it is valid");
     ends(&client, "other", "done").await;
     until("one call of each", async || hanging.calls().len() == 2).await;
+}
+
+#[tokio::test]
+async fn a_census_of_too_many_sagas_has_the_oldest_and_the_newest() {
+    let client = Coordinator::new(&Althing::in_memory());
+    for id in 1000..1600 {
+        client.start(&id.to_string(), plan([Action::new("task:a/b")])).await.expect("it is valid");
+    }
+    let census = Census::take(&client, None, None, |_, _| ()).await.expect("a response");
+    let ids = Vec::from_iter(census.all().map(|it| it.0.as_str()));
+    assert!(census.has_unread && ids.contains(&"1000") && ids.contains(&"1599"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
+async fn a_saga_starts_only_with_its_commit() {
+    let server = servers::postgres().expect("it is installed");
+    let url = &server.url();
+    let althing = connect(url).await;
+    let service = Service::start().await;
+    Outbox::open(url).await.expect("it opens").create_tables().await.expect("a response");
+    let coordinator = running(&althing);
+    let (mut database, link) = tokio_postgres::connect(url, NoTls).await.expect("it connects");
+    tokio::spawn(link);
+    for id in ["dropped", "committed"] {
+        let transaction = database.transaction().await.expect("it begins");
+        coordinator.start_within(&transaction, id, plan([service.step(id)])).await.expect(id);
+        if id == "committed" {
+            transaction.commit().await.expect("it commits");
+        }
+    }
+    ends(&coordinator, "committed", "done").await;
+    assert_eq!(coordinator.status("dropped").await.expect("a response"), None);
 }
