@@ -70,6 +70,9 @@ pub(super) struct Record {
     pub(super) reason: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) interventions: Vec<Intervention>,
+    /// The steps that a person has done. Their services' barriers would pass over an undo.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) done_by_hand: BTreeSet<usize>,
     /// The [`Record::fingerprint`] from before an operator changed an address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) submitted: Option<u64>,

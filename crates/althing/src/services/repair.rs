@@ -71,7 +71,8 @@ impl Repair {
     }
 
     /// Counts a due call as successful, because a person has done its work. `result` is the JSON
-    /// that later steps get.
+    /// that later steps get. The undo of such a step waits until it is settled too, or until this
+    /// one transaction is retried.
     pub fn settle(operation: Operation, branch: usize, reason: &str, result: Option<&str>) -> Self {
         let result = result.map(str::to_owned);
         Self(Change::Settle { call: (operation, branch), reason: shortened(reason), result })
@@ -121,7 +122,14 @@ impl Coordinator {
     /// The transaction has nothing to which the repair applies ([`ErrorKind::Aborted`]), or does
     /// not exist. The repair is invalid, or the engine is unreachable.
     pub async fn repair(&self, id: &str, repair: &Repair) -> Result<(), Error> {
-        self.update(id, |it| repair.apply(it)).await?.ok_or_else(|| super::unknown_id(id))
+        let apply = |record: &mut Record| {
+            if matches!(repair.0, Change::Retry) {
+                let due = record.due();
+                record.done_by_hand.retain(|step| !due.contains(&(Operation::Undo, *step)));
+            }
+            repair.apply(record)
+        };
+        self.update(id, apply).await?.ok_or_else(|| super::unknown_id(id))
     }
 
     /// Repairs each unfinished transaction to which the repair applies, and returns their number.
@@ -235,6 +243,7 @@ fn settle(
     record.keep_result(call, result.map(body::normalize).transpose()?).map_err(|message| {
         Error::new(ErrorKind::Input, message).with_hint("give the result too")
     })?;
+    record.done_by_hand.extend((operation == Operation::Do).then_some(number));
     record.answer(call, None);
     Ok(format!("settled {operation}:{number}: {reason}"))
 }

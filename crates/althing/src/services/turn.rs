@@ -38,6 +38,8 @@ const CROWDED_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_se
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum events in one write. Each one replays the whole transaction.
 const EVENTS_MAX: usize = 32;
+const DONE_BY_HAND: &str = "the step was done by hand, so its service may ignore the undo; settle \
+                            the undo too, or retry this one saga to call the service";
 
 /// Handles one message. It is postponed for as long as the transaction has nothing to do.
 pub(super) async fn take(shared: &Shared, http: &Http, message: &Message) -> Result<(), Failure> {
@@ -188,6 +190,9 @@ impl<'a> Turn<'a> {
         let failed = |error| Some(Event::Answered(Answer::Failed(error)));
         let request = Request::new(self.id, record, attempts.call);
         match address_of(record, attempts.call) {
+            _ if record.done_by_hand.contains(&attempts.call.1) => {
+                std::future::ready(failed(DONE_BY_HAND.to_owned())).boxed()
+            }
             Ok(Address::Http(url)) => self.http.call(url, attempts.call.0, request).boxed(),
             Ok(Address::Task { queue, name }) => {
                 let ticket = Ticket::new(self.id, record, attempts);

@@ -124,6 +124,8 @@ async fn a_result_arrives_exactly_and_is_never_missing() {
     let settle = |result| Repair::settle(Operation::Do, 1, "by phone", result);
     coordinator.repair("a", &settle(None)).await.expect_err("it lacks the result");
     coordinator.repair("a", &settle(Some("7"))).await.expect("it is due");
+    fails_with(&coordinator, "a", "was done by hand").await;
+    coordinator.repair("a", &Repair::retry()).await.expect("it waits");
     assert!(ends(&coordinator, "a", "undone").await.to_json().contains(r#""0":{"sum":19.90}"#));
     assert_eq!(service.calls_to("refuse")[0].body, r#"{"a":{"sum":19.90},"b":7}"#);
     assert_eq!(
