@@ -97,6 +97,7 @@ impl Transactions {
     ///
     /// # Errors
     /// The transaction belongs to another decision log, or the log or a database is unreachable.
+    /// The outcome can be in a database that only another manager of the SQL log has registered.
     pub async fn outcome(&self, id: TransactionId) -> Result<Outcome, Error> {
         if id.log_id != self.shared.log.log_id() {
             let message = format!("transaction {id} belongs to another decision log");
@@ -123,6 +124,10 @@ impl Transactions {
             if found {
                 return Ok(Outcome::Committed);
             }
+        }
+        // The only marker can be in a database that this manager lacks.
+        for name in self.shared.log.possible_databases(id).await? {
+            self.shared.check_registered(&name)?;
         }
         Ok(if is_active { Outcome::Undecided } else { Outcome::Aborted })
     }
@@ -215,8 +220,9 @@ impl TransactionsBuilder {
             }
         }
         let active = Arc::new(Mutex::new(ActiveTransactions::new()));
+        let names = Vec::from_iter(databases.keys().map(String::as_str));
         let shared = Arc::new(ManagerState {
-            log: log::open(&self.log, active.clone()).await?,
+            log: log::open(&self.log, active.clone(), &names).await?,
             databases,
             active,
             commit_permits: Arc::new(Semaphore::new(Transactions::CONCURRENT_COMMITS_MAX)),

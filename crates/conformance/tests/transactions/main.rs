@@ -73,6 +73,7 @@ const TESTS: &[(&str, Test)] = tests![
     Alone recovery::any_prepared_name_is_listed_and_resolved,
     Alone crashes::a_sql_log_recovers_a_coordinator_at_every_point,
     Alone shared_log::running_managers_leave_each_other_alone,
+    Alone shared_log::a_manager_that_lacks_a_database_presumes_no_abort,
     Alone shared_log::a_survivor_takes_over_when_the_lease_ends,
     Alone shared_log::a_prepared_branch_of_another_manager_blocks_no_sweep,
     Alone shared_log::a_paused_manager_agrees_with_the_one_that_took_over,

@@ -16,6 +16,21 @@ pub(crate) async fn running_managers_leave_each_other_alone(bank: Bank) {
     }
 }
 
+pub(crate) async fn a_manager_that_lacks_a_database_presumes_no_abort(bank: Bank) {
+    for log in SqlLog::both("lacking") {
+        let whole = bank.transactions(&log.url(&bank)).await;
+        let lacking = Transactions::with_log(log.url(&bank)).open().await.expect("it opens");
+        let transaction = begin(&whole, &bank.databases().await, Protocol::LastAgent).await;
+        let id = transaction.id();
+        commit(transaction).await;
+        log.expire_leases(&bank).await;
+        let error = lacking.outcome(id).await.expect_err("it cannot know");
+        assert!(error.message().contains("is not registered"), "{error}");
+        let own = lacking.begin(Protocol::TwoPhase).id();
+        assert_eq!(outcome(&lacking, own).await, Outcome::Aborted);
+    }
+}
+
 pub(crate) async fn managers_share_a_log_through_a_pooler(bank: Bank) {
     let pooler = servers::pgbouncer(&bank.postgres, "default_pool_size = 2").expect("a pooler");
     let [log, _] = SqlLog::both("pooled");

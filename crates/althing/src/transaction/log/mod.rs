@@ -52,6 +52,11 @@ pub(super) trait DecisionLog: fmt::Debug + Send + Sync + 'static {
     /// The log cannot be read, or another coordinator has taken over. No abort may be presumed
     /// then.
     async fn unfinished(&self) -> Result<Unfinished, Error>;
+
+    /// Returns the databases of the manager that began a transaction, if the log has several.
+    async fn possible_databases(&self, _: TransactionId) -> Result<Vec<String>, Error> {
+        Ok(Vec::new())
+    }
 }
 
 /// What a log holds at one moment.
@@ -70,7 +75,7 @@ impl Unfinished {
     }
 }
 
-/// Opens the log at a URL, for the manager that has these transactions.
+/// Opens the log at a URL, for the manager that has these transactions and databases.
 #[cfg_attr(
     not(any(feature = "mysql", feature = "postgres")),
     allow(unused_variables, reason = "only a SQL log has several managers")
@@ -78,6 +83,7 @@ impl Unfinished {
 pub(super) async fn open(
     url: &str,
     active: Arc<Mutex<ActiveTransactions>>,
+    databases: &[&str],
 ) -> Result<Box<dyn DecisionLog>, Error> {
     let url: EngineUrl = url.parse()?;
     match url.scheme() {
@@ -89,12 +95,12 @@ pub(super) async fn open(
         "etcd" | "etcds" => Ok(Box::new(keyspace::KeyspaceLog::open(url).await?)),
         #[cfg(feature = "postgres")]
         "postgres" | "postgresql" => Ok(Box::new(
-            sql::SqlLog::open(url, althing_engines::postgres::connector, active).await?,
+            sql::SqlLog::open(url, althing_engines::postgres::connector, active, databases).await?,
         )),
         #[cfg(feature = "mysql")]
-        "mysql" => {
-            Ok(Box::new(sql::SqlLog::open(url, althing_engines::mysql::connector, active).await?))
-        }
+        "mysql" => Ok(Box::new(
+            sql::SqlLog::open(url, althing_engines::mysql::connector, active, databases).await?,
+        )),
         other => {
             let message = format!("unsupported decision log scheme `{other}:`");
             let hint = "use a URL such as `file:/var/lib/app/decisions`, `postgres://host/app`, \

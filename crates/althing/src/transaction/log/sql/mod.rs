@@ -11,6 +11,7 @@
 //!
 //! A last agent needs none of this: its own database arbitrates between commit and abort marker.
 
+mod databases;
 mod session;
 mod statements;
 
@@ -26,6 +27,7 @@ use crate::transaction::active::{ActiveTransactions, Progress};
 use crate::transaction::database::check_name;
 use crate::transaction::{Connection, Dialect, TransactionId};
 use crate::{EngineUrl, Error, ErrorKind};
+use databases::DatabaseSet;
 use session::Session;
 use statements::Statements;
 
@@ -44,6 +46,7 @@ pub(super) struct SqlLog {
 /// Writes the run and the decisions of one manager.
 struct Member {
     log_id: u64,
+    databases: DatabaseSet,
     statements: Statements,
     session: Session,
     active: Arc<Mutex<ActiveTransactions>>,
@@ -55,6 +58,7 @@ impl SqlLog {
         mut url: EngineUrl,
         connector: impl FnOnce(&mut EngineUrl) -> Result<D, Error>,
         active: Arc<Mutex<ActiveTransactions>>,
+        names: &[&str],
     ) -> Result<Self, Error>
     where
         D: Fn() -> F + Send + Sync + 'static,
@@ -67,7 +71,9 @@ impl SqlLog {
         let session = Session::new(dial.clone());
         check_server(&session, C::DIALECT).await?;
         let log_id = find_or_create(&session, &statements).await?;
-        let member = Arc::new(Member { log_id, statements, session, active });
+        let databases = DatabaseSet::new(names);
+        session.run_repeatable(&statements.register(databases, names)).await?;
+        let member = Arc::new(Member { log_id, databases, statements, session, active });
         member.renew().await?;
         tokio::spawn(renew_periodically(Arc::downgrade(&member), lease / RENEWALS_PER_LEASE));
         Ok(Self { writer: BatchWriter::spawn(member.clone()), member, reader: Session::new(dial) })
@@ -87,6 +93,7 @@ impl SqlLog {
             match kind.as_str() {
                 "log" => is_same_log = parse_id(content)? == *log_id,
                 "commit" => unfinished.committed.extend([parse_entry(id, content)?]),
+                "database" => {}
                 "run" if parse_id(id)? == own_run => {}
                 "run" => {
                     let run = parse_id(id)?;
@@ -129,6 +136,11 @@ impl DecisionLog for SqlLog {
         // Those runs could commit until they were fenced.
         Ok(self.read().await?.0)
     }
+
+    async fn possible_databases(&self, id: TransactionId) -> Result<Vec<String>, Error> {
+        let select = self.member.statements.databases(DatabaseSet::of_run(id.run));
+        Ok(self.reader.run_repeatable(&select).await?.concat())
+    }
 }
 
 impl Member {
@@ -140,7 +152,7 @@ impl Member {
             return Ok(());
         }
         // Each attempt takes a new ID, or a delayed request could revive a fenced run.
-        let new_run = rand::random();
+        let new_run = self.databases.new_run();
         let start = self.statements.start_run(self.log_id, new_run);
         if self.session.run(&start).await.map_err(Failure::into_error)?.is_empty() {
             return Err(replaced_error());

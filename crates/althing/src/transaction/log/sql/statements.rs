@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `log` | `id` | the ID of the log |
 //! | `run` | the run of a manager | its [`Progress`] |
+//! | `database` | a [`DatabaseSet`] and a name in it | that name |
 //! | `commit` | a transaction | the databases of its branches |
 //!
 //! There is one table, so that the decisions cannot be dropped while the ID of the log stays. Each
@@ -11,6 +12,7 @@
 
 use std::time::Duration;
 
+use super::databases::DatabaseSet;
 use crate::transaction::Dialect;
 use crate::transaction::active::Progress;
 
@@ -42,6 +44,23 @@ impl Statements {
     pub(super) fn identify(&self, log_id: u64) -> String {
         let insert = self.insert("log", &format!("'id', '{log_id:016x}', 0"));
         self.transaction(&format!("{insert}; SELECT content FROM {TABLE} WHERE {}", self.is_log()))
+    }
+
+    /// Adds the names of a manager's databases.
+    pub(super) fn register(&self, set: DatabaseSet, names: &[&str]) -> String {
+        let prefix = set.prefix();
+        let insert = |name| self.insert("database", &format!("'{prefix}{name}', '{name}', 0"));
+        let statements = [self.touch_log()].into_iter().chain(names.iter().map(insert));
+        self.transaction(&Vec::from_iter(statements).join("; "))
+    }
+
+    pub(super) fn databases(&self, set: DatabaseSet) -> String {
+        self.transaction(&format!(
+            "SELECT content FROM {TABLE} \
+             WHERE log_name = '{}' AND kind = 'database' AND id LIKE '{}%'",
+            self.name,
+            set.prefix()
+        ))
     }
 
     /// Adds a run and selects it, if the log still has this ID.
