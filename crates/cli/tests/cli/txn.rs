@@ -352,6 +352,8 @@ async fn sagas_and_reservations_work_over_grpc() {
     let missing = client.get(name("nothing")).await.expect_err("there is none");
     assert_eq!(missing.code(), tonic::Code::NotFound);
     client.retry(()).await.expect("the retry is accepted");
+    let rest = protocol::FindRequest { after: Some("order".to_owned()), ..Default::default() };
+    assert_eq!(client.find(rest).await.expect("a list").into_inner().transactions[0].id, "trip");
     loop {
         let all = client.list(()).await.expect("the engine is there").into_inner().transactions;
         assert_eq!(all.iter().map(|one| &*one.id).collect::<Vec<_>>(), ["order", "trip"]);
@@ -405,8 +407,12 @@ async fn orphaned_prepared_transactions_are_found_and_resolved() {
     prints(&["txn", "resolve", &database, r"two\nrows", "--rollback"]);
     client.batch_execute("SELECT * FROM t9").await.expect("it was committed");
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let log = format!("--log=file:{}", folder.path().join("decisions").display());
-    assert_eq!(prints(&["txn", "sweep", &log, &database]), "0 committed, 0 rolled back\n");
+    for log in [format!("file:{}", folder.path().join("decisions").display()), server.url()] {
+        assert_eq!(
+            prints(&["txn", "sweep", "--log", &log, &database]),
+            "0 committed, 0 rolled back\n"
+        );
+    }
 }
 
 /// Checks the claims that the help text makes about each protocol.
@@ -440,4 +446,16 @@ fn the_bank_of_the_readme_loses_nothing() {
     println!("{printed}");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert!(printed.contains("the total is unchanged"));
+}
+
+#[test]
+fn a_listing_hides_the_start_of_a_saga() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let engine = format!("--engine=sqlite:{}/db", folder.path().display());
+    let queue = althing::services::STARTS_QUEUE;
+    prints(&["queue", "send", queue, "hunter2", "--header=althing-saga=order", &engine]);
+    for format in ["raw", "json"] {
+        let listed = prints(&["queue", "peek", queue, "-o", format, &engine]);
+        assert!(listed.contains("order") && !listed.contains("hunter2"), "{listed}");
+    }
 }

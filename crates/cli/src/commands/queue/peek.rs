@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use althing::Queue;
 use althing::queue::{AttemptRecord, Feature, Found, Peeked, Stage};
+use althing::services::shown_body;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
@@ -158,7 +159,8 @@ async fn list(
         loop {
             // One more message shows whether the listing is cut.
             let wanted = if paging.id.is_some() { PAGE } else { (limit - count).min(PAGE - 1) + 1 };
-            let page = queue.peek_page(stage, after.as_deref(), wanted).await?;
+            let mut page = queue.peek_page(stage, after.as_deref(), wanted).await?;
+            page.iter_mut().for_each(|it| it.message.body = shown_body(&it.message).to_vec());
             after = page.last().map(|it| it.cursor.clone());
             for peeked in page.iter().filter(|it| paging.id.is_none() || it.message.id == paging.id)
             {

@@ -10,8 +10,8 @@ use tonic::{Request, Response, Status};
 
 use self::protocol::transactions_server::{Transactions, TransactionsServer};
 use self::protocol::{
-    BeginRequest, ListResponse, Name, ReserveRequest, ReserveResponse, Settings, SubmitRequest,
-    Transaction, WaitRequest,
+    BeginRequest, FindRequest, ListResponse, Name, ReserveRequest, ReserveResponse, Settings,
+    SubmitRequest, Transaction, WaitRequest,
 };
 use super::api::{BODY_BYTES_MAX, TCC_TIMEOUT_DEFAULT, plan};
 use super::listing::ListArguments;
@@ -133,7 +133,13 @@ impl Transactions for Service {
     }
 
     async fn list(&self, _: Request<()>) -> ApiResult<ListResponse> {
-        let found = ListArguments::default().find(&self.0).await.map_err(to_status)?;
+        self.find(Request::new(FindRequest::default())).await
+    }
+
+    async fn find(&self, request: Request<FindRequest>) -> ApiResult<ListResponse> {
+        let FindRequest { state, limit, after } = request.into_inner();
+        let wanted = ListArguments { state, limit: limit.map(|it| it as usize), after };
+        let found = wanted.find(&self.0).await.map_err(to_status)?;
         Ok(Response::new(ListResponse {
             transactions: found.iter().map(transaction_to_proto).collect(),
         }))

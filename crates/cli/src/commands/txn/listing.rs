@@ -15,17 +15,17 @@ const STATES: [&str; 4] = ["open", "running", "done", "undone"];
 const LISTED_MAX: usize = 100_000;
 
 /// Arguments of `althing txn list`, and the query of `GET /v1/transactions`.
-#[derive(Args, Debug, Default, Deserialize)]
+#[derive(Args, Debug, Deserialize)]
 pub(crate) struct ListArguments {
     /// List only transactions in this state
     #[arg(long, value_parser = input::one_of(&STATES))]
-    state: Option<String>,
+    pub(super) state: Option<String>,
     /// List at most this many
     #[arg(long, value_name = "COUNT")]
-    limit: Option<usize>,
+    pub(super) limit: Option<usize>,
     /// Continue after this ID
     #[arg(long, value_name = "ID")]
-    after: Option<String>,
+    pub(super) after: Option<String>,
 }
 
 impl ListArguments {

@@ -32,7 +32,7 @@ queues, one calls the services, and another takes over if that one fails.
 
 GET /openapi.json describes the HTTP API. The same address serves the gRPC API defined in
 crates/cli/proto/transactions.proto, and /metrics, /livez and /readyz. /readyz succeeds while the
-engine responds.
+engine responds and the coordinator can take work.
 
 Examples:
   althing txn serve --engine sqlite:txn.db
