@@ -143,7 +143,14 @@ impl Record {
     pub(super) fn fingerprint(&self) -> u64 {
         self.submitted.unwrap_or_else(|| {
             let steps = Vec::from_iter(self.steps.iter().map(|it| {
-                (&it.action, &it.undo, &it.after, &it.inputs, body::normalize(it.body.get()).ok())
+                (
+                    it.pivot,
+                    &it.action,
+                    &it.undo,
+                    &it.after,
+                    &it.inputs,
+                    body::normalize(it.body.get()).ok(),
+                )
             }));
             let mut hasher = fnv::FnvHasher::default();
             hasher.write(&serde_json::to_vec(&(self.kind, steps)).expect("it has a form in JSON"));

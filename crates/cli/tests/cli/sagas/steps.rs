@@ -151,6 +151,9 @@ async fn only_its_own_refusal_undoes_a_saga_at_its_pivot() {
         fails_with(&coordinator, id, error).await;
         assert!(coordinator.cancel(id).await.expect_err(id).message().contains("pivot"));
     }
+    let moved = Repair::redirect(Operation::Do, 1, &service.at("refuse"));
+    coordinator.repair("at", &moved).await.expect("the pivot is due");
+    fails_with(&coordinator, "at", "an earlier attempt may still arrive").await;
     let refuse = Repair::refuse(Operation::Do, 1, "nothing was shipped");
     coordinator.repair("past", &refuse).await.expect_err("the pivot is done");
     coordinator.repair("at", &refuse).await.expect("the pivot is due");
