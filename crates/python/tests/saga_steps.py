@@ -1,15 +1,17 @@
 """The steps of `test_sagas.py`."""
 
 from decimal import Decimal
+from typing import NewType
 
 from althing.sagas import Refused
 from althing.tasks import Tasks, current
 
+Money = NewType("Money", Decimal)
 tasks = Tasks("steps", attempts=1)
 failed: set[str] = set()
 
 
-@tasks.task
+@tasks.task(retry_on=(KeyError,))
 def double(number: int) -> int:
     """Its first attempt fails, which is no refusal."""
     saga = current().message.headers["althing-transaction"]
@@ -27,5 +29,5 @@ async def check(number: int, limit: int) -> str:
 
 
 @tasks.task
-def add_fee(price: Decimal) -> Decimal:
-    return price + Decimal("12345678901234567.01")
+def add_fee(price: Money) -> list[Decimal]:
+    return [price, price + Decimal("12345678901234567.01")]

@@ -80,7 +80,8 @@ def test_sagas_start_directly_and_with_a_commit(
     ):
         client.cancel("unwanted")
         assert client.wait("late", TIMEOUT).reason == "its deadline has passed"
-        assert client.wait("exact", TIMEOUT).results == {0: Decimal("12345678901234586.91")}
+        sums = [Decimal("19.90"), Decimal("12345678901234586.91")]
+        assert client.wait("exact", TIMEOUT).results == {0: sums}
         assert client.wait("small", TIMEOUT) == Outcome("small", "done", None, {0: 4, 1: TRACE})
         refused = asyncio.run(client.wait_async("large", TIMEOUT))
     with pytest.raises(althing.Busy):

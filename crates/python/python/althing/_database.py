@@ -58,7 +58,8 @@ def execute(connection: Any, build: Build, *, needs_transaction: bool = True) ->
 async def execute_async(connection: Any, build: Build, *, needs_transaction: bool = True) -> int:
     """Like `execute`, for the asyncio connections of psycopg and SQLAlchemy."""
     if not _is_async(connection):
-        raise InvalidInput("this connection is not for asyncio (use `althing.outbox`)")
+        hint = "use `althing.outbox`, or an asyncio connection of psycopg or SQLAlchemy"
+        raise InvalidInput(f"this connection is not for asyncio, or is unsupported ({hint})")
     if "sqlalchemy" in _libraries(connection):
         # A scoped session returns its current one when it is called.
         target = connection() if callable(connection) else connection

@@ -26,16 +26,17 @@ def encode(value: object) -> str:
 
 
 def decode(text: str | bytes) -> Any:
-    """Reads a fraction as a `float`, or as a `Decimal` if a float would round it."""
-    return json.loads(text, parse_float=_fraction)
+    """Reads a fraction as a `Decimal`."""
+    return json.loads(text, parse_float=Decimal)
 
 
 def arguments(call: str | bytes, signature: Signature) -> dict[str, Any]:
     """Decodes the `kwargs` of a step. A parameter whose annotation names `Decimal` gets those."""
-    given: dict[str, Any] = decode(call)["kwargs"]
+    given: dict[str, Any] = json.loads(call, parse_float=_fraction)["kwargs"]
     for name, parameter in signature.parameters.items():
-        if name in given and "Decimal" in str(parameter.annotation):
-            exact = json.loads(call, parse_float=Decimal)["kwargs"][name]
+        annotation = getattr(parameter.annotation, "__supertype__", parameter.annotation)
+        if name in given and "Decimal" in str(annotation):
+            exact = decode(call)["kwargs"][name]
             given[name] = Decimal(exact) if type(exact) is int else exact
     return given
 

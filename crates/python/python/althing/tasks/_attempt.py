@@ -98,6 +98,9 @@ class Attempt(DeliveryBase):
         """Returns whether the task is dead if this attempt ends with `error`."""
         if self._choice or isinstance(error, Interrupted):
             return self._choice == "dead"
+        if self._operation:
+            # Another error can follow the step's commit, so it proves no refusal.
+            return isinstance(error, Refused)
         retried = (Retry, TimeLimitExceeded, self._task._rules.retry_on)
         return self.is_last or isinstance(error, Refused) or not isinstance(error, retried)
 
