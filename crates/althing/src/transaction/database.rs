@@ -46,6 +46,9 @@ struct Capabilities {
 /// Opens a connection or takes one from the application's pool.
 type ConnectionFactory<C> = Box<dyn Fn() -> BoxFuture<'static, Result<C, Error>> + Send + Sync>;
 
+/// The usual time until a killed session has ended. If it takes longer, a later sweep succeeds.
+const KILL_TIME: Duration = Duration::from_millis(250);
+
 /// A connection used within this time is assumed to be alive.
 const ASSUME_ALIVE_FOR: Duration = Duration::from_secs(1);
 
@@ -281,8 +284,8 @@ impl<C: Connection> DatabaseState<C> {
         let Some(select_decider) = C::DIALECT.select_decider_sql(branch) else { return };
         let found = self.run(&select_decider).await.unwrap_or_default();
         if let Some(session) = found.first().and_then(|row| row.get(1)) {
-            // The kill is asynchronous, so a later attempt resolves the branch.
             let _ = self.run_even_if_blocked(&format!("KILL {session}")).await;
+            tokio::time::sleep(KILL_TIME).await;
         }
     }
 
@@ -421,6 +424,11 @@ pub(super) trait Resolver: Send + Sync {
         transaction: TransactionId,
     ) -> Result<bool, StatementError>;
 
+    /// Adds a marker that stays. Returns `false` if the database takes none, as a standby.
+    async fn add_lasting_marker(&self, _marker: &str) -> Result<bool, StatementError> {
+        Ok(false)
+    }
+
     /// Deletes one batch of markers older than `days`. Returns whether more may remain.
     async fn delete_old_markers(&self, days: u32) -> Result<bool, StatementError>;
 }
@@ -454,7 +462,8 @@ impl<C: Connection> Resolver for DatabaseState<C> {
         branch: &BranchId,
         is_commit: bool,
     ) -> Result<bool, StatementError> {
-        match self.run_even_if_blocked(&C::DIALECT.finish_prepared_sql(branch, is_commit)).await {
+        let finish = C::DIALECT.finish_prepared_sql(branch, is_commit);
+        match self.run_even_if_blocked(&finish).await {
             Ok(_) => Ok(true),
             Err(error) if C::DIALECT.is_not_found(&error) => {
                 // MariaDB also reports "not found" while the branch's original connection is open.
@@ -462,7 +471,7 @@ impl<C: Connection> Resolver for DatabaseState<C> {
                     return Ok(false);
                 }
                 self.kill_owning_session(branch).await;
-                Err(error)
+                self.run_even_if_blocked(&finish).await.map(|_| true)
             }
             Err(error) => Err(error),
         }
@@ -484,6 +493,14 @@ impl<C: Connection> Resolver for DatabaseState<C> {
         transaction: TransactionId,
     ) -> Result<bool, StatementError> {
         self.fence_and_find_marker(transaction, &[transaction.last_agent_marker()]).await
+    }
+
+    async fn add_lasting_marker(&self, marker: &str) -> Result<bool, StatementError> {
+        let insert = C::DIALECT.allow_writes_sql(&C::DIALECT.insert_lasting_marker_sql(marker));
+        match self.run(&insert).await {
+            Err(StatementError { code: Some(_), .. }) => Ok(false),
+            inserted => inserted.map(|_| true),
+        }
     }
 
     async fn delete_old_markers(&self, days: u32) -> Result<bool, StatementError> {

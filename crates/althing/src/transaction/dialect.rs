@@ -245,6 +245,15 @@ impl Dialect {
             Self::Sqlite => format!("datetime('now', '{EXTRA_RETENTION_DAYS} days')"),
             Self::MySql => format!("NOW() + INTERVAL {EXTRA_RETENTION_DAYS} DAY"),
         };
+        self.insert_dated_sql(id, &written)
+    }
+
+    /// Inserts a marker that no sweep deletes. MySQL's timestamps end in 2038.
+    pub(super) fn insert_lasting_marker_sql(self, id: &str) -> String {
+        self.insert_dated_sql(id, if self == Self::MySql { "'2038-01-01'" } else { "'9999-01-01'" })
+    }
+
+    fn insert_dated_sql(self, id: &str, written: &str) -> String {
         let row = format!("INTO {TABLE} (id, written) VALUES ('{id}', {written})");
         match self {
             Self::Postgres | Self::Sqlite => format!("INSERT {row} ON CONFLICT DO NOTHING"),

@@ -125,11 +125,14 @@ impl Transactions {
                 return Ok(Outcome::Committed);
             }
         }
+        if is_active {
+            return Ok(Outcome::Undecided);
+        }
         // The only marker can be in a database that this manager lacks.
         for name in self.shared.log.possible_databases(id).await? {
             self.shared.check_registered(&name)?;
         }
-        Ok(if is_active { Outcome::Undecided } else { Outcome::Aborted })
+        Ok(Outcome::Aborted)
     }
 
     /// Removes a transaction with a [`Lost`](super::InDoubtReason::Lost) branch from the decision
@@ -220,9 +223,9 @@ impl TransactionsBuilder {
             }
         }
         let active = Arc::new(Mutex::new(ActiveTransactions::new()));
-        let names = Vec::from_iter(databases.keys().map(String::as_str));
+        let registered = Vec::from_iter(databases.values().map(|it| &**it));
         let shared = Arc::new(ManagerState {
-            log: log::open(&self.log, active.clone(), &names).await?,
+            log: log::open(&self.log, active.clone(), &registered).await?,
             databases,
             active,
             commit_permits: Arc::new(Semaphore::new(Transactions::CONCURRENT_COMMITS_MAX)),

@@ -13,6 +13,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpSocket};
 
+use crate::support::stderr;
 use crate::support::{Cluster, althing, http_get, retry};
 
 /// The effects that a mock service has applied, by transaction and branch. It tolerates reordered
@@ -413,6 +414,10 @@ async fn orphaned_prepared_transactions_are_found_and_resolved() {
             "0 committed, 0 rolled back\n"
         );
     }
+    client.batch_execute("CREATE DATABASE other").await.expect("the statement succeeds");
+    let other = format!("{}/other", database.rsplit_once('/').expect("a URL").0);
+    let refused = run(&["txn", "sweep", "--log", &server.url(), &other]);
+    assert!(stderr(&refused).contains("another database under the name `bank`"), "{refused:?}");
 }
 
 /// Checks the claims that the help text makes about each protocol.

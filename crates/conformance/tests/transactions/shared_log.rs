@@ -90,7 +90,8 @@ pub(crate) async fn a_prepared_branch_of_another_manager_blocks_no_sweep(bank: B
     let old = Vec::from_iter((0..1002).map(|it| format!("('{it}''s', '2020-01-01')"))).join(", ");
     bank.in_mysql(&format!("INSERT INTO althing_transactions (id, written) VALUES {old}")).await;
     bank.transactions(&url).await.sweep().await.expect("a sweep");
-    assert_eq!(bank.in_mysql("SELECT id FROM althing_transactions").await, [""; 0]);
+    let kept = bank.in_mysql("SELECT left(id, 4) FROM althing_transactions").await;
+    assert_eq!(kept, ["log:"]);
     assert_eq!(bank.prepared().await.len(), 2);
 }
 

@@ -21,6 +21,7 @@ use async_trait::async_trait;
 use tokio::time::timeout;
 
 use super::active::{ActiveTransactions, Progress};
+use super::database::Resolver;
 use super::id::TransactionId;
 use super::overdue::REQUEST_TIMEOUT;
 use crate::EngineUrl;
@@ -83,7 +84,7 @@ impl Unfinished {
 pub(super) async fn open(
     url: &str,
     active: Arc<Mutex<ActiveTransactions>>,
-    databases: &[&str],
+    databases: &[&dyn Resolver],
 ) -> Result<Box<dyn DecisionLog>, Error> {
     let url: EngineUrl = url.parse()?;
     match url.scheme() {

@@ -201,14 +201,22 @@ pub(super) async fn sweep(
 ) -> Result<Outcome, Failure> {
     global.store.name_at_exit();
     let mut opening = Transactions::with_log(arguments.log);
-    for database in arguments.databases.open(global).await? {
+    let databases = arguments.databases.open(global).await?;
+    for database in &databases {
         opening = match database {
-            AnyDatabase::Postgres(database) => opening.database(&database),
-            AnyDatabase::MySql(database) => opening.database(&database),
+            AnyDatabase::Postgres(database) => opening.database(database),
+            AnyDatabase::MySql(database) => opening.database(database),
         };
     }
     let transactions = opening.open().await?;
     let findings = transactions.sweep().await?;
+    let mut skipped = 0;
+    for database in &databases {
+        // The doubts name a database that does not respond.
+        let prepared = database.prepared().await.unwrap_or_default();
+        let is_doubted = |it: &Prepared| findings.doubts.iter().any(|d| d.branch == it.name());
+        skipped += prepared.iter().filter(|it| !is_doubted(it)).count();
+    }
     let why = |kind: &InDoubtReason| match kind {
         InDoubtReason::Unreachable(why) => format!("not resolved: {why}"),
         InDoubtReason::Foreign => "belongs to another decision log or application".to_owned(),
@@ -224,12 +232,16 @@ pub(super) async fn sweep(
         print_json(json!({
             "committed": findings.committed,
             "rolled_back": findings.rolled_back,
+            "skipped": skipped,
             "doubts": findings.doubts.iter().map(doubt).collect::<Vec<_>>(),
         }))?;
     } else {
         let committed = findings.committed;
         let rolled_back = findings.rolled_back;
         print_line(format!("{committed} committed, {rolled_back} rolled back"))?;
+        if skipped > 0 {
+            print_line(format!("{skipped} skipped, whose coordinators still have a lease"))?;
+        }
         for doubt in &findings.doubts {
             print_escaped(&format!("{}: {}: {}", doubt.database, doubt.branch, why(&doubt.kind)))?;
         }

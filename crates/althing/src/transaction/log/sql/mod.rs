@@ -24,7 +24,7 @@ use async_trait::async_trait;
 use super::writer::{BatchWriter, EntryStore, Failure, invalid_entry_error, parse_entry};
 use super::{BranchDatabases, DecisionLog, Unfinished};
 use crate::transaction::active::{ActiveTransactions, Progress};
-use crate::transaction::database::check_name;
+use crate::transaction::database::{Resolver, check_name};
 use crate::transaction::{Connection, Dialect, TransactionId};
 use crate::{EngineUrl, Error, ErrorKind};
 use databases::DatabaseSet;
@@ -58,7 +58,7 @@ impl SqlLog {
         mut url: EngineUrl,
         connector: impl FnOnce(&mut EngineUrl) -> Result<D, Error>,
         active: Arc<Mutex<ActiveTransactions>>,
-        names: &[&str],
+        registered: &[&dyn Resolver],
     ) -> Result<Self, Error>
     where
         D: Fn() -> F + Send + Sync + 'static,
@@ -71,6 +71,10 @@ impl SqlLog {
         let session = Session::new(dial.clone());
         check_server(&session, C::DIALECT).await?;
         let log_id = find_or_create(&session, &statements).await?;
+        for database in registered {
+            bind(&session, &statements, log_id, *database).await?;
+        }
+        let names = &Vec::from_iter(registered.iter().map(|it| it.name()));
         let databases = DatabaseSet::new(names);
         session.run_repeatable(&statements.register(databases, names)).await?;
         let member = Arc::new(Member { log_id, databases, statements, session, active });
@@ -93,7 +97,7 @@ impl SqlLog {
             match kind.as_str() {
                 "log" => is_same_log = parse_id(content)? == *log_id,
                 "commit" => unfinished.committed.extend([parse_entry(id, content)?]),
-                "database" => {}
+                "bound" | "database" => {}
                 "run" if parse_id(id)? == own_run => {}
                 "run" => {
                     let run = parse_id(id)?;
@@ -248,6 +252,29 @@ async fn find_or_create(session: &Session, statements: &Statements) -> Result<u6
         }
     }
     parse_id(&rows.map_err(Failure::into_error)?.concat().concat())
+}
+
+/// Ties a name to the first database that has it. Another one lacks the markers of its commits, so
+/// a sweep would roll their other branches back.
+async fn bind(
+    session: &Session,
+    statements: &Statements,
+    log_id: u64,
+    database: &dyn Resolver,
+) -> Result<(), Error> {
+    let name = database.name();
+    let marker = format!("log:{log_id:016x}:{name}");
+    let failed = |error| Error::new(ErrorKind::Unreachable, format!("cannot use {name}: {error}"));
+    if session.run_repeatable(&statements.find_binding(name)).await?.is_empty() {
+        if database.add_lasting_marker(&marker).await.map_err(failed)? {
+            session.run_repeatable(&statements.bind(name)).await?;
+        }
+    } else if !database.has_any_marker(&[marker]).await.map_err(failed)? {
+        let message = format!("the decision log knows another database under the name `{name}`");
+        return Err(Error::new(ErrorKind::Input, message)
+            .with_hint("check its URL; a new database needs a new name"));
+    }
+    Ok(())
 }
 
 fn parse_id(text: &str) -> Result<u64, Error> {

@@ -5,6 +5,7 @@
 //! | `log` | `id` | the ID of the log |
 //! | `run` | the run of a manager | its [`Progress`] |
 //! | `database` | a [`DatabaseSet`] and a name in it | that name |
+//! | `bound` | the name of a database that has the marker of this log | |
 //! | `commit` | a transaction | the databases of its branches |
 //!
 //! There is one table, so that the decisions cannot be dropped while the ID of the log stays. Each
@@ -52,6 +53,14 @@ impl Statements {
         let insert = |name| self.insert("database", &format!("'{prefix}{name}', '{name}', 0"));
         let statements = [self.touch_log()].into_iter().chain(names.iter().map(insert));
         self.transaction(&Vec::from_iter(statements).join("; "))
+    }
+
+    pub(super) fn bind(&self, name: &str) -> String {
+        self.transaction(&self.insert("bound", &format!("'{name}', '', 0")))
+    }
+
+    pub(super) fn find_binding(&self, name: &str) -> String {
+        self.transaction(&format!("SELECT id FROM {TABLE} WHERE {}", self.is_row("bound", name)))
     }
 
     pub(super) fn databases(&self, set: DatabaseSet) -> String {
