@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
+use serde_json::Value;
 
-use super::reexports::Paths;
+use super::reexports::{Paths, read_json};
 use super::rustdoc::{self, Library};
-use super::{release_folder, report};
+use super::{moves, release_folder, report};
 use crate::command::{cargo, run_quietly, target_dir};
 use crate::install::install_once;
 
@@ -35,11 +36,13 @@ pub(super) fn compare(root: &Path, release: &Path) -> Result<bool> {
             breaks.push(format!("the crate {name} is gone"));
             continue;
         };
-        let old_file = old.file_in(&released_files);
-        let new_file = new.file_in(&current_files);
+        let before = read_json(&old.file_in(&released_files))?;
+        let after = read_json(&new.file_in(&current_files))?;
         let mut found = lost_features(old, new);
-        found.extend(lost_reexports(&old_file, &new_file)?);
-        found.extend(run_checker(&checker, &old_file, &new_file)?);
+        found.extend(lost_reexports(&before, &after)?);
+        for (before, after) in moves::split(before, after, &current_files)? {
+            found.extend(run_checker(&checker, &before, &after)?);
+        }
         println!("{name}: {}", if found.is_empty() { "ok" } else { "FAILED" });
         breaks.extend(found.iter().map(|description| format!("{name}: {description}")));
     }
@@ -64,7 +67,11 @@ fn install_checker(root: &Path) -> Result<PathBuf> {
 }
 
 /// Returns the checker's report, if it finds a break.
-fn run_checker(checker: &Path, old: &Path, new: &Path) -> Result<Option<String>> {
+fn run_checker(checker: &Path, before: &Value, after: &Value) -> Result<Option<String>> {
+    let folder = tempfile::tempdir()?;
+    let [old, new] = ["old.json", "new.json"].map(|it| folder.path().join(it));
+    fs::write(&old, before.to_string())?;
+    fs::write(&new, after.to_string())?;
     let mut command = Command::new(checker);
     // Otherwise, a step from 0.2 to 0.3 would allow every break.
     command.args(["semver-checks", "--release-type", "minor"]);
@@ -86,9 +93,9 @@ fn lost_features(old: &Library, new: &Library) -> Vec<String> {
         .collect()
 }
 
-fn lost_reexports(old: &Path, new: &Path) -> Result<Vec<String>> {
-    let current = Paths::read(new)?;
-    let lost = Paths::read(old)?.foreign.into_iter().filter(|path| !current.contains(path));
+fn lost_reexports(old: &Value, new: &Value) -> Result<Vec<String>> {
+    let current = Paths::of(new)?;
+    let lost = Paths::of(old)?.foreign.into_keys().filter(|path| !current.contains(path));
     Ok(lost.map(|path| format!("the re-export `{path}` is gone")).collect())
 }
 

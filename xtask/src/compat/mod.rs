@@ -6,6 +6,7 @@
 mod command_line;
 mod help;
 mod libraries;
+mod moves;
 mod reexports;
 mod rustdoc;
 

@@ -121,8 +121,9 @@ fn two_checkouts_that_share_a_target_folder_get_their_own_descriptions() -> Resu
         let checkout = folder.path().join(side);
         let libraries = libraries(&checkout)?;
         let files = describe(&checkout, &libraries, &folder.path().join("target"))?;
-        let paths = super::reexports::Paths::read(&libraries[0].file_in(&files))?;
-        assert_eq!(Vec::from_iter(paths.foreign), [format!("public::{side}")]);
+        let description = super::reexports::read_json(&libraries[0].file_in(&files))?;
+        let paths = super::reexports::Paths::of(&description)?;
+        assert_eq!(Vec::from_iter(paths.foreign.into_keys()), [format!("public::{side}")]);
     }
     Ok(())
 }
