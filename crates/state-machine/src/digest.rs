@@ -1,0 +1,229 @@
+//! Hashes a serde value, whatever the order of its maps and sets.
+
+use std::any::type_name;
+use std::collections::VecDeque;
+use std::io;
+
+use rapidhash::v3::rapidhash_v3;
+use serde::de::value::Error;
+use serde::ser::{self, Error as _, Serialize, Serializer};
+
+/// Returns a hash that is the same on every machine. Order counts only in vectors, slices, deques,
+/// arrays and tuples, so two equal `HashMap`s or `HashSet`s have the same digest.
+///
+/// # Errors
+/// The value cannot be serialized, or has `Some(None)` or `Some(())`, which are stored as `None`.
+pub fn digest(value: &(impl Serialize + ?Sized)) -> io::Result<u64> {
+    value.serialize(Hasher).map_err(io::Error::other)
+}
+
+type Hashed = Result<u64, Error>;
+
+/// The hash of `None` and `()`.
+const NIL: u64 = 0;
+
+struct Hasher;
+
+/// The parts of a collection or a struct.
+struct Parts {
+    hash: u64,
+    is_ordered: bool,
+    /// That of a map's entry whose value comes next.
+    key: u64,
+}
+
+impl Parts {
+    fn new(name: &str, is_ordered: bool) -> Result<Self, Error> {
+        Ok(Self { hash: rapidhash_v3(name.as_bytes()), is_ordered, key: 0 })
+    }
+
+    fn add(&mut self, value: &(impl Serialize + ?Sized)) -> Result<(), Error> {
+        let before = if self.is_ordered { self.hash } else { self.key };
+        let pair = u128::from(before) << 64 | u128::from(value.serialize(Hasher)?);
+        self.hash = self.hash.wrapping_add(rapidhash_v3(&pair.to_le_bytes()));
+        Ok(())
+    }
+}
+
+/// serde has one form for lists and sets, so only the type tells them apart. An unknown type counts
+/// as a set, because a false alarm takes a node out of service.
+fn is_list<T>() -> bool {
+    let lists = [type_name::<&Vec<()>>(), type_name::<&VecDeque<()>>(), type_name::<&[()]>()];
+    lists.iter().filter_map(|it| it.split_once('(')).any(|it| type_name::<T>().starts_with(it.0))
+}
+
+macro_rules! integers {
+    ($($method:ident $type:ty),*) => {$(
+        fn $method(self, value: $type) -> Hashed {
+            self.serialize_u128(value as u128)
+        }
+    )*};
+}
+
+impl Serializer for Hasher {
+    type Ok = u64;
+    type Error = Error;
+    type SerializeSeq = Parts;
+    type SerializeTuple = Parts;
+    type SerializeTupleStruct = Parts;
+    type SerializeTupleVariant = Parts;
+    type SerializeMap = Parts;
+    type SerializeStruct = Parts;
+    type SerializeStructVariant = Parts;
+
+    integers!(serialize_i8 i8, serialize_i16 i16, serialize_i32 i32, serialize_i64 i64);
+    integers!(serialize_u8 u8, serialize_u16 u16, serialize_u32 u32, serialize_u64 u64);
+    integers!(serialize_i128 i128, serialize_bool bool, serialize_char char);
+
+    fn serialize_u128(self, value: u128) -> Hashed {
+        self.serialize_bytes(&value.to_le_bytes())
+    }
+
+    fn serialize_f32(self, value: f32) -> Hashed {
+        self.serialize_f64(value.into())
+    }
+
+    /// Processors differ in the bits of a NaN.
+    fn serialize_f64(self, value: f64) -> Hashed {
+        self.serialize_u64(if value.is_nan() { u64::MAX } else { value.to_bits() })
+    }
+
+    fn serialize_str(self, value: &str) -> Hashed {
+        self.serialize_bytes(value.as_bytes())
+    }
+
+    fn serialize_bytes(self, value: &[u8]) -> Hashed {
+        Ok(rapidhash_v3(value))
+    }
+
+    fn serialize_none(self) -> Hashed {
+        Ok(NIL)
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Hashed {
+        match value.serialize(self)? {
+            NIL => Err(Error::custom(format!(
+                "`Some` of an empty `{}` would be stored as `None`; use an enum",
+                type_name::<T>()
+            ))),
+            hash => Ok(hash),
+        }
+    }
+
+    fn serialize_unit(self) -> Hashed {
+        Ok(NIL)
+    }
+
+    fn serialize_unit_struct(self, _: &str) -> Hashed {
+        self.serialize_str("")
+    }
+
+    fn serialize_unit_variant(self, _: &str, _: u32, variant: &str) -> Hashed {
+        self.serialize_str(variant)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Hashed {
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &str,
+        _: u32,
+        variant: &str,
+        value: &T,
+    ) -> Hashed {
+        (variant, value).serialize(self)
+    }
+
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Hashed {
+        let mut parts = Parts::new("", is_list::<I>())?;
+        items.into_iter().try_for_each(|it| parts.add(&it)).map(|()| parts.hash)
+    }
+
+    fn serialize_seq(self, _: Option<usize>) -> Result<Parts, Error> {
+        Parts::new("", false)
+    }
+
+    fn serialize_tuple(self, _: usize) -> Result<Parts, Error> {
+        Parts::new("", true)
+    }
+
+    fn serialize_tuple_struct(self, _: &str, _: usize) -> Result<Parts, Error> {
+        Parts::new("", true)
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        _: &str,
+        _: u32,
+        variant: &str,
+        _: usize,
+    ) -> Result<Parts, Error> {
+        Parts::new(variant, true)
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Result<Parts, Error> {
+        Parts::new("", false)
+    }
+
+    fn serialize_struct(self, _: &str, _: usize) -> Result<Parts, Error> {
+        Parts::new("", false)
+    }
+
+    fn serialize_struct_variant(
+        self,
+        _: &str,
+        _: u32,
+        variant: &str,
+        _: usize,
+    ) -> Result<Parts, Error> {
+        Parts::new(variant, false)
+    }
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+}
+
+macro_rules! parts {
+    ($($trait:ident $method:ident $($name:ident)?),*) => {$(
+        impl ser::$trait for Parts {
+            type Ok = u64;
+            type Error = Error;
+
+            fn $method<T>(&mut self, $($name: &str,)? value: &T) -> Result<(), Error>
+            where
+                T: Serialize + ?Sized,
+            {
+                $(self.key = rapidhash_v3($name.as_bytes());)?
+                self.add(value)
+            }
+
+            fn end(self) -> Hashed {
+                Ok(self.hash)
+            }
+        }
+    )*};
+}
+
+parts!(SerializeSeq serialize_element, SerializeTuple serialize_element);
+parts!(SerializeTupleStruct serialize_field, SerializeTupleVariant serialize_field);
+parts!(SerializeStruct serialize_field name, SerializeStructVariant serialize_field name);
+
+impl ser::SerializeMap for Parts {
+    type Ok = u64;
+    type Error = Error;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
+        key.serialize(Hasher).map(|hash| self.key = hash)
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        self.add(value)
+    }
+
+    fn end(self) -> Hashed {
+        Ok(self.hash)
+    }
+}
