@@ -24,6 +24,12 @@ pub(crate) fn init_logging(level: &str) {
     let _ = log_subscriber(level, None, &Traces::default()).try_init();
 }
 
+/// Lets a filter for the server cover the replication runtime, which is a crate of its own.
+fn with_runtime(filter: &str) -> String {
+    let both = |it: &str| [it.replace("althing_node", "althing_replication::runtime"), it.into()];
+    Vec::from_iter(input::split_list(filter).flat_map(both)).join(",")
+}
+
 /// Runs `work` with that logger, and exports its traces. Audit events also go to the `audit` file.
 pub(crate) async fn with_logging<T>(
     level: &str,
@@ -75,7 +81,7 @@ fn log_subscriber(
     let of_flag = Verbosity::current().log_filter();
     let level = of_flag.unwrap_or(level);
     let log_filter = std::env::var("ALTHING_LOG").ok().filter(|_| of_flag.is_none());
-    let log_filter = log_filter.map(|text| input::split_list(&text).collect::<Vec<_>>().join(","));
+    let log_filter = log_filter.map(|text| with_runtime(&text));
     let log_filter = log_filter.and_then(|text| EnvFilter::try_new(text).ok());
     // RabbitMQ's client logs each closed channel, also one that only shows a queue to be missing.
     let log_filter = log_filter.unwrap_or_else(|| EnvFilter::new(format!("{level},lapin=off")));

@@ -1,18 +1,14 @@
 //! Background tasks that run beside the driver, such as automatic compaction.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use althing_keyspace::{Command, Member, Principal};
+use althing_replication::runtime::Clock;
 use tokio::task::JoinSet;
 
-use crate::clock::Clock;
-use crate::cluster_identity::IdentityTracker;
 use crate::handle::Handle;
 use crate::initial_auth::enable_auth;
 use crate::known_commands;
-use crate::peer_positions::PeerPositionTracker;
-use crate::recovery::StaleLeasePromise;
 use crate::retention::{Retention, RevisionTimeline};
 use crate::settings::Settings;
 
@@ -20,23 +16,9 @@ use crate::settings::Settings;
 const TERM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Spawns the background tasks of a node. Dropping the set aborts them.
-pub(crate) fn spawn_tasks(
-    settings: Settings,
-    clock: Clock,
-    handle: &Handle,
-    stale_promise: Option<StaleLeasePromise>,
-    peer_positions: Arc<PeerPositionTracker>,
-    cluster_identity: Arc<IdentityTracker>,
-) -> JoinSet<()> {
+pub(crate) fn spawn_tasks(settings: Settings, handle: &Handle) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    tasks.spawn(peer_positions.save_periodically(handle.clone()));
-    tasks.spawn(cluster_identity.keep_saved(handle.clone()));
-    tasks.spawn(async {
-        if let Some(lease_promise) = stale_promise {
-            lease_promise.shorten_after_expiry().await;
-        }
-    });
-    tasks.spawn(auto_compact(settings.retention, clock, handle.clone()));
+    tasks.spawn(auto_compact(settings.retention, Clock::start(), handle.clone()));
     if let Some(password) = settings.root_password.clone() {
         tasks.spawn(enable_auth(password, handle.clone()));
     }
@@ -65,7 +47,7 @@ async fn publish_member(settings: Settings, handle: Handle) {
             if handle.shared.keyspace().members().get(&id) == Some(&member) {
                 return;
             }
-            if handle.is_witness() {
+            if handle.replica.is_witness() {
                 publish_as_witness(&member, &handle).await;
                 continue;
             }
@@ -84,9 +66,9 @@ async fn publish_member(settings: Settings, handle: Handle) {
 /// Proposes the member record once and waits for the next term. The witness cannot see whether its
 /// proposal was applied, so it repeats it in every term.
 async fn publish_as_witness(member: &Member, handle: &Handle) {
-    let term = handle.term();
+    let term = handle.replica.term();
     let _ = handle.propose(&Principal::Server, Command::PublishMember(member.clone())).await;
-    while handle.term() == term {
+    while handle.replica.term() == term {
         tokio::time::sleep(TERM_POLL_INTERVAL).await;
     }
 }

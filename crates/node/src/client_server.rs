@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use althing_replication::runtime::listener_set::{ListenerSet, Socket};
+use althing_replication::runtime::tls::ReloadingTls;
 use tokio::sync::watch;
 
 use crate::client::{self, Port, Services};
 use crate::life::Life;
-use crate::listener_set::{ListenerSet, Socket};
 use crate::settings::Settings;
-use crate::tls::{ClientTls, ReloadingTls};
+use crate::tls::ClientTls;
 
 /// Returns the number of client threads that suits a node with this machine to itself.
 pub fn recommended_client_threads() -> usize {

@@ -5,9 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
+use althing_replication::runtime::initial_settings;
 use althing_storage::Store;
-
-use crate::initial_settings;
 
 /// Returns the place within `member`.
 pub fn nested(data: &Path) -> PathBuf {

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use althing_core::Payload;
 use althing_keyspace::{AuthChange, Command, PasswordHash, Principal, ROOT};
+use althing_replication::runtime::ProposedCommand;
+use althing_replication::runtime::recovery::RecoveredNode;
 use tokio::time::sleep;
 use zeroize::Zeroizing;
 
@@ -20,7 +23,7 @@ pub(crate) async fn enable_auth(password: Zeroizing<String>, handle: Handle) {
         sleep(POLL_INTERVAL).await;
     }
     // The witness stores no users and serves no clients.
-    if handle.is_auth_enabled() || handle.is_witness() {
+    if handle.is_auth_enabled() || handle.replica.is_witness() {
         return;
     }
     // Hash only once, because hashing is expensive.
@@ -61,7 +64,17 @@ async fn add_root_and_enable(password: PasswordHash, handle: &Handle) -> Result<
 
 /// Waits until authentication is enabled. Returns immediately on the witness.
 pub(crate) async fn wait_for_auth(handle: &Handle) {
-    while !handle.is_auth_enabled() && !handle.is_witness() {
+    while !handle.is_auth_enabled() && !handle.replica.is_witness() {
         sleep(POLL_INTERVAL).await;
     }
+}
+
+pub(crate) fn enables_auth_later(recovered: &RecoveredNode) -> bool {
+    let enables_auth = |bytes| {
+        ProposedCommand::decode(bytes)
+            .is_ok_and(|it| Command::decode(it.command) == Ok(Command::Auth(AuthChange::Enable)))
+    };
+    recovered
+        .unconfirmed()
+        .any(|it| matches!(&it.payload, Payload::Command(bytes) if enables_auth(bytes)))
 }

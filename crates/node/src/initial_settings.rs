@@ -1,25 +1,16 @@
-//! Records in the data folder the settings that define a node's identity.
-//!
-//! The IDs derive from these settings, and the log does not contain the initial cluster. With the
-//! record, a caller can start a node without knowing how it was created.
+//! Reads the settings that a data folder was created with.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::num::NonZero;
+use std::io;
 use std::path::Path;
 
-use serde_json::{Value, json};
+use althing_replication::runtime::initial_settings::{self, FILE};
 
 use crate::data_folder::locate;
-use crate::settings::{MemberAddress, Settings};
-
-pub(crate) const FILE: &str = "initial-settings.json";
-const PARTIAL_FILE: &str = "initial-settings.partial";
+use crate::settings::Settings;
 
 /// Whether `folder` is the data folder of a node. The check neither creates nor locks it.
 pub fn has_data(folder: &Path) -> bool {
-    // The store creates this file for a new node, and a restore moves it into place last.
-    locate(folder).join("identity").exists()
+    initial_settings::has_data(&locate(folder))
 }
 
 /// Whether `folder` records the settings that it was created with. Older folders do not.
@@ -35,52 +26,14 @@ impl Settings {
     /// # Errors
     /// Fails if the record is unreadable or damaged.
     pub fn load_initial(&mut self) -> io::Result<bool> {
-        let path = locate(&self.data).join(FILE);
-        if !has_data(&self.data) || !path.exists() {
-            return Ok(false);
-        }
-        let record = serde_json::from_slice(&fs::read(path)?).ok();
-        let loaded = record.and_then(|record| self.with_record(&record));
-        *self = loaded.ok_or_else(|| io::Error::other(format!("{FILE} is damaged")))?;
-        Ok(true)
-    }
-
-    /// Writes the record atomically, unless it is up to date. The caller holds the folder's lock.
-    pub(crate) fn save_initial(&self) -> io::Result<()> {
-        let members = self.members.iter().map(|it| json!({ "name": it.name, "peer": it.peer }));
-        let record = json!({
-            "name": self.name,
-            "members": members.collect::<Vec<_>>(),
-            "join": self.join,
-            "cluster_token": self.cluster_token,
-            "consensus": self.consensus.to_string(),
-            "write_quorum": self.write_quorum.map_or(0, NonZero::get),
-        });
-        let path = locate(&self.data).join(FILE);
-        let text = format!("{record}\n");
-        if fs::read_to_string(&path).is_ok_and(|stored| stored == text) {
-            return Ok(());
-        }
-        let partial = locate(&self.data).join(PARTIAL_FILE);
-        let mut file = File::create(&partial)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(partial, path)?;
-        File::open(locate(&self.data))?.sync_all()
-    }
-
-    fn with_record(&self, record: &Value) -> Option<Self> {
-        let text = |value: &Value| value.as_str().map(str::to_owned);
-        let member =
-            |it: &Value| Some(MemberAddress { name: text(&it["name"])?, peer: text(&it["peer"])? });
-        Some(Self {
-            name: text(&record["name"])?,
-            members: record["members"].as_array()?.iter().map(member).collect::<Option<_>>()?,
-            join: record["join"].as_array()?.iter().map(text).collect::<Option<_>>()?,
-            cluster_token: text(&record["cluster_token"])?,
-            consensus: record["consensus"].as_str()?.parse().ok()?,
-            write_quorum: NonZero::new(record["write_quorum"].as_u64()?.try_into().ok()?),
-            ..self.clone()
-        })
+        let mut recorded = self.for_runtime();
+        let is_recorded = recorded.load_initial()?;
+        self.name = recorded.name;
+        self.members = recorded.members;
+        self.join = recorded.join;
+        self.cluster_token = recorded.cluster_token;
+        self.consensus = recorded.consensus;
+        self.write_quorum = recorded.write_quorum;
+        Ok(is_recorded)
     }
 }

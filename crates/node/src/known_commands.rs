@@ -6,6 +6,7 @@
 use althing_core::Index;
 use althing_core::codec::DecodeError;
 use althing_keyspace::{Rejection, Reply};
+use althing_replication::runtime::UnknownCommand;
 
 use crate::handle::Shared;
 
@@ -31,20 +32,12 @@ pub(crate) fn has_member_without_identities(shared: &Shared) -> bool {
 }
 
 fn member_without(feature: &str, shared: &Shared) -> Option<String> {
-    let membership = shared.membership();
+    let membership = shared.replica.membership();
     let keyspace = shared.keyspace();
     let members = membership.member_infos(&membership.current).into_keys();
     let mut published = members.filter_map(|id| keyspace.members().get(&id));
     let old = published.find(|member| !member.peer_urls.iter().any(|known| known == feature))?;
     Some(old.name.clone())
-}
-
-/// A committed entry that only a newer version can apply.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("log entry {index} is from a newer version: {cause}")]
-pub struct UnknownCommand {
-    index: Index,
-    cause: DecodeError,
 }
 
 /// Examines the outcome of applying the entry at `index`. Every version rejects a malformed command
@@ -58,7 +51,7 @@ pub(crate) fn check_decoded(
 ) -> Result<(), UnknownCommand> {
     match outcome {
         Err(Rejection::Malformed(cause @ DecodeError::UnknownTag { .. })) => {
-            return Err(UnknownCommand { index, cause: *cause });
+            return Err(UnknownCommand::new(index, cause));
         }
         Err(Rejection::Malformed(cause)) => {
             tracing::error!("skipped log entry {index}, which is malformed: {cause}");

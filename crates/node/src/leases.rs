@@ -5,10 +5,8 @@ use std::time::Duration;
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Ballot, NodeId, Time};
 use althing_keyspace::{Command, Keyspace, LeaseTimers, LeaseTtl, Reply};
+use althing_replication::runtime::{ForwardedRequests, RequestError};
 use tokio::sync::oneshot;
-
-use crate::forwarded::ForwardedRequests;
-use crate::handle::RequestError;
 
 /// Handles lease requests in the driver: runs the timers on the leader, and forwards requests on
 /// followers.

@@ -1,7 +1,5 @@
 //! How far a node has come. All its listeners read this.
 
-use std::time::Duration;
-
 use althing_core::Index;
 use tokio::sync::watch;
 
@@ -42,9 +40,7 @@ pub(crate) struct Admission {
 
 impl Admission {
     pub(crate) async fn run(self, handle: Handle, committed: Index) {
-        while handle.status().applied < committed {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        handle.replica.replayed(committed).await;
         if self.needs_auth {
             self.life.send_replace(Life::WAITING_FOR_PEERS);
             drop(self.replaying);

@@ -1,29 +1,25 @@
-//! A running node, and why it can fail.
+//! A running node.
 
 mod consensus_thread;
 mod startup;
 
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::thread;
 
-use althing_core::{Index, NodeId};
-use althing_storage::OpenError;
+use althing_replication::runtime::NodeError;
+use althing_replication::runtime::listener_set::Socket;
+use althing_replication::runtime::tls::ReloadingTls;
 use tokio::sync::{oneshot, watch};
 
 pub use self::startup::Startup;
 use crate::client::serve_monitoring_on;
-use crate::driver::StopReason;
 use crate::handle::Handle;
-use crate::known_commands::UnknownCommand;
 use crate::life::Life;
-use crate::listener_set::Socket;
 use crate::options::Options;
-use crate::peers::OtherProtocol;
-use crate::settings::{Settings, SettingsError};
-use crate::tls::{ClientTls, ReloadingTls, TlsError};
+use crate::settings::Settings;
+use crate::tls::ClientTls;
 
 /// The listening sockets of a node. The caller binds them, so that it can report address errors
 /// itself.
@@ -71,82 +67,6 @@ pub struct Node {
 struct NodeThread {
     stop: watch::Sender<bool>,
     thread: Option<thread::JoinHandle<()>>,
-}
-
-/// The reason why a node failed to start, or stopped.
-#[derive(Debug, thiserror::Error)]
-pub enum NodeError {
-    /// The settings are invalid.
-    #[error(transparent)]
-    Settings(#[from] SettingsError),
-    /// A TLS certificate, key or CA file is invalid or unreadable.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    /// The data folder cannot be opened.
-    #[error("{0}")]
-    Open(OpenError),
-    /// The newest snapshot cannot be loaded.
-    #[error("{0}")]
-    Snapshot(String),
-    /// The operating system failed to provide a thread or a socket.
-    #[error("cannot start: {0}")]
-    Start(#[from] io::Error),
-    /// Writing the log failed. Acknowledged writes are safe. Restart the node once the disk is
-    /// repaired.
-    #[error("storage failure: {0}")]
-    StorageFailed(String),
-    /// This node was removed from the cluster.
-    #[error("this member was permanently removed from the cluster")]
-    Removed,
-    /// A peer knows that this member once had a longer log than its data folder contains.
-    #[error(
-        "log rollback detected: this member once held the log up to index {held}, but its data \
-         folder ends at {last}; the folder is an old copy, or the disk lost synced writes"
-    )]
-    LogRolledBack {
-        /// The last committed index that this member had stored durably.
-        held: Index,
-        /// The last index of the local log.
-        last: Index,
-    },
-    /// The member that this node would join as has started before, with a different data folder.
-    #[error("member {0} has started before, and its data is not in this data folder")]
-    StartedBefore(NodeId),
-    /// This initial member has started before, but its data folder is empty. Starting again could
-    /// break its earlier votes.
-    #[error(
-        "member {0} has started before, but the data folder is empty: its votes and log are lost"
-    )]
-    DataLost(NodeId),
-    /// The data folder belongs to an initial member, but the settings tell the node to join.
-    #[error(
-        "the data folder belongs to {0}, an initial member of its cluster, but the settings \
-         tell it to join"
-    )]
-    InitialMemberCannotJoin(NodeId),
-    /// The node expects peers, but was imported or restored as the only member.
-    #[error("each member that was imported or restored alone would be a separate cluster")]
-    RestoredAlone,
-    /// The cluster uses a different consensus protocol or protocol version.
-    #[error(transparent)]
-    OtherProtocol(OtherProtocol),
-    /// The log holds a command of a newer version.
-    #[error(transparent)]
-    UnknownCommand(UnknownCommand),
-    /// A thread of the node panicked, which is a bug.
-    #[error("the node thread panicked; this is a bug")]
-    Panicked,
-}
-
-impl From<StopReason> for NodeError {
-    fn from(end: StopReason) -> Self {
-        match end {
-            StopReason::StorageFailed(why) => Self::StorageFailed(why),
-            StopReason::Removed => Self::Removed,
-            StopReason::LogRolledBack { held, last } => Self::LogRolledBack { held, last },
-            StopReason::UnknownCommand(error) => Self::UnknownCommand(error),
-        }
-    }
 }
 
 impl Node {
@@ -228,9 +148,4 @@ impl Drop for NodeThread {
             let _ = thread.join();
         }
     }
-}
-
-/// Returns a non-cryptographic random number for election timeouts, salts and IDs.
-pub(crate) fn random() -> u64 {
-    RandomState::new().build_hasher().finish()
 }

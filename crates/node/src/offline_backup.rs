@@ -6,14 +6,13 @@ use std::path::Path;
 
 use althing_core::Payload;
 use althing_keyspace::Keyspace;
+use althing_replication::runtime::{ProposedCommand, UnknownCommand, random};
 use althing_storage::{OpenError, OpenedStore, Options, RealDisk, SnapshotError, Store};
 
+use crate::application::snapshots;
 use crate::backup::{self, Backup, BackupFormat, BackupSummary};
 use crate::data_folder::locate;
-use crate::known_commands::{UnknownCommand, check_decoded};
-use crate::node::random;
-use crate::proposed_command::ProposedCommand;
-use crate::snapshots;
+use crate::known_commands::check_decoded;
 
 /// An error from creating an offline backup.
 #[derive(Debug, thiserror::Error)]

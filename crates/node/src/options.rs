@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::tls::AllowedNames;
+use althing_replication::runtime::tls::AllowedNames;
 
 /// Settings beside [`Settings`](crate::Settings), to which later versions can add.
 #[derive(Clone, Debug)]

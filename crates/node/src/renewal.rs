@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use althing_keyspace::{Command, LeaseTtl, Principal};
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use crate::handle::{Handle, Request, RequestError};
@@ -78,7 +77,7 @@ impl Handle {
             self.propose(&Principal::Server, checkpoint).await?;
         }
         self.linearizable_barrier().await?;
-        if self.applied_ballot() > response.ballot {
+        if self.replica.applied_ballot() > response.ballot {
             return Ok(None);
         }
         let exists = self.shared.keyspace().lease(lease).is_some();
@@ -94,9 +93,7 @@ impl Handle {
         &self,
         request: LeaseRequest,
     ) -> Result<LeaseResponse, RequestError> {
-        let (respond, outcome) = oneshot::channel();
-        self.send(Request::Lease { request, respond })?;
-        outcome.await.unwrap_or(Err(RequestError::Stopped))
+        Ok(self.requests.call(|respond| Request::Lease { request, respond }).await?)
     }
 }
 
@@ -110,16 +107,15 @@ fn subtract_latency(time: LeaseTtl, age: Duration) -> LeaseTtl {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
     use std::sync::Arc;
 
-    use althing_core::{Ballot, ClusterId, Index, NodeId};
+    use althing_core::{Ballot, Index, NodeId};
     use althing_keyspace::{Keyspace, Reply};
-    use tokio::sync::{mpsc, watch};
+    use althing_replication::runtime::Request::Read;
+    use tokio::sync::watch;
 
     use super::*;
-    use crate::consensus::Consensus;
-    use crate::handle::{Applied, NodeInfo, Shared, TimeLimits};
+    use crate::handle::{Applied, Shared};
 
     /// Returns the response of the leader with this ballot.
     type LeaderResponse = fn(ballot: Ballot) -> LeaseResponse;
@@ -136,47 +132,34 @@ mod tests {
         keyspace: Keyspace,
         response_of: LeaderResponse,
     ) -> (Result<Option<i64>, RequestError>, Vec<&'static str>) {
-        let info = NodeInfo {
-            options: crate::Options::default(),
-            cluster: ClusterId(1),
-            node: NodeId::new(1).expect("not zero"),
-            name: "only".to_owned(),
-            consensus: Consensus::Raft,
-            initial_members: BTreeMap::new(),
-            quota_bytes: 1 << 20,
-            limits: TimeLimits {
-                timeout: Duration::from_secs(60),
-                lease_seconds_min: 1,
-                token_ttl: Duration::from_secs(300),
-            },
-        };
         let (_stop, stopping) = watch::channel(false);
-        let shared = Arc::new(Shared::new(info, 0, stopping, keyspace));
-        let (requests, mut inbox) = mpsc::channel(16);
-        let handle = Handle::new(Arc::clone(&shared), requests);
+        let shared = Arc::new(Shared::new(crate::tests::node_info(), stopping, keyspace));
+        let (handle, mut inbox) = Handle::new(Arc::clone(&shared));
         let driver = async {
             let mut received = Vec::new();
             let mut leading = ballot(1);
-            while let Some(request) = inbox.recv().await {
+            loop {
+                let request = tokio::select! {
+                    Some(request) = inbox.own.recv() => request,
+                    // The read already sees an entry of the next leader.
+                    Some(Read { respond }) = inbox.common.recv() => {
+                        received.push("read");
+                        shared.replica.published.publish_applied_ballot(ballot(2));
+                        let _ = respond.send(Ok(()));
+                        continue;
+                    }
+                    else => break,
+                };
                 match request {
                     Request::Lease { respond, .. } => {
                         received.push("lease");
                         let _ = respond.send(Ok(response_of(leading)));
                         leading = ballot(2);
                     }
-                    // The read already sees an entry of the next leader.
-                    Request::Read { respond } => {
-                        received.push("read");
-                        shared.published.publish_applied_ballot(ballot(2));
-                        let _ = respond.send(Ok(()));
-                    }
                     Request::Propose { respond, .. } => {
                         received.push("note");
                         let reply = Reply::LeaseCheckpoint { remaining: Vec::new() };
-                        let _ = respond.send(Ok(Applied { reply, term: 3, index: Index(1) }));
-                    }
-                    Request::Members { .. } | Request::Transfer { .. } => {
-                        unreachable!("the test sends only lease requests");
+                        let _ = respond.send(Ok(Ok(Applied { reply, term: 3, index: Index(1) })));
                     }
                 }
             }

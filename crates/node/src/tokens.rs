@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use althing_keyspace::{Principal, SignIn};
+use althing_replication::runtime::tls::unix_seconds;
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -59,11 +60,6 @@ pub(crate) fn new_token() -> (String, TokenDigest) {
 pub(crate) fn token_digest_of(token: &str) -> TokenDigest {
     let digest = digest(&SHA256, token.as_bytes());
     digest.as_ref().try_into().expect("SHA-256 has 32 bytes")
-}
-
-/// Returns the current Unix time in seconds.
-pub(crate) fn unix_seconds() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |ttl| ttl.as_secs())
 }
 
 impl Tokens {

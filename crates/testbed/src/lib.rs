@@ -31,3 +31,15 @@ pub use released::{
 
 /// Maximum wait for an event that a test expects. It is long enough for a slow, busy machine.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Returns the path of an example that was built with this test.
+///
+/// # Panics
+/// It was not built.
+pub fn example(name: &str) -> std::path::PathBuf {
+    let test = std::env::current_exe().expect("the path of this executable");
+    let folder = test.ancestors().nth(2).expect("test binaries are in target/PROFILE/deps");
+    let example = folder.join("examples").join(name);
+    assert!(example.exists(), "run `cargo build --example {name}` first");
+    example
+}

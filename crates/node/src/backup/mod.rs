@@ -14,12 +14,12 @@ use std::path::Path;
 
 use althing_etcd_file::{Database, Export, has_bolt_header, users_without_etcd_password};
 use althing_keyspace::{Imported, Key, Keyspace, RestoreError, Snapshot};
+use althing_replication::runtime::SettingsError;
 use althing_storage::OpenError;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
 pub use self::etcd_folder::MissingChange;
 pub use self::restore::restore;
-use crate::settings::SettingsError;
 
 /// Size of the trailing checksum in bytes.
 const CHECKSUM_SIZE: usize = SHA256_OUTPUT_LEN;

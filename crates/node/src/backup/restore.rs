@@ -5,12 +5,12 @@ use std::path::Path;
 
 use althing_core::{Ballot, Disk as _, DiskError, LogId, Record};
 use althing_keyspace::Keyspace;
+use althing_replication::runtime::random;
+use althing_replication::runtime::recovery::{expected_store_identity, initial_configuration};
 use althing_storage::{Options, RealDisk, SnapshotError, Store, WalWriteError};
 
 use super::{Backup, BackupSummary, ReadOrRestoreError};
 use crate::data_folder::locate;
-use crate::node::random;
-use crate::recovery::{expected_store_identity, initial_configuration};
 use crate::settings::Settings;
 
 /// Creates the data folder of a new node from a backup.
@@ -29,6 +29,7 @@ pub fn restore(
     if !settings.join.is_empty() {
         return Err(ReadOrRestoreError::JoinNotAllowed);
     }
+    let settings = &settings.for_runtime();
     settings.validate()?;
     let Backup { mut keyspace, bytes, .. } = backup;
     keyspace
@@ -36,7 +37,7 @@ pub fn restore(
         .map_err(|_| ReadOrRestoreError::RevisionOverflow)?;
     // The folder is reused, because it may be a mount point. Its lock keeps nodes from starting
     // during the restore.
-    let data = RealDisk::open(locate(&settings.data)).map_err(ReadOrRestoreError::Open)?;
+    let data = RealDisk::open(&settings.data).map_err(ReadOrRestoreError::Open)?;
     let write_failed = |error: DiskError| ReadOrRestoreError::Write(error.to_string());
     // Write to a subfolder first: a node started on a partial restore would start with no data.
     let staging = data.path().join("restoring");
@@ -70,7 +71,7 @@ impl Backup {
 
 fn write_data_folder(
     disk: RealDisk,
-    settings: &Settings,
+    settings: &althing_replication::runtime::Settings,
     keyspace: &Keyspace,
 ) -> Result<(), ReadOrRestoreError> {
     let write_failed = |error: SnapshotError| ReadOrRestoreError::Write(error.to_string());

@@ -43,7 +43,8 @@ impl Api {
                 }
                 // etcd accepts a request without a kind and changes nothing.
                 (_, None) => {
-                    let header = Some(self.header(self.handle.revision(), self.handle.term()));
+                    let header =
+                        Some(self.header(self.handle.revision(), self.handle.replica.term()));
                     Ok(pb::AlarmResponse { header, alarms: Vec::new() })
                 }
             }
@@ -62,7 +63,7 @@ impl Api {
         };
         let alarms =
             self.alarms().into_iter().filter(matches_request).map(alarm_to_proto).collect();
-        let header = Some(self.header(self.handle.revision(), self.handle.term()));
+        let header = Some(self.header(self.handle.revision(), self.handle.replica.term()));
         pb::AlarmResponse { header, alarms }
     }
 

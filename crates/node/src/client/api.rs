@@ -87,7 +87,7 @@ impl Api {
         if !range.serializable && !reads_are_stale() {
             self.handle.linearizable_barrier().await?;
         }
-        let header = self.header(0, self.handle.term());
+        let header = self.header(0, self.handle.replica.term());
         let response = move |reply: RangeReply| {
             let header = pb::ResponseHeader { revision: reply.revision, ..header };
             respond(reply, header)
@@ -153,7 +153,7 @@ impl Api {
             let (reply, term) = if txn.is_read_only() {
                 let reply = self.handle.read_txn(&caller, txn).await?;
                 self.handle.metrics.operations.record_txn(&reply);
-                (reply, self.handle.term())
+                (reply, self.handle.replica.term())
             } else {
                 let applied = self.handle.propose_txn(&caller, txn).await?;
                 let Reply::Txn(reply) = applied.reply else {
@@ -259,7 +259,7 @@ impl Api {
                 .handle
                 .hash_snapshot(&caller, |snapshot| Ok((snapshot.revision(), snapshot.hash())))
                 .await?;
-            let header = Some(self.header(revision, self.handle.term()));
+            let header = Some(self.header(revision, self.handle.replica.term()));
             Ok(pb::HashResponse { header, hash: fold_hash(hash) })
         })
         .await
@@ -284,7 +284,7 @@ impl Api {
                     ))
                 })
                 .await?;
-            let header = Some(self.header(current, self.handle.term()));
+            let header = Some(self.header(current, self.handle.replica.term()));
             let HashOfKeys { hash, compacted } = hash;
             // etcd reports -1 before the first compaction.
             let compact_revision = if compacted == 0 { -1 } else { compacted };
@@ -322,7 +322,7 @@ impl Api {
             revision,
             // Never report an older term than the current one: clients treat a decreasing term as a
             // sign of a stale member.
-            raft_term: raft_term.max(self.handle.term()),
+            raft_term: raft_term.max(self.handle.replica.term()),
         }
     }
 

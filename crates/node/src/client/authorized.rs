@@ -13,6 +13,8 @@ use althing_keyspace::{
     Operation, PasswordHash, Principal, Range, RangeReply, Rejection, SignIn, Snapshot, Txn,
     TxnReply, View, validate, validate_range,
 };
+use althing_replication::runtime::members::NewMember;
+use althing_replication::runtime::tls::unix_seconds;
 use tonic::Status;
 
 use super::auth::Jwt;
@@ -22,8 +24,7 @@ use super::status;
 use super::traces::in_span;
 use crate::handle::{Applied, Handle, NodeState, RequestError};
 use crate::known_commands::member_without_large_txns;
-use crate::members::NewMember;
-use crate::tokens::{token_digest_of, unix_seconds};
+use crate::tokens::token_digest_of;
 
 /// A read of at least this many keys runs on a blocking thread. A smaller read takes less time than
 /// the thread switch.
@@ -84,7 +85,7 @@ impl AuthorizedHandle {
     /// # Errors
     /// Fails on the witness. The error lists the members that store keys.
     pub(super) fn reject_if_witness(&self) -> Result<(), Status> {
-        if self.inner.is_witness() {
+        if self.inner.replica.is_witness() {
             Err(status::witness_error(&self.inner.status()))
         } else {
             Ok(())
@@ -126,7 +127,8 @@ impl AuthorizedHandle {
             self.wait_until_caught_up().await?;
         }
         let local = self.inner.shared.keyspace().view(principal).authorize(access);
-        if local.is_ok() || matches!(principal, Principal::Anonymous) && !self.has_leader() {
+        if local.is_ok() || matches!(principal, Principal::Anonymous) && !self.replica.has_leader()
+        {
             return local.map_err(status::from_rejection);
         }
         // The permission may have just been granted through another node.

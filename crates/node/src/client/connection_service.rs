@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 
+use althing_replication::runtime::connection_limit::Slot;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Either;
 use hyper::body::Incoming;
@@ -15,7 +16,6 @@ use super::response_memory::ResponseMemory;
 use super::{
     CertificateName, RequestBody, ResponseFuture, Services, cors, gateway, traces, websocket,
 };
-use crate::connection_limit::Slot;
 
 /// Maximum number of request headers: three times what a browser behind two proxies sends. Headers
 /// are cheap to send, but occupy memory until the whole request has arrived.

@@ -30,7 +30,7 @@ impl Api {
             let pb::CampaignRequest { name, lease, value } = message;
             let entry = self.enqueue(&caller, &name, lease, value.as_ref().into()).await?;
             let (entry, revision) = entry.wait_until_first().await?;
-            let header = Some(self.header(revision, self.handle.term()));
+            let header = Some(self.header(revision, self.handle.replica.term()));
             let key = convert::key_to_bytes(&entry.key);
             let rev = entry.create_revision;
             let lease = entry.lease;
@@ -51,7 +51,7 @@ impl Api {
             let put = Operation::Put(Put { lease: leader.lease, ..put });
             let done = self.txn_if_queued(&caller, &leader.key, leader.rev, vec![put]).await?;
             let done = done.ok_or_else(|| Status::unknown("election: not leader"))?;
-            let header = Some(self.header(done.revision, self.handle.term()));
+            let header = Some(self.header(done.revision, self.handle.replica.term()));
             Ok(pb::ProclaimResponse { header })
         })
         .await
@@ -71,7 +71,9 @@ impl Api {
                 Some(done) => done.revision,
                 None => self.handle.revision(),
             };
-            Ok(pb::ResignResponse { header: Some(self.header(revision, self.handle.term())) })
+            Ok(pb::ResignResponse {
+                header: Some(self.header(revision, self.handle.replica.term())),
+            })
         })
         .await
     }
@@ -152,7 +154,7 @@ impl Api {
 
     fn leader_response(&self, leader: KeyValue) -> pb::LeaderResponse {
         let revision = self.handle.revision();
-        let header = Some(self.header(revision, self.handle.term()));
+        let header = Some(self.header(revision, self.handle.replica.term()));
         pb::LeaderResponse { header, kv: Some(convert::key_value(leader)) }
     }
 }

@@ -42,9 +42,9 @@ struct NodeHealth(AuthorizedHandle);
 impl NodeHealth {
     fn status(&self) -> HealthCheckResponse {
         let node = &self.0;
-        let is_serving = (node.has_leader() || node.options.follows_etcd)
+        let is_serving = (node.replica.has_leader() || node.options.follows_etcd)
             && node.storage_failed.get().is_none()
-            && !node.is_witness()
+            && !node.replica.is_witness()
             && !node.is_stopping();
         let status = if is_serving { ServingStatus::Serving } else { ServingStatus::NotServing };
         HealthCheckResponse { status: status.into() }

@@ -107,7 +107,7 @@ impl Api {
         self.run_authenticated(Method::LeaseTimeToLive, &credentials, |caller| async move {
             let id = message.id;
             let time = self.handle.lease_ttl(&caller, id).await?;
-            let header = Some(self.header(self.handle.revision(), self.handle.term()));
+            let header = Some(self.header(self.handle.revision(), self.handle.replica.term()));
             let gone = pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
             let Some(LeaseTtl { ttl: granted_ttl, remaining: ttl, .. }) = time else {
                 return Ok(gone);
@@ -131,7 +131,7 @@ impl Api {
         self.run_authenticated(Method::LeaseLeases, &credentials, |caller| async move {
             self.handle.linearizable_barrier().await?;
             let leases = self.handle.with_view(&caller, |view| view.leases())?;
-            let header = Some(self.header(self.handle.revision(), self.handle.term()));
+            let header = Some(self.header(self.handle.revision(), self.handle.replica.term()));
             let leases = leases.into_iter().map(|id| pb::LeaseStatus { id }).collect();
             Ok(pb::LeaseLeasesResponse { header, leases })
         })
@@ -178,7 +178,7 @@ impl Api {
             }
             Err(status) => return Err(status),
         };
-        let header = Some(self.header(self.handle.revision(), self.handle.term()));
+        let header = Some(self.header(self.handle.revision(), self.handle.replica.term()));
         Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
     }
 }

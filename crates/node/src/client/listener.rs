@@ -11,6 +11,11 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use althing_replication::runtime::connection_limit::{ConnectionLimiter, Slot};
+use althing_replication::runtime::listener_set::{Accepted, ListenerSet, starts_with_tls};
+use althing_replication::runtime::tls::{
+    ReloadingTls, Stream, certificate_common_name, log_failed_handshake,
+};
 use futures_util::FutureExt as _;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
@@ -28,11 +33,9 @@ use super::credentials::ClientAddress;
 use super::deferred_flush::DeferredFlush;
 use super::rewind::Rewind;
 use super::{CertificateName, Limits, Services, starting};
-use crate::connection_limit::{ConnectionLimiter, Slot};
 use crate::handle::Handle;
 use crate::life::Life;
-use crate::listener_set::{Accepted, ListenerSet, starts_with_tls};
-use crate::tls::{ClientTls, ReloadingTls, Stream, certificate_common_name, log_failed_handshake};
+use crate::tls::ClientTls;
 
 /// What a listener knows before its node has started.
 pub(crate) struct Port {

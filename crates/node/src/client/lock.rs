@@ -19,7 +19,7 @@ impl Api {
             let entry =
                 self.enqueue(&caller, &message.name, message.lease, Value::default()).await?;
             let (entry, revision) = entry.wait_until_first().await?;
-            let header = Some(self.header(revision, self.handle.term()));
+            let header = Some(self.header(revision, self.handle.replica.term()));
             Ok(pb::LockResponse { header, key: convert::key_to_bytes(&entry.key) })
         })
         .await

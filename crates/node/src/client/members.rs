@@ -3,13 +3,12 @@
 use althing_core::NodeId;
 use althing_etcd_api::etcdserverpb as pb;
 use althing_keyspace::{AccessRequest, Principal};
+use althing_replication::runtime::members::{MemberInfo, NewMember, is_peer_url};
 use tonic::Status;
 
 use super::credentials::Credentials;
 use super::{Api, status};
-use crate::members::{
-    ChangeOrTransferError, MemberChangeRejection, MemberInfo, NewMember, is_peer_url,
-};
+use crate::members::{ChangeOrTransferError, MemberChangeRejection};
 use crate::metrics::Method;
 
 impl Api {
@@ -114,7 +113,7 @@ impl Api {
 
     /// Builds a header without a revision, as etcd does for membership responses.
     fn membership_header(&self) -> pb::ResponseHeader {
-        self.header(0, self.handle.term())
+        self.header(0, self.handle.replica.term())
     }
 
     fn members(&self) -> Vec<pb::Member> {

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use althing_replication::runtime::listener_set::{ListenerSet, Socket};
+use althing_replication::runtime::tls::ReloadingTls;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
@@ -15,8 +17,7 @@ use super::{
 };
 use crate::handle::Handle;
 use crate::life::Life;
-use crate::listener_set::{ListenerSet, Socket};
-use crate::tls::{ClientTls, ReloadingTls};
+use crate::tls::ClientTls;
 
 /// Builds the routes for health, version and metrics, which expose no user data.
 pub(super) fn routes(api: &Api) -> Router {

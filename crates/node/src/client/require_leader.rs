@@ -34,7 +34,8 @@ impl Api {
             let mut failed_checks = 0;
             while failed_checks < FAILED_CHECKS_MAX {
                 tokio::time::sleep(self.limits.leader_check_interval).await;
-                failed_checks = if self.handle.has_leader() { 0 } else { failed_checks + 1 };
+                failed_checks =
+                    if self.handle.replica.has_leader() { 0 } else { failed_checks + 1 };
             }
         };
         tokio::select! {

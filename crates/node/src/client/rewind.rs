@@ -5,10 +5,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use althing_replication::runtime::connection_limit::Slot;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::authority::AuthorityFilter;
-use crate::connection_limit::Slot;
 
 /// A connection that first replays bytes that were already read. Each later read marks its
 /// connection slot as active.
@@ -96,7 +96,7 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     use super::*;
-    use crate::connection_limit::ConnectionLimiter;
+    use althing_replication::runtime::connection_limit::ConnectionLimiter;
 
     #[tokio::test]
     async fn the_first_bytes_come_before_the_rest_in_pieces_of_any_size() {

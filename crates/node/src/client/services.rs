@@ -153,7 +153,7 @@ impl Services {
     /// Routes a request. gRPC services are matched by path prefix and called directly, because a
     /// general router would take longer than the call.
     pub(super) fn dispatch(&self, request: Request<RequestBody>) -> ResponseFuture {
-        if !self.handle.has_leader() && require_leader::is_set(request.headers()) {
+        if !self.handle.replica.has_leader() && require_leader::is_set(request.headers()) {
             let rejection = gateway::error_response(request.headers(), require_leader::no_leader());
             return ResponseFuture::new(async { Ok(rejection) });
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use althing_etcd_api::etcdserverpb as pb;
 use althing_etcd_file::users_without_etcd_password;
 use althing_keyspace::{Principal, Snapshot};
+use althing_replication::runtime::pace::pauses_while_active;
 use http::HeaderMap;
 use http::header::USER_AGENT;
 use tokio::runtime::Handle as Runtime;
@@ -18,7 +19,6 @@ use super::credentials::Credentials;
 use super::{Api, ETCD_CLUSTER_VERSION};
 use crate::backup::{BackupFormat, BackupWriter};
 use crate::metrics::Method;
-use crate::pace::pauses_while_active;
 
 /// Size of a backup message in bytes, except for the last two. Requests wait while one is sent.
 const BLOB_SIZE: usize = 64 << 10;

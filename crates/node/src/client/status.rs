@@ -2,13 +2,14 @@
 //! whether to retry.
 
 use althing_keyspace::{Rejection, RejectionKind};
+use althing_replication::runtime::members::address;
 use http::Response;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::convert::ConvertError;
 use crate::handle::RequestError;
-use crate::members::{ChangeOrTransferError, MemberChangeRejection, address};
+use crate::members::{ChangeOrTransferError, MemberChangeRejection};
 
 /// Converts a failed request to a gRPC status.
 pub(super) fn from_request_error(error: RequestError) -> Status {

@@ -8,20 +8,20 @@ use std::time::Duration;
 
 use althing_core::{ClusterId, Index, NodeId};
 use althing_keyspace::Keyspace;
+use althing_replication::runtime::Request::Read;
+use althing_replication::runtime::{ProposedCommand, Requests};
 use http::Response;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
+use tokio_util::either::Either::{Left, Right};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::status::remap_oversized_message_status;
 use super::*;
-use crate::handle::{
-    Applied, Handle, NodeInfo, Request as DriverRequest, RequestError, Shared, TimeLimits,
-};
-use crate::proposed_command::ProposedCommand;
+use crate::handle::{Applied, Handle, NodeInfo, Request as DriverRequest, Shared, TimeLimits};
 
 /// A server under test.
 struct Server {
@@ -57,8 +57,8 @@ impl Server {
             },
         };
         let (stop, stopping) = watch::channel(false);
-        let shared = Arc::new(Shared::new(info, 0, stopping, keyspace));
-        let (requests, inbox) = mpsc::channel(16);
+        let shared = Arc::new(Shared::new(info, stopping, keyspace));
+        let (handle, inbox) = Handle::new(Arc::clone(&shared));
         let (note, received) = mpsc::unbounded_channel();
         let (responding, is_responding) = watch::channel(true);
         tokio::spawn(fake_driver(Arc::clone(&shared), inbox, note, is_responding));
@@ -66,7 +66,6 @@ impl Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
         let address = listener.local_addr().expect("it is bound");
         let (shutdown, told) = oneshot::channel::<()>();
-        let handle = Handle::new(Arc::clone(&shared), requests);
         let (_, life) = watch::channel(crate::life::Life::Serving(handle));
         let port = Port { tls: None, life, limits: limits.clone(), is_for_monitoring: false };
         let build = move |handle| Services::new(handle, &limits, &TokenSettings::default());
@@ -120,36 +119,30 @@ impl Server {
 
 async fn fake_driver(
     shared: Arc<Shared>,
-    mut inbox: mpsc::Receiver<DriverRequest>,
+    mut inbox: Requests<DriverRequest>,
     note: mpsc::UnboundedSender<&'static str>,
     mut responding: watch::Receiver<bool>,
 ) {
     let mut index = Index::ZERO;
-    while let Some(request) = inbox.recv().await {
+    loop {
+        let request = tokio::select! {
+            Some(request) = inbox.own.recv() => Left(request),
+            Some(request) = inbox.common.recv() => Right(request),
+            else => return,
+        };
         // The test may have dropped the receiver.
-        let _ = note.send(if matches!(request, DriverRequest::Read { .. }) {
-            "read"
-        } else {
-            "propose"
-        });
+        let _ = note.send(if matches!(request, Right(Read { .. })) { "read" } else { "propose" });
         let _ = responding.wait_for(|responding| *responding).await;
         match request {
-            DriverRequest::Read { respond } => drop(respond.send(Ok(()))),
-            // Lease timing is tested with the real driver.
-            DriverRequest::Lease { respond, .. } => drop(respond.send(Err(RequestError::Stopped))),
-            // Membership changes are tested with real nodes.
-            DriverRequest::Members { respond, .. } => {
-                let _ = respond.send(Err(RequestError::Stopped));
-            }
-            DriverRequest::Transfer { respond, .. } => {
-                let _ = respond.send(Err(RequestError::Stopped.into()));
-            }
-            DriverRequest::Propose { payload, respond, .. } => {
+            Right(Read { respond }) => drop(respond.send(Ok(()))),
+            // Leases and members are tested with real nodes.
+            Left(DriverRequest::Lease { .. }) | Right(_) => {}
+            Left(DriverRequest::Propose { payload, respond, .. }) => {
                 index = index.next();
                 let command = ProposedCommand::decode(&payload).expect("a valid envelope").command;
                 let applied = shared.keyspace_mut().apply(index, command);
                 let applied = applied.map(|reply| Applied { reply, term: 3, index });
-                drop(respond.send(applied.map_err(Into::into)));
+                drop(respond.send(Ok(applied)));
             }
         }
     }

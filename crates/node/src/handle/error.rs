@@ -1,6 +1,7 @@
 //! The error type of requests to a node.
 
 use althing_keyspace::Rejection;
+use althing_replication::runtime;
 
 /// The reason why a request to the node failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,4 +24,16 @@ pub enum RequestError {
     /// The node stopped. A command may have been applied.
     #[error("etcdserver: server stopped")]
     Stopped,
+}
+
+impl From<runtime::RequestError> for RequestError {
+    fn from(error: runtime::RequestError) -> Self {
+        use runtime::RequestError as Cause;
+        match error {
+            Cause::NoLeader => Self::NoLeader,
+            Cause::TimedOut => Self::TimedOut,
+            Cause::Overloaded => Self::Overloaded,
+            Cause::Stopped => Self::Stopped,
+        }
+    }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use althing_core::Entry;
 use althing_keyspace::{AuthorizedCommand, Command, Principal, Rejection};
-use tokio::sync::{mpsc, oneshot};
+use althing_replication::runtime::{self, ProposedCommand, RequestSender, Requests};
 
 pub use self::error::RequestError;
 pub use self::request::Applied;
@@ -18,14 +18,14 @@ pub(crate) use self::request::Request;
 pub use self::shared::NodeState;
 pub(crate) use self::shared::{NodeInfo, Shared, TimeLimits};
 pub use self::status::{MemberStatus, Status};
-use crate::proposed_command::ProposedCommand;
 
 /// Submits requests to a running node, and dereferences to its [`NodeState`]. It is cheap to clone
 /// and usable from any thread.
 #[derive(Clone, Debug)]
 pub struct Handle {
     pub(crate) shared: Arc<Shared>,
-    requests: mpsc::Sender<Request>,
+    pub(crate) runtime: runtime::Handle,
+    pub(crate) requests: RequestSender<Request>,
 }
 
 impl Deref for Handle {
@@ -37,8 +37,10 @@ impl Deref for Handle {
 }
 
 impl Handle {
-    pub(crate) const fn new(shared: Arc<Shared>, requests: mpsc::Sender<Request>) -> Self {
-        Self { shared, requests }
+    pub(crate) fn new(shared: Arc<Shared>) -> (Self, Requests<Request>) {
+        let (runtime, common) = runtime::Handle::new(shared.clone());
+        let (requests, own) = RequestSender::new();
+        (Self { shared, runtime, requests }, Requests { common, own })
     }
 
     /// Replicates a command on behalf of `principal`, and returns its result once it is applied
@@ -59,16 +61,14 @@ impl Handle {
             }
             authorized => authorized?,
         };
-        let id = self.shared.next_proposal_id();
-        let payload = ProposedCommand::encode(self.shared.node, id, authorized);
+        let id = self.shared.replica.next_proposal_id();
+        let payload = ProposedCommand::encode(self.shared.node, id, |it| authorized.encode(it));
         // Free the command before waiting, because the payload contains a copy.
         drop(command);
         if payload.len() > Entry::PAYLOAD_SIZE_MAX {
             return Err(RequestError::Rejected(Rejection::RequestTooLarge));
         }
-        let (respond, outcome) = oneshot::channel();
-        self.send(Request::Propose { id, payload, respond })?;
-        outcome.await.unwrap_or(Err(RequestError::Stopped))
+        Ok(self.requests.call(|respond| Request::Propose { id, payload, respond }).await??)
     }
 
     fn authorize_and_check_quota<'a>(
@@ -93,9 +93,7 @@ impl Handle {
     /// # Errors
     /// See [`RequestError`].
     pub async fn linearizable_barrier(&self) -> Result<(), RequestError> {
-        let (respond, outcome) = oneshot::channel();
-        self.send(Request::Read { respond })?;
-        outcome.await.unwrap_or(Err(RequestError::Stopped))?;
+        self.runtime.linearizable_barrier().await?;
         self.shared.mark_caught_up();
         Ok(())
     }
@@ -110,13 +108,5 @@ impl Handle {
             return Ok(());
         }
         self.linearizable_barrier().await
-    }
-
-    /// Queues a request for the driver without waiting for room.
-    pub(crate) fn send(&self, request: Request) -> Result<(), RequestError> {
-        self.requests.try_send(request).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => RequestError::Overloaded,
-            mpsc::error::TrySendError::Closed(_) => RequestError::Stopped,
-        })
     }
 }

@@ -6,20 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use althing_consensus::ProposalId;
-use althing_core::{Ballot, ClusterId, Configuration, Index, NodeId};
+use althing_core::{ClusterId, NodeId};
 use althing_keyspace::{Alarm, AlarmKind, Keyspace};
+use althing_replication::runtime::members::MemberInfo;
+use althing_replication::runtime::metrics::Instruments;
+use althing_replication::runtime::{Consensus, Host, NodeIdentity, ReplicaState};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
-use tokio::sync::{SetOnce, watch};
+use tokio::sync::watch;
 
-use super::status::{MemberStatus, PublishedStatus, Status};
+use super::status::{MemberStatus, Status};
 use crate::compacted_hash::CompactedHash;
-use crate::consensus::Consensus;
-use crate::members::{MemberInfo, MembershipView};
+use crate::known_commands::has_member_without_identities;
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::space_alarm::SpaceAlarm;
@@ -63,10 +64,8 @@ pub struct NodeState {
     pub(crate) compacted_hash: CompactedHash,
     /// The counters, gauges and histograms of this node.
     pub metrics: Metrics,
-    /// Set when a peer reports that this node's removal is committed.
-    pub(crate) removed: SetOnce<()>,
     pub(crate) storage_failed: OnceLock<String>,
-    pub(crate) published: PublishedStatus,
+    pub(crate) replica: ReplicaState,
     pub(crate) watches: Arc<Watches>,
     /// Caches whether authentication is enabled in the keyspace.
     is_auth_enabled: AtomicBool,
@@ -78,12 +77,8 @@ pub struct NodeState {
     pub(crate) options: Options,
     /// Becomes `true` when the node starts to shut down.
     stopping: watch::Receiver<bool>,
-    /// The next proposal ID. It starts at a random value, so that entries of an earlier run are not
-    /// mistaken for proposals of this run.
-    next_proposal_id: AtomicU64,
     hasher: RandomState,
     keyspace: RwLock<Keyspace>,
-    membership: watch::Sender<MembershipView>,
 }
 
 /// The whole shared state of a node, including unchecked access to its keyspace and tokens.
@@ -103,12 +98,7 @@ impl Deref for Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(
-        info: NodeInfo,
-        first_proposal: u64,
-        stopping: watch::Receiver<bool>,
-        keyspace: Keyspace,
-    ) -> Self {
+    pub(crate) fn new(info: NodeInfo, stopping: watch::Receiver<bool>, keyspace: Keyspace) -> Self {
         let NodeInfo {
             cluster,
             node,
@@ -132,9 +122,7 @@ impl Shared {
             space_alarm: SpaceAlarm::new(),
             compacted_hash: CompactedHash::default(),
             metrics: Metrics::default(),
-            removed: SetOnce::new(),
             storage_failed: OnceLock::new(),
-            published: PublishedStatus::default(),
             watches,
             is_auth_enabled,
             has_caught_up: AtomicBool::new(false),
@@ -142,13 +130,13 @@ impl Shared {
             options,
             may_lack_auth: false,
             stopping,
-            next_proposal_id: AtomicU64::new(first_proposal),
             hasher: RandomState::new(),
             keyspace: RwLock::new(keyspace),
-            membership: watch::Sender::new(MembershipView {
-                initial_members: initial_members.into(),
-                ..MembershipView::default()
-            }),
+            replica: ReplicaState::new(
+                NodeIdentity { cluster, node },
+                initial_members,
+                limits.timeout,
+            ),
         };
         Self { state, tokens: Tokens::new(limits.token_ttl) }
     }
@@ -173,11 +161,6 @@ impl Shared {
         slow.observe("apply request took too long", "entries", took, self.options.slow_apply);
     }
 
-    /// Allocates a proposal ID.
-    pub(crate) fn next_proposal_id(&self) -> ProposalId {
-        ProposalId(self.next_proposal_id.fetch_add(1, Ordering::Relaxed))
-    }
-
     /// Caches whether authentication is enabled, and drops all tokens if it is disabled.
     pub(crate) fn sync_auth_flag_and_tokens(&self, keyspace: &Keyspace) {
         let is_enabled = keyspace.auth().is_enabled();
@@ -187,29 +170,38 @@ impl Shared {
         }
     }
 
-    /// Publishes a new active configuration, which may be uncommitted.
-    pub(crate) fn publish_configuration(&self, configuration: Arc<Configuration>) {
-        self.membership.send_modify(|membership| membership.current = configuration);
-    }
-
-    /// Publishes the configuration that was committed at `index`.
-    pub(crate) fn publish_committed_configuration(
-        &self,
-        index: Index,
-        configuration: Arc<Configuration>,
-    ) {
-        self.membership.send_modify(|membership| {
-            membership.committed = configuration;
-            membership.committed_index = index;
-        });
-    }
-
     /// Records that a linearizable read has succeeded.
     pub(super) fn mark_caught_up(&self) {
         // Store only once, because client threads read this flag on every request.
         if !self.has_caught_up.load(Ordering::Relaxed) {
             self.has_caught_up.store(true, Ordering::Release);
         }
+    }
+}
+
+impl Host for Shared {
+    fn replica(&self) -> &ReplicaState {
+        &self.replica
+    }
+
+    fn metrics(&self) -> Instruments<'_> {
+        Instruments {
+            leader_changes_seen: &self.metrics.leader_changes_seen,
+            proposals_pending: &self.metrics.proposals_pending,
+            proposals_failed: &self.metrics.proposals_failed,
+            wal_fsync: &self.metrics.wal_fsync,
+            slow_syncs: &self.metrics.slow_syncs,
+            round_trips: &self.metrics.round_trips,
+            peers: &self.metrics.peers,
+        }
+    }
+
+    fn started_members(&self) -> BTreeMap<NodeId, String> {
+        self.keyspace().members().iter().map(|(id, it)| (*id, it.name.clone())).collect()
+    }
+
+    fn members_know_identities(&self) -> bool {
+        !has_member_without_identities(self)
     }
 }
 
@@ -226,18 +218,17 @@ impl NodeState {
         // requests the write lock in between.
         let database_bytes = self.read_keyspace().size_bytes();
         let members = self.members();
-        let configuration = self.membership().current;
-        let published = &self.published;
+        let configuration = self.replica.membership().current;
         Status {
             cluster: self.cluster,
             node: self.node,
             name: self.name.clone(),
             consensus: self.consensus,
-            leader: NodeId::new(published.leader.load(Ordering::Relaxed)),
-            term: published.term.load(Ordering::Relaxed),
-            last_index: Index(published.last_index.load(Ordering::Relaxed)),
-            commit: Index(published.commit.load(Ordering::Relaxed)),
-            applied: Index(published.applied.load(Ordering::Relaxed)),
+            leader: self.replica.leader(),
+            term: self.replica.term(),
+            last_index: self.replica.last_index(),
+            commit: self.replica.commit(),
+            applied: self.replica.applied(),
             database_bytes,
             quota_bytes: self.quota_bytes,
             storage_failed: self.storage_failed.get().cloned(),
@@ -252,33 +243,6 @@ impl NodeState {
         }
     }
 
-    /// Returns the current term or round. This is cheaper than [`Self::status`].
-    pub(crate) fn term(&self) -> u64 {
-        self.published.term.load(Ordering::Relaxed)
-    }
-
-    /// Whether this node knows a leader.
-    pub(crate) fn has_leader(&self) -> bool {
-        self.published.leader.load(Ordering::Relaxed) != 0
-    }
-
-    /// Returns the index of the last entry in the local log.
-    pub(crate) fn last_index(&self) -> Index {
-        Index(self.published.last_index.load(Ordering::Relaxed))
-    }
-
-    /// Whether this node has term zero and an empty log.
-    pub(crate) fn has_empty_log(&self) -> bool {
-        let published = &self.published;
-        let is_zero = |number: &AtomicU64| number.load(Ordering::Relaxed) == 0;
-        is_zero(&published.term) && is_zero(&published.last_index)
-    }
-
-    /// Returns the ballot under which the last applied entry was first proposed.
-    pub(crate) fn applied_ballot(&self) -> Ballot {
-        *self.published.applied_ballot.lock()
-    }
-
     /// Whether a linearizable read has succeeded since this node started.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.has_caught_up.load(Ordering::Acquire)
@@ -286,7 +250,7 @@ impl NodeState {
 
     /// Returns a random number that is very likely unique in the cluster.
     pub(crate) fn random_id(&self) -> u64 {
-        let number = self.next_proposal_id.fetch_add(1, Ordering::Relaxed);
+        let number = self.replica.next_proposal_id().0;
         self.hasher.hash_one(number)
     }
 
@@ -303,25 +267,10 @@ impl NodeState {
 
 /// Membership.
 impl NodeState {
-    /// Returns a copy of the current membership view.
-    pub(crate) fn membership(&self) -> MembershipView {
-        self.membership.borrow().clone()
-    }
-
-    /// Subscribes to changes of the membership view.
-    pub(crate) fn subscribe_membership(&self) -> watch::Receiver<MembershipView> {
-        self.membership.subscribe()
-    }
-
-    /// Whether this node is the witness in the active configuration.
-    pub(crate) fn is_witness(&self) -> bool {
-        self.membership.borrow().current.is_witness(self.node)
-    }
-
     /// Lists the members. IDs and peer URLs come from the committed configuration, and names and
     /// client URLs from the keyspace.
     fn members(&self) -> Vec<MemberStatus> {
-        let membership = self.membership();
+        let membership = self.replica.membership();
         let keyspace = self.read_keyspace();
         let known = keyspace.members();
         let status = |(id, info): (NodeId, MemberInfo)| {
@@ -335,12 +284,6 @@ impl NodeState {
             MemberStatus { id, name, peer_urls, client_urls, is_learner, is_witness }
         };
         membership.member_infos(&membership.committed).into_iter().map(status).collect()
-    }
-
-    /// Returns the name of a member for log lines, or its ID if the name is not known yet.
-    pub(crate) fn member_name(&self, id: NodeId) -> String {
-        let named = |member: &MemberStatus| member.id == id && !member.name.is_empty();
-        self.members().into_iter().find(named).map_or_else(|| id.to_string(), |member| member.name)
     }
 }
 

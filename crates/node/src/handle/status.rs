@@ -1,11 +1,7 @@
-//! The status report of a node, and the values that the driver publishes for it.
+//! The status report of a node.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
-use althing_core::{Ballot, ClusterId, Index, NodeId};
-use parking_lot::Mutex;
-
-use crate::consensus::Consensus;
+use althing_core::{ClusterId, Index, NodeId};
+use althing_replication::runtime::Consensus;
 
 /// A point-in-time report of a node's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,39 +58,4 @@ pub struct MemberStatus {
     /// Whether the member is the witness, which receives entry IDs without commands and stores no
     /// keys.
     pub is_witness: bool,
-}
-
-/// The consensus status that the driver last published for other threads.
-#[derive(Debug, Default)]
-pub(crate) struct PublishedStatus {
-    pub(super) leader: AtomicU64,
-    pub(super) term: AtomicU64,
-    pub(super) last_index: AtomicU64,
-    pub(super) commit: AtomicU64,
-    held: AtomicU64,
-    pub(super) applied: AtomicU64,
-    pub(super) applied_ballot: Mutex<Ballot>,
-}
-
-impl PublishedStatus {
-    pub(crate) fn publish(&self, status: &althing_consensus::Status, applied: Index) {
-        // Relaxed ordering is enough, because readers use each value independently.
-        self.leader.store(status.leader.map_or(0, NodeId::number), Ordering::Relaxed);
-        self.term.store(status.promise.round, Ordering::Relaxed);
-        self.last_index.store(status.last.index.0, Ordering::Relaxed);
-        self.commit.store(status.commit.0, Ordering::Relaxed);
-        self.held.store(status.commit.min(status.durable).0, Ordering::Relaxed);
-        self.applied.store(applied.0, Ordering::Relaxed);
-    }
-
-    /// Returns the index up to which the local log is both durable and committed.
-    pub(crate) fn held(&self) -> Index {
-        Index(self.held.load(Ordering::Relaxed))
-    }
-
-    /// Publishes the ballot of the last applied entry. This must happen before reads that wait for
-    /// the entry are released.
-    pub(crate) fn publish_applied_ballot(&self, ballot: Ballot) {
-        *self.applied_ballot.lock() = ballot;
-    }
 }

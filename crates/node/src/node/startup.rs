@@ -6,30 +6,27 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
+use althing_replication::runtime::listener_set::Socket;
+use althing_replication::runtime::members::address;
+use althing_replication::runtime::recovery::{RecoveredNode, recover_identity};
+use althing_replication::runtime::{
+    self, NodeIdentity, PlainText, Transport, ask_peers, is_awaited,
+};
 use althing_storage::{RealDisk, Store};
 use tokio::runtime::Runtime;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
 use super::consensus_thread::ConsensusThread;
-use super::{Node, NodeError, NodeThread, random};
+use super::{Node, NodeError, NodeThread};
+use crate::application::KeyStore;
 use crate::client::serve_monitoring_on;
 use crate::client_server::ClientServer;
-use crate::data_folder::locate;
 use crate::handle::{Handle, NodeInfo, Shared};
+use crate::initial_auth::enables_auth_later;
 use crate::life::{Admission, Life};
-use crate::listener_set::Socket;
-use crate::members::address;
 use crate::options::Options;
-use crate::peers::{
-    BootstrapCheck, BootstrapError, BootstrapRequest, JoinError, Joiner, NodeIdentity, PlainText,
-    Transport,
-};
-use crate::recovery::{RecoveredNode, recover_identity};
-use crate::settings::{Settings, name_id};
+use crate::settings::Settings;
 use crate::tls::Tls;
-
-/// Capacity of the channel from clients to the driver. Further requests fail as overloaded.
-const REQUEST_QUEUE_CAPACITY: usize = 16_384;
 
 /// A node that has not started yet.
 #[derive(Debug)]
@@ -111,7 +108,7 @@ impl Startup {
         let Ok(disk) = RealDisk::open(earlier) else { return false };
         let earlier = Store::identity(&disk).ok().flatten().map(|it| it.node);
         let transport = self.transport(listens_without_tls);
-        joiner(&self.settings, &transport).is_awaited(earlier).await
+        is_awaited(&self.settings.for_runtime(), &transport, earlier).await
     }
 
     fn recover(
@@ -122,37 +119,37 @@ impl Startup {
     ) -> Result<Handle, NodeError> {
         let is_plain = self.tls.peer.is_none() || peer_sockets.iter().all(Socket::is_plain);
         let transport = self.transport(is_plain);
-        let disk = RealDisk::open(locate(&self.settings.data)).map_err(NodeError::Open)?;
-        let identity = match recover_identity(&self.settings, &disk)? {
+        let for_runtime = self.settings.for_runtime();
+        let disk = RealDisk::open(&for_runtime.data).map_err(NodeError::Open)?;
+        let identity = match recover_identity(&for_runtime, &disk)? {
             Some(identity) => identity,
-            None => self.ask_peers(&transport, &peer_sockets)?,
+            None => {
+                self.life.send_replace(Life::WAITING_FOR_PEERS);
+                block_on_thread(ask_peers(&for_runtime, &transport, &peer_sockets))??
+            }
         };
         let info = self.node_info(identity, is_plain);
         let Self { settings, tls, life, .. } = self;
-        let (recovered, keyspace) = RecoveredNode::recover(&settings, disk, identity)?;
-        if let Err(error) = settings.save_initial() {
-            // A node with a full disk must still start.
-            tracing::warn!("cannot record the initial settings in the data folder: {error}");
-        }
+        let (recovered, keyspace) =
+            RecoveredNode::recover::<KeyStore>(&for_runtime, disk, identity)?;
         let shared = Arc::new(
-            Shared::new(info, random(), stopped.clone(), keyspace)
-                .lacking_auth_if(recovered.enables_auth_later()),
+            Shared::new(info, stopped.clone(), keyspace)
+                .lacking_auth_if(enables_auth_later(&recovered)),
         );
-        let (sender, requests) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
-        let handle = Handle::new(shared, sender);
+        let (handle, requests) = Handle::new(shared);
         let (replaying, replayed) = std::sync::mpsc::channel();
         let admission = Admission { life, needs_auth: settings.root_password.is_some(), replaying };
-        let state = ConsensusThread {
-            settings,
-            peer_sockets,
-            tls,
+        let runtime = runtime::Runtime {
+            settings: for_runtime,
+            sockets: peer_sockets,
             transport,
-            admission,
-            handle: handle.clone(),
             recovered,
+            handle: handle.runtime.clone(),
             requests,
-            stopped,
+            application: KeyStore::new(handle.shared.clone(), settings.election_timeout),
         };
+        let state =
+            ConsensusThread { settings, tls, admission, handle: handle.clone(), runtime, stopped };
         hand_over.send(state).map_err(|_| NodeError::Panicked)?;
         // `Node::ended` reports a failure of the replay.
         let _ = replayed.recv();
@@ -180,20 +177,6 @@ impl Startup {
         }
         NodeInfo { options: self.options.clone(), ..info }
     }
-
-    /// Returns the identity of a node without data.
-    fn ask_peers(
-        &self,
-        transport: &Arc<Transport>,
-        sockets: &[Socket],
-    ) -> Result<NodeIdentity, NodeError> {
-        self.life.send_replace(Life::WAITING_FOR_PEERS);
-        if !self.settings.join.is_empty() {
-            return block_on_thread(request_identity_from_cluster(&self.settings, transport))?;
-        }
-        let sockets = sockets.iter().map(Socket::try_clone).collect::<io::Result<_>>()?;
-        block_on_thread(run_bootstrap_check(&self.settings, transport, sockets))?
-    }
 }
 
 fn new_current_thread_runtime() -> io::Result<Runtime> {
@@ -206,51 +189,4 @@ fn block_on_thread<T: Send>(future: impl Future<Output = T> + Send) -> io::Resul
     let run = || new_current_thread_runtime().map(|runtime| runtime.block_on(future));
     let joined = thread::scope(|scope| scope.spawn(run).join());
     joined.map_err(|_| io::Error::other("the bootstrap thread panicked"))?
-}
-
-/// Checks with the other initial members that this node may bootstrap the cluster.
-async fn run_bootstrap_check(
-    settings: &Settings,
-    transport: &Arc<Transport>,
-    sockets: Vec<Socket>,
-) -> Result<NodeIdentity, NodeError> {
-    let identity = settings.identity(None);
-    let NodeIdentity { cluster, node } = identity;
-    let protocol = settings.consensus.protocol().to_owned();
-    let others = settings.members.iter().filter(|member| member.name != settings.name);
-    let check = BootstrapCheck {
-        request: BootstrapRequest { cluster, node, protocol },
-        name_id: name_id(&settings.name),
-        others: others.map(|member| member.peer.clone()).collect(),
-        transport: Arc::clone(transport),
-    };
-    check.run(sockets).await?.map_err(|why| match why {
-        BootstrapError::StartedBefore => NodeError::DataLost(node),
-        BootstrapError::Removed => NodeError::Removed,
-        BootstrapError::OtherProtocol(other) => NodeError::OtherProtocol(other),
-    })?;
-    tracing::info!("bootstrapping cluster {cluster} as member {node}");
-    Ok(identity)
-}
-
-/// Requests this node's cluster and member ID from a running cluster.
-async fn request_identity_from_cluster(
-    settings: &Settings,
-    transport: &Arc<Transport>,
-) -> Result<NodeIdentity, NodeError> {
-    let admitted = joiner(settings, transport).run().await.map_err(|why| match why {
-        JoinError::StartedBefore(node) => NodeError::StartedBefore(node),
-        JoinError::OtherProtocol(other) => NodeError::OtherProtocol(other),
-    })?;
-    tracing::info!("joining cluster {} as member {}", admitted.cluster, admitted.node);
-    Ok(admitted)
-}
-
-fn joiner<'a>(settings: &'a Settings, transport: &'a Transport) -> Joiner<'a> {
-    Joiner {
-        members: &settings.join,
-        address: &settings.advertise_peer,
-        protocol: settings.consensus.protocol(),
-        transport,
-    }
 }

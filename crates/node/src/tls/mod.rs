@@ -1,66 +1,20 @@
-//! TLS for client and peer connections, with automatic reloading of the files.
-//!
-//! Certificate renewal tools can replace the files while the node runs. Each connection keeps the
-//! configuration that it started with.
+//! TLS for client and peer connections.
 
-mod names;
-mod pem_files;
-mod policy;
-mod refusal;
-mod reload;
 #[cfg(test)]
 mod tests;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustls_pki_types::{InvalidDnsNameError, ServerName};
-use tokio::net::TcpStream;
+use althing_replication::runtime::tls::{
+    FromPemFiles, PeerTls, PemFiles, ReloadingTls, TlsError, explain, unix_seconds,
+};
+use rustls::ServerConfig;
 use tokio::task::JoinSet;
-use tokio_rustls::TlsStream;
-use tokio_util::either::Either;
-use x509_parser::certificate::X509Certificate;
-use x509_parser::prelude::FromDer as _;
+use tokio_rustls::TlsAcceptor;
 
-pub use names::AllowedNames;
-pub use pem_files::TlsError;
-pub use policy::TlsPolicy;
-pub(crate) use refusal::log_failed_handshake;
-pub(crate) use reload::{ClientTls, PeerTls, ReloadingTls};
-
-use self::pem_files::PemFiles;
-use self::refusal::explain;
 use crate::handle::Shared;
 use crate::options::Options;
 use crate::settings::Settings;
-use crate::tokens::unix_seconds;
-
-/// A plain or TLS connection.
-pub(crate) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
-
-/// The paths of the PEM files for client or peer TLS.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TlsFiles {
-    /// The certificate chain to present, with the leaf certificate first.
-    pub certificate: PathBuf,
-    /// The private key, in PKCS#8, PKCS#1 or SEC1 format.
-    pub key: PathBuf,
-    /// The CA certificates that verify the other side. Without them, clients need no certificate.
-    /// Peer TLS requires them.
-    pub authorities: Option<PathBuf>,
-    /// Certificate revocation lists (CRLs). Listed certificates are rejected.
-    pub revoked: Option<PathBuf>,
-}
-
-impl TlsFiles {
-    /// Reads the files.
-    ///
-    /// # Errors
-    /// One is unreadable or invalid.
-    pub fn check(&self) -> Result<(), TlsError> {
-        PemFiles::read(self, &TlsPolicy::default())?.server_config(&[]).map(drop)
-    }
-}
 
 /// Describes each fault of the TLS files that would stop the node, or keep others from it.
 ///
@@ -76,7 +30,10 @@ pub fn tls_problems(settings: &Settings) -> Vec<String> {
             let is_expired = contents.not_after().is_some_and(|it| it < unix_seconds() as i64);
             Ok(match is_peer && has_peers {
                 _ if is_expired => Some("it has expired; renew it".to_owned()),
-                true => contents.peer_refusal(&settings.own_addresses()[0])?.as_ref().map(explain),
+                true => contents
+                    .peer_refusal(&settings.for_runtime().own_addresses()[0])?
+                    .as_ref()
+                    .map(explain),
                 false => None,
             })
         });
@@ -85,37 +42,6 @@ pub fn tls_problems(settings: &Settings) -> Vec<String> {
     }
     problems.dedup();
     problems
-}
-
-/// Returns the name that the certificate of the node at `HOST:PORT` must have.
-pub(crate) fn server_name(address: &str) -> Result<ServerName<'static>, InvalidDnsNameError> {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.trim_start_matches('[').trim_end_matches(']').to_owned().try_into()
-}
-
-/// Returns the common name of the other side's verified certificate, if it has one.
-pub(crate) fn certificate_common_name(stream: &Stream) -> Option<String> {
-    let Either::Right(stream) = stream else { return None };
-    let (_, connection) = stream.get_ref();
-    let first = connection.peer_certificates()?.first()?;
-    let (_, certificate) = X509Certificate::from_der(first).ok()?;
-    let name = certificate.subject().iter_common_name().next()?.as_str().ok()?;
-    (!name.is_empty()).then(|| name.to_owned())
-}
-
-/// Whether the other side's certificate allows server authentication, as every member's does. This
-/// keeps clients of the same CA from acting as peers. A certificate without extended key usage
-/// allows every use.
-pub(crate) fn certificate_allows_server_auth(stream: &Stream) -> bool {
-    let Either::Right(stream) = stream else { return true };
-    let (_, connection) = stream.get_ref();
-    let Some(first) = connection.peer_certificates().and_then(<[_]>::first) else { return false };
-    let Ok((_, certificate)) = X509Certificate::from_der(first) else { return false };
-    match certificate.extended_key_usage() {
-        Ok(Some(usage)) => usage.value.server_auth || usage.value.any,
-        Ok(None) => true,
-        Err(_) => false,
-    }
 }
 
 /// The client and peer TLS configurations of a node. `None` means plain TCP.
@@ -158,5 +84,22 @@ impl Tls {
             tasks.spawn(Arc::clone(peer).reload_periodically(report));
         }
         tasks
+    }
+}
+
+/// The TLS acceptor for client connections.
+#[derive(Clone)]
+pub(crate) struct ClientTls {
+    pub(crate) acceptor: TlsAcceptor,
+    /// Prefers HTTP/1.1, which tells a probe from a gRPC client.
+    pub(crate) while_starting: TlsAcceptor,
+}
+
+impl FromPemFiles for ClientTls {
+    fn build(contents: &PemFiles) -> Result<Self, TlsError> {
+        let config: ServerConfig = contents.server_config(&[b"h2", b"http/1.1"])?;
+        let mut starting = config.clone();
+        starting.alpn_protocols.reverse();
+        Ok(Self { acceptor: Arc::new(config).into(), while_starting: Arc::new(starting).into() })
     }
 }

@@ -12,9 +12,11 @@ use rustls_pki_types::{CertificateDer, ServerName};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::reload::expiry_warning;
 use super::*;
+use althing_replication::runtime::tls::*;
+use tokio_util::either::Either;
 
 type Authority = CertifiedIssuer<'static, KeyPair>;
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use althing_replication::runtime::pem::{self, PemError};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::rand::SystemRandom;
@@ -20,8 +21,6 @@ use x509_parser::oid_registry;
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certificate};
 use yasna::models::ObjectIdentifier;
 use zeroize::Zeroizing;
-
-use crate::pem::{self, PemError};
 
 /// Issues and verifies JSON Web Tokens (RFC 7519 and 7515).
 ///

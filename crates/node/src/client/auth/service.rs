@@ -8,6 +8,7 @@ use althing_keyspace::{
     Access, AccessRequest, AuthChange, Command, Grant, PasswordHash, Principal, Rejection, Reply,
     SignIn,
 };
+use althing_replication::runtime::tls::unix_seconds;
 use pb::auth_server::Auth;
 use tonic::Status;
 use zeroize::Zeroizing;
@@ -16,7 +17,7 @@ use super::super::credentials::Credentials;
 use super::super::{Api, convert, status};
 use crate::client::grpc::service;
 use crate::metrics::Method;
-use crate::tokens::{new_token, unix_seconds};
+use crate::tokens::new_token;
 
 impl Api {
     /// Verifies a password and issues a token. An unknown user or a user without a password gets
@@ -90,7 +91,7 @@ impl Api {
     }
 
     fn current_header(&self) -> Option<pb::ResponseHeader> {
-        Some(self.header(self.handle.revision(), self.handle.term()))
+        Some(self.header(self.handle.revision(), self.handle.replica.term()))
     }
 
     pub(crate) async fn auth_enable(

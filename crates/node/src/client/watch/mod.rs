@@ -394,7 +394,7 @@ impl WatchStreamState {
     }
 
     fn response(&self, watch_id: i64, revision: i64) -> pb::WatchResponse {
-        let header = self.api.header(revision, self.api.handle.term());
+        let header = self.api.header(revision, self.api.handle.replica.term());
         pb::WatchResponse { header: Some(header), watch_id, ..pb::WatchResponse::default() }
     }
 }

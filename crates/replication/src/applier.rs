@@ -1,0 +1,229 @@
+//! Runs a user's machine as an application of the runtime. `apply` has its own thread, so that a
+//! slow one delays no heartbeat.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, mpsc};
+use std::{io, thread};
+
+use althing_consensus::{ProposalId, Replica};
+use althing_core::{Entry, Index, LogId, NodeId, Payload, Time};
+use althing_state_machine::{Record, Refusal, Roster};
+use althing_storage::{RealDisk, SnapshotStore};
+use tokio::sync::oneshot;
+
+use crate::host::{MachineHost, SharedState, roster_of_new};
+use crate::runtime::{
+    Application, Context, Frozen, Host, NodeError, Progress, ProposedCommand, Responder, Verdict,
+};
+use crate::snapshots::{self, FrozenMachine};
+use crate::{Error, ErrorKind, StateMachine};
+
+/// That of a main thread. A command that its proposer could decode must not overflow it.
+const STACK_BYTES: usize = 8 << 20;
+
+/// `None` is that of a record other than a command.
+pub(crate) type Outcome<M> = Option<Result<<M as StateMachine>::Output, Refusal>>;
+
+pub(crate) struct Proposal<M: StateMachine> {
+    pub(crate) id: ProposalId,
+    pub(crate) payload: Arc<[u8]>,
+    pub(crate) respond: Responder<Outcome<M>>,
+}
+
+pub(crate) struct Applier<M: StateMachine> {
+    host: Arc<MachineHost<M>>,
+    /// The next batch is sent when the last is finished or abandoned.
+    batches: mpsc::Sender<Batch<M>>,
+    running: Option<oneshot::Receiver<Finished<M>>>,
+    leader: Option<NodeId>,
+    /// Whether something has happened since the last comparison.
+    has_news: bool,
+}
+
+/// Each entry has its local proposer, if there is one.
+type Entries<M> = Vec<(Entry, Option<Responder<Outcome<M>>>)>;
+type Finished<M> = (Entries<M>, Arc<Roster>);
+
+struct Batch<M: StateMachine> {
+    state: SharedState<M>,
+    entries: Entries<M>,
+    finished: oneshot::Sender<Finished<M>>,
+}
+
+impl<M: StateMachine> Applier<M> {
+    /// Starts the thread, which ends when the result is dropped.
+    pub(crate) fn start(host: Arc<MachineHost<M>>) -> io::Result<Self> {
+        let (batches, inbox) = mpsc::channel::<Batch<M>>();
+        let own = host.clone();
+        let thread = thread::Builder::new().name("althing-apply".into()).stack_size(STACK_BYTES);
+        thread.spawn(move || inbox.into_iter().try_for_each(|it| it.apply(&own)))?;
+        Ok(Self { host, batches, running: None, leader: None, has_news: false })
+    }
+
+    fn publish(&self, roster: Arc<Roster>) {
+        let before = std::mem::replace(&mut *self.host.roster.lock(), roster.clone());
+        if !Arc::ptr_eq(&before, &roster) {
+            self.publish_leader();
+        }
+        self.host.changes.send_replace(());
+    }
+
+    fn publish_leader(&self) {
+        let name = self.leader.map(|it| self.name_of(it));
+        self.host.leader.send_if_modified(|it| std::mem::replace(it, name) != *it);
+    }
+
+    fn name_of(&self, node: NodeId) -> String {
+        <dyn Host>::member_name(&*self.host, node)
+    }
+}
+
+impl<M: StateMachine> Batch<M> {
+    /// Returns `None` after a fault.
+    fn apply(mut self, host: &MachineHost<M>) -> Option<()> {
+        let mut state = self.state.blocking_write();
+        let mut responses = Vec::new();
+        let applied = self.entries.iter_mut().try_for_each(|(entry, respond)| {
+            let Some(proposed) = command_of(entry) else { return Ok(()) };
+            let outcome = state.apply(proposed.command).map_err(|it| (entry.id.index, it))?;
+            responses.extend(respond.take().map(|it| (it, outcome)));
+            Ok(())
+        });
+        if let Err((index, fault)) = &applied {
+            let message = format!(
+                "log entry {index}: {fault}; the log is whole, so start a version that can apply it"
+            );
+            host.fault.get_or_init(|| Error::new(ErrorKind::Stopped, message));
+        }
+        let roster = state.roster.clone();
+        drop(state);
+        for (respond, outcome) in responses {
+            // The proposer may have stopped waiting.
+            let _ = respond.send(Ok(outcome));
+        }
+        // The driver may have abandoned it.
+        applied.ok().map(|()| _ = self.finished.send((self.entries, roster)))
+    }
+}
+
+impl<M: StateMachine> Application for Applier<M> {
+    type State = SharedState<M>;
+    type Request = Proposal<M>;
+    type Output = Outcome<M>;
+    /// `None` after a fault, which the host has.
+    type Finished = Option<Finished<M>>;
+
+    fn initial() -> Self::State {
+        Arc::default()
+    }
+
+    fn restore(store: &SnapshotStore<RealDisk>, id: LogId) -> Result<Self::State, String> {
+        snapshots::restore(store, id).map(|it| Arc::new(it.into()))
+    }
+
+    fn has_started_members(state: &Self::State) -> bool {
+        !roster_of_new(state).names().is_empty()
+    }
+
+    fn apply<'a>(
+        &mut self,
+        _: Time,
+        entries: impl Iterator<Item = &'a Entry>,
+        progress: &mut Progress<Outcome<M>>,
+    ) -> Result<(), NodeError> {
+        let with_proposer = |entry: &Entry| {
+            let proposed = command_of(entry);
+            self.has_news |= !proposed.as_ref().is_some_and(|it| Record::is_verdict(it.command));
+            let own = proposed.filter(|it| it.origin == Some(self.host.replica.node));
+            (entry.clone(), own.and_then(|it| progress.proposals.take(it.proposal)))
+        };
+        let entries = entries.map(with_proposer).collect();
+        let (finished, running) = oneshot::channel();
+        self.running = Some(running);
+        let state = self.host.state.lock().clone();
+        self.batches.send(Batch { state, entries, finished }).map_err(|_| NodeError::Panicked)
+    }
+
+    fn is_busy(&self) -> bool {
+        self.running.is_some()
+    }
+
+    async fn finished(&mut self) -> Option<Self::Finished> {
+        let finished = self.running.as_mut()?.await;
+        self.running = None;
+        Some(finished.ok())
+    }
+
+    fn finish(
+        &mut self,
+        now: Time,
+        finished: Self::Finished,
+        progress: &mut Progress<Outcome<M>>,
+    ) -> Result<(), NodeError> {
+        let (entries, roster) = finished.ok_or(NodeError::Panicked)?;
+        entries.iter().for_each(|it| progress.record(now, &it.0));
+        self.publish(roster);
+        Ok(())
+    }
+
+    fn abandon(&mut self) {
+        self.running = None;
+    }
+
+    fn freeze(&self) -> Box<dyn Frozen> {
+        let state = self.host.state.lock().clone().try_read_owned().expect("no batch runs");
+        Box::new(FrozenMachine { state, host: self.host.clone() })
+    }
+
+    fn install(&mut self, state: Self::State) -> Self::State {
+        let roster = roster_of_new(&state);
+        let replaced = std::mem::replace(&mut *self.host.state.lock(), state);
+        self.publish(roster);
+        replaced
+    }
+
+    fn size_bytes(&self) -> u64 {
+        self.host.size_bytes.load(Ordering::Relaxed)
+    }
+
+    fn on_request(&mut self, it: Proposal<M>, context: Context<'_, impl Replica, Outcome<M>>) {
+        context.proposals.park(context.now, it.id, it.payload, it.respond);
+    }
+
+    fn on_leader_change(&mut self, leader: Option<NodeId>) {
+        self.leader = leader;
+        self.publish_leader();
+    }
+
+    /// Supplies that entry, so that the last commands before a quiet time are checked too.
+    fn on_comparison_started(&mut self, mut context: Context<'_, impl Replica, Outcome<M>>) {
+        if self.has_news {
+            let empty = Record::Verdict { index: Index::ZERO, members: Vec::new() };
+            context.propose(|it| empty.encode(it));
+        }
+        self.has_news = false;
+    }
+
+    fn on_compared(
+        &mut self,
+        Verdict { index, agreeing, mismatched }: Verdict,
+        mut context: Context<'_, impl Replica, Outcome<M>>,
+    ) {
+        for name in mismatched.iter().map(|it| self.name_of(*it)) {
+            tracing::error!("the state of member {name} has diverged by log entry {index}");
+        }
+        let judged = agreeing.iter().chain(&mismatched).map(|it| (*it, mismatched.contains(it)));
+        let members =
+            Vec::from_iter(judged.filter(|it| self.host.diverged_by(it.0).is_some() != it.1));
+        // The proposal can be lost, and a member can have missed the comparison.
+        self.has_news |= !members.is_empty() || agreeing.len() < self.host.member_ids().len();
+        if !members.is_empty() {
+            context.propose(|it| Record::Verdict { index, members }.encode(it));
+        }
+    }
+}
+
+fn command_of(entry: &Entry) -> Option<ProposedCommand<'_>> {
+    let Payload::Command(bytes) = &entry.payload else { return None };
+    ProposedCommand::of_entry(entry.id.index, bytes)
+}

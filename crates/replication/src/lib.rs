@@ -1,0 +1,25 @@
+//! Replicates your own state machine with Raft or Multi-Paxos. The log, snapshots, network, TLS and
+//! membership are included. Implement [`StateMachine`], and open it as a [`Replicated`]:
+//!
+//! ```no_run
+#![doc = include_str!("../examples/counter.rs")]
+//! ```
+
+mod applier;
+mod config;
+mod error;
+mod host;
+mod members;
+mod node_thread;
+mod replicated;
+#[doc(hidden)]
+pub mod runtime;
+mod snapshots;
+
+pub use althing_state_machine::{Snapshot, StateMachine, digest};
+pub use config::Config;
+pub use error::{Error, ErrorKind};
+pub use members::{Member, Status};
+pub use replicated::Replicated;
+#[doc(inline)]
+pub use runtime::Consensus;

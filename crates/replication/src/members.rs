@@ -1,0 +1,173 @@
+//! The leader and the members of a replicated machine.
+
+use althing_core::NodeId;
+use tokio::sync::watch;
+
+use crate::config::check_address;
+use crate::runtime::members::{
+    ChangeOrTransferError, MemberChangeRejection, MemberInfo, NewMember,
+};
+use crate::{Error, ErrorKind, Replicated, StateMachine};
+
+/// A member of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Member {
+    /// It is empty until an added member has started.
+    pub name: String,
+    /// Its `HOST:PORT`.
+    pub address: String,
+    /// An added member votes once it has caught up.
+    pub is_voter: bool,
+    /// Its [`StateMachine::VERSION`], once it has started.
+    pub version: Option<u32>,
+    /// The log entry after which its state was found to differ.
+    pub diverged_by: Option<u64>,
+    id: NodeId,
+}
+
+/// What one node knows, without asking another.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Status {
+    /// The term of Raft, or the round of Multi-Paxos. It grows with elections.
+    pub term: u64,
+    /// The last log entry that is known to be committed.
+    pub committed: u64,
+    /// The last log entry that this node has applied.
+    pub applied: u64,
+    /// The members, sorted by name.
+    pub members: Vec<Member>,
+    /// The names of those to which this node has no connection.
+    pub unreachable: Vec<String>,
+}
+
+impl<M: StateMachine> Replicated<M> {
+    /// Returns a channel with the name of the leader, which wakes at each change. A node learns
+    /// late that it has lost the leadership, so two can believe that they lead.
+    pub fn leader(&self) -> watch::Receiver<Option<String>> {
+        self.node.host.leader.subscribe()
+    }
+
+    /// Returns the figures for monitoring.
+    pub fn status(&self) -> Status {
+        let handle = &self.node.handle;
+        let members = self.known_members();
+        let is_cut = |id| id != handle.node && handle.metrics().peers.of(id).connections.get() == 0;
+        Status {
+            term: handle.term(),
+            committed: handle.commit().0,
+            applied: handle.applied().0,
+            unreachable: members
+                .iter()
+                .filter(|it| is_cut(it.id))
+                .map(|it| it.name.clone())
+                .collect(),
+            members,
+        }
+    }
+
+    /// Returns the current members, sorted by name.
+    ///
+    /// # Errors
+    /// No majority responds.
+    pub async fn members(&self) -> Result<Vec<Member>, Error> {
+        self.catch_up().await.map(|()| self.known_members())
+    }
+
+    /// Admits the node at `HOST:PORT`, which opens with [`Config::join`](crate::Config::join).
+    ///
+    /// # Errors
+    /// A member has that address, or no majority responds.
+    pub async fn add_member(&self, address: &str) -> Result<(), Error> {
+        check_address(address)?;
+        let peer_urls = vec![self.node.settings.peer_url(address)];
+        let member = NewMember { peer_urls, is_learner: false, is_witness: false };
+        self.changed(self.node.handle.add_member(member).await.map(drop)).await
+    }
+
+    /// Removes the member with this name or address for good. Its node stops.
+    ///
+    /// # Errors
+    /// There is no such member, or no majority of the remaining ones responds.
+    pub async fn remove_member(&self, member: &str) -> Result<(), Error> {
+        let id = self.find(member).await?;
+        self.changed(self.node.handle.remove_member(id).await).await
+    }
+
+    /// Hands the leadership from this node to the member with this name or address.
+    ///
+    /// # Errors
+    /// This node does not lead, or that member does not take over.
+    pub async fn transfer_leadership(&self, member: &str) -> Result<(), Error> {
+        let id = self.find(member).await?;
+        self.changed(self.node.handle.transfer_leadership(id).await).await
+    }
+
+    pub(crate) fn check_sound(&self) -> Result<(), Error> {
+        let Some(index) = self.node.host.diverged_by(self.node.handle.node) else { return Ok(()) };
+        let names = self.names_where(|it| it.diverged_by.is_some());
+        let message = format!(
+            "the state of {names} has diverged by log entry {index}; make `apply` deterministic, \
+             raise `VERSION` with each change of the state's fields, and replace the member"
+        );
+        Err(Error::new(ErrorKind::Diverged, message))
+    }
+
+    pub(crate) async fn check_version(&self, needed: u32) -> Result<(), Error> {
+        let host = &self.node.host;
+        if needed == 0 || host.member_ids().iter().all(|it| host.version_of(*it) >= Some(needed)) {
+            return Ok(());
+        }
+        self.catch_up().await?;
+        let names = self.names_where(|it| it.version.is_some_and(|it| it < needed));
+        if names.is_empty() {
+            return Ok(());
+        }
+        let message = format!("the command needs version {needed}; upgrade {names} first");
+        Err(Error::new(ErrorKind::Unavailable, message))
+    }
+
+    fn names_where(&self, is_meant: impl Fn(&Member) -> bool) -> String {
+        Vec::from_iter(self.known_members().into_iter().filter(is_meant).map(|it| it.name))
+            .join(", ")
+    }
+
+    fn known_members(&self) -> Vec<Member> {
+        let committed = self.node.handle.membership().committed;
+        let member = |(id, info): (NodeId, MemberInfo)| Member {
+            address: info.addresses().concat(),
+            name: info.name,
+            is_voter: !committed.is_learner(id),
+            version: self.node.host.version_of(id),
+            diverged_by: self.node.host.diverged_by(id),
+            id,
+        };
+        let mut members = Vec::from_iter(self.node.handle.members().into_iter().map(member));
+        members.sort_by(|one, other| one.name.cmp(&other.name));
+        members
+    }
+
+    async fn find(&self, member: &str) -> Result<NodeId, Error> {
+        let mut found = self.members().await?;
+        found.retain(|it| it.name == member || it.address == member);
+        match &found[..] {
+            [only] => Ok(only.id),
+            [] => Err(Error::input(format!("no member has the name or address {member:?}"))),
+            _ => Err(Error::input(format!("several members are named {member:?}; use an address"))),
+        }
+    }
+
+    async fn changed(&self, outcome: Result<(), ChangeOrTransferError>) -> Result<(), Error> {
+        use ChangeOrTransferError::{Refused, Request, TransferTookTooLong};
+        match outcome {
+            Ok(()) => Ok(()),
+            Err(Request(error)) => Err(self.explain(error).await),
+            Err(error @ TransferTookTooLong) => Err(Error::new(ErrorKind::Unknown, error)),
+            Err(Refused(why @ MemberChangeRejection::Unhealthy)) => {
+                Err(Error::new(ErrorKind::Unavailable, why))
+            }
+            Err(error) => Err(Error::input(error)),
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! The thread that recovers a node and runs its driver, apart from the user's runtime.
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use althing_state_machine::Record;
+use althing_storage::RealDisk;
+use tokio::sync::{SetOnce, oneshot, watch};
+use tokio::time::{sleep, timeout};
+
+use crate::applier::{Applier, Outcome, Proposal};
+use crate::host::MachineHost;
+use crate::runtime::recovery::{RecoveredNode, recover_identity};
+use crate::runtime::tls::{PeerTls, ReloadingTls};
+use crate::runtime::{
+    Handle, NodeError, PlainText, ProposedCommand, ReplicaState, RequestError, RequestSender,
+    Requests, Runtime, Settings, Transport, ask_peers,
+};
+use crate::{Config, Error, ErrorKind, StateMachine};
+
+/// Set once the folder and the port are free again.
+pub(crate) type Ended = Arc<SetOnce<Result<(), Error>>>;
+
+/// A running node.
+pub(crate) struct Node<M: StateMachine> {
+    pub(crate) host: Arc<MachineHost<M>>,
+    pub(crate) handle: Handle,
+    pub(crate) transport: Arc<Transport>,
+    pub(crate) settings: Settings,
+    pub(crate) id_retention: Duration,
+    proposals: RequestSender<Proposal<M>>,
+}
+
+/// Starts a node, which runs until `stop` changes or its sender is dropped.
+pub(crate) async fn start<M: StateMachine>(
+    config: Config,
+    stop: watch::Receiver<()>,
+) -> Result<(Arc<Node<M>>, Ended), Error> {
+    let (ready, node) = oneshot::channel();
+    let ended = Ended::default();
+    let end = ended.clone();
+    let run = move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(Error::of_node)?;
+        // A task is polled without the system call that precedes each poll of `block_on`.
+        let outcome = runtime.block_on(runtime.spawn(run(config, stop, ready)));
+        outcome.map_err(|error| Error::new(ErrorKind::Stopped, error))?
+    };
+    let thread = thread::Builder::new().name("althing-node".into());
+    thread.spawn(move || end.set(run())).map_err(Error::of_node)?;
+    match node.await {
+        Ok(node) => Ok((node, ended)),
+        Err(_) => Err(cause_of_stop(&ended).await),
+    }
+}
+
+pub(crate) async fn cause_of_stop(ended: &Ended) -> Error {
+    let error = ended.wait().await.clone().err();
+    error.unwrap_or_else(|| Error::new(ErrorKind::Stopped, "the node was shut down"))
+}
+
+async fn run<M: StateMachine>(
+    config: Config,
+    mut stop: watch::Receiver<()>,
+    ready: oneshot::Sender<Arc<Node<M>>>,
+) -> Result<(), Error> {
+    let (node, runtime) = tokio::select! {
+        recovered = recover(config) => recovered?,
+        _ = stop.changed() => return Ok(()),
+    };
+    let host = node.host.clone();
+    let committed = runtime.recovered.committed;
+    tokio::spawn(async move {
+        node.handle.replayed(committed).await;
+        // The caller may have stopped waiting.
+        let _ = ready.send(node.clone());
+        node.record_start().await;
+        node.resign_while_diverged().await;
+    });
+    let stopping = runtime.run(async { _ = stop.changed().await }).await;
+    host.leader.send_replace(None);
+    let outcome = stopping.map_err(Error::of_node)?.join().await;
+    outcome
+        .map_err(|error| host.fault.get().cloned().unwrap_or_else(|| Error::of_node(error)))
+        .inspect_err(|error| tracing::error!("the node has stopped: {error}"))
+}
+
+async fn recover<M: StateMachine>(
+    config: Config,
+) -> Result<(Arc<Node<M>>, Runtime<Applier<M>>), Error> {
+    let settings = config.settings()?;
+    let tls = settings.peer_tls.clone().map(ReloadingTls::<PeerTls>::open).transpose();
+    let tls = tls.map_err(Error::of_node)?;
+    if let Some(tls) = &tls {
+        tokio::spawn(tls.clone().reload_periodically(drop));
+    }
+    let transport = Arc::new(Transport::new(tls, PlainText::Never));
+    let disk = RealDisk::open(&settings.data).map_err(|it| Error::of_node(NodeError::Open(it)))?;
+    let address = config.listen.as_ref().unwrap_or(&settings.advertise_peer);
+    let socket = TcpListener::bind(address)
+        .map_err(|error| Error::input(format!("cannot listen on {address}: {error}")))?;
+    let sockets = vec![socket.into()];
+    let identity = match recover_identity(&settings, &disk).map_err(Error::of_node)? {
+        Some(identity) => identity,
+        None => {
+            let asked = timeout(config.open_timeout, ask_peers(&settings, &transport, &sockets));
+            let late = |_| {
+                let message = transport.explain("the other members have not admitted this node");
+                Error::new(ErrorKind::Unavailable, message)
+            };
+            asked.await.map_err(late)?.map_err(Error::of_node)?
+        }
+    };
+    if !settings.join.is_empty() && identity.node == settings.node_id(&settings.name) {
+        return Err(Error::input(
+            "this member is a founder of the cluster; open it without `join`",
+        ));
+    }
+    let (recovered, state) =
+        RecoveredNode::recover::<Applier<M>>(&settings, disk, identity).map_err(Error::of_node)?;
+    let replica = ReplicaState::new(identity, settings.initial_members(), settings.request_timeout);
+    let host = Arc::new(MachineHost::new(replica, state));
+    let application = Applier::start(host.clone()).map_err(Error::of_node)?;
+    let (handle, common) = Handle::new(host.clone());
+    let (proposals, own) = RequestSender::new();
+    let node = Arc::new(Node {
+        host,
+        handle: handle.clone(),
+        transport: transport.clone(),
+        settings: settings.clone(),
+        id_retention: config.id_retention,
+        proposals,
+    });
+    let requests = Requests { common, own };
+    Ok((node, Runtime { settings, sockets, transport, recovered, handle, requests, application }))
+}
+
+impl<M: StateMachine> Node<M> {
+    pub(crate) async fn propose(&self, record: &Record<'_>) -> Result<Outcome<M>, RequestError> {
+        let id = self.handle.next_proposal_id();
+        let payload = ProposedCommand::encode(self.handle.node, id, |it| record.encode(it));
+        self.proposals.call(|respond| Proposal { id, payload, respond }).await
+    }
+
+    async fn record_start(&self) {
+        let name = self.settings.name.clone();
+        let record = Record::Started { node: self.handle.node, name, version: M::VERSION };
+        while self.propose(&record).await.is_err() {
+            sleep(self.settings.heartbeat_interval).await;
+        }
+    }
+
+    /// A leader sends its snapshots to others, so a sound member is the better one.
+    async fn resign_while_diverged(&self) {
+        let is_sound = |node| self.host.diverged_by(node).is_none();
+        loop {
+            sleep(5 * self.settings.election_timeout).await;
+            let peers = self.handle.metrics().peers.all().into_iter();
+            let mut connected = peers.filter(|it| it.1.connections.get() > 0).map(|it| it.0);
+            if !is_sound(self.handle.node)
+                && let Some(to) = connected.find(|it| is_sound(*it))
+            {
+                // Only a leader can, and the next round tries again.
+                let _ = self.handle.transfer_leadership(to).await;
+            }
+        }
+    }
+}

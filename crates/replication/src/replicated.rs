@@ -1,0 +1,174 @@
+//! Opens a machine, changes it and reads it.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Instant;
+
+use althing_core::Entry;
+use althing_state_machine::{Record, Ticket, encode_command};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::node_thread::{self, Ended, Node, cause_of_stop};
+use crate::runtime::RequestError;
+use crate::runtime::tls::unix_seconds;
+use crate::{Config, Error, ErrorKind, StateMachine};
+
+/// It leaves room for the ID and the origin.
+const COMMAND_BYTES_MAX: usize = Entry::PAYLOAD_SIZE_MAX - 1024;
+
+/// One node of a replicated machine. Any node takes any call.
+///
+/// Clones share the node, which stops when the last is dropped. The calls need a Tokio runtime.
+pub struct Replicated<M: StateMachine> {
+    pub(crate) node: Arc<Node<M>>,
+    stop: watch::Sender<()>,
+    ended: Ended,
+}
+
+impl<M: StateMachine> Replicated<M> {
+    /// Recovers the state from the folder, and connects to the other members. With an empty folder,
+    /// it waits until they confirm that this node is new.
+    ///
+    /// # Errors
+    /// The configuration, the folder or the port is unusable, or the others refuse this node.
+    pub async fn open(config: Config) -> Result<Self, Error> {
+        let (stop, stopped) = watch::channel(());
+        let (node, ended) = node_thread::start(config, stopped).await?;
+        Ok(Self { node, stop, ended })
+    }
+
+    /// Returns the output of a command, once a majority has it on disk and this node has applied
+    /// it. It applies at most once, also across a change of the leader.
+    ///
+    /// # Errors
+    /// After [`ErrorKind::Unknown`], or if the call is cancelled, a second call could apply the
+    /// command twice. Use [`Self::propose_once`] for a command that you retry.
+    pub async fn propose(&self, command: &M::Command) -> Result<M::Output, Error> {
+        self.submit(None, command).await
+    }
+
+    /// Like [`Self::propose`], but a repeated `id` returns the first output and applies nothing. That
+    /// holds on any node and after restarts, for the [retention](Config::id_retention) of IDs.
+    ///
+    /// # Errors
+    /// The ID belongs to another command, or does not have 1 to 128 bytes. Retry while the error
+    /// [is transient](Error::is_transient).
+    pub async fn propose_once(&self, id: &str, command: &M::Command) -> Result<M::Output, Error> {
+        if !(1..=Ticket::ID_BYTES_MAX).contains(&id.len()) {
+            return Err(Error::input("an ID needs 1 to 128 bytes"));
+        }
+        self.submit(Some(id), command).await
+    }
+
+    /// Reads a state that has every command which any node has answered before this call. Commands
+    /// wait while `read` runs.
+    ///
+    /// # Errors
+    /// No majority responds, or this node has diverged or stopped.
+    pub async fn read<T>(&self, read: impl FnOnce(&M) -> T) -> Result<T, Error> {
+        self.catch_up().await?;
+        self.read_local(read).await
+    }
+
+    /// Reads this node's state, which can be old, without asking another.
+    ///
+    /// # Errors
+    /// This node has diverged or stopped.
+    pub async fn read_local<T>(&self, read: impl FnOnce(&M) -> T) -> Result<T, Error> {
+        let state = self.node.host.state.lock().clone();
+        let state = state.read().await;
+        if self.node.host.fault.get().is_some() || self.ended.initialized() {
+            drop(state);
+            return Err(cause_of_stop(&self.ended).await);
+        }
+        self.check_sound()?;
+        Ok(read(&state.machine))
+    }
+
+    /// Returns a channel that wakes after this node has applied entries or a snapshot.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.node.host.changes.subscribe()
+    }
+
+    /// Waits until the node has stopped.
+    ///
+    /// # Errors
+    /// It was removed, or its disk or its machine has failed.
+    pub async fn stopped(&self) -> Result<(), Error> {
+        self.ended.wait().await.clone()
+    }
+
+    /// Hands the leadership over, stops the node, and frees its folder and its port.
+    ///
+    /// # Errors
+    /// See [`Self::stopped`].
+    pub async fn shutdown(&self) -> Result<(), Error> {
+        // Without a handover, the others hold an election.
+        let _ = self.node.handle.resign().await;
+        self.stop.send_replace(());
+        self.stopped().await
+    }
+
+    pub(crate) async fn catch_up(&self) -> Result<(), Error> {
+        match self.node.handle.linearizable_barrier().await {
+            Ok(()) => Ok(()),
+            Err(RequestError::TimedOut) => {
+                Err(Error::new(ErrorKind::Unavailable, "this node has not caught up in time"))
+            }
+            Err(error) => Err(self.explain(error).await),
+        }
+    }
+
+    pub(crate) async fn explain(&self, error: RequestError) -> Error {
+        let transport = &self.node.transport;
+        match error {
+            RequestError::Stopped => cause_of_stop(&self.ended).await,
+            RequestError::TimedOut => {
+                let message = "the change was not confirmed in time, and may still be applied";
+                Error::new(ErrorKind::Unknown, transport.explain(message))
+            }
+            error => Error::new(ErrorKind::Unavailable, transport.explain(&error.to_string())),
+        }
+    }
+
+    async fn submit(&self, id: Option<&str>, command: &M::Command) -> Result<M::Output, Error> {
+        self.check_sound()?;
+        self.check_version(M::needs_version(command)).await?;
+        let (bytes, fingerprint) = encode_command(command)
+            .map_err(|error| Error::input(format!("cannot store the command: {error}")))?;
+        if bytes.len() > COMMAND_BYTES_MAX {
+            return Err(Error::input("the command exceeds 16 MiB; split it"));
+        }
+        let ticket = id.map(|id| {
+            let time = unix_seconds();
+            let expiry = time.saturating_add(self.node.id_retention.as_secs());
+            Ticket { id: id.to_owned(), fingerprint, time, expiry }
+        });
+        let record = Record::Command(ticket, &bytes);
+        let settings = &self.node.settings;
+        let start = Instant::now();
+        loop {
+            match self.node.propose(&record).await {
+                Ok(outcome) => return outcome.expect("it is a command").map_err(Error::of_refusal),
+                // A leader refuses commands while it hands over.
+                Err(RequestError::NoLeader) if start.elapsed() < settings.request_timeout => {
+                    sleep(settings.heartbeat_interval / 10).await;
+                }
+                Err(error) => return Err(self.explain(error).await),
+            }
+        }
+    }
+}
+
+impl<M: StateMachine> Clone for Replicated<M> {
+    fn clone(&self) -> Self {
+        Self { node: self.node.clone(), stop: self.stop.clone(), ended: self.ended.clone() }
+    }
+}
+
+impl<M: StateMachine> fmt::Debug for Replicated<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Replicated").field(&self.node.settings.name).finish()
+    }
+}

@@ -1,0 +1,107 @@
+//! Streams a user's machine into and out of a snapshot.
+
+use std::collections::VecDeque;
+use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use althing_core::LogId;
+use althing_state_machine::{State, catch_panic};
+use althing_storage::{RealDisk, RealFile, SnapshotReader, SnapshotStore};
+use tokio::sync::OwnedRwLockReadGuard;
+
+use crate::StateMachine;
+use crate::host::MachineHost;
+use crate::runtime::Frozen;
+use crate::runtime::pace::Pace;
+
+/// Commands wait until it is dropped.
+pub(crate) struct FrozenMachine<M> {
+    pub(crate) state: OwnedRwLockReadGuard<State<M>>,
+    pub(crate) host: Arc<MachineHost<M>>,
+}
+
+pub(crate) fn restore<M: StateMachine>(
+    store: &SnapshotStore<RealDisk>,
+    id: LogId,
+) -> Result<State<M>, String> {
+    let reader = store.read(id).map_err(|error| error.to_string())?;
+    State::load(&mut BufReader::new(Blocks { reader: Some(reader), block: VecDeque::new() }))
+        .map_err(|error| format!("this version cannot load snapshot {id}: {error}"))
+}
+
+impl<M: StateMachine> Frozen for FrozenMachine<M> {
+    fn write(
+        self: Box<Self>,
+        pace: &Pace,
+        sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        pace.hurry();
+        let mut writer = BufWriter::new(Sink { sink, bytes: 0, has_failed: false });
+        self.state.save_header(&mut writer)?;
+        with_machine(self.state, |it| it.save(&mut writer))?;
+        writer.flush()?;
+        self.host.size_bytes.store(writer.get_ref().bytes, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn hash(self: Box<Self>) -> Option<u64> {
+        let members = self.host.member_ids().into_iter();
+        if members.filter_map(|it| self.state.roster.version(it)).any(|it| it != M::VERSION) {
+            return None;
+        }
+        let digest = with_machine(self.state, M::digest);
+        digest.inspect_err(|error| tracing::warn!("cannot compare the state: {error}")).ok()
+    }
+}
+
+/// Releases the state early if the machine has a copy.
+fn with_machine<M: StateMachine, T>(
+    state: OwnedRwLockReadGuard<State<M>>,
+    run: impl FnOnce(&M) -> io::Result<T>,
+) -> io::Result<T> {
+    let result = catch_panic(|| {
+        let Some(copy) = state.machine.copy() else { return run(&state.machine) };
+        drop(state);
+        run(&copy)
+    });
+    result.map_err(io::Error::other)?
+}
+
+struct Sink<'a> {
+    sink: &'a mut dyn FnMut(&[u8]) -> io::Result<()>,
+    bytes: u64,
+    /// A user's `save` can swallow an error, as a dropped `BufWriter` does.
+    has_failed: bool,
+}
+
+impl Write for Sink<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.flush()?;
+        (self.sink)(bytes).inspect_err(|_| self.has_failed = true)?;
+        self.bytes += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if self.has_failed { Err(io::Error::other("an earlier write has failed")) } else { Ok(()) }
+    }
+}
+
+struct Blocks {
+    /// `None` at the end.
+    reader: Option<SnapshotReader<RealFile>>,
+    block: VecDeque<u8>,
+}
+
+impl Read for Blocks {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        while let Some(reader) = self.reader.as_mut().filter(|_| self.block.is_empty()) {
+            match reader.next_block().map_err(io::Error::other)? {
+                Some(block) => self.block.extend(block),
+                None => self.reader = None,
+            }
+        }
+        self.block.read(bytes)
+    }
+}

@@ -1,0 +1,104 @@
+//! Retries, reads, leaders, TLS and a state that streams itself.
+
+use std::io::{self, Read, Write};
+
+use althing_replication::{Snapshot, digest};
+
+use super::*;
+
+#[tokio::test]
+async fn a_retry_after_an_unknown_outcome_applies_once() {
+    let cluster = Cluster::new(Consensus::Raft);
+    let nodes = cluster.open_all::<Counter>(|it| it.request_timeout(Duration::from_secs(2))).await;
+    let leader = nodes[0].leader().borrow().clone();
+    let index = NAMES.iter().position(|it| Some(*it) == leader.as_deref()).expect("a leader");
+    join_all([1, 2].map(|it| nodes[(index + it) % 3].shutdown())).await;
+    let alone = &nodes[index];
+    assert!(alone.propose_once("one", &5).await.expect_err("no majority").is_transient());
+    fails(alone.read(|it| it.0).await, ErrorKind::Unavailable, "refused");
+    assert_eq!(alone.read_local(|it| it.0).await.ok(), Some(0));
+    assert_eq!(alone.status().unreachable.len(), 2);
+    alone.leader().wait_for(Option::is_none).await.expect("it runs");
+    alone.shutdown().await.expect("it stops");
+    // Of these two, only the one with the command can lead. Their second start is from a snapshot.
+    for total in [5, 6] {
+        let start = |it: usize| open::<Counter>(cluster.config(NAMES[it % 3]).snapshot_every(1));
+        let (old, other) = tokio::join!(start(index), start(index + 1));
+        assert_eq!(other.propose_once("one", &5).await.ok(), Some(5));
+        fails(old.propose_once("one", &6).await, ErrorKind::Input, "another command");
+        assert_eq!(old.read(|it| it.0).await.ok(), Some(total));
+        other.propose(&1).await.expect("a majority");
+        old.shutdown().await.and(other.shutdown().await).expect("both stop");
+    }
+}
+
+#[tokio::test]
+async fn handovers_over_tls_lose_no_command() {
+    let cluster = Cluster::new(Consensus::Paxos);
+    let issued = rcgen::generate_simple_self_signed(["127.0.0.1".into()]).expect("a certificate");
+    let file = cluster.folder.path().join("all.pem");
+    std::fs::write(&file, issued.cert.pem() + &issued.signing_key.serialize_pem()).expect("room");
+    let nodes = cluster.open_all::<Counter>(|it| it.tls(&file, &file, &file)).await;
+    let adding = nodes.clone().map(|node| {
+        tokio::spawn(async move {
+            for _ in 0..200 {
+                node.propose(&1).await.expect("a majority");
+            }
+        })
+    });
+    for name in NAMES {
+        until("it leads", async || {
+            join_all(nodes.iter().map(|it| it.transfer_leadership(name))).await;
+            nodes[0].leader().borrow().as_deref() == Some(name)
+        })
+        .await;
+    }
+    join_all(adding).await;
+    assert_eq!(nodes[1].read(|it| it.0).await.ok(), Some(600));
+    nodes[0].remove_member("c").await.expect("it is a member");
+    fails(nodes[2].stopped().await, ErrorKind::Stopped, "removed");
+}
+
+#[derive(Clone, Default)]
+struct Blob(Vec<u8>);
+
+impl StateMachine for Blob {
+    type Command = u8;
+    type Output = ();
+
+    fn apply(&mut self, byte: u8) {
+        self.0.extend_from_slice(&[byte; 100_000]);
+    }
+
+    fn copy(&self) -> Option<Self> {
+        Some(self.clone())
+    }
+}
+
+impl Snapshot for Blob {
+    fn save(&self, writer: &mut dyn Write) -> io::Result<()> {
+        writer.write_all(&self.0)
+    }
+
+    fn load(reader: &mut dyn Read) -> io::Result<Self> {
+        let mut bytes = Vec::new();
+        reader.read_to_end(&mut bytes).map(|_| Self(bytes))
+    }
+
+    fn digest(&self) -> io::Result<u64> {
+        digest(&crc32c::crc32c(&self.0))
+    }
+}
+
+#[tokio::test]
+async fn a_state_streams_its_own_snapshot_to_a_late_node() {
+    let cluster = Cluster::new(Consensus::Raft);
+    let [a, _b, c] = cluster.open_all::<Blob>(|it| it.snapshot_every(5)).await;
+    c.shutdown().await.expect("it stops");
+    for byte in 0..80 {
+        a.propose(&byte).await.expect("a majority");
+    }
+    let expected = a.read(|it| it.0.clone()).await.expect("a majority");
+    let c = open::<Blob>(cluster.config("c")).await;
+    assert!(c.read(|it| it.0 == expected).await.expect("it catches up"));
+}

@@ -1,0 +1,148 @@
+//! A machine that diverges, panics, is slow or changes, and a wrong configuration.
+
+use serde::{Deserialize, Serialize};
+
+use super::*;
+
+/// A counter with one of several mistakes.
+#[derive(Default, Serialize, Deserialize)]
+struct Faulty<const MISTAKE: char>(i64);
+
+impl<const MISTAKE: char> StateMachine for Faulty<MISTAKE> {
+    type Command = i64;
+    type Output = ();
+
+    fn apply(&mut self, amount: i64) {
+        self.0 += amount;
+        match MISTAKE {
+            'd' => self.0 += 1,
+            'p' => assert!(amount != 13, "bad luck"),
+            _ => std::thread::sleep(Duration::from_secs(amount.unsigned_abs())),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_diverged_member_is_named_and_serves_again_once_it_agrees() {
+    let cluster = Cluster::new(Consensus::Raft);
+    let [a, _b, c] = cluster.open_all::<Counter>(|it| it).await;
+    c.shutdown().await.expect("it stops");
+    let c = open::<Faulty<'d'>>(cluster.config("c")).await;
+    a.propose(&1).await.expect("a majority");
+    until("it is found", async || c.read(|it| it.0).await.is_err()).await;
+    fails(c.propose(&1).await, ErrorKind::Diverged, "the state of c has diverged");
+    let members = a.members().await.expect("a majority");
+    assert!(members.iter().all(|it| it.diverged_by.is_some() == (it.name == "c")));
+    c.shutdown().await.expect("it stops");
+    let c = open::<Counter>(cluster.config("c")).await;
+    until("it is cleared", async || c.read(|it| it.0).await.ok() == Some(1)).await;
+}
+
+#[tokio::test]
+async fn a_panic_stops_the_node_with_a_whole_log() {
+    let cluster = Cluster::new(Consensus::Raft);
+    let config = Config::new(cluster.data("a"), "a", &cluster.members[..1]).snapshot_every(1);
+    let node = open::<Faulty<'p'>>(config.clone()).await;
+    node.propose(&1).await.expect("it is harmless");
+    fails(node.propose(&13).await, ErrorKind::Stopped, "`apply` has panicked: bad luck");
+    fails(node.read_local(|it| it.0).await, ErrorKind::Stopped, "log entry");
+    assert_eq!(open::<Counter>(config).await.read(|it| it.0).await.ok(), Some(14));
+}
+
+#[tokio::test]
+async fn a_slow_apply_causes_no_election() {
+    let cluster = Cluster::new(Consensus::Raft);
+    let [a, b, c] =
+        cluster.open_all::<Counter>(|it| it.election_timeout(Duration::from_secs(2))).await;
+    c.shutdown().await.expect("it stops");
+    let slow = open::<Faulty<'s'>>(cluster.config("c")).await;
+    until("the slow one leads", async || {
+        join_all([&a, &b].map(|it| it.transfer_leadership("c"))).await;
+        a.leader().borrow().as_deref() == Some("c")
+    })
+    .await;
+    let leader = a.leader();
+    slow.propose(&6).await.expect("a majority");
+    assert!(!leader.has_changed().expect("it runs"));
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Old {
+    sum: i64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct New {
+    sum: i64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    factor: Option<i64>,
+}
+
+impl StateMachine for Old {
+    type Command = Self;
+    type Output = i64;
+
+    fn apply(&mut self, command: Self) -> i64 {
+        self.sum += command.sum;
+        self.sum
+    }
+}
+
+impl StateMachine for New {
+    type Command = Self;
+    type Output = i64;
+    const VERSION: u32 = 1;
+
+    fn apply(&mut self, command: Self) -> i64 {
+        self.sum += command.sum * *self.factor.insert(command.factor.unwrap_or(1));
+        self.sum
+    }
+
+    /// It overlooks the other factors.
+    fn needs_version(command: &Self) -> u32 {
+        (command.factor == Some(2)).into()
+    }
+}
+
+#[tokio::test]
+async fn a_new_command_waits_for_the_upgrade_or_stops_an_old_node() {
+    let cluster = Cluster::new(Consensus::Paxos);
+    let [a, b, c] = cluster.open_all::<Old>(|it| it).await;
+    let upgrade = async |old: &Replicated<Old>, name| {
+        let _ = old.shutdown().await;
+        let new = open::<New>(cluster.config(name)).await;
+        new.propose(&New { sum: 1, factor: None }).await.expect("all know it");
+        new
+    };
+    let a = upgrade(&a, "a").await;
+    let _b = upgrade(&b, "b").await;
+    // Several comparisons are due meanwhile, and the fields differ.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(c.read(|it| it.sum).await.ok(), Some(2));
+    let times = |factor| New { sum: 10, factor: Some(factor) };
+    fails(a.propose(&times(2)).await, ErrorKind::Unavailable, "upgrade c first");
+    assert_eq!(a.propose(&times(3)).await.ok(), Some(32));
+    fails(c.stopped().await, ErrorKind::Stopped, "unknown field `factor`");
+    let c = upgrade(&c, "c").await;
+    assert_eq!(c.propose(&times(2)).await.ok(), Some(53));
+}
+
+#[tokio::test]
+async fn a_wrong_configuration_is_named() {
+    let cluster = Cluster::new(Consensus::Raft);
+    let folder = cluster.data("a");
+    let alone = cluster.config("a").open_timeout(Duration::from_secs(1));
+    fails(Replicated::<Counter>::open(alone).await, ErrorKind::Unavailable, "not admitted");
+    let single = Config::new(&folder, "a", &cluster.members[..1]);
+    open::<Counter>(single.clone()).await.shutdown().await.expect("it stops");
+    for (config, part) in [
+        (Config::new(&folder, "a", ["host:1"]), "NAME=HOST:PORT"),
+        (Config::new(&folder, "a", ["a=host"]), "is not HOST:PORT"),
+        (Config::new(&folder, "d", &cluster.members), "no member named"),
+        (Config::new(&folder, "b", &cluster.members), "belongs to the member \"a\""),
+        (single.clone().protocol(Consensus::Paxos), "the protocol raft"),
+        (single.election_timeout(Duration::ZERO), "from 10 ms"),
+    ] {
+        fails(Replicated::<Counter>::open(config).await, ErrorKind::Input, part);
+    }
+}
