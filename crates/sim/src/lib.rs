@@ -25,6 +25,7 @@
 pub mod commitment;
 pub mod gossip;
 pub mod linearizability;
+pub mod machine;
 #[cfg(feature = "planted-bugs")]
 pub mod mutants;
 pub mod stepping;

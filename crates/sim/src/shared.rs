@@ -15,6 +15,7 @@ use crate::hash::Hash64;
 use crate::invariants::Checker;
 use crate::lease_checker::LeaseChecker;
 use crate::linearizability::Observed;
+use crate::machine::Step;
 use crate::network::{Cut, Delivery, Network};
 use crate::profile::Profile;
 use crate::protocol::LeaderGuarantee;
@@ -160,6 +161,8 @@ pub(crate) struct Shared {
     buffer: Vec<u8>,
     /// The messages of a narrated step, with those that the network loses.
     pub(crate) sent: Option<Vec<Vec<u8>>>,
+    /// What happens to the state of each node, if a user's machine follows this run.
+    pub(crate) steps: Option<Vec<(NodeId, Step)>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -210,11 +213,18 @@ impl Shared {
             links: vec![vec![LinkCounters::default(); count]; count],
             buffer: Vec::new(),
             sent: None,
+            steps: None,
         }
     }
 
     pub(crate) fn mark(&mut self, mark: Mark) {
         self.coverage.mark(mark);
+    }
+
+    pub(crate) fn record_step(&mut self, node: NodeId, step: Step) {
+        if let Some(steps) = &mut self.steps {
+            steps.push((node, step));
+        }
     }
 
     /// Returns whether this bug is planted.

@@ -11,6 +11,7 @@ use crate::convert::{key_name, to_client_reply, to_key_version, unsigned_revisio
 use crate::coverage::Mark;
 use crate::invariants::Invariant;
 use crate::linearizability::Observed;
+use crate::machine::Step;
 use crate::proposed_command::ProposedCommand;
 use crate::shared::{Reply, Shared};
 use crate::startup::read_snapshot;
@@ -79,6 +80,7 @@ impl<R: Replica> Server<R> {
                 if let Ok(reply) = &reply {
                     self.update_lease_timers(shared, reply);
                 }
+                shared.record_step(self.id, Step::Apply(index));
                 shared.checker.record_applied_proposal(origin, id, index);
                 if origin == self.id
                     && let Some((request, _)) = self.proposals.remove(&id)
@@ -164,6 +166,7 @@ impl<R: Replica> Server<R> {
         let is_witness = shared.checker.is_witness(self.id);
         shared.mark(if is_witness { Mark::HeadInstalled } else { Mark::SnapshotInstalled });
         shared.snapshots_installed += 1;
+        shared.record_step(self.id, Step::Install(id.index));
         shared.log_to_timeline(self.node, || format!("installs the snapshot at {id}"));
         shared.checker.check_installed_snapshot(self.id, id, self.keyspace.applied_hash());
         self.applied = id;

@@ -28,6 +28,7 @@ use crate::client::RequestKind;
 use crate::clock::Clock;
 use crate::coverage::Mark;
 use crate::disk::{Lane, SimDisk};
+use crate::machine::Step;
 use crate::proposed_command::ProposedCommand;
 use crate::shared::{Event, Reply, Shared};
 use crate::startup::Startup;
@@ -134,6 +135,7 @@ impl<R: Replica> Server<R> {
             format!("starts with {promise}, log from {begin}, {} entries", entries.len())
         });
         let applied = *begin;
+        shared.record_step(id, Step::Start(applied.index));
         let changed = |entry: &Entry| matches!(entry.payload, Payload::Configuration(_));
         if restart.configuration != shared.initial_configuration_of(node)
             || entries.iter().any(changed)

@@ -9,6 +9,7 @@ use althing_storage::{SnapshotActivity, TurnMessage};
 use super::Server;
 use super::snapshots::Job;
 use crate::invariants::Invariant;
+use crate::machine::Step;
 use crate::shared::Shared;
 
 impl<R: Replica> Server<R> {
@@ -23,6 +24,7 @@ impl<R: Replica> Server<R> {
             let configuration = Arc::clone(configuration);
             self.snapshotted = self.applied.index;
             let id = self.applied;
+            shared.record_step(self.id, Step::Save(id.index));
             let snapshot = self.keyspace.snapshot();
             self.jobs.push_back(Job::Write { id, configuration, snapshot });
             if self.needs_turn(shared) {
