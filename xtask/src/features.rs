@@ -17,7 +17,8 @@ pub(crate) fn all(root: &Path) -> Result<String> {
 
 pub(crate) fn lint_all(root: &Path) -> Result<bool> {
     let mut passed = lint(root, &["--all-targets", &all(root)?])?;
-    for folder in ["bench/queue-peers/apalis", "fuzz/libfuzzer"] {
+    for folder in ["bench/queue-peers/apalis", "bench/replication-peers/althing", "fuzz/libfuzzer"]
+    {
         let folder = root.join(folder);
         let mut clippy = cargo(&folder, &["clippy", "--quiet", "--target-dir"]);
         // Nothing is linked, so the library need not exist.
