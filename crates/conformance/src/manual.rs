@@ -42,6 +42,12 @@ struct GuidesShare;
 #[doc = include_str!("../../../docs/guides/sagas.md")]
 struct GuidesSagas;
 
+#[doc = include_str!("../../../docs/guides/replication.md")]
+struct GuidesReplication;
+
+#[doc = include_str!("../../../docs/reference/replication.md")]
+struct ReferenceReplication;
+
 #[doc = include_str!("../../../docs/guides/transactions.md")]
 struct GuidesTransactions;
 
