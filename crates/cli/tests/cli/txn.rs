@@ -440,10 +440,7 @@ fn simulated_protocols_behave_as_documented() {
 #[test]
 #[ignore = "needs mariadb, postgres"]
 fn the_bank_of_the_readme_loses_nothing() {
-    let test = std::env::current_exe().expect("the path of this executable");
-    let folder = test.ancestors().nth(2).expect("test binaries are in target/PROFILE/deps");
-    let example = folder.join("examples/bank");
-    assert!(example.is_file(), "build it with `cargo build --workspace --example bank`");
+    let example = althing_testbed::example("bank");
     let output =
         Command::new(example).args(["--seconds", "3", "--clients", "10", "--chaos"]).output();
     let output = output.expect("the process runs");
