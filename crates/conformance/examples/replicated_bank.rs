@@ -1,4 +1,4 @@
-//! A bank whose money always adds up: first in the simulator, then on three nodes that stop in turn.
+//! A bank whose money always adds up: in the simulator, then on three nodes that stop in turn.
 //!
 //! ```sh
 //! cargo run --example replicated_bank

@@ -190,6 +190,14 @@ impl<M: StateMachine> Application for Applier<M> {
         context.proposals.park(context.now, it.id, it.payload, it.respond);
     }
 
+    fn has_diverged(&self, member: NodeId) -> bool {
+        self.host.diverged_by(member).is_some()
+    }
+
+    fn on_snapshot_saved(&mut self, outcome: &Result<(), String>) {
+        *self.host.snapshot_error.lock() = outcome.clone().err();
+    }
+
     fn on_leader_change(&mut self, leader: Option<NodeId>) {
         self.leader = leader;
         self.publish_leader();
@@ -213,8 +221,7 @@ impl<M: StateMachine> Application for Applier<M> {
             tracing::error!("the state of member {name} has diverged by log entry {index}");
         }
         let judged = agreeing.iter().chain(&mismatched).map(|it| (*it, mismatched.contains(it)));
-        let members =
-            Vec::from_iter(judged.filter(|it| self.host.diverged_by(it.0).is_some() != it.1));
+        let members = Vec::from_iter(judged.filter(|it| self.has_diverged(it.0) != it.1));
         // The proposal can be lost, and a member can have missed the comparison.
         self.has_news |= !members.is_empty() || agreeing.len() < self.host.member_ids().len();
         if !members.is_empty() {

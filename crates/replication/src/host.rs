@@ -29,6 +29,7 @@ pub(crate) struct MachineHost<M> {
     pub(crate) fault: OnceLock<Error>,
     /// The size of the last snapshot.
     pub(crate) size_bytes: AtomicU64,
+    pub(crate) snapshot_error: Mutex<Option<String>>,
     pub(crate) leader: watch::Sender<Option<String>>,
     pub(crate) changes: watch::Sender<()>,
     metrics: Metrics,
@@ -53,6 +54,7 @@ impl<M> MachineHost<M> {
             state: Mutex::new(state),
             fault: OnceLock::new(),
             size_bytes: AtomicU64::new(0),
+            snapshot_error: Mutex::default(),
             leader: watch::Sender::default(),
             changes: watch::Sender::default(),
             metrics: Metrics::default(),

@@ -6,6 +6,7 @@
 //! ```
 
 mod applier;
+mod backup;
 mod config;
 mod error;
 mod host;

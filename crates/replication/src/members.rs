@@ -13,7 +13,7 @@ use crate::{Error, ErrorKind, Replicated, StateMachine};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Member {
-    /// It is empty until an added member has started.
+    /// It is the address until an added member has started.
     pub name: String,
     /// Its `HOST:PORT`.
     pub address: String,
@@ -40,6 +40,8 @@ pub struct Status {
     pub members: Vec<Member>,
     /// The names of those to which this node has no connection.
     pub unreachable: Vec<String>,
+    /// Why the last snapshot was not saved. The log grows meanwhile.
+    pub snapshot_error: Option<String>,
 }
 
 impl<M: StateMachine> Replicated<M> {
@@ -64,6 +66,7 @@ impl<M: StateMachine> Replicated<M> {
                 .map(|it| it.name.clone())
                 .collect(),
             members,
+            snapshot_error: self.node.host.snapshot_error.lock().clone(),
         }
     }
 
@@ -78,9 +81,17 @@ impl<M: StateMachine> Replicated<M> {
     /// Admits the node at `HOST:PORT`, which opens with [`Config::join`](crate::Config::join).
     ///
     /// # Errors
-    /// A member has that address, or no majority responds.
+    /// A started member has that address, or no majority responds.
     pub async fn add_member(&self, address: &str) -> Result<(), Error> {
         check_address(address)?;
+        if self
+            .members()
+            .await?
+            .iter()
+            .any(|it| it.address == address && !it.is_voter && it.version.is_none())
+        {
+            return Ok(());
+        }
         let peer_urls = vec![self.node.settings.peer_url(address)];
         let member = NewMember { peer_urls, is_learner: false, is_witness: false };
         self.changed(self.node.handle.add_member(member).await.map(drop)).await
@@ -120,11 +131,11 @@ impl<M: StateMachine> Replicated<M> {
             return Ok(());
         }
         self.catch_up().await?;
-        let names = self.names_where(|it| it.version.is_some_and(|it| it < needed));
+        let names = self.names_where(|it| it.version < Some(needed));
         if names.is_empty() {
             return Ok(());
         }
-        let message = format!("the command needs version {needed}; upgrade {names} first");
+        let message = format!("the command needs version {needed}; start or upgrade {names} first");
         Err(Error::new(ErrorKind::Unavailable, message))
     }
 
@@ -137,7 +148,7 @@ impl<M: StateMachine> Replicated<M> {
         let committed = self.node.handle.membership().committed;
         let member = |(id, info): (NodeId, MemberInfo)| Member {
             address: info.addresses().concat(),
-            name: info.name,
+            name: if info.name.is_empty() { info.addresses().concat() } else { info.name },
             is_voter: !committed.is_learner(id),
             version: self.node.host.version_of(id),
             diverged_by: self.node.host.diverged_by(id),

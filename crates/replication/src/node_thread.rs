@@ -152,7 +152,7 @@ impl<M: StateMachine> Node<M> {
         }
     }
 
-    /// A leader sends its snapshots to others, so a sound member is the better one.
+    /// A diverged leader sends no snapshots, which others may need.
     async fn resign_while_diverged(&self) {
         let is_sound = |node| self.host.diverged_by(node).is_none();
         loop {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use althing_core::Entry;
-use althing_state_machine::{Record, Ticket, encode_command};
+use althing_state_machine::{Record, Ticket, encode};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -48,8 +48,8 @@ impl<M: StateMachine> Replicated<M> {
         self.submit(None, command).await
     }
 
-    /// Like [`Self::propose`], but a repeated `id` returns the first output and applies nothing. That
-    /// holds on any node and after restarts, for the [retention](Config::id_retention) of IDs.
+    /// Like [`Self::propose`], but a repeated `id` returns the first output and applies nothing.
+    /// That holds on any node, for the [retention](Config::id_retention) of IDs.
     ///
     /// # Errors
     /// The ID belongs to another command, or does not have 1 to 128 bytes. Retry while the error
@@ -135,7 +135,7 @@ impl<M: StateMachine> Replicated<M> {
     async fn submit(&self, id: Option<&str>, command: &M::Command) -> Result<M::Output, Error> {
         self.check_sound()?;
         self.check_version(M::needs_version(command)).await?;
-        let (bytes, fingerprint) = encode_command(command)
+        let (bytes, fingerprint) = encode(command)
             .map_err(|error| Error::input(format!("cannot store the command: {error}")))?;
         if bytes.len() > COMMAND_BYTES_MAX {
             return Err(Error::input("the command exceeds 16 MiB; split it"));

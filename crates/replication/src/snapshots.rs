@@ -12,8 +12,8 @@ use tokio::sync::OwnedRwLockReadGuard;
 
 use crate::StateMachine;
 use crate::host::MachineHost;
-use crate::runtime::Frozen;
 use crate::runtime::pace::Pace;
+use crate::runtime::{Frozen, Sink};
 
 /// Commands wait until it is dropped.
 pub(crate) struct FrozenMachine<M> {
@@ -31,14 +31,10 @@ pub(crate) fn restore<M: StateMachine>(
 }
 
 impl<M: StateMachine> Frozen for FrozenMachine<M> {
-    fn write(
-        self: Box<Self>,
-        pace: &Pace,
-        sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
-    ) -> io::Result<()> {
+    fn write(self: Box<Self>, pace: &Pace, sink: Sink<'_>) -> io::Result<()> {
         pace.hurry();
-        let mut writer = BufWriter::new(Sink { sink, bytes: 0, has_failed: false });
-        self.state.save_header(&mut writer)?;
+        let mut writer = BufWriter::new(SinkWriter { sink, bytes: 0, has_failed: false });
+        self.state.save_header(&self.state.roster, &mut writer)?;
         with_machine(self.state, |it| it.save(&mut writer))?;
         writer.flush()?;
         self.host.size_bytes.store(writer.get_ref().bytes, Ordering::Relaxed);
@@ -56,7 +52,7 @@ impl<M: StateMachine> Frozen for FrozenMachine<M> {
 }
 
 /// Releases the state early if the machine has a copy.
-fn with_machine<M: StateMachine, T>(
+pub(crate) fn with_machine<M: StateMachine, T>(
     state: OwnedRwLockReadGuard<State<M>>,
     run: impl FnOnce(&M) -> io::Result<T>,
 ) -> io::Result<T> {
@@ -68,14 +64,14 @@ fn with_machine<M: StateMachine, T>(
     result.map_err(io::Error::other)?
 }
 
-struct Sink<'a> {
-    sink: &'a mut dyn FnMut(&[u8]) -> io::Result<()>,
+struct SinkWriter<'a> {
+    sink: Sink<'a>,
     bytes: u64,
     /// A user's `save` can swallow an error, as a dropped `BufWriter` does.
     has_failed: bool,
 }
 
-impl Write for Sink<'_> {
+impl Write for SinkWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.flush()?;
         (self.sink)(bytes).inspect_err(|_| self.has_failed = true)?;

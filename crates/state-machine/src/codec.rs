@@ -7,20 +7,19 @@ use serde::{Deserializer, Serialize};
 
 use crate::digest;
 
-/// Returns a command's bytes and its digest. It refuses one that would not arrive as it is, because
-/// a committed command that cannot be decoded stops every node.
-pub fn encode_command<T: Serialize + DeserializeOwned>(command: &T) -> io::Result<(Vec<u8>, u64)> {
-    let fingerprint = digest(command)?;
-    let bytes = rmp_serde::to_vec_named(command).map_err(io::Error::other)?;
-    if digest(&decode::<T>(&bytes)?)? != fingerprint {
+/// Returns a value's bytes and its digest. It refuses one that would not be read as it is, because
+/// such a command or snapshot would stop every node.
+pub fn encode<T: Serialize + DeserializeOwned>(value: &T) -> io::Result<(Vec<u8>, u64)> {
+    let fingerprint = digest(value)?;
+    let bytes = rmp_serde::to_vec_named(value).map_err(io::Error::other)?;
+    let unreadable = |error| io::Error::other(format!("it cannot be read back: {error}"));
+    if digest(&decode::<T>(&bytes).map_err(unreadable)?)? != fingerprint {
         return Err(io::Error::other("it is another value after decoding"));
     }
     Ok((bytes, fingerprint))
 }
 
 pub(crate) fn write(value: &impl Serialize, writer: &mut dyn Write) -> io::Result<()> {
-    // The digest refuses what the format would change.
-    digest(value)?;
     rmp_serde::encode::write_named(writer, value).map_err(|error| match error {
         rmp_serde::encode::Error::InvalidValueWrite(cause) => cause.into(),
         error => io::Error::other(error),

@@ -89,7 +89,8 @@ impl Serializer for Hasher {
     }
 
     fn serialize_str(self, value: &str) -> Hashed {
-        self.serialize_bytes(value.as_bytes())
+        // An untagged enum can take bytes for text.
+        Ok(!rapidhash_v3(value.as_bytes()))
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Hashed {

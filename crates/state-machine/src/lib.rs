@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 pub use digest::digest;
 #[doc(hidden)]
 pub use {
-    codec::encode_command,
+    codec::encode,
     receipts::{Refusal, Ticket},
     record::Record,
     roster::Roster,
@@ -79,7 +79,7 @@ pub trait Snapshot: Sized {
 
 impl<T: Serialize + DeserializeOwned> Snapshot for T {
     fn save(&self, writer: &mut dyn Write) -> io::Result<()> {
-        codec::write(self, writer)
+        writer.write_all(&encode(self)?.0)
     }
 
     fn load(reader: &mut dyn Read) -> io::Result<Self> {

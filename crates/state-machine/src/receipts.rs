@@ -75,10 +75,8 @@ impl Receipts {
             return Err(Refusal::Full);
         }
         let result = apply();
-        let mut output = Vec::new();
-        if self.output_bytes > OUTPUT_BYTES_MAX || codec::write(&result, &mut output).is_err() {
-            output = Vec::new();
-        }
+        let kept = codec::encode(&result).ok().filter(|_| self.output_bytes <= OUTPUT_BYTES_MAX);
+        let (output, _) = kept.unwrap_or_default();
         self.output_bytes += output.len();
         self.by_expiry.insert((expiry, id.clone()));
         self.by_id.insert(id, Receipt { fingerprint, expiry, output });

@@ -33,10 +33,10 @@ impl<M: StateMachine> State<M> {
         applied.map_err(|error| Fault::Undecodable(error.to_string()))
     }
 
-    /// Writes what precedes the machine in a snapshot.
-    pub fn save_header(&self, writer: &mut dyn Write) -> io::Result<()> {
+    /// Writes what precedes the machine in a snapshot. That of a backup has an empty `roster`.
+    pub fn save_header(&self, roster: &Roster, writer: &mut dyn Write) -> io::Result<()> {
         writer.write_all(&MAGIC)?;
-        codec::write(&*self.roster, writer)?;
+        codec::write(roster, writer)?;
         self.receipts.save(writer)
     }
 

@@ -4,18 +4,14 @@ use std::io;
 
 use althing_core::LogId;
 use althing_keyspace::{Keyspace, Snapshot, SnapshotDecoder};
-use althing_replication::runtime::Frozen;
 use althing_replication::runtime::pace::Pace;
+use althing_replication::runtime::{Frozen, Sink};
 use althing_storage::{RealDisk, SnapshotError, SnapshotStore};
 
 pub(super) struct FrozenKeyspace(pub(super) Snapshot);
 
 impl Frozen for FrozenKeyspace {
-    fn write(
-        self: Box<Self>,
-        _: &Pace,
-        mut sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
-    ) -> io::Result<()> {
+    fn write(self: Box<Self>, _: &Pace, mut sink: Sink<'_>) -> io::Result<()> {
         self.0.write(&mut sink)
     }
 

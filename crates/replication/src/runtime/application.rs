@@ -84,13 +84,20 @@ pub trait Application: Send + 'static {
 
     fn on_leader_change(&mut self, leader: Option<NodeId>);
 
-    /// The first entry of a leader is applied. `own` is its ballot if this node is still that leader.
+    /// The first entry of a leader is applied. `own` is its ballot if this node still leads.
     fn on_leadership_applied(&mut self, _now: Time, _own: Option<Ballot>) {}
 
     /// This node, as the leader, compares the members' states after the next entry.
     fn on_comparison_started(&mut self, _: Context<'_, impl Replica, Self::Output>) {}
 
     fn on_compared(&mut self, verdict: Verdict, context: Context<'_, impl Replica, Self::Output>);
+
+    /// Such a member sends no snapshot, and has no say in a comparison.
+    fn has_diverged(&self, _member: NodeId) -> bool {
+        false
+    }
+
+    fn on_snapshot_saved(&mut self, _outcome: &Result<(), String>) {}
 
     /// Returns when [`Self::on_wake`] or [`Self::propose_due`] has work.
     fn wake_at(&self) -> Time {
@@ -107,15 +114,14 @@ pub trait Application: Send + 'static {
 /// The state after one entry, which later entries do not change.
 pub trait Frozen: Send {
     /// Passes a snapshot to `sink`, which pauses unless `pace` is hurried.
-    fn write(
-        self: Box<Self>,
-        pace: &Pace,
-        sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
-    ) -> io::Result<()>;
+    fn write(self: Box<Self>, pace: &Pace, sink: Sink<'_>) -> io::Result<()>;
 
     /// Returns `None` if the state cannot be compared with those of the other members.
     fn hash(self: Box<Self>) -> Option<u64>;
 }
+
+/// Takes the bytes of a snapshot.
+pub type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
 
 /// The result of comparing the members' states after the entry at `index`.
 pub struct Verdict {

@@ -64,13 +64,19 @@ impl CorruptionCheck {
             && !self.mismatched_members().is_empty()
     }
 
-    pub(crate) fn verdict(&self) -> Verdict {
-        let majority = self.majority_hash();
+    /// Members that have `diverged` before must not outvote the others, if there are any.
+    pub(crate) fn verdict(&self, diverged: &[NodeId]) -> Verdict {
+        let mut jury = Self { hashes: self.hashes.clone(), ..*self };
+        if diverged.len() < self.members {
+            jury.members -= diverged.len();
+            jury.hashes.retain(|node, _| !diverged.contains(node));
+        }
+        let majority = jury.majority_hash();
         let agreeing = self.hashes.iter().filter(|it| majority.is_some() && *it.1 == majority);
         Verdict {
             index: self.index,
             agreeing: agreeing.map(|it| *it.0).collect(),
-            mismatched: self.mismatched_members(),
+            mismatched: jury.mismatched_members(),
         }
     }
 

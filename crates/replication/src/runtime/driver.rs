@@ -387,6 +387,9 @@ impl<R: Replica, A: Application> Driver<R, A> {
                 self.reads.on_applied(self.progress.applied.index);
             }
             Output::ReadRefused { id, .. } => self.reads.on_rejected(id),
+            Output::LoadChunk { to, .. } if self.application.has_diverged(self.shared.node) => {
+                self.replica.chunk_loaded(self.clock.now(), to, None);
+            }
             Output::LoadChunk { to, snapshot, offset, header_only } => {
                 self.snapshot_download_until = self.clock.now() + DOWNLOAD_IDLE_TIMEOUT;
                 self.send_snapshot_job(SnapshotJob::Load {

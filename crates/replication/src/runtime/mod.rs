@@ -32,6 +32,7 @@ mod proposals;
 mod proposed_command;
 mod reads;
 pub mod recovery;
+pub mod restore;
 mod settings;
 mod slowness;
 mod snapshots;
@@ -43,7 +44,7 @@ mod wiring;
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
-pub use application::{Application, Context, Frozen, Verdict};
+pub use application::{Application, Context, Frozen, Sink, Verdict};
 pub use clock::Clock;
 pub use consensus::Consensus;
 pub use driver::{Progress, Requests};

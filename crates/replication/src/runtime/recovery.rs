@@ -163,7 +163,10 @@ fn load_and_extend_lease_promise(
 }
 
 /// Returns the identity that the data folder of this node must have.
-pub fn expected_store_identity(settings: &Settings, node_identity: NodeIdentity) -> Identity {
+pub(crate) fn expected_store_identity(
+    settings: &Settings,
+    node_identity: NodeIdentity,
+) -> Identity {
     let NodeIdentity { cluster, node } = node_identity;
     Identity { cluster, node, protocol: settings.consensus.name().to_owned() }
 }
@@ -199,7 +202,7 @@ fn are_settings_recorded(settings: &Settings) -> bool {
 }
 
 /// Returns the initial configuration from the settings. It is empty for a node that joins.
-pub fn initial_configuration(settings: &Settings) -> Configuration {
+pub(crate) fn initial_configuration(settings: &Settings) -> Configuration {
     let members = settings.members.iter().map(|member| settings.node_id(&member.name));
     Configuration::of(members).with_write_quorum(settings.write_quorum)
 }

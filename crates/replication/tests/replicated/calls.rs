@@ -102,3 +102,25 @@ async fn a_state_streams_its_own_snapshot_to_a_late_node() {
     let c = open::<Blob>(cluster.config("c")).await;
     assert!(c.read(|it| it.0 == expected).await.expect("it catches up"));
 }
+
+#[tokio::test]
+async fn a_survivor_founds_a_new_cluster_with_its_backup() {
+    let old = Cluster::new(Consensus::Raft);
+    let [a, b, c] = old.open_all::<Counter>(|it| it).await;
+    let file = old.data("backup");
+    a.backup(&file).await.expect("a majority");
+    a.propose_once("one", &70).await.expect("a majority");
+    join_all([b.shutdown(), c.shutdown()]).await;
+    a.backup_local(&file).await.expect("it asks nobody");
+    let restore = |config| Replicated::<Counter>::restore(&config, &file);
+    fails(restore(old.config("b")), ErrorKind::Input, "not empty");
+    let new = Cluster::new(Consensus::Paxos);
+    let whole = std::fs::read(&file).expect("it exists");
+    std::fs::write(&file, &whole[..whole.len() - 1]).expect("room");
+    fails(restore(new.config("a")), ErrorKind::Input, "damaged");
+    std::fs::write(&file, whole).expect("room");
+    NAMES.into_iter().try_for_each(|it| restore(new.config(it))).expect("they are empty");
+    let [_a, b, c] = new.open_all::<Counter>(|it| it).await;
+    assert_eq!(b.propose_once("one", &70).await.ok(), Some(70));
+    assert_eq!(c.propose(&1).await.ok(), Some(71));
+}

@@ -39,6 +39,53 @@ async fn a_diverged_member_is_named_and_serves_again_once_it_agrees() {
 }
 
 #[tokio::test]
+async fn a_diverged_member_neither_spreads_its_state_nor_outvotes_another() {
+    let cluster = Cluster::new(Consensus::Raft);
+    let [a, b, c] = cluster.open_all::<Counter>(|it| it).await;
+    c.shutdown().await.expect("it stops");
+    let c = open::<Faulty<'d'>>(cluster.config("c").snapshot_every(2)).await;
+    a.propose(&0).await.expect("a majority");
+    until("it is found", async || c.read(|it| it.0).await.is_err()).await;
+    b.shutdown().await.expect("it stops");
+    for _ in 0..40 {
+        a.propose(&1).await.expect("it stays sound");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    a.shutdown().await.expect("it stops");
+    let b = open::<Counter>(cluster.config("b").request_timeout(Duration::from_secs(3))).await;
+    b.leader().wait_for(Option::is_some).await.expect("it runs");
+    b.read(|it| it.0).await.expect_err("only the wrong snapshot has the commands");
+    let _a = open::<Counter>(cluster.config("a")).await;
+    until("b catches up", async || b.read(|it| it.0).await.ok() == Some(40)).await;
+}
+
+/// It lacks `serde(default)`.
+#[derive(Default, Serialize, Deserialize)]
+struct Unreadable {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    text: String,
+}
+
+impl StateMachine for Unreadable {
+    type Command = Self;
+    type Output = ();
+
+    fn apply(&mut self, _: Self) {}
+}
+
+#[tokio::test]
+async fn what_cannot_be_read_back_is_not_stored() {
+    let cluster = Cluster::new(Consensus::Raft);
+    let config = Config::new(cluster.data("a"), "a", &cluster.members[..1]).snapshot_every(1);
+    for _ in 0..2 {
+        let node = open::<Unreadable>(config.clone()).await;
+        fails(node.propose(&Unreadable::default()).await, ErrorKind::Input, "missing field");
+        until("it is reported", async || node.status().snapshot_error.is_some()).await;
+        node.shutdown().await.expect("it stops");
+    }
+}
+
+#[tokio::test]
 async fn a_panic_stops_the_node_with_a_whole_log() {
     let cluster = Cluster::new(Consensus::Raft);
     let config = Config::new(cluster.data("a"), "a", &cluster.members[..1]).snapshot_every(1);
@@ -124,7 +171,12 @@ async fn a_new_command_waits_for_the_upgrade_or_stops_an_old_node() {
     assert_eq!(a.propose(&times(3)).await.ok(), Some(32));
     fails(c.stopped().await, ErrorKind::Stopped, "unknown field `factor`");
     let c = upgrade(&c, "c").await;
-    assert_eq!(c.propose(&times(2)).await.ok(), Some(53));
+    until("all know its version", async || c.propose(&times(2)).await.ok() == Some(53)).await;
+    let address = format!("127.0.0.1:{}", free_port());
+    for _ in 0..2 {
+        a.add_member(&address).await.expect("a retry is harmless");
+    }
+    fails(a.propose(&times(2)).await, ErrorKind::Unavailable, &address);
 }
 
 #[tokio::test]

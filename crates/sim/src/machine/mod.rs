@@ -98,7 +98,14 @@ fn steps<P: Protocol>(
     report.faults += shared.coverage.faults();
     report.restarts += shared.coverage.count(crate::Mark::Restart);
     report.snapshots_installed += shared.snapshots_installed;
-    shared.steps.take().unwrap_or_default()
+    let mut steps = shared.steps.take().unwrap_or_default();
+    // A short run has no snapshot of its own.
+    if let Some(&(node, Step::Apply(index))) =
+        steps.iter().rfind(|it| matches!(it.1, Step::Apply(_)))
+    {
+        steps.push((node, Step::Save(index)));
+    }
+    steps
 }
 
 impl fmt::Display for Step {

@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use std::fmt::Debug;
 
 use althing_core::{Index, NodeId, Random};
-use althing_state_machine::{Record, State, StateMachine, digest, encode_command};
+use althing_state_machine::{Record, State, StateMachine, digest, encode};
 
 use super::Step;
 
@@ -63,7 +63,7 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + PartialEq + Debug> Replica
                 if let Entry::Vacant(entry) = self.commands.entry(index) {
                     let command = command(&mut self.random, &self.states[&node].machine);
                     let text = show(&command);
-                    let (bytes, _) = encode_command(&command)
+                    let (bytes, _) = encode(&command)
                         .map_err(|error| format!("cannot store the command {text}: {error}"))?;
                     Record::Command(None, &bytes).encode(&mut entry.insert((Vec::new(), text)).0);
                 }
@@ -108,7 +108,8 @@ fn save<M: StateMachine + PartialEq + Debug>(state: &State<M>) -> Result<Vec<u8>
     let mut bytes = Vec::new();
     let copy = state.machine.copy();
     let machine = copy.as_ref().unwrap_or(&state.machine);
-    let saved = state.save_header(&mut bytes).and_then(|()| machine.save(&mut bytes));
+    let saved =
+        state.save_header(&state.roster, &mut bytes).and_then(|()| machine.save(&mut bytes));
     saved.map_err(|error| error.to_string())?;
     let loaded = load::<M>(&bytes)?.machine;
     if loaded != state.machine {

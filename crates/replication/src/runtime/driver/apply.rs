@@ -14,8 +14,8 @@ use crate::runtime::{NodeError, Proposals};
 
 /// Approximate number of entry bytes to apply before the driver checks its inputs again.
 const APPLY_BYTES_MAX: usize = 1 << 20;
-/// Requests wait this much longer behind a busy application. A timeout would report an unknown outcome
-/// for writes that are already committed.
+/// Requests wait this much longer behind a busy application. A timeout would report an unknown
+/// outcome for writes that are already committed.
 const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
 
 /// What follows from the entries that an application has applied.

@@ -122,7 +122,10 @@ impl<R: Replica, A: Application> Driver<R, A> {
             return;
         }
         self.check_postponements = 0;
-        let verdict = corruption_check.verdict();
+        let members = self.replica.status().configuration;
+        let ids = members.members().map(|it| it.0);
+        let diverged = Vec::from_iter(ids.filter(|it| self.application.has_diverged(*it)));
+        let verdict = corruption_check.verdict(&diverged);
         self.call(self.clock.now(), |it, context| it.on_compared(verdict, context));
     }
 }

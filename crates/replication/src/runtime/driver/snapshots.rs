@@ -109,6 +109,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
     /// Compacts the log behind a saved snapshot, and ends this node's turn.
     pub(super) fn on_snapshot_saved(&mut self, now: Time, id: LogId, outcome: Result<(), String>) {
         self.progress.since_snapshot.saving = None;
+        self.application.on_snapshot_saved(&outcome);
         match outcome {
             Ok(()) => {
                 let discarded = self.replica.compact_log(now, id);

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_changes_are_rejected_with_etcd_errors() {
+    fn invalid_changes_are_rejected_with_their_reasons() {
         let (membership, initial_members) = initial_cluster();
         let refused = |change: MemberChange| change.plan(&membership, &initial_members).map(|_| ());
         let node4 = node(4);
