@@ -425,6 +425,10 @@ pub(super) trait Resolver: Send + Sync {
     ) -> Result<bool, StatementError>;
 
     /// Adds a marker that stays. Returns `false` if the database takes none, as a standby.
+    #[cfg_attr(
+        not(any(feature = "mysql", feature = "postgres")),
+        allow(dead_code, reason = "only a SQL log ties names to databases")
+    )]
     async fn add_lasting_marker(&self, _marker: &str) -> Result<bool, StatementError> {
         Ok(false)
     }
