@@ -14,8 +14,6 @@ use crate::tasks::step::{Answer, RESULT_BYTES_MAX};
 
 /// A call is reported as failing after this many failures, or once it costs this much time.
 const REPORT_AFTER: (u32, Duration) = (4, Duration::from_secs(1));
-/// How long after its failure an attempt may still reach a service.
-const STRAGGLER_TIME: Duration = Duration::from_secs(300);
 const REPORTED_MAX: usize = 64;
 const REASON_BYTES_MAX: usize = 1000;
 /// Maximum size of all results of a saga. One that no step needs is kept only in the first part.
@@ -32,9 +30,6 @@ pub(super) struct Attempts {
     pub(super) is_sent: bool,
     /// The end of that wait, in Unix milliseconds.
     until: u64,
-    /// When an attempt last ended without an answer, in Unix seconds.
-    #[serde(default)]
-    unanswered: u64,
 }
 
 /// What has become of an attempt.
@@ -67,8 +62,7 @@ impl Attempts {
 
 impl Record {
     pub(super) fn attempts_at(&self, call: Call) -> Attempts {
-        let first =
-            Attempts { call, failures: 0, serial: 0, is_sent: false, until: 0, unanswered: 0 };
+        let first = Attempts { call, failures: 0, serial: 0, is_sent: false, until: 0 };
         self.attempts.iter().copied().find(|it| it.call == call).unwrap_or(first)
     }
 
@@ -83,10 +77,9 @@ impl Record {
         let is_latest = self.attempts_at(call) == seen;
         let is_slow = matches!(event, Event::Overdue { .. });
         let is_queued = matches!(event, Event::Overdue { is_queued: true });
-        let unanswered = match event {
-            Event::Answered(Answer::Refused(_)) => seen.unanswered,
-            _ => unix_time().as_secs(),
-        };
+        if !matches!(event, Event::Answered(Answer::Refused(_))) {
+            self.note_unanswered(call);
+        }
         let answer = match event {
             Event::Answered(Answer::Refused(reason)) if self.awaits_straggler(call) => {
                 Err(format!("it is refused, but an earlier attempt may still arrive: {reason}"))
@@ -114,7 +107,7 @@ impl Record {
             Err(error) if is_latest => {
                 // With the same number, the queue drops a second message while the first waits.
                 let serial = seen.serial.wrapping_add((!is_queued).into());
-                self.fail(Attempts { serial, unanswered, ..seen }, shortened(&error), is_slow);
+                self.fail(Attempts { serial, ..seen }, shortened(&error), is_slow);
             }
             Err(_) => return false,
         }
@@ -166,14 +159,6 @@ impl Record {
             all.extend(self.address(it.call).map(|address| (address.to_owned(), it)));
         }
         all
-    }
-
-    /// A pivot has no undo that would bar a late request. If that takes effect, a later attempt
-    /// succeeds.
-    fn awaits_straggler(&self, call: Call) -> bool {
-        let step = &self.branches()[call.1];
-        let unanswered = Duration::from_secs(self.attempts_at(call).unanswered);
-        step.pivot && step.has_url() && unix_time() < unanswered + STRAGGLER_TIME
     }
 
     fn set_attempts(&mut self, attempts: Attempts) {

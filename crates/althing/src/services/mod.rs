@@ -46,6 +46,7 @@ mod headers;
 mod http;
 mod listing;
 mod machines;
+mod pivot;
 mod plan;
 mod post;
 mod record;

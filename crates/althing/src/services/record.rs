@@ -13,6 +13,7 @@ use super::attempts::Attempts;
 use super::branch::Branch;
 use super::headers::Headers;
 use super::machines::{self, Call, Machine};
+use super::pivot::PivotRequests;
 use super::{FailingCall, Intervention, Operation, body};
 use crate::tasks::step::new_turn;
 use crate::{Error, ErrorKind, clock};
@@ -61,6 +62,8 @@ pub(super) struct Record {
     pub(super) trace: Headers,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) attempts: Vec<Attempts>,
+    #[serde(default, skip_serializing_if = "PivotRequests::is_empty")]
+    pub(super) pivot_requests: PivotRequests,
     /// The former addresses of tasks whose messages can still wait there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) abandoned: Vec<(String, Attempts)>,

@@ -49,7 +49,7 @@ pub(super) async fn take(shared: &Shared, http: &Http, message: &Message) -> Res
     if super::check_id(id).is_err() {
         return Err(Failure::reject("the message names no transaction"));
     }
-    let turn = Turn { shared, http, id, message: message.id.as_deref() };
+    let turn = Turn { shared, http, id, message: message.id.as_deref(), token: rand::random() };
     match turn.run(reply.as_ref()).await {
         Ok(None) => Ok(()),
         Ok(Some(pause)) => Err(Failure::postpone(pause, "the transaction waits")),
@@ -65,15 +65,19 @@ struct Turn<'a> {
     http: &'a Http,
     id: &'a str,
     message: Option<&'a str>,
+    /// Tells it from other holders of the same message.
+    token: u32,
 }
 
 /// The calls of a turn. Dropping one aborts it.
 #[derive(Default)]
 struct Calls<'a> {
     running: Vec<(Attempts, BoxFuture<'a, Option<Event>>)>,
-    /// Until when a call waits for room at its service.
-    crowded: BTreeMap<Call, Duration>,
+    crowded: Crowded,
 }
+
+/// Until when a call waits for room at its service.
+type Crowded = BTreeMap<Call, Duration>;
 
 impl<'a> Turn<'a> {
     /// Returns the time until this message is needed again.
@@ -85,7 +89,8 @@ impl<'a> Turn<'a> {
         let mut calls = Calls::default();
         let mut events = Vec::new();
         loop {
-            found = self.change(found, |record| self.progress(record, &events)).await?;
+            let crowded = &calls.crowded;
+            found = self.change(found, |record| self.progress(record, &events, crowded)).await?;
             let Some(stored) = found.as_mut().filter(|it| self.owns(&it.record)) else {
                 return Ok(None);
             };
@@ -133,7 +138,12 @@ impl<'a> Turn<'a> {
     }
 
     /// Applies the events and the deadline. Returns whether the record has changed.
-    fn progress(self, record: &mut Record, events: &[(Attempts, Event)]) -> bool {
+    fn progress(
+        self,
+        record: &mut Record,
+        events: &[(Attempts, Event)],
+        crowded: &Crowded,
+    ) -> bool {
         if !self.owns(record) {
             return false;
         }
@@ -145,7 +155,7 @@ impl<'a> Turn<'a> {
             record.expire();
             return true;
         }
-        is_changed
+        record.track_pivot(self.token, |record, call| start_of(record, call, crowded)) || is_changed
     }
 
     /// Stores a change, and repeats it on the newer record after a conflict.
@@ -176,8 +186,8 @@ impl<'a> Turn<'a> {
         let mut next = record.expiry().unwrap_or(Duration::MAX);
         for call in due {
             let attempts = record.attempts_at(*call);
-            let start = attempts.until().max(calls.crowded.get(call).copied().unwrap_or_default());
-            if start > now {
+            let start = start_of(record, *call, &calls.crowded);
+            if start > now || !record.may_start(self.token, *call) {
                 next = next.min(start);
             } else if !calls.running.iter().any(|it| it.0.call == *call) {
                 calls.running.push((attempts, self.attempt(record, attempts)));
@@ -265,6 +275,10 @@ impl Calls<'_> {
         })
         .await
     }
+}
+
+fn start_of(record: &Record, call: Call, crowded: &Crowded) -> Duration {
+    record.attempts_at(call).until().max(crowded.get(&call).copied().unwrap_or_default())
 }
 
 fn address_of(record: &Record, call: Call) -> Result<Address, String> {

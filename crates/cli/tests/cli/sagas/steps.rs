@@ -160,6 +160,22 @@ async fn only_its_own_refusal_undoes_a_saga_at_its_pivot() {
     ends(&coordinator, "at", "undone").await;
 }
 
+#[tokio::test]
+async fn a_pivot_is_not_refused_while_an_abandoned_request_runs() {
+    let service = Service::start().await;
+    let coordinator = running(&Althing::in_memory());
+    for path in ["refuse", "hang"] {
+        let pivot = Action::new(service.at(path)).timeout(Duration::from_secs(600)).pivot();
+        let steps = [service.step("take"), pivot.backoff(BRIEF, BRIEF)];
+        coordinator.start(path, plan(steps)).await.expect("it is valid");
+    }
+    ends(&coordinator, "refuse", "undone").await;
+    until("the request", async || !service.calls_to("hang").is_empty()).await;
+    let moved = Repair::redirect(Operation::Do, 1, &service.at("refuse"));
+    coordinator.repair("hang", &moved).await.expect("the pivot is due");
+    fails_with(&coordinator, "hang", "an earlier attempt may still arrive").await;
+}
+
 #[test]
 fn a_mistake_in_a_step_is_named_without_its_secrets() {
     let url = "http://a/";
