@@ -46,8 +46,8 @@ struct Capabilities {
 /// Opens a connection or takes one from the application's pool.
 type ConnectionFactory<C> = Box<dyn Fn() -> BoxFuture<'static, Result<C, Error>> + Send + Sync>;
 
-/// The usual time until a killed session has ended. If it takes longer, a later sweep succeeds.
-const KILL_TIME: Duration = Duration::from_millis(250);
+/// The pauses in milliseconds while a killed session ends. After the last, a later sweep succeeds.
+const KILL_PAUSES: [u64; 3] = [250, 750, 3000];
 
 /// A connection used within this time is assumed to be alive.
 const ASSUME_ALIVE_FOR: Duration = Duration::from_secs(1);
@@ -279,14 +279,12 @@ impl<C: Connection> DatabaseState<C> {
     }
 
     /// Kills the MySQL session that still owns a prepared branch after its coordinator crashed or
-    /// was fenced.
-    async fn kill_owning_session(&self, branch: &BranchId) {
-        let Some(select_decider) = C::DIALECT.select_decider_sql(branch) else { return };
+    /// was fenced. Returns whether it did.
+    async fn kill_owning_session(&self, branch: &BranchId) -> bool {
+        let Some(select_decider) = C::DIALECT.select_decider_sql(branch) else { return false };
         let found = self.run(&select_decider).await.unwrap_or_default();
-        if let Some(session) = found.first().and_then(|row| row.get(1)) {
-            let _ = self.run_even_if_blocked(&format!("KILL {session}")).await;
-            tokio::time::sleep(KILL_TIME).await;
-        }
+        let Some(session) = found.first().and_then(|row| row.get(1)) else { return false };
+        self.run_even_if_blocked(&format!("KILL {session}")).await.is_ok()
     }
 
     /// Prevents the last agent from committing if it has not yet, and then looks for one of the
@@ -424,14 +422,10 @@ pub(super) trait Resolver: Send + Sync {
         transaction: TransactionId,
     ) -> Result<bool, StatementError>;
 
-    /// Adds a marker that stays. Returns `false` if the database takes none, as a standby.
-    #[cfg_attr(
-        not(any(feature = "mysql", feature = "postgres")),
-        allow(dead_code, reason = "only a SQL log ties names to databases")
-    )]
-    async fn add_lasting_marker(&self, _marker: &str) -> Result<bool, StatementError> {
-        Ok(false)
-    }
+    /// Durably adds a marker that no sweep deletes.
+    async fn add_lasting_marker(&self, marker: &str) -> Result<(), StatementError>;
+
+    async fn has_lasting_marker(&self, marker: &str) -> Result<bool, StatementError>;
 
     /// Deletes one batch of markers older than `days`. Returns whether more may remain.
     async fn delete_old_markers(&self, days: u32) -> Result<bool, StatementError>;
@@ -474,8 +468,16 @@ impl<C: Connection> Resolver for DatabaseState<C> {
                 if !self.prepared().await?.iter().any(|found| found.is_branch(branch)) {
                     return Ok(false);
                 }
-                self.kill_owning_session(branch).await;
-                self.run_even_if_blocked(&finish).await.map(|_| true)
+                let attempts =
+                    if self.kill_owning_session(branch).await { KILL_PAUSES.len() } else { 1 };
+                for pause in KILL_PAUSES.into_iter().take(attempts) {
+                    tokio::time::sleep(Duration::from_millis(pause)).await;
+                    match self.run_even_if_blocked(&finish).await {
+                        Err(error) if C::DIALECT.is_not_found(&error) => {}
+                        finished => return finished.map(|_| true),
+                    }
+                }
+                Err(error)
             }
             Err(error) => Err(error),
         }
@@ -499,12 +501,17 @@ impl<C: Connection> Resolver for DatabaseState<C> {
         self.fence_and_find_marker(transaction, &[transaction.last_agent_marker()]).await
     }
 
-    async fn add_lasting_marker(&self, marker: &str) -> Result<bool, StatementError> {
-        let insert = C::DIALECT.allow_writes_sql(&C::DIALECT.insert_lasting_marker_sql(marker));
-        match self.run(&insert).await {
-            Err(StatementError { code: Some(_), .. }) => Ok(false),
-            inserted => inserted.map(|_| true),
+    async fn add_lasting_marker(&self, marker: &str) -> Result<(), StatementError> {
+        // A MySQL replica lets a privileged user write.
+        if !self.run(C::DIALECT.find_read_only_sql()).await?.is_empty() {
+            return Err(StatementError { code: None, message: "it is read-only".to_owned() });
         }
+        let insert = C::DIALECT.insert_lasting_marker_sql(marker);
+        self.run(&C::DIALECT.allow_writes_sql(&insert)).await.map(drop)
+    }
+
+    async fn has_lasting_marker(&self, marker: &str) -> Result<bool, StatementError> {
+        self.has_any_marker(&[marker.to_owned()]).await
     }
 
     async fn delete_old_markers(&self, days: u32) -> Result<bool, StatementError> {

@@ -27,6 +27,11 @@ pub enum Dialect {
 /// SQLSTATE for an unknown prepared statement: the application has reset the session.
 pub(super) const SQLSTATE_SESSION_RESET: &str = "26000";
 
+/// Makes a PostgreSQL transaction wait for the disk, and only briefly for a lock.
+pub(super) const POSTGRES_DURABLE_WRITE: &str = "SET LOCAL lock_timeout = '4s'; \
+    SELECT 1 WHERE CASE current_setting('synchronous_commit') \
+    WHEN 'off' THEN set_config('synchronous_commit', 'on', true) = '' END";
+
 /// Maximum markers deleted per statement, so that inserts are not blocked for long.
 pub(super) const DELETE_BATCH_SIZE: usize = 1000;
 
@@ -177,6 +182,15 @@ impl Dialect {
         }
     }
 
+    /// Selects a row if the server is not a primary.
+    pub(super) const fn find_read_only_sql(self) -> &'static str {
+        match self {
+            Self::Postgres => "SELECT 1 WHERE pg_is_in_recovery()",
+            Self::MySql => "SELECT 1 FROM DUAL WHERE CONCAT(@@read_only) NOT IN ('0', 'OFF')",
+            Self::Sqlite => "SELECT '' WHERE false",
+        }
+    }
+
     /// Lists all prepared transactions. PostgreSQL's list is filtered to the current database,
     /// because a session cannot resolve those of other databases.
     pub(super) const fn list_prepared_sql(self) -> &'static str {
@@ -250,7 +264,12 @@ impl Dialect {
 
     /// Inserts a marker that no sweep deletes. MySQL's timestamps end in 2038.
     pub(super) fn insert_lasting_marker_sql(self, id: &str) -> String {
-        self.insert_dated_sql(id, if self == Self::MySql { "'2038-01-01'" } else { "'9999-01-01'" })
+        let insert = |date| self.insert_dated_sql(id, date);
+        match self {
+            Self::Postgres => format!("{POSTGRES_DURABLE_WRITE}; {}", insert("'9999-01-01'")),
+            Self::MySql => insert("'2038-01-01'"),
+            Self::Sqlite => format!("PRAGMA synchronous = extra; {}", insert("'9999-01-01'")),
+        }
     }
 
     fn insert_dated_sql(self, id: &str, written: &str) -> String {

@@ -223,9 +223,25 @@ impl Resolver for KeyspaceState {
             .map_err(connection_error)
     }
 
+    async fn add_lasting_marker(&self, marker: &str) -> Result<(), StatementError> {
+        let written = [(lasting_key(marker), Some(Vec::new()))].into();
+        let changes = ReadWriteSet { written, ..ReadWriteSet::default() };
+        // Only an earlier attempt with the same marker can conflict.
+        self.keys.commit(marker, &changes).await.map(drop).map_err(connection_error)
+    }
+
+    async fn has_lasting_marker(&self, marker: &str) -> Result<bool, StatementError> {
+        Ok(self.keys.get(&lasting_key(marker)).await.map_err(connection_error)?.0.is_some())
+    }
+
     async fn delete_old_markers(&self, days: u32) -> Result<bool, StatementError> {
         self.keys.prune_markers(24 * days).await.map_err(connection_error)
     }
+}
+
+/// Every key under `althing/transactions/` expires.
+fn lasting_key(marker: &str) -> String {
+    format!("althing/bindings/{marker}")
 }
 
 fn connection_error(error: Error) -> StatementError {

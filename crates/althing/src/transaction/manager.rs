@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_engine_api::sync::{Mutex, MutexGuard};
+use futures_util::future::join_all;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use super::active::ActiveTransactions;
+use super::binding::{self, Bindings};
 use super::connection::Connection;
 use super::database::{Database, Resolver};
 use super::handle::{Protocol, Transaction};
@@ -53,6 +55,7 @@ pub enum Outcome {
 pub(super) struct ManagerState {
     log: Box<dyn DecisionLog>,
     databases: BTreeMap<String, Arc<dyn Resolver>>,
+    bindings: Bindings,
     active: Arc<Mutex<ActiveTransactions>>,
     commit_permits: Arc<Semaphore>,
     /// Wakes the background sweep when a transaction leaves unresolved branches.
@@ -131,6 +134,9 @@ impl Transactions {
         // The only marker can be in a database that this manager lacks.
         for name in self.shared.log.possible_databases(id).await? {
             self.shared.check_registered(&name)?;
+        }
+        for database in self.shared.databases.values() {
+            self.shared.check_same_database(id, &**database).await?;
         }
         Ok(Outcome::Aborted)
     }
@@ -223,9 +229,19 @@ impl TransactionsBuilder {
             }
         }
         let active = Arc::new(Mutex::new(ActiveTransactions::new()));
-        let registered = Vec::from_iter(databases.values().map(|it| &**it));
+        let names = Vec::from_iter(databases.keys().map(String::as_str));
+        let log = log::open(&self.log, active.clone(), &names).await?;
+        let bindings = Bindings::new();
+        // The other managers recover this one's transactions, so all need the same databases.
+        if log.is_shared() {
+            for database in databases.values() {
+                bindings.ensure(&*log, &**database).await;
+                binding::check(&*log, &**database).await?;
+            }
+        }
         let shared = Arc::new(ManagerState {
-            log: log::open(&self.log, active.clone(), &registered).await?,
+            log,
+            bindings,
             databases,
             active,
             commit_permits: Arc::new(Semaphore::new(Transactions::CONCURRENT_COMMITS_MAX)),
@@ -294,6 +310,22 @@ impl ManagerState {
     /// Waits until the limit on concurrent commits allows another one.
     pub(super) async fn acquire_commit_permit(&self) -> Option<OwnedSemaphorePermit> {
         self.commit_permits.clone().acquire_owned().await.ok()
+    }
+
+    /// Ties the names to their databases. No branch may be in doubt.
+    pub(super) async fn bind_names(&self) {
+        join_all(self.databases.values().map(|it| self.bindings.ensure(self.log(), &**it))).await;
+    }
+
+    /// Fails if the transaction has used another database under this name. A missing marker proves
+    /// nothing then.
+    pub(super) async fn check_same_database(
+        &self,
+        id: TransactionId,
+        database: &dyn Resolver,
+    ) -> Result<(), Error> {
+        let is_own = self.lock_active().run == id.run;
+        if is_own { Ok(()) } else { binding::check(self.log(), database).await }
     }
 
     /// Rejects an unregistered database, because no sweep would recover its branches.

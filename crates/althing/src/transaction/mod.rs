@@ -50,6 +50,7 @@
 
 mod active;
 mod barrier;
+mod binding;
 mod branch;
 mod commit;
 mod connection;

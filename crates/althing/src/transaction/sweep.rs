@@ -53,7 +53,8 @@ pub struct InDoubt {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum InDoubtReason {
-    /// A database request failed with this message. The next sweep retries.
+    /// A database request failed with this message, or reached another database than the one that
+    /// the log knows. The next sweep retries.
     Unreachable(String),
     /// Another decision log or another program owns the branch. It holds its locks until its owner
     /// resolves it.
@@ -108,6 +109,9 @@ pub(super) async fn sweep(shared: &ManagerState) -> Result<SweepReport, Error> {
     sweep.resolve_orphans(orphans).await;
     for id in sweep.commit_logged(&committed).await {
         shared.log().end(id);
+    }
+    if sweep.report.doubts.iter().all(|it| it.kind == InDoubtReason::Foreign) {
+        shared.bind_names().await;
     }
     // Expired markers are deleted only if no branch stays in doubt, because resolving it may need
     // them. A foreign branch is ignored if it is new: the last sweep was complete and did not see
@@ -249,7 +253,12 @@ impl Sweep<'_> {
                         decider.fence_and_check_last_agent(branch.transaction),
                     )
                     .await;
-                asked.map_err(unreachable)?
+                let is_commit = asked.map_err(unreachable)?;
+                if !is_commit {
+                    let same = self.shared.check_same_database(branch.transaction, &**decider);
+                    same.await.map_err(|error| InDoubtReason::Unreachable(error.to_string()))?;
+                }
+                is_commit
             }
         };
         let done = self

@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use althing::transaction::{Protocol, Transactions};
 use althing_conformance::{Node, TEST_TIMEOUT, free_port, servers};
 use axum::Router;
 use axum::extract::State;
@@ -414,6 +415,12 @@ async fn orphaned_prepared_transactions_are_found_and_resolved() {
             "0 committed, 0 rolled back\n"
         );
     }
+    let log = format!("{}?lease_seconds=3600", server.url());
+    let manager = Transactions::with_log(log).open().await.expect("a log");
+    let running = manager.begin(Protocol::TwoPhase);
+    let prepare = format!("BEGIN; PREPARE TRANSACTION 'althing:{}:1'", running.id());
+    client.batch_execute(&prepare).await.expect("the statement succeeds");
+    assert!(prints(&["txn", "sweep", "--log", &server.url(), &database]).contains("\n1 skipped"));
     client.batch_execute("CREATE DATABASE other").await.expect("the statement succeeds");
     let other = format!("{}/other", database.rsplit_once('/').expect("a URL").0);
     let refused = run(&["txn", "sweep", "--log", &server.url(), &other]);

@@ -100,6 +100,38 @@ pub(crate) async fn a_cluster_decides_for_a_server(bank: Bank) {
     commit_markers_expire_by_the_cluster_clock(reader, keyspace).await;
 }
 
+pub(crate) async fn another_database_under_the_same_name_decides_nothing(bank: Bank) {
+    let cluster = servers::althing("raft");
+    let (server, _) = bank.databases().await;
+    for (log, is_file) in [(bank.log("names"), false), (format!("{}/names", cluster.url()), true)] {
+        let sweep_with = async |place: &str| {
+            let builder = Transactions::with_log(&log).database(&server);
+            let builder = if is_file {
+                let url = bank.log(place).replace("file:", "sqlite:");
+                builder.database(&Sqlite::connect("notes", &url).await.expect("a file"))
+            } else {
+                let url = format!("{}?prefix={place}", cluster.url());
+                builder.keyspace(&retry(async || Keyspace::connect("notes", &url).await).await)
+            };
+            let transactions = builder.open().await?;
+            transactions.sweep().await.map(|_| transactions)
+        };
+        // With nothing in doubt, a database can be replaced.
+        retry(async || sweep_with("old").await).await;
+        let id = retry(async || sweep_with("new").await).await.begin(Protocol::LastAgent).id();
+        // The last sweep of the manager has ended once the log opens again.
+        retry(async || Transactions::with_log(&log).open().await).await;
+        bank.in_postgres(&format!("BEGIN; PREPARE TRANSACTION 'althing:{id}:1@notes'")).await;
+        let wrong = retry(async || sweep_with("old").await).await;
+        let report = format!("{:?}", wrong.sweep().await);
+        assert!(report.contains("another database under the name `notes`"), "{log}: {report}");
+        wrong.outcome(id).await.expect_err("this database cannot know");
+        assert_eq!(bank.prepared().await.len(), 1);
+        drop(wrong);
+        bank.settle(&retry(async || sweep_with("new").await).await).await;
+    }
+}
+
 /// While a server prepares slowly, another transaction overwrites a key that was read.
 async fn a_write_between_read_and_decision_aborts(bank: &Bank, keyspace: &Keyspace) {
     const SLOWLY: &str = "

@@ -159,19 +159,7 @@ pub(crate) async fn nothing_is_written_outside_a_transaction(bank: &Bank) {
 pub(crate) async fn a_branch_with_an_open_connection_stays_in_doubt(bank: &Bank) {
     let transactions = bank.transactions(&bank.log("pinned")).await;
     let id = transactions.begin(Protocol::TwoPhase).id();
-    let mut owner = mysql_async::Conn::from_url(bank.mysql.url()).await.expect("it exists");
-    let name = format!("'{id}','1',1634497640");
-    for statement in [
-        // By default, MySQL detaches a prepared branch from its connection. MariaDB skips this.
-        "/*!80029 SET SESSION xa_detach_on_prepare = OFF */".to_owned(),
-        format!("XA START {name}"),
-        format!("INSERT INTO journal VALUES ('{id}', 0)"),
-        format!("INSERT INTO althing_transactions (id) VALUES ('{id}:1')"),
-        format!("XA END {name}"),
-        format!("XA PREPARE {name}"),
-    ] {
-        owner.query_drop(statement).await.expect("the statement succeeds");
-    }
+    let owner = prepare_attached(bank, &id.to_string(), "NULL").await;
     let report = transactions.sweep().await.expect("the sweep succeeds");
     let is_ours = |name: &str| name.contains(&id.to_string());
     let doubt = report.doubts.iter().find(|doubt| is_ours(&doubt.branch));
@@ -180,6 +168,37 @@ pub(crate) async fn a_branch_with_an_open_connection_stays_in_doubt(bank: &Bank)
     owner.disconnect().await.expect("it closes");
     settled(&transactions, |report| !report.doubts.iter().any(|it| is_ours(&it.branch))).await;
     assert!(!bank.prepared().await.iter().any(|name| is_ours(name)));
+}
+
+pub(crate) async fn one_sweep_ends_the_session_that_holds_a_branch(bank: &Bank) {
+    let (_, west) = bank.databases().await;
+    let builder = Transactions::with_log(bank.log("attached")).database(&west);
+    let transactions =
+        builder.sweep_interval(Duration::from_secs(3600)).open().await.expect("a new log");
+    let transaction = transactions.begin(Protocol::TwoPhase);
+    let id = transaction.id().to_string();
+    let _owner = prepare_attached(bank, &id, "CONNECTION_ID()").await;
+    drop(transaction);
+    transactions.sweep().await.expect("the sweep succeeds");
+    assert!(!bank.prepared().await.iter().any(|name| name.contains(&id)));
+}
+
+/// Prepares a branch that stays with its connection, and whose marker names `session`.
+async fn prepare_attached(bank: &Bank, id: &str, session: &str) -> mysql_async::Conn {
+    let mut owner = mysql_async::Conn::from_url(bank.mysql.url()).await.expect("it exists");
+    let name = format!("'{id}','1',1634497640");
+    for statement in [
+        // By default, MySQL detaches a prepared branch from its connection. MariaDB skips this.
+        "/*!80029 SET SESSION xa_detach_on_prepare = OFF */".to_owned(),
+        format!("XA START {name}"),
+        format!("INSERT INTO journal VALUES ('{id}', 0)"),
+        format!("INSERT INTO althing_transactions (id, session) VALUES ('{id}:1', {session})"),
+        format!("XA END {name}"),
+        format!("XA PREPARE {name}"),
+    ] {
+        owner.query_drop(statement).await.expect("the statement succeeds");
+    }
+    owner
 }
 
 /// MariaDB lists the prepared branches of the whole server. A lookup in the wrong database finds no
@@ -238,7 +257,7 @@ pub(crate) async fn old_commit_markers_are_deleted_unless_needed(bank: Bank) {
     bank.in_postgres(&rows("now() - interval '31 days'")).await;
     bank.in_mysql(&rows("NOW() - INTERVAL 31 DAY")).await;
     let left = async || {
-        const LEFT: &str = "SELECT id FROM althing_transactions";
+        const LEFT: &str = "SELECT id FROM althing_transactions WHERE id NOT LIKE 'log:%'";
         bank.in_postgres(LEFT).await.len() + bank.in_mysql(LEFT).await.len()
     };
     sweep().await;

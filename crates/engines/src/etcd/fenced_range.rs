@@ -97,6 +97,20 @@ impl FencedRange {
         Ok(Some(entries.collect()))
     }
 
+    /// Returns what [`Self::bind`] has stored.
+    #[doc(hidden)]
+    pub async fn binding(&self, name: &str) -> Result<Option<String>, Error> {
+        let found = self.store.range(get_key(&self.binding_key(name))).await?;
+        Ok(found.kvs.first().map(|it| String::from_utf8_lossy(&it.value).into_owned()))
+    }
+
+    /// Stores a value apart from the entries. Returns `false` if this writer is fenced.
+    #[doc(hidden)]
+    pub async fn bind(&self, name: &str, value: &str) -> Result<bool, Error> {
+        let write = put(&self.binding_key(name), value.as_bytes(), 0);
+        Ok(self.transact(Retry::Safe, vec![write]).await?.is_some())
+    }
+
     async fn transact(
         &self,
         retry: Retry,
@@ -109,6 +123,10 @@ impl FencedRange {
 
     fn writer_key(&self) -> String {
         format!("{}writer", self.prefix)
+    }
+
+    fn binding_key(&self, name: &str) -> String {
+        format!("{}bound/{name}", self.prefix)
     }
 
     fn entry_key(&self, key: &str) -> String {

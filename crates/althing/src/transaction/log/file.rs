@@ -1,7 +1,8 @@
 //! A decision log in a local folder.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::thread::JoinHandle;
@@ -37,6 +38,7 @@ const COMPACT_AFTER_RECORDS: u64 = 50_000;
 #[derive(Debug)]
 pub(super) struct FileLog {
     log_id: u64,
+    folder: PathBuf,
     unfinished: Arc<Mutex<BTreeMap<TransactionId, BranchDatabases>>>,
     requests: Option<SyncSender<Request>>,
     thread: Option<JoinHandle<()>>,
@@ -60,6 +62,7 @@ impl FileLog {
         let folder = Path::new(folder);
         let failed = |error| open_error(error, folder);
         let disk = RealDisk::open(folder).map_err(failed)?;
+        let absolute = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
         let found = Store::identity(&disk).map_err(failed)?;
         let cluster = found.map_or_else(|| ClusterId(rand::random()), |found| found.cluster);
         let identity = Identity { cluster, node: node_id(), protocol: PROTOCOL.to_owned() };
@@ -92,7 +95,20 @@ impl FileLog {
         let log_id = cluster.0;
         let requests = Some(sender);
         let thread = Some(thread);
-        Ok(Self { log_id, unfinished, requests, thread })
+        Ok(Self { log_id, folder: absolute, unfinished, requests, thread })
+    }
+
+    /// Works on the file with the token of a database. Earlier versions ignore it.
+    async fn with_binding<T: Send + 'static>(
+        &self,
+        name: &str,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Error> {
+        let path = self.folder.join(format!("database-{name}"));
+        let message = format!("cannot use {}", path.display());
+        let done = tokio::task::spawn_blocking(move || work(&path)).await;
+        done.unwrap_or_else(|error| Err(error.into()))
+            .map_err(|error| Error::new(ErrorKind::Server, format!("{message}: {error}")))
     }
 
     /// Queues a request for the writer. Waits without a time limit while the queue is full.
@@ -335,6 +351,27 @@ impl DecisionLog for FileLog {
         }
         // If the queue is full, the next start checks the databases again.
         let _ = self.requests.as_ref().map(|requests| requests.try_send(Request::End(id)));
+    }
+
+    async fn binding(&self, name: &str) -> Result<Option<String>, Error> {
+        self.with_binding(name, |path| match std::fs::read_to_string(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map(Some),
+        })
+        .await
+    }
+
+    async fn bind(&self, name: &str, token: &str) -> Result<(), Error> {
+        let token = token.to_owned();
+        self.with_binding(name, move |path| {
+            let new = path.with_extension("new");
+            let mut file = std::fs::File::create(&new)?;
+            file.write_all(token.as_bytes())?;
+            file.sync_all()?;
+            // If a crash undoes this, the name is unchecked or its branches stay in doubt.
+            std::fs::rename(new, path)
+        })
+        .await
     }
 
     async fn unfinished(&self) -> Result<Unfinished, Error> {

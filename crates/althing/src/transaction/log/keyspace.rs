@@ -55,6 +55,14 @@ impl DecisionLog for KeyspaceLog {
         self.writer.end(id);
     }
 
+    async fn binding(&self, name: &str) -> Result<Option<String>, Error> {
+        self.fenced_range.binding(name).await
+    }
+
+    async fn bind(&self, name: &str, token: &str) -> Result<(), Error> {
+        self.fenced_range.bind(name, token).await?.then_some(()).ok_or_else(taken_over_error)
+    }
+
     async fn unfinished(&self) -> Result<Unfinished, Error> {
         // The new coordinator deletes finished records, so a missing record proves nothing.
         let fenced = || {

@@ -21,7 +21,6 @@ use async_trait::async_trait;
 use tokio::time::timeout;
 
 use super::active::{ActiveTransactions, Progress};
-use super::database::Resolver;
 use super::id::TransactionId;
 use super::overdue::REQUEST_TIMEOUT;
 use crate::EngineUrl;
@@ -54,6 +53,17 @@ pub(super) trait DecisionLog: fmt::Debug + Send + Sync + 'static {
     /// then.
     async fn unfinished(&self) -> Result<Unfinished, Error>;
 
+    /// Returns the token of the database that has this name.
+    async fn binding(&self, name: &str) -> Result<Option<String>, Error>;
+
+    /// Stores the token for a name. A shared log keeps the first one.
+    async fn bind(&self, name: &str, token: &str) -> Result<(), Error>;
+
+    /// Returns whether other managers can use the log at the same time.
+    fn is_shared(&self) -> bool {
+        false
+    }
+
     /// Returns the databases of the manager that began a transaction, if the log has several.
     async fn possible_databases(&self, _: TransactionId) -> Result<Vec<String>, Error> {
         Ok(Vec::new())
@@ -84,7 +94,7 @@ impl Unfinished {
 pub(super) async fn open(
     url: &str,
     active: Arc<Mutex<ActiveTransactions>>,
-    databases: &[&dyn Resolver],
+    databases: &[&str],
 ) -> Result<Box<dyn DecisionLog>, Error> {
     let url: EngineUrl = url.parse()?;
     match url.scheme() {

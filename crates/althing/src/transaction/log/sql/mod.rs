@@ -24,7 +24,7 @@ use async_trait::async_trait;
 use super::writer::{BatchWriter, EntryStore, Failure, invalid_entry_error, parse_entry};
 use super::{BranchDatabases, DecisionLog, Unfinished};
 use crate::transaction::active::{ActiveTransactions, Progress};
-use crate::transaction::database::{Resolver, check_name};
+use crate::transaction::database::check_name;
 use crate::transaction::{Connection, Dialect, TransactionId};
 use crate::{EngineUrl, Error, ErrorKind};
 use databases::DatabaseSet;
@@ -58,7 +58,7 @@ impl SqlLog {
         mut url: EngineUrl,
         connector: impl FnOnce(&mut EngineUrl) -> Result<D, Error>,
         active: Arc<Mutex<ActiveTransactions>>,
-        registered: &[&dyn Resolver],
+        names: &[&str],
     ) -> Result<Self, Error>
     where
         D: Fn() -> F + Send + Sync + 'static,
@@ -71,10 +71,6 @@ impl SqlLog {
         let session = Session::new(dial.clone());
         check_server(&session, C::DIALECT).await?;
         let log_id = find_or_create(&session, &statements).await?;
-        for database in registered {
-            bind(&session, &statements, log_id, *database).await?;
-        }
-        let names = &Vec::from_iter(registered.iter().map(|it| it.name()));
         let databases = DatabaseSet::new(names);
         session.run_repeatable(&statements.register(databases, names)).await?;
         let member = Arc::new(Member { log_id, databases, statements, session, active });
@@ -127,6 +123,19 @@ impl DecisionLog for SqlLog {
 
     fn end(&self, id: TransactionId) {
         self.writer.end(id);
+    }
+
+    fn is_shared(&self) -> bool {
+        true
+    }
+
+    async fn binding(&self, name: &str) -> Result<Option<String>, Error> {
+        let select = self.member.statements.find_binding(name);
+        Ok(self.reader.run_repeatable(&select).await?.concat().pop())
+    }
+
+    async fn bind(&self, name: &str, token: &str) -> Result<(), Error> {
+        self.reader.run_repeatable(&self.member.statements.bind(name, token)).await.map(drop)
     }
 
     async fn unfinished(&self) -> Result<Unfinished, Error> {
@@ -219,7 +228,7 @@ fn take_lease(url: &mut EngineUrl) -> Result<Duration, Error> {
 
 async fn check_server(session: &Session, dialect: Dialect) -> Result<(), Error> {
     // A MySQL replica lets a privileged user write, which would fork the log.
-    if !session.run_repeatable(statements::find_read_only(dialect)).await?.is_empty() {
+    if !session.run_repeatable(dialect.find_read_only_sql()).await?.is_empty() {
         return Err(Error::new(ErrorKind::Server, "the server of the decision log is read-only")
             .with_hint("use the URL of the primary"));
     }
@@ -252,29 +261,6 @@ async fn find_or_create(session: &Session, statements: &Statements) -> Result<u6
         }
     }
     parse_id(&rows.map_err(Failure::into_error)?.concat().concat())
-}
-
-/// Ties a name to the first database that has it. Another one lacks the markers of its commits, so
-/// a sweep would roll their other branches back.
-async fn bind(
-    session: &Session,
-    statements: &Statements,
-    log_id: u64,
-    database: &dyn Resolver,
-) -> Result<(), Error> {
-    let name = database.name();
-    let marker = format!("log:{log_id:016x}:{name}");
-    let failed = |error| Error::new(ErrorKind::Unreachable, format!("cannot use {name}: {error}"));
-    if session.run_repeatable(&statements.find_binding(name)).await?.is_empty() {
-        if database.add_lasting_marker(&marker).await.map_err(failed)? {
-            session.run_repeatable(&statements.bind(name)).await?;
-        }
-    } else if !database.has_any_marker(&[marker]).await.map_err(failed)? {
-        let message = format!("the decision log knows another database under the name `{name}`");
-        return Err(Error::new(ErrorKind::Input, message)
-            .with_hint("check its URL; a new database needs a new name"));
-    }
-    Ok(())
 }
 
 fn parse_id(text: &str) -> Result<u64, Error> {

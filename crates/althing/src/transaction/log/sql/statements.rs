@@ -5,7 +5,7 @@
 //! | `log` | `id` | the ID of the log |
 //! | `run` | the run of a manager | its [`Progress`] |
 //! | `database` | a [`DatabaseSet`] and a name in it | that name |
-//! | `bound` | the name of a database that has the marker of this log | |
+//! | `bound` | the name of a database | the token in its lasting marker |
 //! | `commit` | a transaction | the databases of its branches |
 //!
 //! There is one table, so that the decisions cannot be dropped while the ID of the log stays. Each
@@ -14,8 +14,8 @@
 use std::time::Duration;
 
 use super::databases::DatabaseSet;
-use crate::transaction::Dialect;
 use crate::transaction::active::Progress;
+use crate::transaction::dialect::POSTGRES_DURABLE_WRITE;
 
 const TABLE: &str = "althing_decisions";
 
@@ -55,12 +55,15 @@ impl Statements {
         self.transaction(&Vec::from_iter(statements).join("; "))
     }
 
-    pub(super) fn bind(&self, name: &str) -> String {
-        self.transaction(&self.insert("bound", &format!("'{name}', '', 0")))
+    pub(super) fn bind(&self, name: &str, token: &str) -> String {
+        self.transaction(&self.insert("bound", &format!("'{name}', '{token}', 0")))
     }
 
     pub(super) fn find_binding(&self, name: &str) -> String {
-        self.transaction(&format!("SELECT id FROM {TABLE} WHERE {}", self.is_row("bound", name)))
+        self.transaction(&format!(
+            "SELECT content FROM {TABLE} WHERE {}",
+            self.is_row("bound", name)
+        ))
     }
 
     pub(super) fn databases(&self, set: DatabaseSet) -> String {
@@ -131,9 +134,7 @@ impl Statements {
     /// Lock waits end before the client's timeout, so that blocked requests do not pile up.
     pub(super) fn transaction(&self, statements: &str) -> String {
         let begin = if self.is_postgres {
-            "BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE; SET LOCAL lock_timeout = '4s'; \
-             SELECT 1 WHERE CASE current_setting('synchronous_commit') \
-             WHEN 'off' THEN set_config('synchronous_commit', 'on', true) = '' END"
+            &format!("BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE; {POSTGRES_DURABLE_WRITE}")
         } else {
             "SET SESSION innodb_lock_wait_timeout = 4, lock_wait_timeout = 4, \
              sql_mode = 'STRICT_ALL_TABLES', completion_type = 'NO_CHAIN', sql_safe_updates = 0, \
@@ -196,13 +197,5 @@ impl Statements {
             true => "(1000 * extract(epoch FROM clock_timestamp()))::bigint",
             false => "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000",
         }
-    }
-}
-
-/// Selects a row if the server is not a primary.
-pub(super) fn find_read_only(dialect: Dialect) -> &'static str {
-    match dialect == Dialect::Postgres {
-        true => "SELECT 1 WHERE pg_is_in_recovery()",
-        false => "SELECT 1 FROM DUAL WHERE CONCAT(@@read_only) NOT IN ('0', 'OFF')",
     }
 }
