@@ -160,7 +160,9 @@ async fn list(
             // One more message shows whether the listing is cut.
             let wanted = if paging.id.is_some() { PAGE } else { (limit - count).min(PAGE - 1) + 1 };
             let mut page = queue.peek_page(stage, after.as_deref(), wanted).await?;
-            page.iter_mut().for_each(|it| it.message.body = shown_body(&it.message).to_vec());
+            for peeked in page.iter_mut().filter(|it| shown_body(&it.message) != it.message.body) {
+                peeked.message.body = shown_body(&peeked.message).to_vec();
+            }
             after = page.last().map(|it| it.cursor.clone());
             for peeked in page.iter().filter(|it| paging.id.is_none() || it.message.id == paging.id)
             {
