@@ -159,8 +159,9 @@ impl<M: StateMachine> Node<M> {
             sleep(5 * self.settings.election_timeout).await;
             let peers = self.handle.metrics().peers.all().into_iter();
             let mut connected = peers.filter(|it| it.1.connections.get() > 0).map(|it| it.0);
+            let members = self.handle.membership().committed;
             if !is_sound(self.handle.node)
-                && let Some(to) = connected.find(|it| is_sound(*it))
+                && let Some(to) = connected.find(|it| is_sound(*it) && !members.is_learner(*it))
             {
                 // Only a leader can, and the next round tries again.
                 let _ = self.handle.transfer_leadership(to).await;
