@@ -24,12 +24,6 @@ pub(crate) fn init_logging(level: &str) {
     let _ = log_subscriber(level, None, &Traces::default()).try_init();
 }
 
-/// Lets a filter for the server cover the replication runtime, which is a crate of its own.
-fn with_runtime(filter: &str) -> String {
-    let both = |it: &str| [it.replace("althing_node", "althing_replication::runtime"), it.into()];
-    Vec::from_iter(input::split_list(filter).flat_map(both)).join(",")
-}
-
 /// Runs `work` with that logger, and exports its traces. Audit events also go to the `audit` file.
 pub(crate) async fn with_logging<T>(
     level: &str,
@@ -41,6 +35,12 @@ pub(crate) async fn with_logging<T>(
     let outcome = work.await;
     traces.shutdown().await;
     outcome
+}
+
+/// Lets a filter for the server cover the replication runtime, which is a crate of its own.
+fn with_runtime(filter: &str) -> String {
+    let both = |it: &str| [it.replace("althing_node", "althing_replication::runtime"), it.into()];
+    Vec::from_iter(input::split_list(filter).flat_map(both)).join(",")
 }
 
 struct EtcdLines;
@@ -104,9 +104,18 @@ fn log_subscriber(
 mod tests {
     use althing_node::client::TRACES_TARGET;
     use tracing::subscriber::with_default;
-    use tracing::trace_span;
+    use tracing::{Level, enabled, trace_span};
 
     use super::*;
+
+    #[test]
+    fn a_filter_for_the_server_covers_the_runtime() {
+        let filter = EnvFilter::new(with_runtime("warn,althing_node::peers=debug"));
+        with_default(tracing_subscriber::registry().with(filter), || {
+            assert!(enabled!(target: "althing_replication::runtime::peers", Level::DEBUG));
+            assert!(!enabled!(target: "althing_replication::runtime::driver", Level::DEBUG));
+        });
+    }
 
     #[test]
     fn a_request_has_no_span_without_a_trace_collector() {

@@ -63,3 +63,35 @@ fn items_of<'a>(description: &'a mut Value, module: &Value) -> &'a mut Vec<Value
     let items = &mut description["index"][module.to_string()]["inner"]["module"]["items"];
     items.as_array_mut().expect("a module has items")
 }
+
+#[test]
+fn a_moved_item_is_compared_with_its_new_definition() -> Result<()> {
+    let module = |name: &str, items: &[u32]| {
+        let inner = json!({ "module": { "items": items } });
+        json!({ "id": 0, "name": name, "visibility": "public", "inner": inner })
+    };
+    let item = |id: u32, name: &str| json!({ "id": id, "crate_id": 0, "name": name, "visibility": "public" });
+    let alias = json!({
+        "id": 1, "visibility": "public",
+        "inner": { "use": { "name": "Moved", "id": 9, "is_glob": false } },
+    });
+    let summary = json!({ "path": ["home", "Moved"], "kind": "struct" });
+    let outer = |first: Value| {
+        let index = json!({ "0": module("outer", &[1, 2]), "1": first, "2": item(2, "Stays") });
+        json!({ "root": 0, "index": index, "paths": { "9": summary } })
+    };
+    let index = json!({ "0": module("home", &[5, 6]), "5": item(5, "Moved"), "6": item(6, "New") });
+    let home = json!({ "root": 0, "index": index, "paths": { "5": summary } });
+    let folder = tempfile::tempdir()?;
+    std::fs::write(folder.path().join("home.json"), home.to_string())?;
+
+    let mut compared = Vec::new();
+    for (before, after) in split(outer(item(1, "Moved")), outer(alias), folder.path())? {
+        for side in [before, after] {
+            let own = Paths::of(&side)?.own;
+            compared.extend(own.iter().map(|(name, it)| format!("{name} {}", it.target)));
+        }
+    }
+    assert_eq!(compared, ["Moved 1", "Moved 5", "Stays 2", "Stays 2"]);
+    Ok(())
+}
