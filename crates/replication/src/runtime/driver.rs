@@ -298,6 +298,10 @@ impl<R: Replica, A: Application> Driver<R, A> {
             Event::LogFailed(why) => return Err(NodeError::StorageFailed(why)),
             Event::SnapshotSaved { id, outcome } => self.on_snapshot_saved(now, id, outcome),
             Event::ChunkLoaded { to, chunk } => self.replica.chunk_loaded(now, to, chunk),
+            Event::SnapshotDamaged { to } => {
+                self.progress.since_snapshot.is_damaged = true;
+                self.replica.chunk_loaded(now, to, None);
+            }
             Event::ChunkStored { id, stored } => {
                 self.replica.chunk_stored(now, id, stored);
                 // A complete snapshot can replace unapplied entries. Process its output before

@@ -26,6 +26,9 @@ const CHUNK_BYTES: usize = 2 << 20;
 /// How long an old snapshot is kept after a peer last read from it.
 const DOWNLOAD_RETENTION: Duration = Duration::from_secs(30);
 
+/// The least time between attempts to replace a damaged snapshot, which fail on a full disk.
+const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(30);
+
 /// The state of any application. Only the driver knows its type.
 pub(crate) type AnyState = Box<dyn Any + Send>;
 
@@ -56,8 +59,15 @@ pub(crate) fn start(
     let (jobs, incoming): (_, Receiver<SnapshotJob>) = channel();
     let thread = thread::Builder::new().name("althing-snapshot".to_owned()).spawn(move || {
         let _panic_guard = PanicGuard { thread: "snapshot", events: events.clone() };
-        let mut snapshots =
-            SnapshotWorker { store, newest, initial_configuration, last_download: None, stopping };
+        let mut snapshots = SnapshotWorker {
+            store,
+            newest,
+            initial_configuration,
+            last_download: None,
+            sent_whole: None,
+            last_damage: None,
+            stopping,
+        };
         for job in incoming {
             if snapshots.stopping.load(Ordering::Relaxed) {
                 return;
@@ -79,6 +89,10 @@ struct SnapshotWorker {
     initial_configuration: Configuration,
     /// The snapshot that a peer last read from, and the time of that read.
     last_download: Option<(LogId, Instant)>,
+    /// The snapshot whose last chunk was read most recently.
+    sent_whole: Option<LogId>,
+    /// When the newest snapshot was last reported as damaged.
+    last_damage: Option<Instant>,
     /// Set at shutdown to abandon unfinished jobs.
     stopping: Arc<AtomicBool>,
 }
@@ -93,21 +107,10 @@ impl SnapshotWorker {
             }
             SnapshotJob::Load { to, id, offset, header_only } => {
                 self.last_download = Some((id, Instant::now()));
-                let read = match header_only {
-                    true => self.store.read_header_only(id),
-                    false => self.store.read_chunk(id, offset, CHUNK_BYTES),
-                };
-                let chunk = match read {
-                    Ok(StoredChunk { bytes, last }) => {
-                        Some(Chunk { snapshot: id, offset, data: bytes.into(), last })
-                    }
-                    Err(SnapshotError::Missing(_)) => None,
-                    Err(error) => {
-                        tracing::warn!("cannot read a snapshot for {to}: {error}");
-                        None
-                    }
-                };
-                Event::ChunkLoaded { to, chunk }
+                match self.load_chunk(id, offset, header_only) {
+                    Ok(chunk) => Event::ChunkLoaded { to, chunk: Some(chunk) },
+                    Err(error) => self.report_unreadable(to, id, &error),
+                }
             }
             SnapshotJob::Store(Chunk { snapshot: id, offset, data, last }) => {
                 let stored = self.store_chunk(id, offset, &data, last).unwrap_or_else(|error| {
@@ -153,6 +156,38 @@ impl SnapshotWorker {
         writer.finish().map_err(io::Error::other)?;
         self.record_newest_and_prune(id);
         Ok(())
+    }
+
+    fn load_chunk(
+        &mut self,
+        id: LogId,
+        offset: u64,
+        header_only: bool,
+    ) -> Result<Chunk, SnapshotError> {
+        // A peer starts again if it has found a wrong checksum.
+        if offset == 0 && self.sent_whole.take() == Some(id) {
+            let mut reader = self.store.read(id)?;
+            while reader.next_block()?.is_some() {}
+        }
+        let StoredChunk { bytes, last } = match header_only {
+            true => self.store.read_header_only(id)?,
+            false => self.store.read_chunk(id, offset, CHUNK_BYTES)?,
+        };
+        if last && !header_only {
+            self.sent_whole = Some(id);
+        }
+        Ok(Chunk { snapshot: id, offset, data: bytes.into(), last })
+    }
+
+    /// The transfer of an older snapshot goes on with the newest.
+    fn report_unreadable(&mut self, to: NodeId, id: LogId, error: &SnapshotError) -> Event {
+        let is_reported = self.last_damage.is_some_and(|it| it.elapsed() < REPLACEMENT_INTERVAL);
+        if self.newest != Some(id) || is_reported {
+            return Event::ChunkLoaded { to, chunk: None };
+        }
+        tracing::warn!("cannot read a snapshot for {to}: {error}; saving a new one");
+        self.last_damage = Some(Instant::now());
+        Event::SnapshotDamaged { to }
     }
 
     fn store_chunk(

@@ -104,6 +104,30 @@ async fn a_state_streams_its_own_snapshot_to_a_late_node() {
 }
 
 #[tokio::test]
+async fn a_leader_replaces_a_snapshot_that_is_damaged_or_gone() {
+    let after = async |is_gone| {
+        let cluster = Cluster::new(Consensus::Raft);
+        let [a, b, c] = cluster.open_all::<Counter>(|it| it.snapshot_every(2)).await;
+        c.shutdown().await.expect("it stops");
+        for _ in 0..40 {
+            a.propose(&1).await.expect("a majority");
+        }
+        join_all([a.shutdown(), b.shutdown()]).await;
+        let _a = open::<Counter>(cluster.config("a")).await;
+        for file in cluster.data("a").read_dir().expect("it exists").flatten() {
+            match file.file_name().to_string_lossy().starts_with("snapshot") {
+                true if is_gone => std::fs::remove_file(file.path()).expect("it exists"),
+                true => std::fs::write(file.path(), "damage").expect("room"),
+                false => {}
+            }
+        }
+        let c = open::<Counter>(cluster.config("c")).await;
+        until("c catches up", async || c.read(|it| it.0).await.ok() == Some(40)).await;
+    };
+    tokio::join!(after(false), after(true));
+}
+
+#[tokio::test]
 async fn a_survivor_founds_a_new_cluster_with_its_backup() {
     let old = Cluster::new(Consensus::Raft);
     let [a, b, c] = old.open_all::<Counter>(|it| it).await;

@@ -21,6 +21,8 @@ pub(crate) enum Event {
     ChunkLoaded { to: NodeId, chunk: Option<Chunk> },
     /// A snapshot chunk from a peer was stored or rejected.
     ChunkStored { id: LogId, stored: ChunkOutcome },
+    /// The newest snapshot cannot be sent to this peer.
+    SnapshotDamaged { to: NodeId },
     /// Loading a stored snapshot into a state finished or failed.
     Restored { id: LogId, outcome: Result<AnyState, String> },
     /// The state hash that member `to` requested is ready.

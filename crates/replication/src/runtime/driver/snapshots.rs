@@ -36,6 +36,8 @@ pub(super) struct AppliedSinceSnapshot {
     bytes: u64,
     /// The pace of that snapshot, until it is saved.
     saving: Option<Pace>,
+    /// Whether that snapshot must be replaced.
+    pub(super) is_damaged: bool,
 }
 
 impl AppliedSinceSnapshot {
@@ -102,7 +104,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         let job = SnapshotJob::Save { id, configuration, snapshot, pace: pace.clone() };
         self.send_snapshot_job(job)?;
         self.progress.since_snapshot =
-            AppliedSinceSnapshot { entries: 0, bytes: 0, saving: Some(pace) };
+            AppliedSinceSnapshot { entries: 0, bytes: 0, saving: Some(pace), is_damaged: false };
         Ok(())
     }
 
@@ -130,7 +132,7 @@ impl<R: Replica, A: Application> Driver<R, A> {
         // Defer while a peer downloads a snapshot, but not for too long: the log retained behind
         // the next snapshot must still cover the entries after the downloaded one.
         let is_downloading = now < self.snapshot_download_until && since.bytes < bytes_max / 4 * 3;
-        is_due && !is_downloading && self.installing.is_none()
+        (since.is_damaged || is_due && !is_downloading) && self.installing.is_none()
     }
 
     fn needs_turn(&self) -> bool {
