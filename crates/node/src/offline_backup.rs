@@ -6,8 +6,9 @@ use std::path::Path;
 
 use althing_core::Payload;
 use althing_keyspace::Keyspace;
-use althing_replication::runtime::{ProposedCommand, UnknownCommand, random};
-use althing_storage::{OpenError, OpenedStore, Options, RealDisk, SnapshotError, Store};
+use althing_replication::runtime::recovery::open_stopped;
+use althing_replication::runtime::{ProposedCommand, UnknownCommand};
+use althing_storage::{OpenError, OpenedStore, RealDisk, SnapshotError};
 
 use crate::application::snapshots;
 use crate::backup::{self, Backup, BackupFormat, BackupSummary};
@@ -83,13 +84,8 @@ impl Backup {
 }
 
 fn open(folder: &Path) -> Result<OpenedStore<RealDisk>, OfflineBackupError> {
-    if !folder.is_dir() {
-        return Err(OfflineBackupError::NotADataFolder);
-    }
-    let disk = RealDisk::open(locate(folder)).map_err(OfflineBackupError::Open)?;
-    let identity = Store::identity(&disk).map_err(OfflineBackupError::Open)?;
-    let identity = identity.ok_or(OfflineBackupError::NotADataFolder)?;
-    Store::open(disk, identity, Options::default(), random()).map_err(OfflineBackupError::Open)
+    let opened = open_stopped(&locate(folder)).map_err(OfflineBackupError::Open)?;
+    opened.ok_or(OfflineBackupError::NotADataFolder)
 }
 
 /// Returns the state after the last log entry.

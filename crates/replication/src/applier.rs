@@ -230,7 +230,7 @@ impl<M: StateMachine> Application for Applier<M> {
     }
 }
 
-fn command_of(entry: &Entry) -> Option<ProposedCommand<'_>> {
+pub(crate) fn command_of(entry: &Entry) -> Option<ProposedCommand<'_>> {
     let Payload::Command(bytes) = &entry.payload else { return None };
     ProposedCommand::of_entry(entry.id.index, bytes)
 }

@@ -3,18 +3,22 @@
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Seek as _, Write as _};
 use std::path::{Path, absolute};
+use std::sync::Arc;
 
-use althing_core::Index;
+use althing_core::{Index, LogId};
 use althing_state_machine::{Roster, State};
+use althing_storage::OpenError;
 use crc32c::{Crc32cReader, Crc32cWriter};
 use tempfile::NamedTempFile;
-use tokio::sync::OwnedRwLockReadGuard;
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use tokio::task::spawn_blocking;
 
+use crate::applier::command_of;
 use crate::runtime::Settings;
+use crate::runtime::recovery::open_stopped;
 use crate::runtime::restore::{RestoreError, create_folder};
-use crate::snapshots::with_machine;
-use crate::{Config, Error, Replicated, StateMachine};
+use crate::snapshots::{self, with_machine};
+use crate::{Config, Error, ErrorKind, Replicated, StateMachine};
 
 impl<M: StateMachine> Replicated<M> {
     /// Replaces `file` with the state that [`Self::read`] sees, and the IDs of its commands.
@@ -27,7 +31,7 @@ impl<M: StateMachine> Replicated<M> {
     }
 
     /// Like [`Self::backup`], without a majority, and also on a node that has diverged. The state
-    /// can lack the latest commands.
+    /// can lack the latest commands, which [`Self::backup_stopped`] has.
     ///
     /// # Errors
     /// The machine has failed, or the file cannot be written.
@@ -36,10 +40,25 @@ impl<M: StateMachine> Replicated<M> {
         let state = state.read_owned().await;
         self.node.host.fault.get().cloned().map_or(Ok(()), Err)?;
         let file = file.as_ref().to_owned();
-        let what = format!("cannot write {}", file.display());
-        let written = spawn_blocking(move || write(state, &file)).await;
-        let written = written.map_err(io::Error::other).flatten();
-        written.map_err(|error| Error::input(format!("{what}: {error}")))
+        let written = spawn_blocking(move || write_backup(state, &file)).await;
+        written.map_err(|error| Error::new(ErrorKind::Storage, error))?
+    }
+
+    /// Writes the state after the whole log of a stopped node, for when the majority is lost. That
+    /// has the answered commands of whose commit the node has not learned, and can have unanswered
+    /// ones. Returns the term and the index of the last entry. The call blocks.
+    ///
+    /// # Errors
+    /// The folder is in use or damaged, the machine fails, or the file cannot be written.
+    pub fn backup_stopped(
+        folder: impl AsRef<Path>,
+        file: impl AsRef<Path>,
+    ) -> Result<(u64, u64), Error> {
+        let folder = folder.as_ref();
+        let (state, last) = replay::<M>(folder)
+            .map_err(|why| Error::input(format!("cannot back up {}: {why}", folder.display())))?;
+        let state = Arc::new(RwLock::new(state)).try_read_owned().expect("nobody else has it");
+        write_backup(state, file.as_ref()).map(|()| (last.ballot.round, last.index.0))
     }
 
     /// Fills the empty folder of a new cluster's founder. Each founder needs the same `file`. The
@@ -48,16 +67,45 @@ impl<M: StateMachine> Replicated<M> {
     /// # Errors
     /// The file is damaged or of another machine, or the folder is not empty.
     pub fn restore(config: &Config, file: impl AsRef<Path>) -> Result<(), Error> {
-        let settings = config.settings()?;
-        if !settings.join.is_empty() {
-            return Err(Error::input(
-                "a restore founds a cluster; use an empty folder, without `join`",
-            ));
-        }
+        let settings = config.clone().join(false).settings()?;
         let file = file.as_ref();
-        restore::<M>(&settings, file)
-            .map_err(|error| Error::input(format!("cannot restore {}: {error}", file.display())))
+        restore::<M>(&settings, file).map_err(|error| {
+            let kind = match error {
+                RestoreError::Write(_) | RestoreError::Open(OpenError::Disk(_)) => {
+                    ErrorKind::Storage
+                }
+                _ => ErrorKind::Input,
+            };
+            Error::new(kind, format!("cannot restore {}: {error}", file.display()))
+        })
     }
+}
+
+fn replay<M: StateMachine>(folder: &Path) -> Result<(State<M>, LogId), String> {
+    let opened = open_stopped(folder).map_err(|error| error.to_string())?;
+    let opened = opened.ok_or("it is not the folder of a node")?;
+    let loaded = opened.snapshot.map(|id| snapshots::restore::<M>(&opened.snapshots, id));
+    let mut state = loaded.transpose()?.unwrap_or_default();
+    let begin = opened.snapshot.unwrap_or_default();
+    let mut last = begin;
+    for entry in opened.recovered.entries.iter().filter(|it| it.id.index > begin.index) {
+        last = entry.id;
+        if let Some(proposed) = command_of(entry) {
+            state
+                .apply(proposed.command)
+                .map_err(|it| format!("log entry {}: {it}", last.index))?;
+        }
+    }
+    Ok((state, last))
+}
+
+fn write_backup<M: StateMachine>(
+    state: OwnedRwLockReadGuard<State<M>>,
+    path: &Path,
+) -> Result<(), Error> {
+    write(state, path).map_err(|error| {
+        Error::new(ErrorKind::Storage, format!("cannot write {}: {error}", path.display()))
+    })
 }
 
 fn write<M: StateMachine>(state: OwnedRwLockReadGuard<State<M>>, path: &Path) -> io::Result<()> {

@@ -28,6 +28,8 @@ pub enum ErrorKind {
     OutputLost,
     /// This node's state differs from that of others. This call has changed nothing.
     Diverged,
+    /// A backup or a restore cannot write its files.
+    Storage,
     /// The node cannot start, or has stopped. A change may have been applied.
     Stopped,
 }

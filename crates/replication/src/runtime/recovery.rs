@@ -1,5 +1,7 @@
 //! Recovers a node's state from its data folder at startup.
 
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +15,7 @@ use crate::runtime::application::Application;
 use crate::runtime::cluster_identity::IdentityTracker;
 use crate::runtime::peer_positions::PeerPositionTracker;
 use crate::runtime::peers::NodeIdentity;
+use crate::runtime::restore::STAGING;
 use crate::runtime::settings::Settings;
 use crate::runtime::{NodeError, random};
 
@@ -177,6 +180,13 @@ pub fn recover_identity(
     disk: &RealDisk,
 ) -> Result<Option<NodeIdentity>, NodeError> {
     let found = Store::identity(disk).map_err(NodeError::Open)?;
+    let staging = disk.path().join(STAGING);
+    if found.is_none() && settings.join.is_empty() && staging.exists() {
+        return Err(NodeError::Start(io::Error::other(format!(
+            "a restore has not finished; repeat it, or delete {} to start without data",
+            staging.display()
+        ))));
+    }
     let Some(Identity { cluster, node, .. }) = found else { return Ok(None) };
     if settings.join.is_empty() {
         // Opening the store later verifies that the folder has this identity.
@@ -193,6 +203,16 @@ pub fn recover_identity(
         true => Err(NodeError::InitialMemberCannotJoin(node)),
         false => Ok(Some(NodeIdentity { cluster, node })),
     }
+}
+
+/// Opens the folder of a stopped node. Returns `None` if it is no data folder.
+pub fn open_stopped(folder: &Path) -> Result<Option<OpenedStore<RealDisk>>, OpenError> {
+    if !folder.is_dir() {
+        return Ok(None);
+    }
+    let disk = RealDisk::open(folder)?;
+    let identity = Store::identity(&disk)?;
+    identity.map(|it| Store::open(disk, it, Options::default(), random())).transpose()
 }
 
 /// Returns whether the data folder records that it was created with these settings.

@@ -136,6 +136,12 @@ async fn a_survivor_founds_a_new_cluster_with_its_backup() {
     a.propose_once("one", &70).await.expect("a majority");
     join_all([b.shutdown(), c.shutdown()]).await;
     a.backup_local(&file).await.expect("it asks nobody");
+    let of_folder = || Replicated::<Counter>::backup_stopped(old.data("a"), &file);
+    fails(of_folder(), ErrorKind::Input, "in use");
+    a.shutdown().await.expect("it stops");
+    // Without it, the node does not know what is committed.
+    std::fs::remove_file(old.data("a").join("committed")).expect("it exists");
+    of_folder().expect("it is stopped");
     let restore = |config| Replicated::<Counter>::restore(&config, &file);
     fails(restore(old.config("b")), ErrorKind::Input, "not empty");
     let new = Cluster::new(Consensus::Paxos);
@@ -143,8 +149,14 @@ async fn a_survivor_founds_a_new_cluster_with_its_backup() {
     std::fs::write(&file, &whole[..whole.len() - 1]).expect("room");
     fails(restore(new.config("a")), ErrorKind::Input, "damaged");
     std::fs::write(&file, whole).expect("room");
-    NAMES.into_iter().try_for_each(|it| restore(new.config(it))).expect("they are empty");
+    std::fs::create_dir_all(new.data("a").join("restoring")).expect("room");
+    fails(Replicated::<Counter>::open(new.config("a")).await, ErrorKind::Stopped, "not finished");
+    NAMES
+        .into_iter()
+        .try_for_each(|it| restore(new.config(it).join(true)))
+        .expect("they are empty");
     let [_a, b, c] = new.open_all::<Counter>(|it| it).await;
+    assert_eq!(b.read(|it| it.0).await.ok(), Some(70));
     assert_eq!(b.propose_once("one", &70).await.ok(), Some(70));
     assert_eq!(c.propose(&1).await.ok(), Some(71));
 }
