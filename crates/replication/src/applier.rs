@@ -13,7 +13,8 @@ use tokio::sync::oneshot;
 
 use crate::host::{MachineHost, SharedState, roster_of_new};
 use crate::runtime::{
-    Application, Context, Frozen, Host, NodeError, Progress, ProposedCommand, Responder, Verdict,
+    Application, Context, Frozen, Host, NodeError, Progress, ProposedCommand, Responder, Standing,
+    Verdict,
 };
 use crate::snapshots::{self, FrozenMachine};
 use crate::{Error, ErrorKind, StateMachine};
@@ -190,8 +191,18 @@ impl<M: StateMachine> Application for Applier<M> {
         context.proposals.park(context.now, it.id, it.payload, it.respond);
     }
 
-    fn has_diverged(&self, member: NodeId) -> bool {
-        self.host.diverged_by(member).is_some()
+    fn standing(&self, member: NodeId) -> Standing {
+        let roster = self.host.roster.lock();
+        Standing {
+            has_diverged: roster.diverged_by(member).is_some(),
+            is_copy: roster.is_copy(member),
+        }
+    }
+
+    fn on_snapshot_sent(&mut self, to: NodeId, mut context: Context<'_, impl Replica, Outcome<M>>) {
+        if !self.standing(to).is_copy {
+            context.propose(|it| Record::Copied(to).encode(it));
+        }
     }
 
     fn on_snapshot_saved(&mut self, outcome: &Result<(), String>) {
@@ -220,8 +231,16 @@ impl<M: StateMachine> Application for Applier<M> {
         for name in mismatched.iter().map(|it| self.name_of(*it)) {
             tracing::error!("the state of member {name} has diverged by log entry {index}");
         }
-        let judged = agreeing.iter().chain(&mismatched).map(|it| (*it, mismatched.contains(it)));
-        let members = Vec::from_iter(judged.filter(|it| self.has_diverged(it.0) != it.1));
+        let is_tie = agreeing.is_empty() && !mismatched.is_empty();
+        let change = |node| {
+            let standing = self.standing(node);
+            // A silent copy would otherwise break the tie in favour of its source.
+            if mismatched.contains(&node) || is_tie && standing.is_copy {
+                return (!standing.has_diverged).then_some((node, true));
+            }
+            (agreeing.contains(&node) && standing != Standing::default()).then_some((node, false))
+        };
+        let members = Vec::from_iter(self.host.member_ids().into_iter().filter_map(change));
         // The proposal can be lost, and a member can have missed the comparison.
         self.has_news |= !members.is_empty() || agreeing.len() < self.host.member_ids().len();
         if !members.is_empty() {

@@ -1,6 +1,7 @@
 //! The leader and the members of a replicated machine.
 
 use althing_core::NodeId;
+use althing_state_machine::Record;
 use tokio::sync::watch;
 
 use crate::config::check_address;
@@ -115,12 +116,31 @@ impl<M: StateMachine> Replicated<M> {
         self.changed(self.node.handle.transfer_leadership(id).await).await
     }
 
+    /// Declares that this node's state is right, although it counts as diverged. The other members
+    /// count as diverged until a comparison shows that they agree with it.
+    ///
+    /// # Errors
+    /// No majority responds.
+    pub async fn trust_local_state(&self) -> Result<(), Error> {
+        let members = self.members().await?;
+        if self.check_sound().is_ok() {
+            return Ok(());
+        }
+        let members = members.iter().map(|it| (it.id, it.id != self.node.handle.node)).collect();
+        let index = self.node.handle.applied();
+        match self.node.propose(&Record::Verdict { index, members }).await {
+            Ok(_) => self.catch_up().await,
+            Err(error) => Err(self.explain(error).await),
+        }
+    }
+
     pub(crate) fn check_sound(&self) -> Result<(), Error> {
         let Some(index) = self.node.host.diverged_by(self.node.handle.node) else { return Ok(()) };
         let names = self.names_where(|it| it.diverged_by.is_some());
         let message = format!(
             "the state of {names} has diverged by log entry {index}; make `apply` deterministic, \
-             raise `VERSION` with each change of the state's fields, and replace the member"
+             raise `VERSION` with each change of the state's fields, and replace the member, or \
+             call `trust_local_state` on one whose state is right"
         );
         Err(Error::new(ErrorKind::Diverged, message))
     }

@@ -20,12 +20,15 @@ pub enum Record<'a> {
         index: Index,
         members: Vec<(NodeId, bool)>,
     },
+    /// The member gets the snapshot of another.
+    Copied(NodeId),
 }
 
 const COMMAND: u8 = 1;
 const COMMAND_ONCE: u8 = 2;
 const STARTED: u8 = 3;
 const VERDICT: u8 = 4;
+const COPIED: u8 = 5;
 
 impl<'a> Record<'a> {
     pub fn encode(&self, bytes: &mut Vec<u8>) {
@@ -44,6 +47,10 @@ impl<'a> Record<'a> {
                 writer.u64(node.number());
                 writer.bytes(name.as_bytes());
                 writer.u32(*version);
+            }
+            Self::Copied(node) => {
+                writer.u8(COPIED);
+                writer.u64(node.number());
             }
             Self::Verdict { index, members } => {
                 writer.u8(VERDICT);
@@ -78,6 +85,7 @@ impl<'a> Record<'a> {
                 name: reader.string(bytes.len())?,
                 version: reader.u32()?,
             },
+            COPIED => Self::Copied(decode_node(reader)?),
             VERDICT => {
                 let index = reader.index()?;
                 let mut members = Vec::new();

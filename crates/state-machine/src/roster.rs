@@ -1,6 +1,6 @@
 //! What the log says about the members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use althing_core::{Index, NodeId};
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,9 @@ pub struct Roster {
     started: BTreeMap<u64, (String, u32)>,
     /// The index of the first comparison that has failed.
     diverged: BTreeMap<u64, u64>,
+    /// Those that have received a snapshot since they last agreed in a comparison.
+    #[serde(default)]
+    copies: BTreeSet<u64>,
 }
 
 impl Roster {
@@ -27,6 +30,14 @@ impl Roster {
         self.diverged.get(&node.number()).copied()
     }
 
+    pub fn is_copy(&self, node: NodeId) -> bool {
+        self.copies.contains(&node.number())
+    }
+
+    pub(crate) fn mark_copy(&mut self, node: NodeId) {
+        self.copies.insert(node.number());
+    }
+
     pub(crate) fn start(&mut self, node: NodeId, name: String, version: u32) {
         self.started.insert(node.number(), (name, version));
     }
@@ -36,6 +47,7 @@ impl Roster {
             self.diverged.entry(node.number()).or_insert(index.0);
         } else {
             self.diverged.remove(&node.number());
+            self.copies.remove(&node.number());
         }
     }
 }

@@ -70,6 +70,7 @@ impl<M: StateMachine> State<M> {
             Record::Started { node, name, version } => {
                 Arc::make_mut(&mut self.roster).start(node, name, version);
             }
+            Record::Copied(node) => Arc::make_mut(&mut self.roster).mark_copy(node),
             Record::Verdict { index, members } => {
                 for (node, has_diverged) in members {
                     Arc::make_mut(&mut self.roster).judge(node, has_diverged, index);

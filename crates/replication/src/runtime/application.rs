@@ -92,10 +92,12 @@ pub trait Application: Send + 'static {
 
     fn on_compared(&mut self, verdict: Verdict, context: Context<'_, impl Replica, Self::Output>);
 
-    /// Such a member sends no snapshot, and has no say in a comparison.
-    fn has_diverged(&self, _member: NodeId) -> bool {
-        false
+    fn standing(&self, _member: NodeId) -> Standing {
+        Standing::default()
     }
+
+    /// This node, as the leader, starts to send its snapshot to a member.
+    fn on_snapshot_sent(&mut self, _to: NodeId, _: Context<'_, impl Replica, Self::Output>) {}
 
     fn on_snapshot_saved(&mut self, _outcome: &Result<(), String>) {}
 
@@ -122,6 +124,15 @@ pub trait Frozen: Send {
 
 /// Takes the bytes of a snapshot.
 pub type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
+
+/// The doubts about a member's state. Only those with the least have a say in a comparison.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Standing {
+    /// Such a member sends no snapshot.
+    pub has_diverged: bool,
+    /// A snapshot has the mistakes of its sender, so it confirms nothing.
+    pub is_copy: bool,
+}
 
 /// The result of comparing the members' states after the entry at `index`.
 pub struct Verdict {

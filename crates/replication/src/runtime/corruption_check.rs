@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Index, NodeId};
 
-use crate::runtime::Verdict;
+use crate::runtime::{Standing, Verdict};
 
 /// A peer message of the corruption check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,19 +64,24 @@ impl CorruptionCheck {
             && !self.mismatched_members().is_empty()
     }
 
-    /// Members that have `diverged` before must not outvote the others, if there are any.
-    pub(crate) fn verdict(&self, diverged: &[NodeId]) -> Verdict {
-        let mut jury = Self { hashes: self.hashes.clone(), ..*self };
-        if diverged.len() < self.members {
-            jury.members -= diverged.len();
-            jury.hashes.retain(|node, _| !diverged.contains(node));
-        }
-        let majority = jury.majority_hash();
+    /// Judges all members by the majority of those with the best standing.
+    pub(crate) fn verdict(&self, members: &BTreeMap<NodeId, Standing>) -> Verdict {
+        let best = members.values().min().copied().unwrap_or_default();
+        let without = |is_left_out: &dyn Fn(Standing) -> bool| {
+            let mut rest = Self { hashes: self.hashes.clone(), ..*self };
+            for (node, _) in members.iter().filter(|it| is_left_out(*it.1)) {
+                rest.members = rest.members.saturating_sub(1);
+                rest.hashes.remove(node);
+            }
+            rest
+        };
+        let majority = without(&|it| it > best).majority_hash();
         let agreeing = self.hashes.iter().filter(|it| majority.is_some() && *it.1 == majority);
         Verdict {
             index: self.index,
             agreeing: agreeing.map(|it| *it.0).collect(),
-            mismatched: jury.mismatched_members(),
+            mismatched: without(&|it| it.has_diverged != best.has_diverged)
+                .differing_from(majority),
         }
     }
 
@@ -90,12 +95,15 @@ impl CorruptionCheck {
     /// Returns the members whose hash differs from the majority. If the hashes differ and no
     /// majority exists, returns every member that responded.
     pub(crate) fn mismatched_members(&self) -> Vec<NodeId> {
+        self.differing_from(self.majority_hash())
+    }
+
+    fn differing_from(&self, majority: Option<u64>) -> Vec<NodeId> {
         let reported = || self.hashes.iter().filter_map(|(node, hash)| Some((*node, (*hash)?)));
         let first = reported().next();
         if reported().all(|(_, hash)| first.is_some_and(|(_, first)| hash == first)) {
             return Vec::new();
         }
-        let majority = self.majority_hash();
         let differs = |hash: u64| majority != Some(hash);
         reported().filter(|(_, hash)| differs(*hash)).map(|(node, _)| node).collect()
     }

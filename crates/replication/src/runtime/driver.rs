@@ -391,10 +391,15 @@ impl<R: Replica, A: Application> Driver<R, A> {
                 self.reads.on_applied(self.progress.applied.index);
             }
             Output::ReadRefused { id, .. } => self.reads.on_rejected(id),
-            Output::LoadChunk { to, .. } if self.application.has_diverged(self.shared.node) => {
+            Output::LoadChunk { to, .. }
+                if self.application.standing(self.shared.node).has_diverged =>
+            {
                 self.replica.chunk_loaded(self.clock.now(), to, None);
             }
             Output::LoadChunk { to, snapshot, offset, header_only } => {
+                if offset == 0 {
+                    self.call(self.clock.now(), |it, context| it.on_snapshot_sent(to, context));
+                }
                 self.snapshot_download_until = self.clock.now() + DOWNLOAD_IDLE_TIMEOUT;
                 self.send_snapshot_job(SnapshotJob::Load {
                     to,

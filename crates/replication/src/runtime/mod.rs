@@ -44,7 +44,7 @@ mod wiring;
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
-pub use application::{Application, Context, Frozen, Sink, Verdict};
+pub use application::{Application, Context, Frozen, Sink, Standing, Verdict};
 pub use clock::Clock;
 pub use consensus::Consensus;
 pub use driver::{Progress, Requests};

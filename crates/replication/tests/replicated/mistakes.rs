@@ -59,6 +59,33 @@ async fn a_diverged_member_neither_spreads_its_state_nor_outvotes_another() {
     until("b catches up", async || b.read(|it| it.0).await.ok() == Some(40)).await;
 }
 
+#[tokio::test]
+async fn the_copy_of_a_wrong_state_has_no_say_and_an_operator_breaks_the_tie() {
+    let cluster = Cluster::new(Consensus::Raft);
+    let unchecked = |config: Config| config.compare_every(Duration::from_hours(1));
+    let [a, b, c] = cluster.open_all::<Counter>(unchecked).await;
+    join_all([b.shutdown(), c.shutdown()]).await;
+    let c = open::<Faulty<'d'>>(unchecked(cluster.config("c")).snapshot_every(2)).await;
+    for _ in 0..40 {
+        c.propose(&1).await.expect("a majority");
+    }
+    a.shutdown().await.and(c.shutdown().await).expect("both stop");
+    let c = open::<Faulty<'d'>>(cluster.config("c")).await;
+    let b = open::<Faulty<'d'>>(cluster.config("b")).await;
+    until("b has the copy", async || b.read(|it| it.0).await.ok() == Some(80)).await;
+    let a = open::<Counter>(cluster.config("a")).await;
+    until("it is found", async || a.status().members[0].diverged_by.is_some()).await;
+    for is_trusted in [false, true] {
+        // Further comparisons change nothing.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(a.read(|it| it.0).await.ok(), is_trusted.then_some(40));
+        for wrong in [&b, &c] {
+            fails(wrong.read(|it| it.0).await, ErrorKind::Diverged, "b, c has diverged");
+        }
+        until("it is trusted", async || a.trust_local_state().await.is_ok()).await;
+    }
+}
+
 /// It lacks `serde(default)`.
 #[derive(Default, Serialize, Deserialize)]
 struct Unreadable {

@@ -123,9 +123,8 @@ impl<R: Replica, A: Application> Driver<R, A> {
         }
         self.check_postponements = 0;
         let members = self.replica.status().configuration;
-        let ids = members.members().map(|it| it.0);
-        let diverged = Vec::from_iter(ids.filter(|it| self.application.has_diverged(*it)));
-        let verdict = corruption_check.verdict(&diverged);
+        let standings = members.members().map(|(id, _)| (id, self.application.standing(id)));
+        let verdict = corruption_check.verdict(&standings.collect());
         self.call(self.clock.now(), |it, context| it.on_compared(verdict, context));
     }
 }
