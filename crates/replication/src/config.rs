@@ -1,10 +1,13 @@
 //! The configuration of one node.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::runtime::members::{MemberInfo, is_peer_url};
-use crate::runtime::tls::TlsFiles;
+use crate::runtime::tls::{
+    AllowedNames, PeerTls, PemFiles, ReloadingTls, TlsFiles, TlsPolicy, explain,
+};
 use crate::runtime::{MemberAddress, Settings};
 use crate::{Consensus, Error};
 
@@ -17,6 +20,7 @@ pub struct Config {
     settings: Settings,
     members: Vec<String>,
     joins: bool,
+    peer_names: AllowedNames,
     pub(crate) listen: Option<String>,
     pub(crate) open_timeout: Duration,
     pub(crate) id_retention: Duration,
@@ -41,6 +45,7 @@ impl Config {
             },
             members: members.into_iter().map(|it| it.as_ref().to_owned()).collect(),
             joins: false,
+            peer_names: AllowedNames::All,
             listen: None,
             open_timeout: Duration::from_secs(120),
             id_retention: Duration::from_secs(600),
@@ -82,6 +87,13 @@ impl Config {
         self
     }
 
+    /// Admits only the peers whose certificates are valid for one of these host names or addresses.
+    /// By default, every certificate of the CA can act as a member.
+    pub fn tls_peers(mut self, hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.peer_names = AllowedNames::Hosts(hosts.into_iter().map(Into::into).collect());
+        self
+    }
+
     /// Sets the least silence of a leader that starts an election. Default: 1 second.
     pub fn election_timeout(mut self, time: Duration) -> Self {
         self.settings.election_timeout = time;
@@ -117,6 +129,27 @@ impl Config {
     pub fn id_retention(mut self, time: Duration) -> Self {
         self.id_retention = time;
         self
+    }
+
+    /// Loads the TLS files of the node at `address`.
+    pub(crate) fn open_tls(
+        &self,
+        address: &str,
+    ) -> Result<Option<Arc<ReloadingTls<PeerTls>>>, Error> {
+        let files = match &self.settings.peer_tls {
+            Some(files) => files,
+            None if self.peer_names == AllowedNames::All => return Ok(None),
+            None => return Err(Error::input("`tls_peers` needs `tls`")),
+        };
+        let policy = TlsPolicy::default();
+        let refusal = PemFiles::read(files, &policy).and_then(|it| it.peer_refusal(address));
+        // The node could still dial its peers, so the mistake would show only on a second one.
+        if let Some(error) = refusal.map_err(Error::of_node)? {
+            let why = explain(&error);
+            return Err(Error::input(format!("peers refuse the certificate of {address}: {why}")));
+        }
+        let tls = ReloadingTls::with_policy(files.clone(), &policy, self.peer_names.clone());
+        tls.map(Some).map_err(Error::of_node)
     }
 
     /// Validates it, and completes it from the folder.

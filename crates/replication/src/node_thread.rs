@@ -13,7 +13,6 @@ use tokio::time::{sleep, timeout};
 use crate::applier::{Applier, Outcome, Proposal};
 use crate::host::MachineHost;
 use crate::runtime::recovery::{RecoveredNode, recover_identity};
-use crate::runtime::tls::{PeerTls, ReloadingTls};
 use crate::runtime::{
     Handle, NodeError, PlainText, ProposedCommand, ReplicaState, RequestError, RequestSender,
     Requests, Runtime, Settings, Transport, ask_peers,
@@ -91,8 +90,7 @@ async fn recover<M: StateMachine>(
     config: Config,
 ) -> Result<(Arc<Node<M>>, Runtime<Applier<M>>), Error> {
     let settings = config.settings()?;
-    let tls = settings.peer_tls.clone().map(ReloadingTls::<PeerTls>::open).transpose();
-    let tls = tls.map_err(Error::of_node)?;
+    let tls = config.open_tls(&settings.advertise_peer)?;
     if let Some(tls) = &tls {
         tokio::spawn(tls.clone().reload_periodically(drop));
     }

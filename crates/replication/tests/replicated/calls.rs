@@ -38,7 +38,10 @@ async fn handovers_over_tls_lose_no_command() {
     let issued = rcgen::generate_simple_self_signed(["127.0.0.1".into()]).expect("a certificate");
     let file = cluster.folder.path().join("all.pem");
     std::fs::write(&file, issued.cert.pem() + &issued.signing_key.serialize_pem()).expect("room");
-    let nodes = cluster.open_all::<Counter>(|it| it.tls(&file, &file, &file)).await;
+    let secure = |config: Config, peer| config.tls(&file, &file, &file).tls_peers([peer]);
+    let elsewhere = secure(Config::new(cluster.data("d"), "d", ["d=localhost:1"]), "localhost");
+    fails(Replicated::<Counter>::open(elsewhere).await, ErrorKind::Input, "for another host");
+    let nodes = cluster.open_all::<Counter>(|it| secure(it, "127.0.0.1")).await;
     let adding = nodes.clone().map(|node| {
         tokio::spawn(async move {
             for _ in 0..200 {
@@ -57,6 +60,14 @@ async fn handovers_over_tls_lose_no_command() {
     assert_eq!(nodes[1].read(|it| it.0).await.ok(), Some(600));
     nodes[0].remove_member("c").await.expect("it is a member");
     fails(nodes[2].stopped().await, ErrorKind::Stopped, "removed");
+    nodes[1].shutdown().await.expect("it stops");
+    let strict =
+        secure(cluster.config("b"), "other.invalid").request_timeout(Duration::from_secs(1));
+    let strict = open::<Counter>(strict).await;
+    until("it refuses its peer", async || {
+        strict.read(|it| it.0).await.expect_err("it is alone").to_string().contains("TLS handshake")
+    })
+    .await;
 }
 
 #[derive(Clone, Default)]
