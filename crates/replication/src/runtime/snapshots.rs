@@ -265,8 +265,15 @@ mod tests {
         let newest = None;
         let last_download = None;
         let stopping = Arc::default();
-        let mut snapshots =
-            SnapshotWorker { store, newest, initial_configuration, last_download, stopping };
+        let mut snapshots = SnapshotWorker {
+            sent_whole: None,
+            last_damage: None,
+            store,
+            newest,
+            initial_configuration,
+            last_download,
+            stopping,
+        };
         let id = |index| LogId::new(Ballot::new(1, node), Index(index));
         for index in 1..=6 {
             let writer = snapshots

@@ -59,7 +59,7 @@ async fn handovers_over_tls_lose_no_command() {
     join_all(adding).await;
     assert_eq!(nodes[1].read(|it| it.0).await.ok(), Some(600));
     nodes[0].remove_member("c").await.expect("it is a member");
-    fails(nodes[2].stopped().await, ErrorKind::Stopped, "removed");
+    fails(stopped(&nodes[2]).await, ErrorKind::Stopped, "removed");
     nodes[1].shutdown().await.expect("it stops");
     let strict =
         secure(cluster.config("b"), "other.invalid").request_timeout(Duration::from_secs(1));

@@ -76,6 +76,10 @@ async fn open<M: StateMachine>(config: Config) -> Replicated<M> {
     Replicated::open(config).await.expect("it opens")
 }
 
+async fn stopped<M: StateMachine>(node: &Replicated<M>) -> Result<(), Error> {
+    tokio::time::timeout(TEST_TIMEOUT, node.stopped()).await.expect("it stops by itself")
+}
+
 async fn until(what: &str, is_so: impl AsyncFn() -> bool) {
     let start = Instant::now();
     while !is_so().await {

@@ -196,7 +196,7 @@ async fn a_new_command_waits_for_the_upgrade_or_stops_an_old_node() {
     let times = |factor| New { sum: 10, factor: Some(factor) };
     fails(a.propose(&times(2)).await, ErrorKind::Unavailable, "upgrade c first");
     assert_eq!(a.propose(&times(3)).await.ok(), Some(32));
-    fails(c.stopped().await, ErrorKind::Stopped, "unknown field `factor`");
+    fails(stopped(&c).await, ErrorKind::Stopped, "unknown field `factor`");
     let c = upgrade(&c, "c").await;
     until("all know its version", async || c.propose(&times(2)).await.ok() == Some(53)).await;
     let address = format!("127.0.0.1:{}", free_port());
