@@ -8,7 +8,7 @@ use std::time::Duration;
 use althing_state_machine::Record;
 use althing_storage::RealDisk;
 use tokio::sync::{SetOnce, oneshot, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::applier::{Applier, Outcome, Proposal};
 use crate::host::MachineHost;
@@ -137,9 +137,18 @@ async fn recover<M: StateMachine>(
 
 impl<M: StateMachine> Node<M> {
     pub(crate) async fn propose(&self, record: &Record<'_>) -> Result<Outcome<M>, RequestError> {
-        let id = self.handle.next_proposal_id();
-        let payload = ProposedCommand::encode(self.handle.node, id, |it| record.encode(it));
-        self.proposals.call(|respond| Proposal { id, payload, respond }).await
+        let start = Instant::now();
+        loop {
+            let id = self.handle.next_proposal_id();
+            let payload = ProposedCommand::encode(self.handle.node, id, |it| record.encode(it));
+            match self.proposals.call(|respond| Proposal { id, payload, respond }).await {
+                // A leader refuses proposals while it hands over.
+                Err(RequestError::NoLeader) if start.elapsed() < self.settings.request_timeout => {
+                    sleep(self.settings.heartbeat_interval / 10).await;
+                }
+                outcome => return outcome,
+            }
+        }
     }
 
     async fn record_start(&self) {

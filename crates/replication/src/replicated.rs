@@ -2,12 +2,10 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Instant;
 
 use althing_core::Entry;
 use althing_state_machine::{Record, Ticket, encode};
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 use crate::node_thread::{self, Ended, Node, cause_of_stop};
 use crate::runtime::RequestError;
@@ -146,17 +144,9 @@ impl<M: StateMachine> Replicated<M> {
             Ticket { id: id.to_owned(), fingerprint, time, expiry }
         });
         let record = Record::Command(ticket, &bytes);
-        let settings = &self.node.settings;
-        let start = Instant::now();
-        loop {
-            match self.node.propose(&record).await {
-                Ok(outcome) => return outcome.expect("it is a command").map_err(Error::of_refusal),
-                // A leader refuses commands while it hands over.
-                Err(RequestError::NoLeader) if start.elapsed() < settings.request_timeout => {
-                    sleep(settings.heartbeat_interval / 10).await;
-                }
-                Err(error) => return Err(self.explain(error).await),
-            }
+        match self.node.propose(&record).await {
+            Ok(outcome) => outcome.expect("it is a command").map_err(Error::of_refusal),
+            Err(error) => Err(self.explain(error).await),
         }
     }
 }
