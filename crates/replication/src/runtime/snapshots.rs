@@ -185,7 +185,12 @@ impl SnapshotWorker {
         if self.newest != Some(id) || is_reported {
             return Event::ChunkLoaded { to, chunk: None };
         }
-        tracing::warn!("cannot read a snapshot for {to}: {error}; saving a new one");
+        let why = match error {
+            // Its own text asks for a rebuild of the node.
+            SnapshotError::Damaged { file, why, .. } => format!("{file} is damaged: {why}"),
+            error => error.to_string(),
+        };
+        tracing::warn!("cannot read a snapshot for {to}: {why}; saving a new one");
         self.last_damage = Some(Instant::now());
         Event::SnapshotDamaged { to }
     }
