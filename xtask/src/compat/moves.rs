@@ -70,7 +70,11 @@ fn a_moved_item_is_compared_with_its_new_definition() -> Result<()> {
         let inner = json!({ "module": { "items": items } });
         json!({ "id": 0, "name": name, "visibility": "public", "inner": inner })
     };
-    let item = |id: u32, name: &str| json!({ "id": id, "crate_id": 0, "name": name, "visibility": "public" });
+    let item = |id: u32, name: &str| {
+        json!({
+            "id": id, "crate_id": 0, "name": name, "visibility": "public",
+        })
+    };
     let alias = json!({
         "id": 1, "visibility": "public",
         "inner": { "use": { "name": "Moved", "id": 9, "is_glob": false } },
