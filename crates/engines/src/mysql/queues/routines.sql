@@ -734,6 +734,7 @@ CREATE PROCEDURE {prefix}_queue_replace_by(
 ) SQL SECURITY INVOKER
 BEGIN
   DECLARE found_at, is_chosen BIGINT;
+  DECLARE kept, removed JSON DEFAULT '[]';
   DECLARE its_key VARBINARY(255);
   SELECT m.position, m.order_key INTO found_at, its_key
     FROM {prefix}_queue_ids i FORCE INDEX (PRIMARY)
@@ -747,19 +748,21 @@ BEGIN
     SELECT IFNULL(id NOT LIKE '{generated}%', 0) INTO is_chosen
       FROM {prefix}_queue_messages FORCE INDEX (PRIMARY)
      WHERE group_id = of_group AND position = found_at AND state <> 'leased' FOR UPDATE;
-    IF is_chosen IS NOT NULL THEN
-      CALL {prefix}_queue_unblock(of_group, JSON_ARRAY(found_at));
-      IF is_chosen THEN
-        UPDATE {prefix}_queue_messages
-           SET state = 'done', due = UTC_TIMESTAMP(6) + INTERVAL retention MICROSECOND,
-               headers = '', body = ''
-         WHERE group_id = of_group AND position = found_at;
-      ELSE
-        CALL {prefix}_queue_remove(of_group, JSON_ARRAY(found_at));
-      END IF;
-      SET total = total + 1;
+    IF is_chosen THEN
+      SET kept = JSON_ARRAY_APPEND(kept, '$', found_at), total = total + 1;
+    ELSEIF NOT is_chosen THEN
+      SET removed = JSON_ARRAY_APPEND(removed, '$', found_at), total = total + 1;
     END IF;
   END WHILE;
+  IF JSON_LENGTH(kept) + JSON_LENGTH(removed) > 0 THEN
+    CALL {prefix}_queue_unblock(of_group, JSON_MERGE_PRESERVE(kept, removed));
+    UPDATE JSON_TABLE(kept, '$[*]' COLUMNS (position BIGINT PATH '$')) j
+      STRAIGHT_JOIN {prefix}_queue_messages m FORCE INDEX (PRIMARY)
+        ON m.group_id = of_group AND m.position = j.position
+       SET m.state = 'done', m.due = UTC_TIMESTAMP(6) + INTERVAL retention MICROSECOND,
+           m.headers = '', m.body = '';
+    CALL {prefix}_queue_remove(of_group, removed);
+  END IF;
 END
 $$
 
