@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use althing::Althing;
 use althing::engine::Lease;
+use althing::queue::Message;
 use metrics::{
     Counter, CounterFn, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder,
     SharedString, Unit,
@@ -64,7 +65,7 @@ impl Recorder for Counts {
 #[tokio::test]
 async fn waits_and_holds_are_measured_by_kind_and_outcome() {
     let counts = Counts::default();
-    metrics::set_global_recorder(counts.clone()).expect("no other recorder is installed");
+    let _recording = metrics::set_default_local_recorder(&counts);
     let althing = Althing::connect("mem:metrics").await.expect("memory");
     for _ in 0..2 {
         let guard = althing.lock("job").acquire().await.expect("the lock is free");
@@ -91,4 +92,22 @@ async fn waits_and_holds_are_measured_by_kind_and_outcome() {
             ("althing_wait_seconds lock held", 3),
         ]
     );
+}
+
+#[tokio::test]
+async fn expired_messages_are_claimed_in_batches() {
+    let counts = Counts::default();
+    let _recording = metrics::set_default_local_recorder(&counts);
+    let althing = Althing::connect("mem:expired").await.expect("memory");
+    let queue = althing.queue("mail");
+    let expired = (0..200).map(|_| Message::new("").expires_in(Duration::ZERO));
+    queue.send_all(expired.chain(["alive".into()])).await.expect("memory");
+    let consumer = queue.consumer().start().await.expect("memory");
+    assert_eq!(consumer.receive().await.expect("memory").body(), b"alive");
+
+    let counts = counts.0.lock().expect("the mutex is not poisoned");
+    let is_claim = |name: &str| name.contains("operation.duration") && name.contains("receive");
+    let (_, claims) = counts.iter().find(|(name, _)| is_claim(name)).expect("claims are timed");
+    let claims = claims.0.load(Ordering::Relaxed);
+    assert!(claims < 100, "{claims} claims");
 }

@@ -165,7 +165,10 @@ impl Source {
             tracing::warn!("a message of {name} was in a crash; its last attempt runs alone");
         }
         let term = renewer.first_term(&messages, term).await;
-        inventory.update(|state| state.end_claim(messages, limit, term, (attempts_max, *isolates)));
+        // Expired messages count, or a backlog of them would cost a round trip each.
+        let is_full = count == limit;
+        inventory
+            .update(|state| state.end_claim(messages, is_full, term, (attempts_max, *isolates)));
         claimed.and(admitted).map(|()| count)
     }
 

@@ -316,7 +316,7 @@ impl State {
     pub(super) fn end_claim(
         &mut self,
         messages: Vec<Claimed>,
-        limit: usize,
+        is_full: bool,
         term: Term,
         (attempts_max, isolates): (u32, bool),
     ) {
@@ -324,7 +324,7 @@ impl State {
         let mut receivers = self.receivers;
         self.is_claiming = false;
         self.wants_look &= messages.is_empty();
-        self.filled_at = (messages.len() == limit).then_some(since);
+        self.filled_at = is_full.then_some(since);
         if isolates && self.has_crashed(&messages, attempts_max) {
             let is_alone = self.holds.is_empty() && messages.len() == 1;
             let draining = Isolation::Draining(term.ends_at());
