@@ -11,6 +11,7 @@ import { tool } from "../../../web/lab/tests/browser.mjs";
 import { NODES, Site, see, until } from "./site.mjs";
 
 const FOLDER = process.env.ALTHING_SCREENSHOTS;
+const IS_THOROUGH = Boolean(FOLDER || process.env.ALTHING_SOAK);
 const PAGES = {
   overview: [""],
   cluster: ["cluster"],
@@ -52,8 +53,12 @@ before(async () => {
 });
 after(async () => {
   isOpen = false;
-  await traffic;
-  await site.stop();
+  try {
+    await traffic;
+  } finally {
+    // Its processes would keep this one from ending.
+    await site.stop();
+  }
 });
 
 async function addQueues() {
@@ -168,8 +173,10 @@ test("every page is accessible, and fits on its screen", async (context) => {
   if (FOLDER) context.after(await watchAll());
   for (const [screen, options] of Object.entries(SCREENS)) {
     const page = await site.open(options);
-    for (const [name, target] of Object.entries(PAGES)) {
-      await page.goto(site.link(...target));
+    // The pages share their style, so two stand for all where there is room.
+    const names = IS_THOROUGH || screen === "phone" ? Object.keys(PAGES) : ["overview", "queue"];
+    for (const name of names) {
+      await page.goto(site.link(...PAGES[name]));
       await until(
         "it is read",
         async () => !/Reading…|正在读取/.test(await page.innerText("main")),

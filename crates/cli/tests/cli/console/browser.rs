@@ -1,7 +1,7 @@
 //! Runs the tests in `crates/console/browser` on real servers.
 
 use althing_conformance::{connect, servers};
-use althing_testbed::{clean_command, need, program};
+use althing_testbed::{clean_command, is_soak, need, program};
 use serde_json::Value;
 
 use crate::support::{Cluster, althing};
@@ -18,7 +18,8 @@ async fn browse(file: &str, engine: Option<String>, nodes: Value) {
     for url in [&engine, &database.url()] {
         connect(url).await.close().await;
     }
-    let output = clean_command(node)
+    // The output is not collected, so that a run which hangs shows how far it got.
+    let status = clean_command(node)
         .args(["--test", "--test-reporter=spec"])
         .arg(format!("{}/../console/browser/{file}", env!("CARGO_MANIFEST_DIR")))
         .env("ALTHING", althing().get_program())
@@ -29,14 +30,9 @@ async fn browse(file: &str, engine: Option<String>, nodes: Value) {
         ])
         .envs([("ALTHING_LAB_PAGE", lab), ("CHROMIUM", chromium)])
         .envs(std::env::vars_os().filter(|(name, _)| name == "ALTHING_SCREENSHOTS"))
-        .output();
-    let output = output.expect("node starts");
-    println!(
-        "{}{}",
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr)
-    );
-    assert!(output.status.success());
+        .envs(is_soak().then_some(("ALTHING_SOAK", "1")))
+        .status();
+    assert!(status.expect("node starts").success());
 }
 
 async fn browse_a_cluster(file: &str) {
