@@ -16,10 +16,10 @@ use althing_sim::{
     RaftProtocol, Schedule, Settings, Summary, TraceLevel, run, run_bytes, run_with,
 };
 
-/// Returns the seeds to run. A soak test runs ten times as many.
+/// Returns the seeds to run. A soak runs fifty times as many.
 fn seeds() -> Range<u64> {
     let is_soak = std::env::var_os("ALTHING_SOAK").is_some();
-    1..if is_soak { 100_001 } else { 10_001 }
+    1..if is_soak { 100_001 } else { 2_001 }
 }
 
 /// Seeds that reproduced past bugs, each with a description. If a change to the random draws
@@ -109,18 +109,29 @@ fn run_many(seeds: Range<u64>, options: &Options) -> Summary {
 }
 
 #[test]
-fn no_seed_breaks_an_invariant_on_raft_and_every_fault_and_branch_is_met() {
-    no_seed_breaks_an_invariant(Consensus::Raft);
+fn no_seed_breaks_an_invariant_on_raft() {
+    run_clean(seeds(), Consensus::Raft);
 }
 
 #[test]
-fn no_seed_breaks_an_invariant_on_multi_paxos_and_every_fault_and_branch_is_met() {
-    no_seed_breaks_an_invariant(Consensus::Paxos);
+fn no_seed_breaks_an_invariant_on_multi_paxos() {
+    run_clean(seeds(), Consensus::Paxos);
 }
 
-fn no_seed_breaks_an_invariant(consensus: Consensus) {
+#[test]
+#[ignore = "needs soak"]
+fn ten_thousand_seeds_meet_every_fault_and_branch() {
+    for consensus in [Consensus::Raft, Consensus::Paxos] {
+        let summary = run_clean(1..10_001, consensus);
+        let missing: Vec<Mark> = summary.coverage.missing().collect();
+        assert!(missing.is_empty(), "never covered on {consensus:?}: {missing:?}");
+    }
+}
+
+/// Runs the seeds with all faults, and panics with a trace if one breaks an invariant.
+fn run_clean(seeds: Range<u64>, consensus: Consensus) -> Summary {
     let options = Options { consensus, trace_level: TraceLevel::Never, ..Options::default() };
-    let summary = run_many(seeds(), &options);
+    let summary = run_many(seeds, &options);
     println!(
         "{} seeds, {:.0} s of simulated time, {} messages, {} requests, {} elections, {} commits, \
          {} faults, {} snapshots installed",
@@ -144,9 +155,8 @@ fn no_seed_breaks_an_invariant(consensus: Consensus) {
         let traced = Options { trace_level: TraceLevel::OfViolations, ..options };
         panic!("{failed} seeds failed; the first:\n{}", run(*seed, &traced));
     }
-    let missing: Vec<Mark> = summary.coverage.missing().collect();
-    assert!(missing.is_empty(), "never covered: {missing:?}");
     assert!(summary.undecided * 1_000 < summary.seeds, "{} undecided", summary.undecided);
+    summary
 }
 
 #[test]

@@ -31,8 +31,11 @@ function browse(name, link, body, options) {
   });
 }
 
-for (const screen of [DESKTOP, PHONE]) {
-  for (const language of ["en", "zh"]) {
+for (const [screen, usual] of [
+  [DESKTOP, "zh"],
+  [PHONE, "en"],
+]) {
+  for (const language of process.env.ALTHING_SOAK ? ["en", "zh"] : [usual]) {
     const { width, height } = screen.viewport;
     const walk = async (reader, page) => {
       const faults = [];

@@ -17,6 +17,9 @@ use crate::install::Installer;
 const REPEATED_ON_PAXOS: &str = "bootstrap catch_up coordination corruption elect etcdctl identity \
                                  kill lease lock maintenance members misuse snapshot users watch";
 
+/// Of those, the ones that only a soak repeats. `node/api` makes the same calls on Multi-Paxos.
+const REPEATED_IN_SOAK: [&str; 6] = ["elect", "etcdctl", "lease", "lock", "users", "watch"];
+
 /// The oldest and newest versions of each engine, and the groups of the suites that a soak runs on
 /// them. Such a need is named after the one that it replaces.
 const VERSIONS: [(&str, &[&str]); 12] = [
@@ -123,6 +126,10 @@ impl Plan {
                 let mut needs = needs.clone();
                 if let Variant::Version(version) = variant {
                     needs.extend([version, "soak"]);
+                }
+                let is_long = program.name == "cli/cli" && REPEATED_IN_SOAK.contains(&group);
+                if variant == Variant::Paxos && is_long {
+                    needs.insert("soak");
                 }
                 let full_name = variant.name(program, test);
                 if !options.chooses(&full_name) {

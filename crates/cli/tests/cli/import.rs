@@ -26,15 +26,14 @@ const ROOT: &str = "--user=root:root password";
 #[tokio::test]
 #[ignore = "needs etcd, etcdctl"]
 async fn etcd_3_4_moves_here_and_back() {
-    move_here_and_back(Tools::of_3_4(), KEYS).await;
+    move_here_and_back(Tools::of_3_4(), key_count()).await;
 }
 
 #[tokio::test]
 #[ignore = "needs etcd-3.5"]
 async fn etcd_3_5_moves_here_and_back() {
     let tools = Tools::of("etcd-3.5");
-    let keys = if is_soak() { KEYS } else { KEYS / 10 };
-    move_here_and_back(tools, keys).await;
+    move_here_and_back(tools, key_count()).await;
 }
 
 #[tokio::test]
@@ -49,6 +48,10 @@ async fn etcd_3_6_moves_here_and_back() {
 async fn etcd_3_7_moves_here_and_back() {
     let tools = Tools::of("etcd-3.7");
     move_here_and_back(tools, KEYS / 10).await;
+}
+
+fn key_count() -> usize {
+    if is_soak() { KEYS } else { KEYS / 10 }
 }
 
 async fn move_here_and_back(tools: Tools, keys: usize) {
