@@ -49,7 +49,6 @@ let traffic;
 before(async () => {
   site = await Site.start();
   await Promise.all([addQueues(), addTasks(), addLocksAndKeys(), addJobs(), addTransactions()]);
-  traffic = keepSending();
 });
 after(async () => {
   isOpen = false;
@@ -153,6 +152,8 @@ test("the overview has every kind of trouble", async () => {
   await see(page, ".summaries", "3 of 3 up");
   const leader = /leader (\w+)/.exec(await page.innerText(".summaries"))[1];
   process.kill(Object.entries(NODES).findLast(([name]) => name !== leader)[1], "SIGKILL");
+  // A send that is under way at the kill can fail.
+  traffic = keepSending();
   const found = ["Does not respond", "6 dead", "Paused", "2 waiters", "2 failed", "1 refused"];
   for (const text of [...found, "keeps failing", "holding locks"])
     await see(page, ".findings", text);
