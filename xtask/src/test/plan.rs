@@ -17,7 +17,7 @@ use crate::install::Installer;
 const REPEATED_ON_PAXOS: &str = "bootstrap catch_up coordination corruption elect etcdctl identity \
                                  kill lease lock maintenance members misuse snapshot users watch";
 
-/// Of those, the ones that only a soak repeats. `node/api` makes the same calls on Multi-Paxos.
+/// Of those, the ones that only a soak repeats. `node/api` has these features on Multi-Paxos.
 const REPEATED_IN_SOAK: [&str; 6] = ["elect", "etcdctl", "lease", "lock", "users", "watch"];
 
 /// The oldest and newest versions of each engine, and the groups of the suites that a soak runs on

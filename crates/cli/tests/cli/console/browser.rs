@@ -31,6 +31,8 @@ async fn browse(file: &str, engine: Option<String>, nodes: Value) {
         .envs([("ALTHING_LAB_PAGE", lab), ("CHROMIUM", chromium)])
         .envs(std::env::vars_os().filter(|(name, _)| name == "ALTHING_SCREENSHOTS"))
         .envs(is_soak().then_some(("ALTHING_SOAK", "1")))
+        // The standard output has the verdicts.
+        .stdout(std::io::stderr())
         .status();
     assert!(status.expect("node starts").success());
 }
