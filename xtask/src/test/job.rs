@@ -15,7 +15,7 @@ use super::plan::Variant;
 use super::program::{Build, Needs, Program};
 use super::tally::{Outcome, Tally, verdicts};
 use super::{interrupt, pytest};
-use crate::command::nice;
+use crate::command::{cargo, nice};
 
 /// The time after which a test counts as hung.
 const LIMIT: Duration = Duration::from_secs(15 * 60);
@@ -25,9 +25,9 @@ const LONG_LIMIT: Duration = Duration::from_secs(60 * 60);
 /// The crates whose tests only compute. They run at the lowest priority.
 const PURE_CRATES: [&str; 6] = ["atomic-commit", "consensus", "fuzz", "gossip", "keyspace", "sim"];
 
-/// The programs that have more tests in a build with planted bugs.
-const PLANTED_PROGRAMS: &str =
-    "--test commitment --test golden --test planted --test saga --test synod_model";
+/// Selects the programs that have more tests in a build with planted bugs.
+const PLANTED_PROGRAMS: &str = "--test all -p althing-atomic-commit -p althing-consensus \
+                                -p althing-sim";
 
 /// A contributor's shell can have these. They get a useless value, so a test that reads one fails.
 const CALLERS_VARIABLES: [&str; 7] = [
@@ -132,7 +132,8 @@ impl Job {
 }
 
 fn run_planted(build: &Build<'_>, tally: &Tally) -> Result<()> {
-    let mut cargo = nice(&build.cargo(&format!("test --quiet --no-run {PLANTED_PROGRAMS}")));
+    let line = format!("test --quiet --locked --no-run {PLANTED_PROGRAMS}");
+    let mut cargo = nice(&cargo(build.root, &Vec::from_iter(line.split(' '))));
     let usual = build.programs(&mut nice(&cargo))?;
     let planted = build.programs(cargo.arg("--features=althing-sim/planted-bugs"))?;
     for (usual, planted) in usual.iter().zip(planted) {

@@ -166,7 +166,11 @@ impl Variant {
 fn variants(program: &Program, group: &str, needs: &Needs) -> Vec<Variant> {
     let mut variants = vec![Variant::Usual];
     let is_listed = REPEATED_ON_PAXOS.split(' ').any(|module| module == group);
-    let depends_on_protocol = program.name == "node/api" || program.name == "cli/cli" && is_listed;
+    let depends_on_protocol = match program.name.as_str() {
+        "node/api" => group != "rights",
+        "cli/cli" => is_listed,
+        _ => false,
+    };
     if depends_on_protocol && !needs.contains("etcd") && !needs.contains("soak") {
         variants.push(Variant::Paxos);
     }

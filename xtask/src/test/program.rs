@@ -27,7 +27,7 @@ pub(super) struct Build<'a> {
 /// A built test executable.
 #[derive(Debug)]
 pub(super) struct Program {
-    /// The folder of its crate, and its name unless it has the unit tests: `sim/seeds`.
+    /// The folder of its crate, and its name unless it has the unit tests: `node/api`.
     pub(super) name: String,
     pub(super) tests: BTreeMap<String, Needs>,
     file: PathBuf,

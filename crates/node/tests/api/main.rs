@@ -8,6 +8,7 @@ mod history;
 mod lease;
 mod metrics;
 mod range_stream;
+mod rights;
 mod space;
 mod wait_queue;
 mod watch;

@@ -1,8 +1,6 @@
 //! Model checks of single-decree Paxos with lost, duplicated and reordered messages. A chosen value
 //! must never contradict an earlier one.
 
-mod search;
-
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fmt::Debug;

@@ -2,7 +2,7 @@
 
 use althing_ring::{Node, Placement as _, Ring};
 
-use crate::spread;
+use super::spread;
 
 const KEYS: u64 = 2_000_000;
 

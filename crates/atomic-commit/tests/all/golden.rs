@@ -2,7 +2,7 @@
 //! Participants are n1, n2 and so on. In two-phase commit, n10 is the coordinator. In Paxos Commit,
 //! n10 and n11 are leaders, and n21, n22 and n23 are acceptors.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test -p althing-atomic-commit --test golden` regenerates them.
+//! `UPDATE_GOLDENFILES=1 cargo test -p althing-atomic-commit golden::` regenerates them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;

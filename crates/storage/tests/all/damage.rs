@@ -1,16 +1,16 @@
 //! Tests that damage to durable data is reported and never silently skipped.
 
-mod common;
-
+use crate::common::{
+    MemoryDisk, Model, SMALL, Survival, entries, id, identity, members, node, open,
+};
 use althing_core::{Ballot, ClusterId, Disk, Random, Record};
 use althing_storage::{Identity, OpenError, SnapshotError, Store};
-use common::{MemoryDisk, Model, SMALL, Survival, entries, id, identity, members, open};
 
 /// Returns a disk with a log of several segments, and the log's expected state.
 fn multi_segment_log() -> (MemoryDisk, Model) {
     let disk = MemoryDisk::default();
     let mut opened = open(&disk, 1).expect("a new disk");
-    let mut records = vec![Record::Promise(Ballot::new(1, common::node(1)))];
+    let mut records = vec![Record::Promise(Ballot::new(1, node(1)))];
     records.extend(
         (1..=14).map(|index| Record::Append(entries(index, 1, 1, 100 + index as usize * 400))),
     );
@@ -214,7 +214,7 @@ fn a_folder_with_another_identity_is_refused() {
     };
     let cases = [
         (other(|wanted| wanted.cluster = ClusterId(0xb2)), ["a1", "b2"]),
-        (other(|wanted| wanted.node = common::node(2)), ["n1", "n2"]),
+        (other(|wanted| wanted.node = node(2)), ["n1", "n2"]),
         (other(|wanted| wanted.protocol = "paxos".into()), ["raft", "paxos"]),
     ];
     for (message, values) in cases {

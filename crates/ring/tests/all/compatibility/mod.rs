@@ -23,7 +23,9 @@ fn old_program_runs_without_default_features() {
         command
     };
     run(rustc("src/lib.rs").args(["--crate-type=rlib", "--crate-name=althing_ring"]));
-    run(rustc("tests/compatibility/program.rs").args(["--extern=althing_ring", "-L"]).arg(&out));
+    run(rustc("tests/all/compatibility/program.rs")
+        .args(["--extern=althing_ring", "-L"])
+        .arg(&out));
     run(&mut Command::new(out.join("program")));
 }
 

@@ -3,8 +3,8 @@
 use althing_ring::{Node, Placement as _, Ring, RingError, Settings};
 use proptest::prelude::*;
 
-use crate::model::Model;
-use crate::{Hash, edges, hash, node, nodes, settings, spread};
+use super::model::Model;
+use super::{Hash, edges, hash, node, nodes, settings, spread};
 
 #[derive(Clone, Debug)]
 enum Change {

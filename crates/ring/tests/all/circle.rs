@@ -7,7 +7,7 @@
 
 use althing_ring::{Node, Placement as _, Ring, hash_of_u32};
 
-const TABLE: &str = include_str!("article_circle.csv");
+const TABLE: &str = include_str!("../article_circle.csv");
 
 fn node(id: &'static str, points: [u32; 3]) -> Node<&'static str> {
     Node::new(id).points(points.map(hash_of_u32))

@@ -2,20 +2,17 @@
 //! scenario with its expected output.
 //!
 //! The expected output documents the protocol. `UPDATE_GOLDENFILES=1 cargo test -p
-//! althing-consensus --test golden` regenerates it. Review the diff, and commit only changes that
+//! althing-consensus golden::` regenerates it. Review the diff, and commit only changes that
 //! the papers explain.
-
-mod cluster;
-mod search;
 
 use std::fs;
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 
+use crate::cluster::Cluster;
 use althing_consensus::paxos::PaxosRules;
 use althing_consensus::raft::RaftRules;
 use althing_consensus::replication::Protocol;
-use cluster::Cluster;
 
 /// Returns the scripts in `folder`, sorted.
 fn scripts(folder: &str) -> Vec<PathBuf> {

@@ -43,7 +43,7 @@ const NGINX: [&str; 5] =
 
 #[test]
 fn nginx_of_equal_weights() {
-    assert_matches_vectors(Format::Nginx, &NGINX, include_str!("vectors/nginx-equal.csv"));
+    assert_matches_vectors(Format::Nginx, &NGINX, include_str!("../vectors/nginx-equal.csv"));
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn nginx_of_unequal_weights() {
         .map(|(address, weight)| format!("{address}={weight}"))
         .collect();
     let weighted: Vec<&str> = weighted.iter().map(String::as_str).collect();
-    assert_matches_vectors(Format::Nginx, &weighted, include_str!("vectors/nginx-weighted.csv"));
+    assert_matches_vectors(Format::Nginx, &weighted, include_str!("../vectors/nginx-weighted.csv"));
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn libmemcached_weighted() {
         "10.0.1.7:11211=950",
         "10.0.1.8:11211=100",
     ];
-    let vectors = include_str!("vectors/libmemcached-weighted-w8.csv");
+    let vectors = include_str!("../vectors/libmemcached-weighted-w8.csv");
     assert_matches_vectors(Format::LibmemcachedWeighted, &servers, vectors);
 }
 
@@ -82,9 +82,9 @@ fn libmemcached_unweighted() {
         "127.0.0.1:19104",
         "127.0.0.1:19105",
     ];
-    let vectors = include_str!("vectors/libmemcached-ketama-unweighted5.csv");
+    let vectors = include_str!("../vectors/libmemcached-ketama-unweighted5.csv");
     assert_matches_vectors(Format::Libmemcached, &servers, vectors);
-    let vectors = include_str!("vectors/libmemcached-bytes.csv");
+    let vectors = include_str!("../vectors/libmemcached-bytes.csv");
     assert_matches_byte_vectors(Format::Libmemcached, &servers, vectors);
 }
 
@@ -97,9 +97,9 @@ fn twemproxy_with_names_and_fnv1a() {
         "srv3@127.0.0.1:19104",
         "srv4@127.0.0.1:19105",
     ];
-    let vectors = include_str!("vectors/twemproxy-fnv1a_64_equal_named.csv");
+    let vectors = include_str!("../vectors/twemproxy-fnv1a_64_equal_named.csv");
     assert_matches_vectors(Format::TwemproxyFnv1a64, &servers, vectors);
-    let vectors = include_str!("vectors/twemproxy-fnv1a_64-bytes.csv");
+    let vectors = include_str!("../vectors/twemproxy-fnv1a_64-bytes.csv");
     assert_matches_byte_vectors(Format::TwemproxyFnv1a64, &servers, vectors);
 }
 
@@ -112,6 +112,6 @@ fn twemproxy_weighted_with_md5() {
         "127.0.0.1:19104=5",
         "127.0.0.1:19105=10",
     ];
-    let vectors = include_str!("vectors/twemproxy-md5_weighted_plain.csv");
+    let vectors = include_str!("../vectors/twemproxy-md5_weighted_plain.csv");
     assert_matches_vectors(Format::TwemproxyMd5, &servers, vectors);
 }

@@ -2,9 +2,6 @@
 //! crashes, restarts and spurious timeouts. The checks run the library's own state machines.
 //! `ALTHING_SOAK=1` explores more states.
 
-#[path = "../../consensus/tests/search/mod.rs"]
-mod search;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::hash::Hash;

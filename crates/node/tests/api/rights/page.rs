@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::{Caller, Case};
+use super::{Caller, Case};
 
 const PAGE: &str = "../../docs/reference/server/authorization.md";
 
@@ -32,7 +32,7 @@ tested route there. It uses three identities:
 *Positions* is the number of ways in which the request is tested: alone, in either branch of a
 transaction, and in nested transactions.
 
-`UPDATE_GOLDENFILES=1 cargo test -p althing-node --test rights` generates this page.
+`UPDATE_GOLDENFILES=1 cargo test -p althing-node --test api rights` generates this page.
 
 | Call | Request | Positions | Anonymous | User | Root |
 |---|---|---:|---|---|---|

@@ -1,10 +1,8 @@
 //! Tests that snapshots are written, read, sent and received atomically.
 
-mod common;
-
+use crate::common::{Fault, MemoryDisk, Survival, entries, id, members, open};
 use althing_core::{Disk, LogId, Record};
 use althing_storage::{ReceiveOutcome, SnapshotError, SnapshotStore};
-use common::{Fault, MemoryDisk, Survival, entries, id, members, open};
 
 fn content(size: usize) -> Vec<u8> {
     (0..size).map(|byte| (byte % 251) as u8).collect()

@@ -1,11 +1,9 @@
 //! Tests that acknowledged writes survive a crash or fault at every disk call.
 
-mod common;
-
+use crate::common::{Fault, MemoryDisk, Model, Survival, entries, id, members, node, open};
 use althing_core::codec::Writer;
 use althing_core::{Acceptance, Ballot, Index, LogId, Random, Record};
 use althing_storage::{OpenError, OpenedStore, ReceiveOutcome, SnapshotStore, WalWriteError};
-use common::{Fault, MemoryDisk, Model, Survival, entries, id, members, open};
 
 /// One operation of a replica on its store.
 #[derive(Clone, Debug)]
@@ -30,14 +28,14 @@ fn workload(seed: u64, length: usize) -> Vec<Step> {
         let step = match random.below(11) {
             0 => {
                 round += 1;
-                Step::Commit(vec![Record::Promise(Ballot::new(round, common::node(1)))])
+                Step::Commit(vec![Record::Promise(Ballot::new(round, node(1)))])
             }
             1 if last > model.begin.index.0 => {
                 // A new leader overwrites the tail.
                 let first = last - random.below((last - model.begin.index.0).min(3));
                 round += 1;
                 let new = Record::Append(entries(first, 2, round, 100));
-                Step::Commit(vec![Record::Promise(Ballot::new(round, common::node(1))), new])
+                Step::Commit(vec![Record::Promise(Ballot::new(round, node(1))), new])
             }
             2 if model.entries.len() > 4 => {
                 let covered = random.below(model.entries.len() as u64) as usize;
@@ -48,7 +46,7 @@ fn workload(seed: u64, length: usize) -> Vec<Step> {
             10 if last > model.begin.index.0 => {
                 // A new Multi-Paxos leader proposes existing entries again.
                 round += 1;
-                let ballot = Ballot::new(round, common::node(1));
+                let ballot = Ballot::new(round, node(1));
                 let through = Index(last - random.below((last - model.begin.index.0).min(5)));
                 let accept = Record::Accept(Acceptance { ballot, through });
                 Step::Commit(vec![Record::Promise(ballot), accept])
@@ -310,7 +308,7 @@ fn a_commit_is_one_write_and_one_sync() {
     let mut opened = open(&disk, 1).expect("a new disk");
     let calls = disk.calls();
     let records =
-        [Record::Promise(Ballot::new(1, common::node(1))), Record::Append(entries(1, 20, 1, 200))];
+        [Record::Promise(Ballot::new(1, node(1))), Record::Append(entries(1, 20, 1, 200))];
     opened.wal.commit(&records).expect("the disk has space");
     assert_eq!(disk.calls() - calls, 2);
 }

@@ -1,7 +1,7 @@
 //! Golden scripts of single-decree Paxos: each file in `tests/synod_scripts` traces all messages of
 //! one scenario. Acceptors are A, B and C, proposers are n1, n2 and so on, and L is the learner.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test -p althing-consensus --test synod_golden` regenerates them.
+//! `UPDATE_GOLDENFILES=1 cargo test -p althing-consensus synod_golden::` regenerates them.
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -1,7 +1,5 @@
 //! An in-memory disk with fault injection (power loss at any call, lost unsynced data, no space),
 //! and a reference model of the log.
-#![allow(dead_code, reason = "every test file uses another part of it")]
-
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -9,9 +9,9 @@ use tempfile::TempDir;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::Caller;
-use crate::call::{Transport, grpc, json as post};
-use crate::cases::{Case, bytes};
+use super::Caller;
+use super::call::{Transport, grpc, json as post};
+use super::cases::{Case, bytes};
 
 /// The node and the tokens of its users.
 pub(crate) struct Server {

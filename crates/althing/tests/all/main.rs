@@ -1,0 +1,7 @@
+//! The tests of the library that need no server.
+
+mod api;
+mod examples;
+mod in_process;
+mod metrics;
+mod work;

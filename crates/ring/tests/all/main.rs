@@ -1,0 +1,12 @@
+//! The tests of the ring through its public API.
+
+mod algorithms;
+mod circle;
+mod compatibility;
+mod examples;
+mod formats;
+mod hostile;
+mod memcached;
+mod properties;
+mod serde;
+mod tower;
