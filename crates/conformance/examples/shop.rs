@@ -1,7 +1,7 @@
 //! A web shop that saves an order and sends its task in one transaction. Start any number of it.
 //!
 //! ```sh
-//! DATABASE_URL=postgres://localhost/shop cargo run --example shop 127.0.0.1:3000
+//! DATABASE_URL=postgres://localhost/shop cargo run -F sqlx --example shop 127.0.0.1:3000
 //! curl -X POST localhost:3000/orders/1/250
 //! ```
 

@@ -1,7 +1,7 @@
 //! The stock of the shop in `crates/python/examples/checkout.py`: two tasks that its sagas call.
 //!
 //! ```sh
-//! ALTHING_ENGINE=postgres://localhost/shop cargo run --example stock
+//! ALTHING_ENGINE=postgres://localhost/shop cargo run -F sqlx --example stock
 //! ```
 
 use std::error::Error;

@@ -30,6 +30,7 @@ struct GuidesQueues;
 #[doc = include_str!("../../../docs/guides/ring.md")]
 struct GuidesRing;
 
+#[cfg(feature = "sqlx")]
 #[doc = include_str!("../../../docs/guides/rust-tasks.md")]
 struct GuidesRustTasks;
 
@@ -39,6 +40,7 @@ struct GuidesSchedules;
 #[doc = include_str!("../../../docs/guides/share.md")]
 struct GuidesShare;
 
+#[cfg(feature = "sqlx")]
 #[doc = include_str!("../../../docs/guides/sagas.md")]
 struct GuidesSagas;
 

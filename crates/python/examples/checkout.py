@@ -6,7 +6,7 @@ In this folder, with `pip install sqlalchemy psycopg`:
     python checkout.py 10000            # Creates the tables, and places the orders.
     althing txn serve
     python -m althing.worker checkout
-    cargo run --example stock
+    cargo run -F sqlx --example stock
 
 Any of these processes, and the database, can be killed at any time. Start them again, and the money
 and the stock add up. No transaction spans two services, so each could have its own database.

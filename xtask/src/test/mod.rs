@@ -32,8 +32,13 @@ use tally::Tally;
 /// Runs the tests. Returns `false` if one fails, or is skipped under `--no-skip`.
 pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     let mut installer = Installer::new(root);
-    let has_kafka = options.is_whole() && installer.provide(need("openssl-headers")).is_ok();
-    let mut build = Build { root, arguments: &options.cargo_arguments, has_kafka };
+    let mut build = Build { root, arguments: &options.cargo_arguments, has_kafka: false };
+    // Once Kafka is installed, a choice of tests reuses the build of the whole run.
+    let wants_kafka =
+        options.is_whole() || build.has_suites() && installer.folder_of(need("kafka")).is_some();
+    let has_kafka = wants_kafka && installer.provide(need("openssl-headers")).is_ok();
+    build.has_kafka = has_kafka;
+
     let mut plan = thread::scope(|scope| {
         if options.is_whole() {
             // Downloads leave the cores idle, so the tests are built meanwhile.

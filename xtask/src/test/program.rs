@@ -44,7 +44,19 @@ impl Build<'_> {
     }
 
     pub(super) fn features(&self) -> Option<&'static str> {
-        self.has_kafka.then_some("--features=althing-conformance/kafka")
+        if self.has_kafka {
+            return Some("--features=althing-conformance/kafka,althing-conformance/sqlx");
+        }
+        self.has_suites().then_some("--features=althing-conformance/sqlx")
+    }
+
+    /// Returns whether the arguments select the crate of the suites.
+    pub(super) fn has_suites(&self) -> bool {
+        let has = |flag: &str| self.arguments.iter().any(|word| word.starts_with(flag));
+        let is_named = self.arguments.iter().any(|word| word.ends_with("althing-conformance"));
+        let lists_packages = has("-p") || has("--package");
+        // Without such a list, the name follows `--exclude`.
+        is_named == lists_packages
     }
 
     /// Runs a `cargo test --no-run`, and returns its programs.

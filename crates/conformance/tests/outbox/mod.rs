@@ -1,5 +1,8 @@
 //! The outbox, its relays and the inbox, on each database and with each driver.
 
+#[cfg(feature = "sqlx")]
+mod drivers;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -11,8 +14,17 @@ use althing_conformance::orders::Shop;
 use althing_conformance::{Deployment, TEST_TIMEOUT, connect, servers, suite};
 use futures_util::TryStreamExt as _;
 use libtest_mimic::Trial;
-use sqlx::Connection as _;
 use tokio::time::{sleep, timeout};
+
+/// Lists the cases in a build without sqlx.
+#[cfg(not(feature = "sqlx"))]
+mod drivers {
+    pub(super) use check_mysql as check_postgres;
+
+    pub(super) async fn check_mysql(_: super::Deployment) {
+        panic!("the test needs `--features althing-conformance/sqlx`");
+    }
+}
 
 /// What a database needs, and the function that starts it.
 type Database = (&'static str, fn() -> Option<Deployment>);
@@ -33,15 +45,8 @@ pub(crate) fn run() -> bool {
             };
             check_database(&url, open().await, open().await).await;
         }),
-        trial("postgres_relays_what_commits", POSTGRES, async |database| {
-            let url = database.url();
-            let connected = tokio_postgres::connect(&url, tokio_postgres::NoTls).await;
-            let (native, connection) = connected.expect("it connects");
-            tokio::spawn(connection);
-            let sqlx = sqlx::PgConnection::connect(&url).await.expect("it connects");
-            check_database(&url, native, sqlx).await;
-        }),
-        trial("mariadb_relays_what_commits", MARIADB, check_mysql),
+        trial("postgres_relays_what_commits", POSTGRES, drivers::check_postgres),
+        trial("mariadb_relays_what_commits", MARIADB, drivers::check_mysql),
         trial("a_failing_queue_holds_up_no_other", POSTGRES, async |database| {
             a_failing_queue_holds_up_no_other(&database.url()).await;
         }),
@@ -57,16 +62,9 @@ pub(crate) fn run() -> bool {
             }
             println!("{}; killed {:?}", shop.finish().await, shop.kills);
         }),
-        trial("mysql_relays_what_commits", MYSQL, check_mysql),
+        trial("mysql_relays_what_commits", MYSQL, drivers::check_mysql),
     ];
     suite::run(2, trials)
-}
-
-async fn check_mysql(database: Deployment) {
-    let url = database.url();
-    let native = mysql_async::Conn::from_url(&url).await.expect("it connects");
-    let sqlx = sqlx::MySqlConnection::connect(&url).await.expect("it connects");
-    check_database(&url, native, sqlx).await;
 }
 
 fn trial(
@@ -114,10 +112,10 @@ macro_rules! drivers {
 
 drivers!(
     tokio_postgres::Client: &Self,
-    mysql_async::Conn: &mut Self,
-    sqlx::PgConnection: &mut Self,
-    sqlx::MySqlConnection: &mut Self
+    mysql_async::Conn: &mut Self
 );
+#[cfg(feature = "sqlx")]
+drivers!(sqlx::PgConnection: &mut Self, sqlx::MySqlConnection: &mut Self);
 
 impl Driver for SqliteConnection {
     async fn write(&mut self, queue: &str, message: Message) -> Result<(), Error> {
