@@ -1,4 +1,4 @@
-//! Compiles the protocol of `althing txn serve` without `protoc`, and unpacks the lab's page.
+//! Unpacks the lab's page.
 
 use std::error::Error;
 use std::fs::{self, File};
@@ -8,11 +8,6 @@ use std::{env, io};
 use flate2::read::GzDecoder;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed=proto");
-    let mut compiler = protox::Compiler::new(["proto"])?;
-    compiler.include_imports(true).open_file("transactions.proto")?;
-    tonic_prost_build::configure().compile_fds(compiler.file_descriptor_set())?;
-
     println!("cargo::rerun-if-env-changed=ALTHING_LAB_PAGE");
     let mut page = File::create(Path::new(&env::var("OUT_DIR")?).join("lab.html"))?;
     if let Ok(other) = env::var("ALTHING_LAB_PAGE") {

@@ -1,8 +1,8 @@
 //! The etcd v3 wire types and stubs, client and server side, with the JSON mapping of etcd's
 //! gateway.
 //!
-//! The types are generated from `proto/`, whose names and field numbers match etcd 3.6. The
-//! services are KV, Watch, Lease, Cluster, Maintenance, Auth, Lock and Election.
+//! `xtask/protobuf` generates the types from `proto/`, whose names and field numbers match etcd
+//! 3.6. The services are KV, Watch, Lease, Cluster, Maintenance, Auth, Lock and Election.
 //!
 //! The `serde` implementations write JSON as the gateway does: field names as in the `.proto` file,
 //! 64-bit integers as strings, bytes as base64, and no fields with default values. They also read
@@ -22,27 +22,27 @@ pub type FittedCodec<T, U> = SmallBufferCodec<T, U>;
 pub type FittedEncoder<T> = PresizingEncoder<T>;
 
 /// The encoded file descriptor set, for gRPC reflection.
-pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+pub const DESCRIPTORS: &[u8] = include_bytes!("../generated/descriptors.bin");
 
 /// Permissions and user options.
 #[allow(warnings, reason = "generated code")]
 pub mod authpb {
-    include!(concat!(env!("OUT_DIR"), "/authpb.rs"));
-    include!(concat!(env!("OUT_DIR"), "/authpb.serde.rs"));
+    include!("../generated/authpb.rs");
+    include!("../generated/authpb.serde.rs");
 }
 
 /// Key-value pairs and watch events.
 #[allow(warnings, reason = "generated code")]
 pub mod mvccpb {
-    include!(concat!(env!("OUT_DIR"), "/mvccpb.rs"));
-    include!(concat!(env!("OUT_DIR"), "/mvccpb.serde.rs"));
+    include!("../generated/mvccpb.rs");
+    include!("../generated/mvccpb.serde.rs");
 }
 
 /// The KV, Watch, Lease, Cluster, Maintenance and Auth services and their messages.
 #[allow(warnings, reason = "generated code")]
 pub mod etcdserverpb {
-    include!(concat!(env!("OUT_DIR"), "/etcdserverpb.rs"));
-    include!(concat!(env!("OUT_DIR"), "/etcdserverpb.serde.rs"));
+    include!("../generated/etcdserverpb.rs");
+    include!("../generated/etcdserverpb.serde.rs");
 }
 
 impl etcdserverpb::Member {
@@ -62,15 +62,15 @@ impl etcdserverpb::Member {
 /// The lock service and its messages.
 #[allow(warnings, reason = "generated code")]
 pub mod v3lockpb {
-    include!(concat!(env!("OUT_DIR"), "/v3lockpb.rs"));
-    include!(concat!(env!("OUT_DIR"), "/v3lockpb.serde.rs"));
+    include!("../generated/v3lockpb.rs");
+    include!("../generated/v3lockpb.serde.rs");
 }
 
 /// The election service and its messages.
 #[allow(warnings, reason = "generated code")]
 pub mod v3electionpb {
-    include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
-    include!(concat!(env!("OUT_DIR"), "/v3electionpb.serde.rs"));
+    include!("../generated/v3electionpb.rs");
+    include!("../generated/v3electionpb.serde.rs");
 }
 
 #[cfg(test)]

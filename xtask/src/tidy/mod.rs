@@ -85,7 +85,7 @@ fn collect_files(root: &Path, folder: &Path, files: &mut Vec<File>) -> Result<()
         if kind.is_dir() {
             let is_hidden =
                 name.starts_with('.') && !matches!(&*name, ".ci" | ".cargo" | ".github");
-            if !is_hidden && name != "target" && name != "vendor" {
+            if !is_hidden && !matches!(&*name, "generated" | "target" | "vendor") {
                 collect_files(root, &path, files)?;
             }
         } else if kind.is_file() && should_check_file(&path) {

@@ -302,8 +302,8 @@ async fn reservations_are_confirmed_or_cancelled_over_http() {
 
 /// The generated gRPC client.
 #[allow(warnings, reason = "generated code")]
-mod protocol {
-    tonic::include_proto!("althing.transactions.v1");
+pub(crate) mod protocol {
+    include!("../../generated/althing.transactions.v1.rs");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,7 +18,7 @@ use super::listing::ListArguments;
 
 #[allow(warnings, reason = "generated code")]
 mod protocol {
-    tonic::include_proto!("althing.transactions.v1");
+    include!("../../../generated/althing.transactions.v1.rs");
 }
 
 /// The route that matches every gRPC method.

@@ -5,6 +5,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::txn::protocol;
 use crate::sagas::Service;
 use crate::support::{Background, althing, feed, http, stderr, wait_until};
 
@@ -96,11 +97,6 @@ async fn a_page_that_rebinds_its_name_reads_nothing() {
 
     let open = Server::start(&[("ALTHING_ALLOW_HOST", "*")]);
     assert_eq!(status(&open, "page.example", "/v1/transactions").await, 200);
-}
-
-#[allow(warnings, reason = "generated code")]
-mod protocol {
-    tonic::include_proto!("althing.transactions.v1");
 }
 
 #[tokio::test(flavor = "multi_thread")]
