@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Instant;
 
 use anyhow::Result;
 
 use crate::command::{cargo, find_in_path, may_skip, succeeds, target_dir};
+use crate::cost::Meter;
 use crate::install::from_conda;
 use crate::{console, features, lab, layering, python, site, tidy};
 
@@ -43,11 +43,11 @@ type Step = fn(&Path) -> Result<bool>;
 fn run_steps(root: &Path, steps: &[(&str, Step)]) -> Result<bool> {
     let mut failed = Vec::new();
     for (name, step) in steps {
-        let start = Instant::now();
+        let meter = Meter::start();
         println!("== {name}");
         let passed = step(root)?;
         let verdict = if passed { "ok" } else { "FAILED" };
-        println!("== {name}: {verdict} ({:.1} s)", start.elapsed().as_secs_f64());
+        println!("{verdict:6} {}  check: {name}", meter.read());
         if !passed {
             failed.push(*name);
         }

@@ -1,12 +1,14 @@
 //! Helpers that start other programs.
 
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::process::{Child, Command, Stdio};
 
 pub(crate) use althing_testbed::without_package_variables;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
+
+use crate::cost;
 
 /// Returns a command that runs, in `root`, the cargo that started this program.
 pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
@@ -33,9 +35,7 @@ pub(crate) fn nice(command: &Command) -> Command {
 
 /// Runs `command` with inherited output. Returns whether it succeeded.
 pub(crate) fn succeeds(command: &mut Command) -> Result<bool> {
-    let program = command.get_program().to_string_lossy().into_owned();
-    let status = command.status().with_context(|| format!("cannot start {program}"))?;
-    Ok(status.success())
+    Ok(cost::wait(start(command)?)?.success())
 }
 
 /// Runs `command` with only its errors shown.
@@ -47,11 +47,12 @@ pub(crate) fn run_quietly(command: &mut Command) -> Result<()> {
 
 /// Returns what `command` prints. Its errors are shown.
 pub(crate) fn bytes_of(command: &mut Command) -> Result<Vec<u8>> {
-    let output = command.stderr(Stdio::inherit()).output();
-    let program = command.get_program().display();
-    let output = output.with_context(|| format!("cannot start {program}"))?;
-    ensure!(output.status.success(), "{program} failed");
-    Ok(output.stdout)
+    let mut child = start(command.stdin(Stdio::null()).stdout(Stdio::piped()))?;
+    let mut printed = Vec::new();
+    child.stdout.take().expect("it is piped").read_to_end(&mut printed)?;
+
+    ensure!(cost::wait(child)?.success(), "{} failed", command.get_program().display());
+    Ok(printed)
 }
 
 /// Like [`bytes_of`], for text.
@@ -63,14 +64,6 @@ pub(crate) fn text_of(command: &mut Command) -> Result<String> {
 pub(crate) fn metadata(root: &Path) -> Result<Value> {
     let json = bytes_of(&mut cargo(root, &["metadata", "--no-deps", "--format-version=1"]))?;
     Ok(serde_json::from_slice(&json)?)
-}
-
-/// Calls `work`, and prints how long that part of the run takes.
-pub(crate) fn timed<T>(name: &str, work: impl FnOnce() -> T) -> T {
-    let start = Instant::now();
-    let result = work();
-    println!("== {name}: {:.0} s", start.elapsed().as_secs_f64());
-    result
 }
 
 /// Looks `program` up in `PATH`.
@@ -92,4 +85,8 @@ pub(crate) fn is_env_flag_set(variable: &str) -> bool {
 pub(crate) fn may_skip(error: &anyhow::Error) -> bool {
     println!("SKIPPED: {error:#}");
     !is_env_flag_set("CI")
+}
+
+fn start(command: &mut Command) -> Result<Child> {
+    command.spawn().with_context(|| format!("cannot start {}", command.get_program().display()))
 }

@@ -65,7 +65,8 @@ const LAYER_ORDER: &[(&[&str], &[&str])] = &[
 ];
 
 /// Tool crates. They may depend on any other crate, and no crate may depend on them.
-const TOOL_CRATES: &[&str] = &["althing-bench", "althing-fuzz", "xtask", "xtask-features", "xtask-protobuf"];
+const TOOL_CRATES: &[&str] =
+    &["althing-bench", "althing-fuzz", "xtask", "xtask-features", "xtask-protobuf"];
 
 /// Prints the dependencies that violate the layering. Returns whether there are none.
 pub(crate) fn check(root: &Path) -> Result<bool> {

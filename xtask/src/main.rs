@@ -9,6 +9,7 @@ mod check;
 mod command;
 mod compat;
 mod console;
+mod cost;
 mod dist;
 mod features;
 mod install;

@@ -6,7 +6,8 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::command::{succeeds, target_dir, timed, without_package_variables};
+use crate::command::{succeeds, target_dir, without_package_variables};
+use crate::cost::timed;
 use crate::install::from_conda;
 use crate::python::{self, GLIBC};
 

@@ -15,7 +15,8 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
-use crate::command::{succeeds, target_dir, timed};
+use crate::command::{succeeds, target_dir};
+use crate::cost::timed;
 use crate::install::{export, from_pypi, install_once};
 
 /// The commit of the last release. `command_line::UNLISTED` describes it too.

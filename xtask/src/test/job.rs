@@ -16,6 +16,7 @@ use super::program::{Build, Needs, Program};
 use super::tally::{Outcome, Tally, verdicts};
 use super::{interrupt, pytest};
 use crate::command::{cargo, nice};
+use crate::cost::{self, Meter};
 
 /// The time after which a test counts as hung.
 const LIMIT: Duration = Duration::from_secs(15 * 60);
@@ -163,34 +164,34 @@ fn supervise(
     let errors = NamedTempFile::new().context("cannot create the test output file")?;
     command.stdin(Stdio::null()).stdout(log.reopen()?).stderr(errors.reopen()?);
     let mut child = command.spawn().context("cannot start the test program")?;
-    let start = Instant::now();
-    let mut deadline = start + limit;
+    let meter = Meter::start();
+    let mut deadline = Instant::now() + limit;
     let mut ended = 0;
     let failure = loop {
-        if let Some(status) = child.try_wait()? {
+        if let Some(status) = cost::try_wait(&mut child)? {
             break (!status.success()).then(|| status.to_string());
         }
         if is_interrupted() {
-            kill_tree(&mut child)?;
+            kill_tree(child)?;
             break Some("interrupted".to_owned());
         }
         if Instant::now() > deadline {
             let before = std::mem::replace(&mut ended, verdicts(&read()?).len());
             if ended == before {
-                kill_tree(&mut child)?;
+                kill_tree(child)?;
                 break Some(format!("killed, because no test has ended for {limit:?}"));
             }
             deadline += limit;
         }
-        let pause = start.elapsed() / 10;
+        let pause = meter.read().elapsed / 10;
         std::thread::sleep(pause.clamp(Duration::from_millis(2), Duration::from_millis(100)));
     };
     let errors = String::from_utf8_lossy(&fs::read(errors)?).into_owned();
-    Ok(Outcome { failure, output: read()?, errors, elapsed: start.elapsed() })
+    Ok(Outcome { failure, output: read()?, errors, cost: meter.read() })
 }
 
 /// Kills a test with its servers. A process group would not get the terminal's Ctrl-C.
-fn kill_tree(child: &mut Child) -> Result<()> {
+fn kill_tree(child: Child) -> Result<()> {
     let table = Command::new("ps").args(["-A", "-o", "ppid=", "-o", "pid="]).output();
     let table = String::from_utf8(table.map(|table| table.stdout).unwrap_or_default())?;
     let rows = table.lines().filter_map(|row| row.trim().split_once(' '));
@@ -203,7 +204,7 @@ fn kill_tree(child: &mut Child) -> Result<()> {
         kill.arg(process);
     }
     kill.status()?;
-    child.wait()?;
+    cost::wait(child)?;
     Ok(())
 }
 

@@ -12,18 +12,20 @@ mod pytest;
 mod schedule;
 mod tally;
 
+use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 use std::thread;
 
 use althing_testbed::need;
 use althing_testbed::needs::EVERYDAY;
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 pub(crate) use options::Options;
 
-use crate::command::timed;
+use crate::command::target_dir;
 use crate::compat;
+use crate::cost::timed;
 use crate::install::Installer;
 use plan::Plan;
 use program::Build;
@@ -77,5 +79,10 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
             }
         }
     }
-    Ok(tally.report(options.no_skip))
+
+    let has_passed = tally.report(options.no_skip);
+    let costs = target_dir(root).join("test-costs.txt");
+    fs::write(&costs, tally.costs().concat())
+        .with_context(|| format!("cannot write {}", costs.display()))?;
+    Ok(has_passed)
 }

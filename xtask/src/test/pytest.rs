@@ -11,6 +11,7 @@ use super::job::Job;
 use super::program::Build;
 use super::tally::Tally;
 use crate::command::{run_quietly, target_dir};
+use crate::cost::timed;
 use crate::python::{self, only_entry};
 
 /// The needs of some of these tests. `crates/python/tests/servers.py` skips those that lack one.
@@ -35,11 +36,13 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
             return Ok(());
         }
     };
-    let wheel = if is_soak {
-        python::build_release(build.root, &tools)?
-    } else {
-        python::build_debug(build.root, &tools, build.features().unwrap_or_default())?
-    };
+    let wheel = timed("building the wheel", || {
+        if is_soak {
+            python::build_release(build.root, &tools)
+        } else {
+            python::build_debug(build.root, &tools, build.features().unwrap_or_default())
+        }
+    })?;
     let folder = tempfile::tempdir().context("cannot create a temporary folder")?;
     let python = folder.path().join("bin/python");
     run_quietly(Command::new(tools.join("bin/python")).args(["-m", "venv"]).arg(folder.path()))?;

@@ -9,7 +9,8 @@ use super::job::Job;
 use super::program::Build;
 use super::tally::Tally;
 use super::{Options, interrupt};
-use crate::command::{cargo, nice, succeeds, timed};
+use crate::command::{cargo, nice, succeeds};
+use crate::cost::timed;
 
 type Queue = Mutex<VecDeque<Job>>;
 

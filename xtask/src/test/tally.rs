@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use crate::cost::Cost;
+
+/// The length of the list of the costliest tests.
+const COSTLIEST: usize = 10;
+
 /// The results of a run so far.
 pub(super) struct Tally(Mutex<Counts>);
 
@@ -12,7 +17,7 @@ pub(super) struct Outcome {
     pub(super) failure: Option<String>,
     pub(super) output: String,
     pub(super) errors: String,
-    pub(super) elapsed: Duration,
+    pub(super) cost: Cost,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -31,6 +36,8 @@ struct Counts {
     inapplicable: usize,
     left_to_soak: usize,
     failures: Vec<String>,
+    /// The processor time of each test. Tests that run at once on shared servers count as one.
+    costs: Vec<(Duration, String)>,
     /// The names of what is skipped, by the reason.
     skips: BTreeMap<String, Vec<String>>,
 }
@@ -42,7 +49,7 @@ impl Tally {
 
     /// Counts the tests of a program. It fails unless the `expected` number has a verdict.
     pub(super) fn record(&self, name: &str, expected: Option<usize>, outcome: &Outcome) {
-        let Outcome { failure, output, errors, elapsed } = outcome;
+        let Outcome { failure, output, errors, cost } = outcome;
         let verdicts = verdicts(output);
         let mut failed = Vec::new();
         for (test, verdict) in &verdicts {
@@ -52,17 +59,18 @@ impl Tally {
                 Verdict::Ignored(reason) if reason.starts_with("does not apply") => {
                     self.counts().inapplicable += 1;
                 }
+                Verdict::Ignored("needs soak") => self.counts().left_to_soak += 1,
                 Verdict::Ignored(reason) => self.skip(test, 1, reason),
             }
         }
         let found = verdicts.len();
         let missing = expected.filter(|expected| *expected != found);
         let missing = missing.map(|expected| format!("{found} of {expected} tests have a verdict"));
-        let seconds = elapsed.as_secs_f64();
+        self.counts().costs.extend(costs_of_tests(name, outcome));
         let Some(failure) = failure.as_ref().or(missing.as_ref()) else {
-            return println!("ok     {seconds:6.1} s  {name}");
+            return println!("ok     {cost}  {name}");
         };
-        println!("FAILED {seconds:6.1} s  {name}\n{errors}{output}");
+        println!("FAILED {cost}  {name}\n{errors}{output}");
         self.counts().failed += failed.len().saturating_sub(1);
         self.fail(name, &format!("{failure}: {}\n{}", failed.join(", "), causes(output)));
     }
@@ -84,9 +92,21 @@ impl Tally {
         self.counts().skipped > 0
     }
 
+    /// Returns a line for each test with its processor time, the costliest first.
+    pub(super) fn costs(&self) -> Vec<String> {
+        let mut counts = self.counts();
+        counts.costs.sort();
+        let costs = counts.costs.iter().rev();
+        costs.map(|(cpu, name)| format!("{:6.1} CPU s  {name}\n", cpu.as_secs_f64())).collect()
+    }
+
     /// Prints the summary. Returns whether the run succeeds.
     pub(super) fn report(&self, no_skip: bool) -> bool {
+        let costliest = String::from_iter(self.costs().into_iter().take(COSTLIEST));
         let counts = self.counts();
+        let total: Duration = counts.costs.iter().map(|(cpu, _)| cpu).sum();
+        print!("\nthe tests took {:.0} CPU s; the costliest:\n{costliest}", total.as_secs_f64());
+
         for (reason, names) in &counts.skips {
             println!("\nSKIPPED: {reason}\n  {}", names.join("\n  "));
         }
@@ -142,6 +162,21 @@ fn split_after_name(line: &str) -> Option<(&str, &str)> {
     Some((&line[..end], &line[end + 1..]))
 }
 
+/// Divides a job's processor time. pytest prints a line `cpu SECONDS TEST` for each test.
+fn costs_of_tests(job: &str, outcome: &Outcome) -> Vec<(Duration, String)> {
+    let parse = |line: &str| {
+        let (seconds, test) = line.strip_prefix("cpu ")?.split_once(' ')?;
+        let cpu = Duration::try_from_secs_f64(seconds.parse().ok()?).ok()?;
+        Some((cpu, format!("{job} {test}")))
+    };
+    let mut costs = Vec::from_iter(outcome.output.lines().filter_map(parse));
+
+    let rest = outcome.cost.cpu.saturating_sub(costs.iter().map(|(cpu, _)| cpu).sum());
+    let name = if costs.is_empty() { job.to_owned() } else { format!("{job}, outside its tests") };
+    costs.push((rest, name));
+    costs
+}
+
 /// Returns the first panics and errors of a program's output, for the end of a long log.
 fn causes(output: &str) -> String {
     let lines: Vec<&str> = output.lines().collect();
@@ -159,7 +194,7 @@ mod tests {
         let tally = Tally::new(0);
         let output = output.to_owned();
         let errors = String::new();
-        let outcome = Outcome { failure: None, output, errors, elapsed: Duration::ZERO };
+        let outcome = Outcome { failure: None, output, errors, cost: Cost::default() };
         tally.record("a", Some(1), &outcome);
         tally.report(true)
     }
@@ -170,6 +205,18 @@ mod tests {
         assert!(succeeds_in_ci("test a ... ignored (does not apply: it has no keys)"));
         assert!(!succeeds_in_ci("test a ... ignored (the engine is not installed)"));
         assert!(!succeeds_in_ci("running 0 tests\ntest result: ok. 0 passed"));
+    }
+
+    #[test]
+    fn a_job_keeps_the_time_that_none_of_its_tests_reports() {
+        let seconds = Duration::from_secs;
+        let cost = Cost { elapsed: seconds(60), cpu: seconds(5) };
+        let output = "cpu 2.00 a.py::b[c d]\ncpu is busy".to_owned();
+        let outcome = Outcome { failure: None, output, errors: String::new(), cost };
+
+        let expected = [(2, "python a.py::b[c d]"), (3, "python, outside its tests")];
+        let expected = expected.map(|(cpu, name)| (seconds(cpu), name.to_owned()));
+        assert_eq!(costs_of_tests("python", &outcome), expected);
     }
 
     #[test]

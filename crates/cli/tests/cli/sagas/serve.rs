@@ -5,9 +5,9 @@ use std::process::Command;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::txn::protocol;
 use crate::sagas::Service;
 use crate::support::{Background, althing, feed, http, stderr, wait_until};
+use crate::txn::protocol;
 
 /// A running coordinator.
 struct Server {
