@@ -1,6 +1,5 @@
 //! Static checks: everything that needs no running product.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -13,7 +12,7 @@ use crate::{console, features, lab, layering, python, site, tidy};
 
 /// Runs every check, cheapest first, and continues after a failure. Returns whether all passed.
 pub(crate) fn run(root: &Path) -> Result<bool> {
-    let steps: [(&str, Step); 15] = [
+    let steps: [(&str, Step); 13] = [
         ("layering", layering::check),
         ("tidiness", tidy::check),
         ("dependency policy", check_dependency_policy),
@@ -26,9 +25,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
         ("site", site::check),
         ("shared build", features::check_shared_build),
         ("clippy", features::lint_all),
-        ("few features", features::lint_few),
-        ("beside sqlx", check_beside_sqlx),
-        ("documentation", check_documentation),
+        ("documentation", features::document_all),
     ];
     run_steps(root, &steps)
 }
@@ -90,35 +87,6 @@ fn check_links(root: &Path) -> Result<bool> {
     // The help has such a pattern in plain text.
     lychee.args(["--exclude", "HOST:PORT"]);
     succeeds(lychee.args(["*.md", "*/*.md", "crates/*/*.md", "docs/*/**/*.md"]))
-}
-
-/// Checks a program whose sqlx forces the oldest SQLite binding that the library accepts.
-fn check_beside_sqlx(root: &Path) -> Result<bool> {
-    let folder = tempfile::tempdir()?;
-    let library = root.join("crates/althing");
-    let manifest = format!(
-        "package = {{ name = 'user', edition = '2024' }}\nlib.path = 'lib.rs'\n[dependencies]\n\
-         althing = {{ path = {library:?}, features = ['sqlite', 'sqlx', 'transactions'] }}\n\
-         sqlx = {{ version = '0.9', default-features = false, features = ['chrono'] }}"
-    );
-    let [path, source, lock] =
-        ["Cargo.toml", "lib.rs", "Cargo.lock"].map(|it| folder.path().join(it));
-    fs::write(&path, manifest).and_then(|()| fs::write(source, ""))?;
-    let locked = fs::read_to_string(root.join("Cargo.lock"))?;
-    let is_binding =
-        |it: &str| it.contains("= \"rusqlite\"") || it.contains("= \"libsqlite3-sys\"");
-    fs::write(
-        lock,
-        locked.split_inclusive("\n\n").filter(|it| !is_binding(it)).collect::<String>(),
-    )?;
-    let mut check = cargo(root, &["check", "--quiet", "--manifest-path"]);
-    succeeds(check.arg(path).arg("--target-dir").arg(target_dir(root)))
-}
-
-fn check_documentation(root: &Path) -> Result<bool> {
-    let arguments =
-        ["doc", "--quiet", "--workspace", "--no-deps", "--document-private-items", "--locked"];
-    succeeds(cargo(root, &arguments).arg(features::all(root)?).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
 fn check_dependency_policy(root: &Path) -> Result<bool> {

@@ -43,7 +43,7 @@ usage: cargo xtask <task>
                                  --part K/N only the Kth of N parts
                                  --python   only the tests of the Python package
   compat                         compare crates, Python package and flags with the last release
-  features                       lint the library with each feature alone
+  features                       lint the smaller builds of the command and the library
   mutants                        plant every bug of the catalogue; each must be found
   bench [ARGS]                   compare the server with etcd, and write docs/benchmarks/server.md
                                  with ARGS, only print the results; --help lists them

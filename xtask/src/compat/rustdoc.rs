@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use crate::command::{cargo, metadata, run_quietly, text_of};
-use crate::features::VENDORED;
+use crate::features::{VENDORED, without_librdkafka};
 
 /// cargo-semver-checks needs private and hidden items to tell what a user can construct.
 const FLAGS: &str = "-Z unstable-options --output-format=json --document-private-items \
@@ -59,9 +59,7 @@ pub(super) fn describe(checkout: &Path, libraries: &[Library], target: &Path) ->
         doc.args(["--package", name]);
         doc.args(features.map(|feature| format!("--features={name}/{feature}")));
     }
-    // Nothing is linked, so this replaces the build script that compiles librdkafka for minutes.
-    let host = text_of(Command::new("rustc").args(["--print", "host-tuple"]))?;
-    doc.arg(format!("--config=target.{}.rdkafka.rustc-link-lib=[]", host.trim()));
+    doc.arg(without_librdkafka()?);
     // A stable rustdoc writes JSON only with this variable.
     doc.env("RUSTC_BOOTSTRAP", "1").env("RUSTDOCFLAGS", FLAGS);
     doc.env("CARGO_TARGET_DIR", target).env("CARGO_INCREMENTAL", "0");

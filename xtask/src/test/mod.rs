@@ -24,9 +24,9 @@ use anyhow::{Context as _, Result, ensure};
 pub(crate) use options::Options;
 
 use crate::command::target_dir;
-use crate::compat;
 use crate::cost::timed;
 use crate::install::Installer;
+use crate::{compat, features};
 use plan::Plan;
 use program::Build;
 use tally::Tally;
@@ -71,12 +71,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
         if interrupt::is_requested() {
             tally.fail("the run", "a signal has interrupted it");
         } else if options.soak && options.is_whole() {
-            // It replaces the command in the target folder, so no test may run beside it.
-            match compat::run(root) {
-                Ok(true) => {}
-                Ok(false) => tally.fail("cargo xtask compat", "see its output above"),
-                Err(error) => tally.fail("cargo xtask compat", &format!("{error:#}")),
-            }
+            finish_soak(root, &tally);
         }
     }
 
@@ -85,4 +80,16 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     fs::write(&costs, tally.costs().concat())
         .with_context(|| format!("cannot write {}", costs.display()))?;
     Ok(has_passed)
+}
+
+/// `compat` replaces the command in the target folder, so no test may run beside it.
+fn finish_soak(root: &Path, tally: &Tally) {
+    for (task, result) in [("features", features::lint_each(root)), ("compat", compat::run(root))] {
+        let name = format!("cargo xtask {task}");
+        match result {
+            Ok(true) => {}
+            Ok(false) => tally.fail(&name, "see its output above"),
+            Err(error) => tally.fail(&name, &format!("{error:#}")),
+        }
+    }
 }
