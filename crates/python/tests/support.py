@@ -19,6 +19,7 @@ import pytest
 
 T = TypeVar("T")
 
+IS_SOAK = "ALTHING_SOAK" in os.environ
 TIMEOUT = 60
 """The seconds after which something that must happen has not happened."""
 

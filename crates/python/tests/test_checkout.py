@@ -14,9 +14,8 @@ import psycopg
 import pytest
 
 import servers
-from support import TESTS, eventually, running
+from support import IS_SOAK, TESTS, eventually, running
 
-IS_SOAK = "ALTHING_SOAK" in os.environ
 ORDERS = 10_000 if IS_SOAK else 400
 VICTIMS = ["orders", "coordinator", "stock", "worker", "database", "second coordinator"]
 

@@ -55,7 +55,7 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
     let mut pytest = clean_command(python);
     pytest.args(["-m", "pytest", "-p", "no:cacheprovider", "--color=no", "-r", "N"]);
     // One line for each test, with the whole reason of a skip.
-    pytest.args(["--verbose", "-o", "console_output_style=classic"]).env("COLUMNS", "200");
+    pytest.args(["--verbose", "-o", "console_output_style=classic"]).env("COLUMNS", "300");
     pytest.current_dir(build.root).env("PYTHONDONTWRITEBYTECODE", "1");
     run_quietly(&mut build.cargo("build --example front_end --example shop --example stock"))?;
     pytest.env("ALTHING_EXAMPLES", target_dir(build.root).join("debug/examples"));
@@ -63,6 +63,7 @@ pub(super) fn run(job: &Job, build: &Build<'_>, is_soak: bool, tally: &Tally) ->
     let rust_tools = Path::new(env!("CARGO")).parent().context("cargo is in no folder")?;
     pytest.env("ALTHING_CARGO", rust_tools);
     pytest.env("ALTHING_MANUAL_TARGET", target_dir(build.root).join("manual"));
+    pytest.envs(is_soak.then_some(("ALTHING_SOAK", "1")));
     // This leaves out Rust's tools.
     pytest.env("PATH", "/usr/local/bin:/usr/bin:/bin");
     job.run_command(pytest, is_soak, tally)
