@@ -27,6 +27,8 @@ pub struct Setup {
     pub(crate) needs: &'static str,
     /// What the cases need in addition that block, demote or restore its servers.
     pub(crate) incident_needs: &'static str,
+    /// What the cases need in addition whose code knows no engine.
+    pub(crate) neutral_needs: &'static str,
     /// Whether the tables of the manual must have a row with its name.
     pub(crate) is_documented: bool,
     /// Follows the names that the cases store, on a server that outlives the run.
@@ -46,6 +48,7 @@ impl Setup {
             prefix: format!("{name}::"),
             needs,
             incident_needs: "",
+            neutral_needs: "",
             is_documented: false,
             suffix: String::new(),
             start: Arc::new(start),
@@ -69,6 +72,12 @@ impl Setup {
     #[must_use]
     pub fn with_incidents_in_soak(self) -> Self {
         Self { incident_needs: "soak", ..self }
+    }
+
+    /// Leaves jobs and schedules to a soak, but for one case of each. Their code knows no engine.
+    #[must_use]
+    pub fn with_jobs_in_soak(self) -> Self {
+        Self { neutral_needs: "soak", ..self }
     }
 
     pub(crate) fn of_engine(&(name, start): &Engine) -> Self {

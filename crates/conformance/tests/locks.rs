@@ -14,9 +14,9 @@ fn main() -> std::process::ExitCode {
     ];
     let clusters = [
         Setup::new("zookeeper", "zookeeper", servers::zookeeper),
-        Setup::new("etcd", "etcd", servers::etcd),
+        Setup::new("etcd", "etcd, soak", servers::etcd),
         Setup::new("althing_raft", "", || Some(servers::althing("raft"))),
-        Setup::new("althing_paxos", "", || Some(servers::althing("paxos"))),
+        Setup::new("althing_paxos", "soak", || Some(servers::althing("paxos"))),
     ];
     let engines = singles.into_iter().chain(clusters.map(Setup::with_incidents_in_soak));
     let current_etcd = Setup::new("etcd_3_7", "etcd-3.7", servers::etcd_3_7);

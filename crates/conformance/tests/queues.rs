@@ -12,12 +12,14 @@ fn main() -> ExitCode {
     if let Some(code) = queue::run_if_child().or_else(orders::run_if_child) {
         return code;
     }
-    let engines = [
-        Setup::new("memory", "", || Some(Deployment::local("mem:"))),
+    let with_all_cases = [
         Setup::new("sqlite", "", servers::sqlite),
         Setup::new("postgres", "postgres", servers::postgres),
-        Setup::new("mariadb", "mariadb", servers::mysql),
         Setup::new("redis", "redis", servers::redis),
+    ];
+    let further = [
+        Setup::new("memory", "", || Some(Deployment::local("mem:"))),
+        Setup::new("mariadb", "mariadb", servers::mysql),
         Setup::new("etcd", "etcd", servers::etcd),
         Setup::new("althing", "", || Some(servers::althing("raft"))),
         Setup::new("nats", "nats", servers::nats),
@@ -33,7 +35,8 @@ fn main() -> ExitCode {
         Setup::new("kafka_cluster", "kafka, soak", servers::kafka_cluster),
     ];
     let others = servers::variants().chain(clusters).chain(Setup::given());
-    let setups = engines.into_iter().map(Setup::documented).chain(others);
+    let engines = with_all_cases.into_iter().chain(further.map(Setup::with_jobs_in_soak));
+    let setups = engines.map(Setup::documented).chain(others);
     let results = setups.map(|setup| queue::run_on(&setup));
     suite::exit_code(results.chain([brokers::run(), outbox::run()]))
 }

@@ -89,17 +89,23 @@ const CASES: &[Case] = cases! {
         the_last_of_racing_replacements_runs
         the_dead_are_limited_in_number_and_age;
     schedules:
-        each_tick_runs_once_and_alone
-        a_sent_tick_waits_for_the_one_before_it
-        a_paused_schedule_runs_only_what_is_triggered
-        missed_ticks_follow_their_rule
-        the_times_of_the_newest_process_hold_while_it_runs;
+        each_tick_runs_once_and_alone;
     faults:
         a_stopped_consumer_cannot_complete_what_another_took_over
         a_message_that_kills_its_consumers_ends_among_the_dead
         a_crash_makes_only_the_message_dead_that_causes_it;
     jobs:
-        each_input_of_a_job_ends_as_one_result
+        each_input_of_a_job_ends_as_one_result;
+};
+
+/// Like [`CASES`], for further rules of code that uses only queues, keys and locks.
+const NEUTRAL_CASES: &[Case] = cases! {
+    schedules:
+        a_sent_tick_waits_for_the_one_before_it
+        a_paused_schedule_runs_only_what_is_triggered
+        missed_ticks_follow_their_rule
+        the_times_of_the_newest_process_hold_while_it_runs;
+    jobs:
         a_job_is_submitted_again_only_with_the_same_inputs
         a_long_task_is_handed_back_on_a_stop_and_ends_on_a_cancel
         only_the_input_that_kills_workers_is_set_aside
@@ -153,9 +159,11 @@ pub fn run(engines: &[Engine]) -> ExitCode {
 /// Runs the suite on one engine, after [`run_if_child`]. Returns whether no case fails.
 pub fn run_on(setup: &Setup) -> bool {
     let servers = SharedServers::new(setup);
-    let cases = CASES.iter().map(|&(name, case)| {
-        trial(name, "", &servers, move |context, _| finish(3 * TEST_TIMEOUT, case(context)))
-    });
+    let parallel = |&(name, case): &Case, needs| {
+        trial(name, needs, &servers, move |context, _| finish(3 * TEST_TIMEOUT, case(context)))
+    };
+    let cases = CASES.iter().map(|case| parallel(case, ""));
+    let cases = cases.chain(NEUTRAL_CASES.iter().map(|case| parallel(case, setup.neutral_needs)));
     let row = setup.is_documented.then(|| {
         trial("the_table_is_up_to_date", "", &servers, |context, servers| {
             table::assert_row_up_to_date(&servers.setup.name, &context.guarantees);
