@@ -500,14 +500,24 @@ fn a_misspelled_security_variable_stops_serve() {
 }
 
 #[test]
-#[ignore = "needs etcd, etcd-3.5, etcd-3.6, etcd-3.7"]
+#[ignore = "needs etcd, etcd-3.5, etcd-3.7"]
 fn every_flag_of_real_etcd_is_known_and_the_version_has_its_form() {
+    assert_flags_and_version_of(&["etcd", "etcd-3.5", "etcd-3.7"]);
+}
+
+#[test]
+#[ignore = "needs etcd-3.6, soak"]
+fn every_flag_of_etcd_3_6_is_known_too() {
+    assert_flags_and_version_of(&["etcd-3.6"]);
+}
+
+fn assert_flags_and_version_of(etcds: &[&str]) {
     let flags = |help: &str| -> Vec<String> {
         let words = help.lines().filter_map(|line| line.strip_prefix("  --")?.split(' ').next());
         words.map(str::to_owned).collect()
     };
     let known = flags(&run(althing(), "etcd -help").expect("the help"));
-    let programs = [program("etcd"), program("etcd-3.5"), program("etcd-3.6"), program("etcd-3.7")];
+    let programs = Vec::from_iter(etcds.iter().copied().map(program));
     for program in &programs {
         let output = clean_command(program).arg("--help").output().expect("etcd starts");
         let mut real = flags(&String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));

@@ -37,7 +37,7 @@ async fn etcd_3_5_moves_here_and_back() {
 }
 
 #[tokio::test]
-#[ignore = "needs etcd-3.6"]
+#[ignore = "needs etcd-3.6, soak"]
 async fn etcd_3_6_moves_here_and_back() {
     let tools = Tools::of("etcd-3.6");
     move_here_and_back(tools, KEYS / 10).await;

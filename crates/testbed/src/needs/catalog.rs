@@ -53,7 +53,6 @@ pub const EVERYDAY: &[Need] = &[
     new("rabbitmq", "rabbitmq-server", Conda(&["rabbitmq-server=4.2"])),
     new("node-clients", "node_modules", Npm(&["etcd3@1.1.2"])).on(&["nodejs"]),
     new("python-clients", "python", PyPi(&PYTHON_CLIENTS)),
-    new("etcd-3.6", "etcd", Go("v3.6.17", &ETCD_MODULES)),
     new("etcd-3.7", "etcd", Go("v3.7.4", &ETCD_MODULES)),
     // A current NATS replicates its deliveries, unlike 2.10.
     new("nats-current", "nats-server", Go("v2.15.1", &NATS_MODULES)),
@@ -73,6 +72,7 @@ pub const IN_A_SOAK: &[Need] = &[
     new("althing-e89c7d97", "althing", Release("e89c7d97")),
     new("althing-595b72c4", "althing", Release("595b72c4")),
     new("althing-planted", "althing", PlantedCommand),
+    new("etcd-3.6", "etcd", Go("v3.6.17", &ETCD_MODULES)),
     new("kafka-3.9", "kafka_2.13.jar", Maven(&KAFKA_3_9_ARTIFACTS)),
     new("mariadb-10.5", "mariadbd", Debian("bullseye", &["mariadb-server"])),
     new("mariadb-11.8", "mariadbd", Debian("trixie", &["mariadb-server"])),

@@ -142,14 +142,18 @@ async fn everything(system: &System) -> Vec<Record> {
 }
 
 #[tokio::test]
-#[ignore = "needs etcd-3.6, etcd-3.7"]
+#[ignore = "needs etcd-3.7"]
 async fn responses_match_etcd_except_for_the_listed_differences() {
     let ours = everything(&System::althing()).await;
-    for etcd in [program("etcd-3.6"), program("etcd-3.7")] {
-        println!("{}", etcd.display());
-        compare(&ours, &everything(&System::of_etcd(&etcd)).await);
-    }
+    compare(&ours, &everything(&System::of_etcd(&program("etcd-3.7"))).await);
     page::check(&ours);
+}
+
+#[tokio::test]
+#[ignore = "needs etcd-3.6, soak"]
+async fn responses_match_etcd_3_6_too() {
+    let ours = everything(&System::althing()).await;
+    compare(&ours, &everything(&System::of_etcd(&program("etcd-3.6"))).await);
 }
 
 fn compare(ours: &[Record], etcds: &[Record]) {
