@@ -82,6 +82,8 @@ def postgres_data() -> Iterator[tuple[Start, str]]:
         options = ["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8"]
         subprocess.run([initdb, *options, folder], check=True, user=user, cwd=folder)
         command = [str(initdb.with_name("postgres")), "-D", folder, "-k", folder, "-p", str(port)]
+        # A killed server would leave its segments in /dev/shm.
+        command += ["-c", "dynamic_shared_memory_type=mmap"]
         yield (
             lambda: running([*command, "-h", "127.0.0.1"], signal.SIGQUIT, user=user, cwd=folder),
             f"postgres://postgres@127.0.0.1:{port}/postgres",

@@ -52,7 +52,7 @@ postgresql:
   authentication:
     superuser: {{username: postgres, password: a}}
     replication: {{username: replicator, password: b}}
-  parameters: {{unix_socket_directories: {at}, fsync: "off"}}
+  parameters: {{unix_socket_directories: {at}, fsync: "off", dynamic_shared_memory_type: mmap}}
 "#,
             programs = programs.display()
         );

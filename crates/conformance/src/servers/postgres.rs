@@ -117,7 +117,13 @@ fn start(folder: TempDir, settings: &[&str]) -> Deployment {
         .arg(data_folder(&folder))
         .arg(program("postgres"));
     server.arg("-D").arg(data_folder(&folder)).args(["-p", &port.to_string()]);
-    let own = ["listen_addresses=127.0.0.1", "unix_socket_directories=", "max_connections=400"];
+    let own = [
+        "listen_addresses=127.0.0.1",
+        "unix_socket_directories=",
+        "max_connections=400",
+        // These files are in the data folder. A killed server would leave them in `/dev/shm`.
+        "dynamic_shared_memory_type=mmap",
+    ];
     for setting in own.iter().chain(settings) {
         server.args(["-c", setting]);
     }
