@@ -12,22 +12,39 @@ use crate::command::{cargo, run_quietly, target_dir};
 use crate::install::Installer;
 
 /// The spellings that the release accepts, and its help hides.
-const UNLISTED: [(&str, &str); 15] = [
-    ("althing", "--output=table --output=json --output=raw"),
-    ("althing cron", "--timezone=VALUE"),
-    ("althing elect", "--ttl=VALUE"),
+const UNLISTED: &[(&str, &str)] = &[
+    ("althing", "--output=table --output=json --output=raw jobs workers locks"),
+    ("althing alarm", "delete"),
+    ("althing cron", "--timezone=VALUE --tz=VALUE --list --delete"),
+    ("althing elect", "--ttl=VALUE --listen"),
+    ("althing gossip", "members"),
+    ("althing kv", "show del"),
+    ("althing kv delete", "--prev-kv"),
+    ("althing kv get", "--rev=VALUE"),
+    ("althing kv put", "--prev-kv"),
     ("althing kv txn", "-i --interactive"),
+    ("althing lease", "revoke ttl timetolive"),
     ("althing lock", "--ttl=VALUE"),
-    ("althing member", "lead"),
+    ("althing member", "lead remove"),
+    ("althing outbox", "status"),
     ("althing outbox schema", "postgresql mariadb"),
+    ("althing queue", "dead replay"),
     ("althing queue peek", "--state=waiting"),
+    ("althing role", "get"),
     ("althing run", "--xapply --header=: -r --no-run-if-empty --dryrun --max-procs=VALUE"),
-    ("althing run", "--halt-on-error=VALUE --tag-string=VALUE --res=VALUE --eta --progress"),
-    ("althing run", "-u --lb --linebuffer --ungroup"),
-    ("althing run", "--group --will-cite --no-notice --gnu --plain"),
+    ("althing run", "--halt-on-error=VALUE --tag-string=VALUE --res=VALUE --eta --progress -u"),
+    ("althing run", "--lb --linebuffer --ungroup --group --will-cite --no-notice --gnu --plain"),
+    ("althing run", "--keep=VALUE --jobs=VALUE -P=VALUE --spreadstdin --pipe-part"),
+    ("althing run", "--block-size=VALUE --blocksize=VALUE --retries=VALUE --cpus=VALUE"),
+    ("althing run", "--mem=VALUE --slf=VALUE --tf=VALUE --transfer-file=VALUE --bf=VALUE"),
+    ("althing run", "--base-file=VALUE -M --controlmaster --filter-hosts"),
     ("althing schema", "postgresql mariadb"),
-    ("althing sim", "--storm=VALUE --operations=VALUE"),
-    ("althing work", "--max-procs=VALUE"),
+    ("althing sim", "--storm=VALUE --operations=VALUE --protocol=VALUE --jobs=VALUE"),
+    ("althing snapshot", "status"),
+    ("althing txn", "forget"),
+    ("althing user", "get"),
+    ("althing watch", "--rev=VALUE --prev-kv"),
+    ("althing work", "--max-procs=VALUE --jobs=VALUE -P=VALUE"),
 ];
 /// This command has its own parser and help.
 const ETCD: &str = "althing etcd";
@@ -73,7 +90,7 @@ fn find_breaks(released: &Program, current: &Program) -> Result<Vec<String>> {
 }
 
 fn unlisted(command: &str) -> impl Iterator<Item = &'static str> {
-    let rows = UNLISTED.into_iter().filter(move |(name, _)| *name == command);
+    let rows = UNLISTED.iter().filter(move |(name, _)| *name == command);
     rows.flat_map(|(_, spellings)| spellings.split(' '))
 }
 

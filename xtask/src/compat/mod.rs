@@ -20,7 +20,7 @@ use crate::cost::timed;
 use crate::install::{export, from_pypi, install_once};
 
 /// The commit of the last release. `command_line::UNLISTED` describes it too.
-const RELEASE: &str = "595b72c4";
+const RELEASE: &str = "53f0baca";
 const GRIFFE: &str = "griffe==2.5.0";
 
 /// Runs every comparison, and continues after a break. Returns whether all passed.

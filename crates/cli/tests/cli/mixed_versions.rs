@@ -20,37 +20,20 @@ const WRITES: usize = 300;
 const VALUE_BYTES: usize = 100_000;
 
 #[tokio::test]
+#[ignore = "needs althing-53f0baca, soak"]
+async fn the_last_release_is_upgraded_node_by_node() {
+    let mut cluster = work_beside("althing-53f0baca").await;
+
+    cluster.servers[1..].iter_mut().for_each(upgrade);
+    write(&cluster.servers[0], "after the upgrade").await;
+    assert_eq!(assert_equal(&cluster).await, 9 * WRITES);
+    common_identity(&cluster);
+}
+
+#[tokio::test]
 #[ignore = "needs althing-e89c7d97, soak"]
 async fn released_and_new_nodes_share_writes_snapshots_and_leadership() {
-    let release = program("althing-e89c7d97");
-    let old = || clean_command(&release);
-    let mut cluster = Cluster::plan(3, &["--snapshot-entries", "50"]);
-    cluster.servers.iter_mut().for_each(|server| server.start_with(old()));
-    write(&cluster.servers[0], "before").await;
-    upgrade(&mut cluster.servers[0]);
-
-    // Each version leads while a node of the other one is down, and then sends it a snapshot.
-    let lagging: [(usize, usize, &dyn Fn() -> Command); 2] = [(0, 1, &old), (2, 0, &althing)];
-    for (leader, follower, program) in lagging {
-        move_leader(&cluster, leader).await;
-        let installed = |server: &Server| server.log().matches("installed snapshot").count();
-        let before = installed(&cluster.servers[follower]);
-        cluster.servers[follower].kill();
-        for round in 0..3 {
-            write(&cluster.servers[leader], &format!("{leader}/{round}")).await;
-        }
-        let last = cluster.servers[leader].status().await.expect("it runs").raft_index;
-        wait_until("the leader saves a snapshot", || {
-            newest_snapshot(&cluster.servers[leader]) + 100 > last
-        });
-        cluster.servers[follower].start_with(program());
-        wait_until("it installs a snapshot", || installed(&cluster.servers[follower]) > before);
-        assert_equal(&cluster).await;
-    }
-    cluster.servers[2].kill();
-    write(&cluster.servers[0], "after the leader's crash").await;
-    cluster.servers[2].start_with(old());
-    assert_eq!(assert_equal(&cluster).await, 8 * WRITES);
+    let mut cluster = work_beside("althing-e89c7d97").await;
 
     // A released node would skip a large transaction.
     for old in [1, 2] {
@@ -115,6 +98,40 @@ async fn released_nodes_enter_a_cluster_that_has_an_identity() {
     cluster.servers[added].wait_until_ready();
     cluster.servers[2..].iter_mut().for_each(upgrade);
     common_identity(&cluster);
+}
+
+/// Upgrades the first of three released nodes, and has both versions lead, lag and crash.
+async fn work_beside(release: &str) -> Cluster {
+    let release = program(release);
+    let old = || clean_command(&release);
+    let mut cluster = Cluster::plan(3, &["--snapshot-entries", "50"]);
+    cluster.servers.iter_mut().for_each(|server| server.start_with(old()));
+    write(&cluster.servers[0], "before").await;
+    upgrade(&mut cluster.servers[0]);
+
+    // Each version leads while a node of the other one is down, and then sends it a snapshot.
+    let lagging: [(usize, usize, &dyn Fn() -> Command); 2] = [(0, 1, &old), (2, 0, &althing)];
+    for (leader, follower, program) in lagging {
+        move_leader(&cluster, leader).await;
+        let installed = |server: &Server| server.log().matches("installed snapshot").count();
+        let before = installed(&cluster.servers[follower]);
+        cluster.servers[follower].kill();
+        for round in 0..3 {
+            write(&cluster.servers[leader], &format!("{leader}/{round}")).await;
+        }
+        let last = cluster.servers[leader].status().await.expect("it runs").raft_index;
+        wait_until("the leader saves a snapshot", || {
+            newest_snapshot(&cluster.servers[leader]) + 100 > last
+        });
+        cluster.servers[follower].start_with(program());
+        wait_until("it installs a snapshot", || installed(&cluster.servers[follower]) > before);
+        assert_equal(&cluster).await;
+    }
+    cluster.servers[2].kill();
+    write(&cluster.servers[0], "after the leader's crash").await;
+    cluster.servers[2].start_with(old());
+    assert_eq!(assert_equal(&cluster).await, 8 * WRITES);
+    cluster
 }
 
 /// Writes one new key after the other, through all nodes in turn.
